@@ -13,13 +13,13 @@ use milena_storage::{StorageError, TimestampedOffset};
 #[path = "shared/steps.rs"]
 mod steps;
 
-use steps::{Filled, NOW, RULES, mk_batch, mk_filled, mk_frame};
+use steps::{FilledLog, NOW, RULES, mk_batch, mk_filled, mk_frame};
 
 fn mk_bytes(record_bytes: usize, compression: Compression) -> Bytes {
     mk_batch(record_bytes, compression).into_bytes()
 }
 
-fn mk_append() -> (Filled, RecordBatch) {
+fn mk_append() -> (FilledLog, RecordBatch) {
     (mk_filled(), mk_batch(1024, Compression::None))
 }
 
@@ -39,21 +39,21 @@ fn check(batch: Bytes) -> Result<ValidBatch, Rejection> {
 
 #[library_benchmark]
 #[bench::one_batch(mk_append())]
-fn append((filled, batch): (Filled, RecordBatch)) -> Filled {
+fn append((filled, batch): (FilledLog, RecordBatch)) -> FilledLog {
     steps::append(&filled.log, &batch);
     filled
 }
 
 #[library_benchmark]
 #[bench::offset(mk_filled())]
-fn look_up(filled: Filled) -> (Filled, Result<Records, StorageError>) {
+fn look_up(filled: FilledLog) -> (FilledLog, Result<Records, StorageError>) {
     let records = filled.look_up(7919);
     (filled, records)
 }
 
 #[library_benchmark]
 #[bench::time(mk_filled())]
-fn look_up_time(filled: Filled) -> (Filled, Result<Option<TimestampedOffset>, StorageError>) {
+fn look_up_time(filled: FilledLog) -> (FilledLog, Result<Option<TimestampedOffset>, StorageError>) {
     let found = filled.offset_of_time();
     (filled, found)
 }

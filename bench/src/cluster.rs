@@ -27,7 +27,7 @@ use crate::server::{CLUSTER_ID, KAFKA_JVM, Peer, broker_binary, format_kafka, fr
 
 pub(crate) const NODES: i32 = 3;
 /// Timeout for a start, a clean shutdown or a leader change.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const TIMEOUT_MS: i32 = 60_000;
 const PREFERRED: i8 = 0;
@@ -39,7 +39,7 @@ pub(crate) struct Node {
     /// `host:port` for clients and brokers.
     pub(crate) address: String,
     controller_address: String,
-    folder: PathBuf,
+    dir: PathBuf,
     process: Option<Process>,
 }
 
@@ -68,7 +68,7 @@ impl Cluster {
                 anyhow::Ok(format!("{}:{}", host.as_deref().unwrap_or("127.0.0.1"), free_port()?))
             };
             let (address, controller_address) = (address()?, address()?);
-            nodes.push(Node { id, address, controller_address, folder: dir, process: None });
+            nodes.push(Node { id, address, controller_address, dir, process: None });
         }
         let voters = nodes.iter().map(|node| format!("{}@{}", node.id, node.controller_address));
         let voters = voters.collect::<Vec<_>>().join(",");
@@ -103,7 +103,7 @@ impl Cluster {
             command.args(KAFKA_JVM).args(kafka_classes()).arg("kafka.Kafka");
         }
         let node = self.node_mut(id);
-        command.arg(node.properties()).current_dir(&node.folder);
+        command.arg(node.properties()).current_dir(&node.dir);
         command.env("CLUSTER_ID", CLUSTER_ID).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
         node.process = Some(Process::start(command)?);
         Ok(())
@@ -151,8 +151,8 @@ impl Cluster {
         self.network.as_ref().context("the cluster has no network namespaces")?.cut(id.unsigned_abs())
     }
 
-    pub(crate) fn mend(&self, id: i32) -> anyhow::Result<()> {
-        self.network.as_ref().context("the cluster has no network namespaces")?.mend(id.unsigned_abs())
+    pub(crate) fn heal(&self, id: i32) -> anyhow::Result<()> {
+        self.network.as_ref().context("the cluster has no network namespaces")?.heal(id.unsigned_abs())
     }
 
     /// Waits until every node lists all brokers in Metadata.
@@ -182,8 +182,11 @@ impl Cluster {
         };
         let topics = vec![topic];
         let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
-        let response = self.node(1).ask(7, &request)?;
-        ensure!(response.topics.iter().all(|topic| topic.error_code == 0), "topic {name} was rejected: {response:?}");
+        let response = self.node(1).request(7, &request)?;
+        ensure!(
+            response.topics.iter().all(|topic| topic.error_code == 0),
+            "topic {name} was rejected: {response:?}"
+        );
         self.await_in_sync(name)
     }
 
@@ -215,25 +218,25 @@ impl Cluster {
             topics: vec![reassignment],
             ..Default::default()
         };
-        self.node(1).ask(0, &request)?;
+        self.node(1).request(0, &request)?;
         let elected = TopicPartitions { topic: topic.into(), partitions: indexes };
         wait_for("the requested leaders", || {
             let topic_partitions = Some(vec![elected.clone()]);
             let request =
                 ElectLeadersRequest { election_type: PREFERRED, topic_partitions, timeout_ms: TIMEOUT_MS };
-            self.node(1).ask(2, &request).ok()?;
-            self.nodes.iter().all(|node| node.knows_leaders(topic, &leader)).then_some(())
+            self.node(1).request(2, &request).ok()?;
+            self.nodes.iter().all(|node| node.reports_leaders(topic, &leader)).then_some(())
         })
     }
 }
 
 impl Node {
     fn properties(&self) -> PathBuf {
-        self.folder.join("server.properties")
+        self.dir.join("server.properties")
     }
 
     fn write_properties(&self, voters: &str) -> anyhow::Result<()> {
-        let Self { id, address, controller_address, folder: dir, .. } = self;
+        let Self { id, address, controller_address, dir, .. } = self;
         let properties = format!(
             "node.id={id}\nprocess.roles=broker,controller\ncontroller.quorum.voters={voters}\n\
              listeners=PLAINTEXT://{address},CONTROLLER://{controller_address}\n\
@@ -249,13 +252,13 @@ impl Node {
         self.process.as_ref().context("the node is not running")
     }
 
-    pub(crate) fn ask<R: Request>(&self, version: i16, request: &R) -> std::io::Result<R::Response> {
+    pub(crate) fn request<R: Request>(&self, version: i16, request: &R) -> std::io::Result<R::Response> {
         frame::exchange(&mut frame::connect(&self.address)?, version, request)
     }
 
     fn brokers(&self) -> std::io::Result<usize> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        Ok(self.ask(12, &request)?.brokers.len())
+        Ok(self.request(12, &request)?.brokers.len())
     }
 
     /// Returns the partitions of a topic from this node's Metadata response, if available.
@@ -263,10 +266,10 @@ impl Node {
         let named = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
         let topics = Some(vec![named]);
         let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
-        Some(self.ask(12, &request).ok()?.topics.pop()?.partitions)
+        Some(self.request(12, &request).ok()?.topics.pop()?.partitions)
     }
 
-    pub(crate) fn knows_leaders(&self, topic: &str, leader: impl Fn(i32) -> i32) -> bool {
+    pub(crate) fn reports_leaders(&self, topic: &str, leader: impl Fn(i32) -> i32) -> bool {
         let is_led =
             |partition: &MetadataResponsePartition| partition.leader_id == leader(partition.partition_index);
         self.partitions(topic).is_some_and(|partitions| partitions.iter().all(is_led))
@@ -276,7 +279,7 @@ impl Node {
     pub(crate) fn controller(&self) -> Option<i32> {
         let partitions = vec![RequestPartitionData { partition_index: 0 }];
         let topics = vec![RequestTopicData { topic_name: "__cluster_metadata".into(), partitions }];
-        let response = self.ask(1, &DescribeQuorumRequest { topics }).ok()?;
+        let response = self.request(1, &DescribeQuorumRequest { topics }).ok()?;
         let mut leaders = response.topics.iter().flat_map(|topic| &topic.partitions);
         leaders.find(|led| led.error_code == 0 && led.leader_id > 0).map(|led| led.leader_id)
     }
@@ -289,7 +292,7 @@ pub(crate) fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> a
         if let Some(found) = probe() {
             return Ok(found);
         }
-        ensure!(started.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "{what}: not within {WAIT_TIMEOUT:?}");
         std::thread::sleep(POLL_INTERVAL);
     }
 }

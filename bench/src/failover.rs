@@ -20,14 +20,14 @@ use anyhow::{Context, bail};
 
 use self::case::{CASES, Fault, Victim};
 use self::clients::{Client, FAMILIES, PARTITIONS};
-use self::history::Trouble;
+use self::history::Impact;
 use self::table::Table;
 use crate::cluster::{Cluster, NODES, wait_for};
 use crate::network::Network;
 use crate::server::Peer;
 
 /// How long a paused or disconnected process stays unreachable.
-const ABSENCE: Duration = Duration::from_secs(20);
+const OUTAGE: Duration = Duration::from_secs(20);
 /// How long clients produce before the first case, so that the client and broker JVMs are warm.
 const WARM_UP: Duration = Duration::from_secs(10);
 /// Time without faults before and after each case.
@@ -37,7 +37,7 @@ const SLOW_ROUNDS_MAX: usize = 2;
 
 /// The result of running one case once.
 #[derive(Debug)]
-struct Happening {
+struct CaseRun {
     case: usize,
     /// From the fault until every partition was acknowledged again, in microseconds since 1970.
     time: Range<i64>,
@@ -64,12 +64,18 @@ pub(crate) fn run(
     Ok(())
 }
 
-fn measure(peer: Peer, case_keys: &[&str], rounds: usize, data: &Path, table: &mut Table) -> anyhow::Result<()> {
+fn measure(
+    peer: Peer,
+    case_keys: &[&str],
+    rounds: usize,
+    data: &Path,
+    table: &mut Table,
+) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(peer, data, Some(Network::new(NODES.unsigned_abs())?))?;
     FAMILIES.iter().try_for_each(|family| cluster.create_topic(family, PARTITIONS))?;
     let mut clients =
         FAMILIES.map(|family| Client::start(family, &cluster)).into_iter().collect::<Result<Vec<_>, _>>()?;
-    clients.iter_mut().try_for_each(|client| client.await_answers(0))?;
+    clients.iter_mut().try_for_each(|client| client.await_acks(0))?;
     thread::sleep(WARM_UP);
     let started = Instant::now();
     let mut case_runs = Vec::new();
@@ -79,9 +85,11 @@ fn measure(peer: Peer, case_keys: &[&str], rounds: usize, data: &Path, table: &m
     for round in 0..rounds {
         for &(index, case) in &cases {
             let is_slow = !case.fault.ends_process();
-            if (case_keys.is_empty() || case_keys.contains(&case.key)) && !(is_slow && round >= SLOW_ROUNDS_MAX) {
+            if (case_keys.is_empty() || case_keys.contains(&case.key))
+                && !(is_slow && round >= SLOW_ROUNDS_MAX)
+            {
                 eprintln!("[{:4.0} s] {}: {}", started.elapsed().as_secs_f64(), peer.name(), case.name);
-                case_runs.push(happen(index, &mut cluster, &mut clients)?);
+                case_runs.push(run_case(index, &mut cluster, &mut clients)?);
             }
         }
     }
@@ -89,17 +97,17 @@ fn measure(peer: Peer, case_keys: &[&str], rounds: usize, data: &Path, table: &m
     for client in &clients {
         let copies = readback::copies(&cluster, client.family)?;
         let history = client.history();
-        let impacts: Vec<Trouble> =
-            case_runs.iter().map(|case_run| history.trouble(&case_run.time, &copies)).collect();
+        let impacts: Vec<Impact> =
+            case_runs.iter().map(|case_run| history.impact(&case_run.time, &copies)).collect();
         table.add(peer, client.family, &case_runs, &impacts);
-        table.add_whole(peer, client.family, history.count(), history.trouble(&(0..i64::MAX), &copies));
+        table.add_totals(peer, client.family, history.count(), history.impact(&(0..i64::MAX), &copies));
         history.reasons().iter().for_each(|reason| eprintln!("{}, {}: {reason}", peer.name(), client.family));
     }
     Ok(())
 }
 
 /// Runs one case and then restores the cluster.
-fn happen(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyhow::Result<Happening> {
+fn run_case(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyhow::Result<CaseRun> {
     let case = &CASES[index];
     let controller = cluster.controller(1)?;
     let victim = if case.victim == Victim::Leader { controller % NODES + 1 } else { controller };
@@ -110,7 +118,7 @@ fn happen(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyhow
     FAMILIES.iter().try_for_each(|family| cluster.lead(family, leader))?;
     // A client may still be in reconnect backoff for a broker that was down in the previous case.
     let led_us = now_us();
-    clients.iter_mut().try_for_each(|client| client.await_answers(led_us))?;
+    clients.iter_mut().try_for_each(|client| client.await_acks(led_us))?;
     thread::sleep(REST);
     let (start_us, started) = (now_us(), Instant::now());
     inject(case.fault, victim, cluster)?;
@@ -127,11 +135,11 @@ fn happen(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyhow
     }
     let replaced_ms = started.elapsed().as_secs_f64() * 1000.0;
     if !case.fault.ends_process() {
-        thread::sleep(ABSENCE.saturating_sub(started.elapsed()));
-        relieve(case.fault, victim, cluster)?;
+        thread::sleep(OUTAGE.saturating_sub(started.elapsed()));
+        end_fault(case.fault, victim, cluster)?;
     }
     let healed_us = now_us();
-    clients.iter_mut().try_for_each(|client| client.await_answers(healed_us))?;
+    clients.iter_mut().try_for_each(|client| client.await_acks(healed_us))?;
     thread::sleep(REST);
     let time = start_us..now_us();
     if case.fault.ends_process() {
@@ -140,7 +148,7 @@ fn happen(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyhow
     }
     cluster.await_all()?;
     FAMILIES.iter().try_for_each(|family| cluster.await_in_sync(family))?;
-    Ok(Happening { case: index, time, replaced_ms })
+    Ok(CaseRun { case: index, time, replaced_ms })
 }
 
 fn inject(fault: Fault, victim: i32, cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -153,10 +161,10 @@ fn inject(fault: Fault, victim: i32, cluster: &mut Cluster) -> anyhow::Result<()
     Ok(())
 }
 
-fn relieve(fault: Fault, victim: i32, cluster: &Cluster) -> anyhow::Result<()> {
+fn end_fault(fault: Fault, victim: i32, cluster: &Cluster) -> anyhow::Result<()> {
     match fault {
         Fault::Pause => cluster.node(victim).process()?.signal("CONT"),
-        Fault::Cut => cluster.mend(victim)?,
+        Fault::Cut => cluster.heal(victim)?,
         Fault::Stop | Fault::Kill => {}
     }
     Ok(())

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 
-const ANSWER_BYTES: u64 = 1 << 20;
+const RESPONSE_BYTES: u64 = 1 << 20;
 /// Size of the file that is served.
 const FILE_BYTES: u64 = 512 << 20;
 
@@ -36,9 +36,9 @@ pub(crate) fn serve(mode: &str, address: &str, path: &Path) -> anyhow::Result<()
     };
     let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
     if !matches!(mode, Mode::Produce) {
-        let part = vec![b'A'; ANSWER_BYTES as usize];
-        (0..FILE_BYTES / ANSWER_BYTES)
-            .try_for_each(|index| file.write_all_at(&part, index * ANSWER_BYTES))?;
+        let part = vec![b'A'; RESPONSE_BYTES as usize];
+        (0..FILE_BYTES / RESPONSE_BYTES)
+            .try_for_each(|index| file.write_all_at(&part, index * RESPONSE_BYTES))?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(LocalSet::new().run_until(accept(mode, address, Rc::new(file))))
@@ -77,11 +77,11 @@ async fn produce(mut stream: TcpStream, file: &File, end: &std::cell::Cell<u64>)
 }
 
 async fn pread(mut stream: TcpStream, file: &File) -> anyhow::Result<()> {
-    let (mut request, mut response) = (Vec::new(), vec![0; ANSWER_BYTES as usize]);
+    let (mut request, mut response) = (Vec::new(), vec![0; RESPONSE_BYTES as usize]);
     for index in 0.. {
         read_request(&mut stream, &mut request).await?;
-        file.read_exact_at(&mut response, index * ANSWER_BYTES % FILE_BYTES)?;
-        stream.write_all(&(ANSWER_BYTES as u32).to_be_bytes()).await?;
+        file.read_exact_at(&mut response, index * RESPONSE_BYTES % FILE_BYTES)?;
+        stream.write_all(&(RESPONSE_BYTES as u32).to_be_bytes()).await?;
         stream.write_all(&response).await?;
     }
     Ok(())
@@ -91,9 +91,9 @@ async fn sendfile(mut stream: TcpStream, file: &File) -> anyhow::Result<()> {
     let mut request = Vec::new();
     for index in 0.. {
         read_request(&mut stream, &mut request).await?;
-        stream.write_all(&(ANSWER_BYTES as u32).to_be_bytes()).await?;
-        let mut position = index * ANSWER_BYTES % FILE_BYTES;
-        let end = position + ANSWER_BYTES;
+        stream.write_all(&(RESPONSE_BYTES as u32).to_be_bytes()).await?;
+        let mut position = index * RESPONSE_BYTES % FILE_BYTES;
+        let end = position + RESPONSE_BYTES;
         while position < end {
             let count = (end - position) as usize;
             let send = || Ok(rustix::fs::sendfile(&stream, file, Some(&mut position), count)?);

@@ -66,7 +66,7 @@ impl ProduceFrame {
     ) -> anyhow::Result<Self> {
         let data = |batch: usize| PartitionProduceData {
             index: ((partition + batch) % partitions) as i32,
-            records: Some(Records::Bytes(batch_of(shape, (partition + batch) as u64))),
+            records: Some(Records::Bytes(build_batch(shape, (partition + batch) as u64))),
         };
         let partition_data = (0..shape.batches).map(data).collect();
         let topic = TopicProduceData { name: topic.into(), partition_data, ..Default::default() };
@@ -97,7 +97,7 @@ impl ProduceFrame {
     }
 }
 
-fn batch_of(shape: &Shape, seed: u64) -> bytes::Bytes {
+fn build_batch(shape: &Shape, seed: u64) -> bytes::Bytes {
     let mut random = Random(seed + 1);
     let mut builder = BatchBuilder::default().compression(shape.compression);
     let timestamp = now();
@@ -137,7 +137,8 @@ impl FetchFrame {
             partition_max_bytes: bytes_max,
             ..Default::default()
         };
-        let fetch_topic = FetchTopic { topic: topic.into(), partitions: vec![fetch_partition], ..Default::default() };
+        let fetch_topic =
+            FetchTopic { topic: topic.into(), partitions: vec![fetch_partition], ..Default::default() };
         let request = FetchRequest {
             max_wait_ms: 500,
             min_bytes: 1,
@@ -158,7 +159,8 @@ impl FetchFrame {
     /// version 11 layout with one partition and no aborted transactions.
     pub(crate) fn read(&self, response: &[u8]) -> anyhow::Result<(Option<i64>, usize)> {
         let partition = 4 + 4 + 2 + 4 + 4 + 2 + self.topic_bytes + 4;
-        let fields = response.get(partition..partition + 42).context("the fetch response has no partition")?;
+        let fields =
+            response.get(partition..partition + 42).context("the fetch response has no partition")?;
         ensure!(fields[4..6] == [0, 0], "fetch failed with error {}", fields[5]);
         let mut records = &response[partition + 42..];
         let (bytes, mut next) = (records.len(), None);

@@ -11,14 +11,14 @@ use tokio::io::{AsyncReadExt, BufReader};
 
 /// The totals of a load run.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Done {
+pub(crate) struct Totals {
     pub(crate) requests: u64,
     pub(crate) records: u64,
     /// Bytes of values for producing, of batches for consuming.
     pub(crate) bytes: u64,
 }
 
-impl std::ops::AddAssign for Done {
+impl std::ops::AddAssign for Totals {
     fn add_assign(&mut self, other: Self) {
         self.requests += other.requests;
         self.records += other.records;

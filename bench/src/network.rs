@@ -71,7 +71,7 @@ impl Network {
 
     /// Undoes [`Network::cut`].
     #[expect(clippy::unused_self, reason = "a link exists as long as its network does")]
-    pub(crate) fn mend(&self, node: u32) -> anyhow::Result<()> {
+    pub(crate) fn heal(&self, node: u32) -> anyhow::Result<()> {
         ip(&format!("-n {SWITCH} link set port{node} master {BRIDGE}"))
     }
 

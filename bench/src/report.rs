@@ -15,7 +15,7 @@ pub(crate) enum Goal {
 /// One measurement.
 #[derive(Debug, Clone)]
 pub(crate) struct Line {
-    pub(crate) what: String,
+    pub(crate) label: String,
     pub(crate) kafka: Option<f64>,
     pub(crate) milena: Option<f64>,
     pub(crate) floor: Option<f64>,
@@ -24,7 +24,7 @@ pub(crate) struct Line {
 
 impl Line {
     /// Returns whether the goal is met, or `None` if there is no goal or no value to compare with.
-    fn holds(&self) -> Option<bool> {
+    fn meets_goal(&self) -> Option<bool> {
         let milena = self.milena?;
         match self.goal {
             Goal::AtMost(limit) => Some(milena <= limit),
@@ -48,7 +48,7 @@ impl Line {
 
     /// Formats whether the goal is met.
     pub(crate) fn verdict(&self) -> &'static str {
-        self.holds().map_or("", |holds| if holds { "yes" } else { "**no**" })
+        self.meets_goal().map_or("", |holds| if holds { "yes" } else { "**no**" })
     }
 
     /// Formats the ratio of Milena's value to `base`.
@@ -62,7 +62,7 @@ impl Line {
     fn markdown(&self) -> String {
         format!(
             "| {} | {} | {} | {} | {} | {} | {} | {} |",
-            self.what,
+            self.label,
             number(self.kafka),
             number(self.milena),
             self.ratio(self.kafka),

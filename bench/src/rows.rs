@@ -48,8 +48,8 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
     ("sharing", groups::sharing),
     ("members", members::members),
     ("tls", security::tls),
-    ("logins", security::logins),
-    ("rules", security::rules),
+    ("logins", security::authentication),
+    ("rules", security::acls),
     ("console", console::console),
     ("loaded", process::loaded_memory),
     ("three-brokers", cluster::three_brokers),
@@ -79,9 +79,14 @@ impl Bench {
     }
 
     /// Reports several measurements that have no goal.
-    fn tell_all<const N: usize>(&mut self, label: &str, measures: [&str; N], results: &[(Peer, [f64; N])]) {
+    fn record_all<const N: usize>(&mut self, label: &str, measures: [&str; N], results: &[(Peer, [f64; N])]) {
         for (index, name) in measures.into_iter().enumerate() {
-            self.tell(&format!("{label}: {name}"), results, None, (|all: &[f64; N]| all[index], Goal::None));
+            self.record(
+                &format!("{label}: {name}"),
+                results,
+                None,
+                (|all: &[f64; N]| all[index], Goal::None),
+            );
         }
     }
 
@@ -108,7 +113,7 @@ impl Bench {
     }
 
     /// Reports one measurement from the results of [`Bench::each`].
-    fn tell<T>(
+    fn record<T>(
         &mut self,
         label: &str,
         results: &[(Peer, T)],
@@ -118,7 +123,7 @@ impl Bench {
         let value_for =
             |target: Peer| results.iter().find(|(peer, _)| *peer == target).map(|(_, value)| measure(value));
         let (kafka, milena) = (value_for(Peer::Kafka), value_for(Peer::Milena));
-        self.report.push(Line { what: label.to_owned(), kafka, milena, floor, goal });
+        self.report.push(Line { label: label.to_owned(), kafka, milena, floor, goal });
     }
 }
 

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use crate::usage::{self, Memory};
 
 /// Timeout for a start.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(crate) const CLUSTER_ID: &str = "bWlsZW5hLWJlbmNoLTAwMA";
 /// The JVM options that `kafka-server-start.sh` uses.
@@ -154,7 +154,7 @@ impl Server {
         while !is_ready(&address) {
             let ended = process.ended();
             ensure!(ended.is_none(), "exited with {ended:?} during startup:\n{}", process.lines().join("\n"));
-            ensure!(started.elapsed() < PATIENCE, "did not respond within {PATIENCE:?}");
+            ensure!(started.elapsed() < TIMEOUT, "did not respond within {TIMEOUT:?}");
             std::thread::sleep(POLL_INTERVAL);
         }
         Ok(Self { process, peer: None, address, started_in: started.elapsed(), directory })
@@ -186,7 +186,7 @@ impl Server {
         let response = frame::exchange(&mut frame::connect(&self.address)?, 5, &request)?;
         let failed = response.topics.iter().find(|topic| topic.error_code != 0);
         ensure!(failed.is_none(), "topic {name} was rejected: {failed:?}");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while leaders(&self.address, name, partitions)? < partitions {
             ensure!(Instant::now() < deadline, "topic {name} has no leaders");
             std::thread::sleep(POLL_INTERVAL);

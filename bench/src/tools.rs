@@ -31,8 +31,10 @@ pub(crate) fn consumer_performance(address: &str, topic: &str, records: u64) -> 
     let records = records.to_string();
     let arguments = ["--bootstrap-server", address, "--topic", topic, "--num-records", &records];
     let printed = run("ConsumerPerformance", &[&arguments[..], &["--hide-header"]].concat())?;
-    let last =
-        printed.lines().rfind(|line| line.split(',').count() == 10).context("find a line with ten columns")?;
+    let last = printed
+        .lines()
+        .rfind(|line| line.split(',').count() == 10)
+        .context("find a line with ten columns")?;
     let rate = last.split(',').nth(8).context("fetch.MB.sec")?;
     Ok(rate.trim().parse()?)
 }

@@ -27,7 +27,8 @@ pub(crate) fn cpu_seconds(process: u32) -> anyhow::Result<f64> {
 pub(crate) fn memory(process: u32) -> anyhow::Result<Memory> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
     let field = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).context("find a field in status")?;
+        let line =
+            status.lines().find_map(|line| line.strip_prefix(name)).context("find a field in status")?;
         let kibibytes: f64 = line.trim().trim_end_matches(" kB").parse()?;
         anyhow::Ok(kibibytes * 1024.0)
     };

@@ -30,7 +30,7 @@ const DAY_SECONDS: i64 = 86_400;
 
 /// An error while loading a CA or issuing a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum AuthorityError {
+pub(crate) enum CaError {
     #[error("{0} is too long for a certificate name: the limit is {COMMON_NAME_MAX} characters")]
     NameTooLong(String),
     #[error("the CA certificate cannot be used: {0}")]
@@ -39,7 +39,7 @@ pub(crate) enum AuthorityError {
     Failed(String),
 }
 
-impl From<rcgen::Error> for AuthorityError {
+impl From<rcgen::Error> for CaError {
     fn from(error: rcgen::Error) -> Self {
         Self::Failed(error.to_string())
     }
@@ -47,7 +47,7 @@ impl From<rcgen::Error> for AuthorityError {
 
 /// A CA certificate and its private key.
 #[derive(Debug)]
-pub(crate) struct Authority {
+pub(crate) struct Ca {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
     not_after: Timestamp,
@@ -55,34 +55,34 @@ pub(crate) struct Authority {
 
 /// A new certificate and its key, both in PEM.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Issued {
+pub(crate) struct IssuedCertificate {
     pub(crate) certificate: String,
     pub(crate) key: String,
     pub(crate) not_after: Timestamp,
 }
 
-impl std::fmt::Debug for Issued {
+impl std::fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Issued").field("not_after", &self.not_after).finish_non_exhaustive()
     }
 }
 
-impl Authority {
+impl Ca {
     /// Creates a self-signed CA.
-    pub(crate) fn new(common_name: &str, now: Timestamp, days: u32) -> Result<Self, AuthorityError> {
+    pub(crate) fn new(common_name: &str, now: Timestamp, days: u32) -> Result<Self, CaError> {
         let (mut params, not_after) = params(&[(DnType::CommonName, common_name)], now, days)?;
-        of_authority(&mut params);
+        set_ca_extensions(&mut params);
         let key = KeyPair::generate()?;
         let certificate = params.self_signed(&key)?.pem();
         Ok(Self { certificate, issuer: Issuer::new(params, key), not_after })
     }
 
     /// Loads a CA from the output of [`Self::certificate`] and [`Self::key`].
-    pub(crate) fn from_pem(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
-        let unusable = |error: rcgen::Error| AuthorityError::Unusable(error.to_string());
-        let parsed = known(certificate)?;
+    pub(crate) fn from_pem(certificate: &str, key: &str) -> Result<Self, CaError> {
+        let unusable = |error: rcgen::Error| CaError::Unusable(error.to_string());
+        let parsed = parse_certificate(certificate)?;
         if !parsed.has_key(key) {
-            return Err(AuthorityError::Unusable("it does not match the private key".to_owned()));
+            return Err(CaError::Unusable("it does not match the private key".to_owned()));
         }
         let key = KeyPair::from_pem(key.trim()).map_err(unusable)?;
         let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(unusable)?;
@@ -101,10 +101,10 @@ impl Authority {
 
     /// Returns the certificate of `next`, cross-signed by this CA. With it, clients that trust only this CA also trust the
     /// certificates that `next` signs.
-    pub(crate) fn endorse(&self, next: &Self) -> Result<String, AuthorityError> {
-        let parsed = known(&next.certificate)?;
+    pub(crate) fn cross_sign(&self, next: &Self) -> Result<String, CaError> {
+        let parsed = parse_certificate(&next.certificate)?;
         let (mut params, _) = params(&[(DnType::CommonName, &parsed.common_name)], parsed.not_before, 0)?;
-        of_authority(&mut params);
+        set_ca_extensions(&mut params);
         params.not_after = date_time_ymd(1970, 1, 1) + since_1970(self.not_after.min(next.not_after));
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(next.issuer.key(), &self.issuer)?.pem())
@@ -127,7 +127,7 @@ impl Authority {
         name: &str,
         now: Timestamp,
         days: u32,
-    ) -> Result<Issued, AuthorityError> {
+    ) -> Result<IssuedCertificate, CaError> {
         let (params, not_after) = params(&[(DnType::CommonName, name)], now, days)?;
         self.sign(params, not_after, &[ExtendedKeyUsagePurpose::ClientAuth])
     }
@@ -140,7 +140,7 @@ impl Authority {
         names: &[String],
         now: Timestamp,
         days: u32,
-    ) -> Result<Issued, AuthorityError> {
+    ) -> Result<IssuedCertificate, CaError> {
         let subject = [(DnType::OrganizationName, NODE_ORGANISATION), (DnType::CommonName, name)];
         let (mut params, not_after) = params(&subject, now, days)?;
         params.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
@@ -153,7 +153,7 @@ impl Authority {
         mut params: CertificateParams,
         not_after: Timestamp,
         uses: &[ExtendedKeyUsagePurpose],
-    ) -> Result<Issued, AuthorityError> {
+    ) -> Result<IssuedCertificate, CaError> {
         let not_after = not_after.min(self.not_after);
         params.not_after = date_time_ymd(1970, 1, 1) + since_1970(not_after);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -161,16 +161,16 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued { certificate, key: key.serialize_pem(), not_after })
+        Ok(IssuedCertificate { certificate, key: key.serialize_pem(), not_after })
     }
 }
 
-fn known(certificate: &str) -> Result<Certificate, AuthorityError> {
-    Certificate::read(certificate).ok_or_else(|| AuthorityError::Unusable("no certificate in PEM".to_owned()))
+fn parse_certificate(certificate: &str) -> Result<Certificate, CaError> {
+    Certificate::read(certificate).ok_or_else(|| CaError::Unusable("no certificate in PEM".to_owned()))
 }
 
 /// Sets the constraints and key usages that only a CA may have.
-fn of_authority(params: &mut CertificateParams) {
+fn set_ca_extensions(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
 }
@@ -185,18 +185,18 @@ fn params(
     subject: &[(DnType, &str)],
     now: Timestamp,
     days: u32,
-) -> Result<(CertificateParams, Timestamp), AuthorityError> {
+) -> Result<(CertificateParams, Timestamp), CaError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     for (kind, value) in subject {
         if value.chars().count() > COMMON_NAME_MAX {
-            return Err(AuthorityError::NameTooLong((*value).to_owned()));
+            return Err(CaError::NameTooLong((*value).to_owned()));
         }
         params.distinguished_name.push(kind.clone(), *value);
     }
     // Certificate times have a resolution of one second.
     let end = now.as_second().saturating_add(i64::from(days) * DAY_SECONDS);
-    let not_after = Timestamp::from_second(end).map_err(|error| AuthorityError::Failed(error.to_string()))?;
+    let not_after = Timestamp::from_second(end).map_err(|error| CaError::Failed(error.to_string()))?;
     params.not_before = date_time_ymd(1970, 1, 1) + since_1970(now).saturating_sub(CLOCK_SKEW);
     params.not_after = date_time_ymd(1970, 1, 1) + since_1970(not_after);
     Ok((params, not_after))
@@ -216,13 +216,13 @@ mod tests {
         Timestamp::from_second(1_800_000_000 + day * DAY_SECONDS).unwrap()
     }
 
-    fn authority() -> Authority {
-        Authority::new("demo", at(0), 100).unwrap()
+    fn new_ca() -> Ca {
+        Ca::new("demo", at(0), 100).unwrap()
     }
 
     #[test]
-    fn certificates_say_whom_they_are_for_and_how_long() {
-        let ca = authority();
+    fn certificates_contain_their_names_and_validity_period() {
+        let ca = new_ca();
         let names =
             ["demo-bootstrap.ns.svc", "*.demo-brokers.ns.svc", "10.0.0.7", "fd00::7"].map(str::to_owned);
         let issued = ca.issue_to_node("demo-broker", &names, at(1), 30).unwrap();
@@ -230,38 +230,38 @@ mod tests {
         assert_eq!((read.not_after, issued.not_after), (at(31), at(31)));
         assert_eq!(read.not_before, at(1) - k8s_openapi::jiff::SignedDuration::from_mins(10));
         assert_eq!(read.names, names);
-        assert!(read.is_of(&ca));
-        assert!(!read.is_of(&self::authority()), "a different CA with the same name");
+        assert!(read.is_signed_by(&ca));
+        assert!(!read.is_signed_by(&self::new_ca()), "a different CA with the same name");
         assert_eq!(Certificate::read(ca.certificate()).unwrap().not_after, at(100));
     }
 
     #[test]
-    fn nothing_outlives_the_authority() {
-        let issued = authority().issue_to_user("alice", at(90), 30).unwrap();
+    fn certificates_expire_no_later_than_the_ca() {
+        let issued = new_ca().issue_to_user("alice", at(90), 30).unwrap();
         assert_eq!(issued.not_after, at(100));
         assert_eq!(Certificate::read(&issued.certificate).unwrap().not_after, at(100));
     }
 
     #[test]
-    fn an_authority_goes_on_from_its_secret() {
-        let first = authority();
-        let again = Authority::from_pem(first.certificate(), &first.key()).unwrap();
+    fn ca_can_be_reloaded_from_pem() {
+        let first = new_ca();
+        let again = Ca::from_pem(first.certificate(), &first.key()).unwrap();
         let issued = again.issue_to_user("alice", at(1), 30).unwrap();
-        assert!(Certificate::read(&issued.certificate).unwrap().is_of(&first));
+        assert!(Certificate::read(&issued.certificate).unwrap().is_signed_by(&first));
         assert_eq!(again.not_after(), first.not_after());
-        let other = authority();
+        let other = new_ca();
         for (certificate, key) in
             [(first.certificate(), other.key().as_str()), ("", &first.key()), (first.certificate(), "")]
         {
-            assert!(matches!(Authority::from_pem(certificate, key), Err(AuthorityError::Unusable(_))));
+            assert!(matches!(Ca::from_pem(certificate, key), Err(CaError::Unusable(_))));
         }
     }
 
     #[test]
-    fn an_endorsed_authority_is_trusted_through_the_one_before() {
+    fn cross_signed_ca_is_trusted_through_the_previous_ca() {
         let now = Timestamp::now();
-        let [first, second] = ["first", "second"].map(|name| Authority::new(name, now, 100).unwrap());
-        let cross_signed = first.endorse(&second).unwrap();
+        let [first, second] = ["first", "second"].map(|name| Ca::new(name, now, 100).unwrap());
+        let cross_signed = first.cross_sign(&second).unwrap();
         let issued = second.issue_to_node("demo", &["a".to_owned()], now, 50).unwrap();
         let check = |chain: &str| {
             let keys = [
@@ -272,17 +272,18 @@ mod tests {
             let value = |key: &str| Some(keys.iter().find(|(name, _)| *name == key)?.1.to_owned());
             milena_client::security::TlsSettings::read(&value).unwrap().check_among_equals()
         };
-        check(&issued.certificate).expect_err("the second CA is not trusted without the cross-signed certificate");
+        check(&issued.certificate)
+            .expect_err("the second CA is not trusted without the cross-signed certificate");
         check(&format!("{}{cross_signed}", issued.certificate)).unwrap();
     }
 
     #[test]
-    fn names_that_no_certificate_can_have_are_refused() {
+    fn invalid_certificate_names_are_rejected() {
         let long = "a".repeat(65);
-        let error = authority().issue_to_user(&long, at(1), 30).unwrap_err();
-        assert_eq!(error, AuthorityError::NameTooLong(long));
-        assert!(authority().issue_to_node("demo", &["ü".to_owned()], at(1), 30).is_err());
-        assert!(Authority::new("demo", Timestamp::MAX, 1).is_err());
-        assert!(Authority::new("demo", NOW, 1).is_ok());
+        let error = new_ca().issue_to_user(&long, at(1), 30).unwrap_err();
+        assert_eq!(error, CaError::NameTooLong(long));
+        assert!(new_ca().issue_to_node("demo", &["ü".to_owned()], at(1), 30).is_err());
+        assert!(Ca::new("demo", Timestamp::MAX, 1).is_err());
+        assert!(Ca::new("demo", NOW, 1).is_ok());
     }
 }

@@ -27,7 +27,7 @@ use crate::queue::Queue;
 const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// How long the operator waits for the kinds that a version 0.1.0 installation has no CRD or RBAC permission for.
-const NEWER_KINDS_PATIENCE: Duration = Duration::from_secs(10);
+const NEWER_KINDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All objects of one kind in the watched namespaces. Clones share the objects.
 #[derive(Debug, Clone)]
@@ -64,7 +64,7 @@ pub(crate) struct Caches {
     pub(crate) network_policies: Cache<NetworkPolicy>,
     pub(crate) disruption_budgets: Cache<PodDisruptionBudget>,
     pub(crate) pods: Cache<Pod>,
-    pub(crate) claims: Cache<PersistentVolumeClaim>,
+    pub(crate) pvcs: Cache<PersistentVolumeClaim>,
 }
 
 /// The work queues that watch events are added to.
@@ -101,27 +101,27 @@ impl Watches<'_> {
                 queues.users.push(key);
             }),
             topics: self.watch(false, |topic: &KafkaTopic, queues| queues.topics.push(topic.cluster())),
-            stateful_sets: self.watch_part::<StatefulSet>(),
-            services: self.watch_part::<Service>(),
-            config_maps: self.watch_part::<ConfigMap>(),
+            stateful_sets: self.watch_owned::<StatefulSet>(),
+            services: self.watch_owned::<Service>(),
+            config_maps: self.watch_owned::<ConfigMap>(),
             certificates: self.watch(true, |secret: &Secret, queues| {
-                if let Some(key) = part_of(secret) {
+                if let Some(key) = owning_cluster(secret) {
                     queues.clusters.push(key.clone());
                     queues.users.push(key);
                 }
             }),
-            service_accounts: self.watch_part::<ServiceAccount>(),
-            network_policies: self.watch_part::<NetworkPolicy>(),
-            disruption_budgets: self.watch_part::<PodDisruptionBudget>(),
-            pods: self.watch_part::<Pod>(),
-            claims: self.watch_part::<PersistentVolumeClaim>(),
+            service_accounts: self.watch_owned::<ServiceAccount>(),
+            network_policies: self.watch_owned::<NetworkPolicy>(),
+            disruption_budgets: self.watch_owned::<PodDisruptionBudget>(),
+            pods: self.watch_owned::<Pod>(),
+            pvcs: self.watch_owned::<PersistentVolumeClaim>(),
         };
         caches.wait().await?;
         Ok(caches)
     }
 
     /// Watches objects that belong to a cluster, identified by their label.
-    fn watch_part<K>(&self) -> Cache<K>
+    fn watch_owned<K>(&self) -> Cache<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone
@@ -132,7 +132,7 @@ impl Watches<'_> {
             + 'static,
     {
         self.watch(true, |object: &K, queues| {
-            if let Some(key) = part_of(object) {
+            if let Some(key) = owning_cluster(object) {
                 queues.clusters.push(key);
             }
         })
@@ -142,7 +142,7 @@ impl Watches<'_> {
     fn watch_secrets(&self, users: Cache<KafkaUser>) -> Cache<PartialObjectMeta<Secret>> {
         self.watch(false, move |secret: &PartialObjectMeta<Secret>, queues| {
             let (namespace, name) = (secret.namespace(), secret.name_any());
-            let following = users.filter(|user| user.namespace() == namespace && user.follows_secret(&name));
+            let following = users.filter(|user| user.namespace() == namespace && user.uses_secret(&name));
             following.iter().for_each(|user| queues.users.push(user.cluster()));
         })
     }
@@ -189,7 +189,7 @@ impl Watches<'_> {
         if only_ours {
             config = config.labels(&format!("{MANAGED_BY_LABEL}={MANAGER}"));
         }
-        let events = watch(api, config).default_backoff().modify(forget_the_unread).reflect(writer);
+        let events = watch(api, config).default_backoff().modify(strip_unused_metadata).reflect(writer);
         let (queues, cached) = (self.queues.clone(), reader.clone());
         let follow = async move {
             tokio::pin!(events);
@@ -216,13 +216,13 @@ impl Watches<'_> {
 }
 
 /// Returns the cluster that an object belongs to.
-fn part_of(object: &impl ResourceExt) -> Option<ClusterKey> {
+fn owning_cluster(object: &impl ResourceExt) -> Option<ClusterKey> {
     let name = object.labels().get(CLUSTER_LABEL)?;
     Some(ClusterKey::new(object.namespace().unwrap_or_default(), name))
 }
 
 /// Removes metadata that the operator never reads. For a small resource, it is larger than the rest of the object.
-fn forget_the_unread<K: Resource<DynamicType = ()>>(object: &mut K) {
+fn strip_unused_metadata<K: Resource<DynamicType = ()>>(object: &mut K) {
     let metadata = object.meta_mut();
     metadata.managed_fields = None;
     if K::metadata_api() {
@@ -246,11 +246,11 @@ impl Caches {
             ready(&self.network_policies),
             ready(&self.disruption_budgets),
             ready(&self.pods),
-            ready(&self.claims),
+            ready(&self.pvcs),
         )?;
         let newer =
             async { futures::try_join!(ready(&self.users), ready(&self.secrets), ready(&self.certificates)) };
-        match tokio::time::timeout(NEWER_KINDS_PATIENCE, newer).await {
+        match tokio::time::timeout(NEWER_KINDS_TIMEOUT, newer).await {
             Ok(result) => drop(result?),
             Err(_) => {
                 tracing::warn!("cannot watch KafkaUsers or Secrets; continuing without them")

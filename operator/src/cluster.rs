@@ -1,8 +1,7 @@
-//! One cluster: observe -> validate -> roll -> build -> apply -> evict and grow -> status.
+//! Reconciles one KafkaCluster: observe, validate, plan, apply, report the status.
 //!
-//! Only `observe`, `apply`, `claims`, `evict`, `view::look` and what is in this file touch a client or a cache; everything
-//! decided is decided in pure functions. All progress is read back, so an operator that is killed at any point resumes at the
-//! next pass.
+//! `validate`, `plan`, `resources` and `status` are pure. Only `observe`, `apply` and `certificates` hold a client, and `reconcile`
+//! calls all stages. Progress is read back from the cluster, so an operator that is killed resumes at the next reconcile.
 
 pub(crate) mod apply;
 pub(crate) mod certificates;
@@ -26,26 +25,27 @@ use self::plan::external_access::Addresses;
 use self::plan::roll;
 use self::plan::roll::Roll;
 pub(crate) use self::plan::roll::is_ready;
-use self::plan::scale_up::Growth;
+use self::plan::scale_up::ScalingPlan;
 use self::resources::Manifest;
-use self::validate::{Refusal, ValidatedCluster};
-use crate::conditions::{self, Outlook};
+use self::validate::{ValidatedCluster, ValidationError};
+use crate::conditions::{self, Health};
 use crate::crd::{CertificateStatus, ClusterStatus, KafkaCluster, Leaving, Plan};
 use crate::names::{ClusterKey, Role};
 use crate::operator::{Operator, is_paused};
-use crate::queue::Again;
+use crate::queue::Requeue;
 use crate::report::{self, ReportError};
 
-/// How soon a cluster of several nodes is looked at again while it is not as it should be.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// How soon it is looked at again at the earliest, and for how much of the time at most.
-const LOOK_AGAIN_MIN: Duration = Duration::from_millis(200);
-const LOOKS_SHARE_MAX: u32 = 10;
+/// Delay between reconciles while a cluster with several nodes does not match its spec.
+const REQUEUE_DELAY: Duration = Duration::from_secs(1);
+/// Lower bound of that delay, for clusters that reconcile quickly.
+const REQUEUE_DELAY_MIN: Duration = Duration::from_millis(200);
+/// The delay is this multiple of the reconcile's duration, within the two bounds above.
+const REQUEUE_DELAY_FACTOR: u32 = 10;
 
-/// Why a pass over a cluster found nothing, or could not be reported. The variant's name is the metric's label.
+/// Why a cluster could not be observed, or its status could not be written.
 #[derive(Debug, Error)]
 pub(crate) enum ClusterError {
-    #[error("read what there is of the cluster: {0}")]
+    #[error("cannot read the objects of the cluster: {0}")]
     List(#[from] Box<kube::Error>),
     #[error(transparent)]
     Report(#[from] ReportError),
@@ -60,29 +60,29 @@ impl ClusterError {
     }
 }
 
-/// What a pass learned, to be reported.
-struct Finding {
-    outlook: Outlook,
-    again: Again,
+/// The result of a reconcile, from which the status is built.
+struct ReconcileOutcome {
+    health: Health,
+    requeue: Requeue,
     cluster_id: Option<String>,
     validated: Option<ValidatedCluster>,
-    growth: Option<Growth>,
-    /// Brokers that leave; what is said with `growth`.
+    scaling: Option<ScalingPlan>,
+    /// Brokers that are being removed. Valid only if `scaling` is set.
     leaving: Option<Leaving>,
-    /// What is about to happen; what is said with `growth`.
+    /// The changes that the operator will make next.
     plan: Option<Plan>,
-    /// Absent where nobody has looked at them.
+    /// `None` if the certificates were not checked.
     certificates: Option<Vec<CertificateStatus>>,
 }
 
-impl Finding {
-    fn new(outlook: Outlook, again: Again) -> Self {
+impl ReconcileOutcome {
+    fn new(health: Health, requeue: Requeue) -> Self {
         Self {
-            outlook,
-            again,
+            health,
+            requeue,
             cluster_id: None,
             validated: None,
-            growth: None,
+            scaling: None,
             leaving: None,
             plan: None,
             certificates: None,
@@ -90,96 +90,105 @@ impl Finding {
     }
 }
 
-/// One pass over the cluster `key`.
-pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Again, ClusterError> {
+/// Reconciles the cluster `key` once.
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ClusterError> {
     let Some(cluster) = operator.caches.clusters.get(&key.namespace, &key.name) else {
         forget(operator, key);
-        return Ok(Again::Never);
+        return Ok(Requeue::Never);
     };
-    // What the cluster owns is deleted by Kubernetes, volumes included where the spec says so.
+    // Kubernetes deletes the objects that the cluster owns, including the PVCs if `deleteClaims` is set.
     if cluster.metadata.deletion_timestamp.is_some() {
-        return Ok(Again::Never);
+        return Ok(Requeue::Never);
     }
     if is_paused(&*cluster) {
         let mut status = cluster.status.clone().unwrap_or_default();
         status.conditions =
             conditions::paused(&status.conditions, cluster.metadata.generation, Timestamp::now());
         report::status(operator, &*cluster, status, None).await?;
-        return Ok(Again::Never);
+        return Ok(Requeue::Never);
     }
     let mut observed = observe::observe(&operator.caches, key, &cluster.spec);
     if observed.stateful_sets.is_empty() {
-        observed.read_claims(&operator.client, key).await.map_err(Box::new)?;
+        observed.read_pvcs(&operator.client, key).await.map_err(Box::new)?;
     }
-    observed.read_requests(&operator.client, key, &cluster).await.map_err(Box::new)?;
+    observed.read_uncached(&operator.client, key, &cluster).await.map_err(Box::new)?;
     let layout = observed.layout(&cluster.spec.listeners);
     let validated = validate::validate(&cluster, &operator.options.broker_image, layout);
-    let finding = match validated.and_then(|validated| may_take_up(validated, &observed)) {
-        Err(refusal) => refused(operator, &refusal, &cluster, &observed).await,
-        Ok(validated) => reconcile::realise(operator, &cluster, validated, &observed).await,
+    let outcome = match validated.and_then(|validated| check_adoption(validated, &observed)) {
+        Err(error) => reconcile_invalid(operator, &error, &cluster, &observed).await,
+        Ok(validated) => reconcile::reconcile_valid(operator, &cluster, validated, &observed).await,
     };
-    let again = finding.again;
-    let outlook = finding.outlook.clone();
-    let offer = finding.growth.as_ref().and_then(status::offer);
-    let status = status_of(&cluster, &observed, finding);
-    report::status(operator, &*cluster, status, Some(&outlook)).await?;
+    let requeue = outcome.requeue;
+    let health = outcome.health.clone();
+    let offer = outcome.scaling.as_ref().and_then(status::offer);
+    let status = build_status(&cluster, &observed, outcome);
+    report::status(operator, &*cluster, status, Some(&health)).await?;
     report::offer(operator, &cluster, offer).await;
-    Ok(again)
+    Ok(requeue)
 }
 
-/// The gate before volumes that an earlier cluster of this name left.
-fn may_take_up(cluster: ValidatedCluster, observed: &ObservedCluster) -> Result<ValidatedCluster, Refusal> {
+/// Rejects a new cluster that does not match the PVCs of an earlier cluster with the same name.
+fn check_adoption(
+    cluster: ValidatedCluster,
+    observed: &ObservedCluster,
+) -> Result<ValidatedCluster, ValidationError> {
     if observed.nodes() == 0 {
-        validate::may_take_up(&cluster, |role| observed.volumes(role))?;
+        validate::check_adoption(&cluster, |role| observed.volumes(role))?;
     }
     Ok(cluster)
 }
 
-/// Says what is wrong with the spec, and looks after what there is already.
-async fn refused(
+/// Reports an invalid spec, and maintains the existing PVCs, disruption budgets and certificates.
+async fn reconcile_invalid(
     operator: &Operator,
-    refusal: &Refusal,
+    error: &ValidationError,
     cluster: &KafkaCluster,
     observed: &ObservedCluster,
-) -> Finding {
-    let outlook = Outlook::refused(refusal.reason(), refusal.to_string());
+) -> ReconcileOutcome {
+    let health = Health::rejected(error.reason(), error.to_string());
     let cluster_id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
-    let kept = pvcs::keep(&operator.client, cluster, observed).await;
-    let budgets = keep_budgets(operator, cluster, observed).await;
-    let certified = certificates::reconcile::keep(operator, cluster, observed).await;
-    let again = kept.and(budgets).and_then(|again| Ok(again.within(certified?))).unwrap_or_else(|error| {
-        let (name, namespace) = (cluster.name_any(), cluster.namespace());
-        tracing::warn!(name, namespace, %error, "what a refused spec leaves to do was not done");
-        operator.metrics.failed("cluster", error.reason());
-        Again::Backoff
-    });
-    Finding { cluster_id, ..Finding::new(outlook, again) }
+    let retained = pvcs::retain_on_deletion(&operator.client, cluster, observed).await;
+    let budgets = update_budgets(operator, cluster, observed).await;
+    let renewal = certificates::reconcile::renew_existing(operator, cluster, observed).await;
+    let requeue =
+        retained.and(budgets).and_then(|requeue| Ok(requeue.within(renewal?))).unwrap_or_else(|error| {
+            let (name, namespace) = (cluster.name_any(), cluster.namespace());
+            tracing::warn!(name, namespace, %error, "cannot maintain a cluster with an invalid spec");
+            operator.metrics.record_failure("cluster", error.reason());
+            Requeue::Backoff
+        });
+    ReconcileOutcome { cluster_id, ..ReconcileOutcome::new(health, requeue) }
 }
 
-/// Keeps the disruption budgets what the cluster says, without a word from the spec: node drains go by them.
-async fn keep_budgets(
+/// Updates the disruption budgets from the state of the cluster, without using the spec. Node drains depend on them.
+async fn update_budgets(
     operator: &Operator,
     cluster: &KafkaCluster,
     observed: &ObservedCluster,
-) -> Result<Again, ApplyError> {
+) -> Result<Requeue, ApplyError> {
     if observed.nodes() <= 1 {
-        return Ok(Again::Never);
+        return Ok(Requeue::Never);
     }
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let pods = roll::pods(observed).unwrap_or_default();
-    let view =
-        reconcile::ask(operator, &key, observed.replicas(Role::Broker), &pods).await.and_then(Result::ok);
+    let view = reconcile::describe(operator, &key, observed.replicas(Role::Broker), &pods)
+        .await
+        .and_then(Result::ok);
     let budget = roll::budget(view.as_ref(), &pods, &Roll::Settled, false);
     let uid = cluster.uid().unwrap_or_default();
     for role in observed.stateful_sets.keys() {
         let manifest = resources::disruption_budget((&key, &uid), *role, budget);
         apply_one(operator, &key, observed, &manifest).await?;
     }
-    let is_calm = view.is_some_and(|view| view.spares_any());
-    Ok(Again::After(if is_calm { operator.options.drift_interval } else { LOOK_AGAIN }))
+    let is_settled = view.is_some_and(|view| view.can_stop_any_node());
+    Ok(Requeue::After(if is_settled { operator.options.drift_interval } else { REQUEUE_DELAY }))
 }
 
-fn status_of(cluster: &KafkaCluster, observed: &ObservedCluster, finding: Finding) -> ClusterStatus {
+fn build_status(
+    cluster: &KafkaCluster,
+    observed: &ObservedCluster,
+    outcome: ReconcileOutcome,
+) -> ClusterStatus {
     let before = cluster.status.clone().unwrap_or_default();
     let generation = cluster.metadata.generation;
     let now = Timestamp::now();
@@ -187,22 +196,22 @@ fn status_of(cluster: &KafkaCluster, observed: &ObservedCluster, finding: Findin
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let selector: Vec<_> =
         key.selector(Role::Broker).into_iter().map(|(label, value)| format!("{label}={value}")).collect();
-    let mut conditions = finding.outlook.conditions(&before.conditions, generation, now);
-    match &finding.growth {
-        Some(growth) => conditions.push(status::balanced(growth, &before.conditions, generation, now)),
+    let mut conditions = outcome.health.conditions(&before.conditions, generation, now);
+    match &outcome.scaling {
+        Some(scaling) => conditions.push(status::balanced(scaling, &before.conditions, generation, now)),
         None => conditions.extend(conditions::find(&before.conditions, status::BALANCED).cloned()),
     }
     ClusterStatus {
         observed_generation: generation,
         conditions,
-        cluster_id: finding.cluster_id,
-        listeners: finding.validated.as_ref().map_or(before.listeners, |cluster| {
-            resources::bootstrap_servers(cluster, &Addresses::of(cluster, observed))
+        cluster_id: outcome.cluster_id,
+        listeners: outcome.validated.as_ref().map_or(before.listeners, |cluster| {
+            resources::bootstrap_servers(cluster, &Addresses::new(cluster, observed))
         }),
         label_selector: Some(selector.join(",")),
-        leaving: if finding.growth.is_some() { finding.leaving } else { before.leaving },
-        plan: finding.plan,
-        certificates: finding.certificates.unwrap_or(before.certificates),
+        leaving: if outcome.scaling.is_some() { outcome.leaving } else { before.leaving },
+        plan: outcome.plan,
+        certificates: outcome.certificates.unwrap_or(before.certificates),
         brokers: count.existing,
         ready_brokers: count.ready,
     }
@@ -215,10 +224,10 @@ async fn apply_one(
     manifest: &Manifest,
 ) -> Result<bool, ApplyError> {
     let cached = observed.objects.get(&(manifest.kind, manifest.name.clone()));
-    apply::apply(&operator.client, key, manifest, cached, &operator.normalised).await
+    apply::apply(&operator.client, key, manifest, cached, &operator.apply_tracker).await
 }
 
 fn forget(operator: &Operator, key: &ClusterKey) {
     operator.sessions.close(key);
-    operator.normalised.forget(key);
+    operator.apply_tracker.remove_cluster(key);
 }

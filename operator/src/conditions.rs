@@ -11,26 +11,26 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// The state of a resource after one reconcile.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outlook {
+pub(crate) enum Health {
     /// The resource matches its spec.
     Ready { message: String },
     /// The resource matches its spec, but is degraded for the given reason.
-    ReadyBut { message: String, reason: &'static str, concern: String },
+    ReadyWithWarning { message: String, reason: &'static str, warning: String },
     /// The resource is converging to its spec and needs no user action.
     Progressing { reason: &'static str, message: String },
     /// The spec was rejected. The user must change it, or an object that it refers to.
-    Refused { reason: String, message: String },
+    Rejected { reason: String, message: String },
     /// An operation failed and will be retried.
     Failing { reason: String, message: String },
 }
 
-impl Outlook {
+impl Health {
     pub(crate) fn progressing(reason: &'static str, message: impl Into<String>) -> Self {
         Self::Progressing { reason, message: message.into() }
     }
 
-    pub(crate) fn refused(reason: impl Into<String>, message: impl Into<String>) -> Self {
-        Self::Refused { reason: reason.into(), message: message.into() }
+    pub(crate) fn rejected(reason: impl Into<String>, message: impl Into<String>) -> Self {
+        Self::Rejected { reason: reason.into(), message: message.into() }
     }
 
     pub(crate) fn failing(reason: impl Into<String>, message: impl Into<String>) -> Self {
@@ -38,11 +38,11 @@ impl Outlook {
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        matches!(self, Self::Ready { .. } | Self::ReadyBut { .. })
+        matches!(self, Self::Ready { .. } | Self::ReadyWithWarning { .. })
     }
 
     pub(crate) fn is_failing(&self) -> bool {
-        matches!(self, Self::Failing { .. } | Self::Refused { .. })
+        matches!(self, Self::Failing { .. } | Self::Rejected { .. })
     }
 
     /// Builds the conditions. A condition whose status is unchanged keeps its transition time.
@@ -53,7 +53,7 @@ impl Outlook {
         now: Timestamp,
     ) -> Vec<Condition> {
         let make = |kind: &str, status: bool, reason: &str, message: &str| {
-            one(before, kind, status, (reason, message), (generation, now))
+            condition(before, kind, status, (reason, message), (generation, now))
         };
         match self {
             Self::Ready { message } => vec![
@@ -61,7 +61,7 @@ impl Outlook {
                 make("Progressing", false, "Settled", "the resource matches its spec"),
                 make("Degraded", false, "AsExpected", ""),
             ],
-            Self::ReadyBut { message, reason, concern: warning } => vec![
+            Self::ReadyWithWarning { message, reason, warning } => vec![
                 make("Ready", true, "Ready", message),
                 make("Progressing", false, "Settled", "the resource matches its spec"),
                 make("Degraded", true, reason, warning),
@@ -71,9 +71,14 @@ impl Outlook {
                 make("Progressing", true, reason, message),
                 make("Degraded", false, "AsExpected", ""),
             ],
-            Self::Refused { reason, message } => vec![
+            Self::Rejected { reason, message } => vec![
                 make("Ready", false, reason, message),
-                make("Progressing", false, reason, "waiting for a change to the spec or to an object that it refers to"),
+                make(
+                    "Progressing",
+                    false,
+                    reason,
+                    "waiting for a change to the spec or to an object that it refers to",
+                ),
                 make("Degraded", true, reason, message),
                 make("Stalled", true, reason, message),
             ],
@@ -87,7 +92,7 @@ impl Outlook {
 }
 
 /// Builds one condition. It keeps its previous transition time if its status is unchanged.
-pub(crate) fn one(
+pub(crate) fn condition(
     before: &[Condition],
     kind: &str,
     status: bool,
@@ -101,7 +106,7 @@ pub(crate) fn one(
         type_: kind.to_owned(),
         status: status.to_owned(),
         reason: reason.to_owned(),
-        message: clip(message),
+        message: truncate(message),
         observed_generation: generation,
         last_transition_time: transition_time.unwrap_or(Time(now)),
     }
@@ -134,7 +139,7 @@ pub(crate) fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Co
     conditions.iter().find(|condition| condition.type_ == kind)
 }
 
-fn clip(message: &str) -> String {
+fn truncate(message: &str) -> String {
     let end = (0..=message.len().min(MESSAGE_BYTES_MAX))
         .rev()
         .find(|at| message.is_char_boundary(*at))
@@ -152,9 +157,9 @@ mod tests {
 
     #[test]
     fn the_transition_time_moves_only_with_the_status() {
-        let waiting = Outlook::progressing("BrokersStarting", "0 of 1");
+        let waiting = Health::progressing("BrokersStarting", "0 of 1");
         let first = waiting.conditions(&[], Some(1), at(10));
-        let second = Outlook::refused("Bad", "no").conditions(&first, Some(2), at(20));
+        let second = Health::rejected("Bad", "no").conditions(&first, Some(2), at(20));
         assert_eq!(find(&second, "Stalled").unwrap().status, "True");
         assert!(find(&waiting.conditions(&second, Some(3), at(30)), "Stalled").is_none());
         let time = |conditions: &[Condition], kind| find(conditions, kind).unwrap().last_transition_time.0;
@@ -164,8 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_resource_keeps_what_was_known() {
-        let ready = Outlook::Ready { message: String::new() }.conditions(&[], Some(1), at(10));
+    fn paused_resource_keeps_its_previous_conditions() {
+        let ready = Health::Ready { message: String::new() }.conditions(&[], Some(1), at(10));
         let paused = paused(&ready, Some(2), at(20));
         assert_eq!(find(&paused, "Ready").unwrap().status, "True");
         assert_eq!(find(&paused, "Progressing").unwrap().reason, "Paused");
@@ -174,7 +179,7 @@ mod tests {
 
     #[test]
     fn long_messages_are_cut_between_characters() {
-        assert_eq!(clip(&"ä".repeat(4000)).len(), 4096);
-        assert_eq!(clip("short"), "short");
+        assert_eq!(truncate(&"ä".repeat(4000)).len(), 4096);
+        assert_eq!(truncate("short"), "short");
     }
 }

@@ -24,8 +24,8 @@ pub(crate) use schema::ConfigValue;
 pub(crate) use security::{AuthenticationType, CertificateStatus, ClusterCa, IssuerRef};
 pub(crate) use topic::{DeletionPolicy, KafkaTopic, TopicStatus};
 pub(crate) use user::{
-    Acl, AclOperation, AclPatternType, AclResource, AclResourceType, AclType, KafkaUser, Quotas,
-    SecretKeyRef, UserAuthentication, UserAuthenticationType, UserStatus, Written,
+    Acl, AclOperation, AclPatternType, AclResource, AclResourceType, AclType, KafkaUser, ManagedEntries,
+    Quotas, SecretKeyRef, UserAuthentication, UserAuthenticationType, UserStatus,
 };
 
 use crate::names::ClusterKey;
@@ -72,7 +72,7 @@ impl KafkaUser {
     }
 
     /// Returns true if the Secret `name` in the user's namespace is the user's own Secret or holds its password.
-    pub(crate) fn follows_secret(&self, name: &str) -> bool {
+    pub(crate) fn uses_secret(&self, name: &str) -> bool {
         let password = self.spec.authentication.as_ref().and_then(|it| it.password.as_ref());
         self.metadata.name.as_deref() == Some(name)
             || password.is_some_and(|password| password.value_from.secret_key_ref.name == name)

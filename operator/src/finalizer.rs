@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use crate::crd::{KafkaTopic, KafkaUser};
 use crate::operator::Operator;
-use crate::report::told;
+use crate::report::error_message;
 
 const NOT_FOUND: u16 = 404;
 const CONFLICT: u16 = 409;
@@ -36,7 +36,7 @@ impl Finalized for KafkaUser {
 
 /// An error while updating the finalizers of a resource.
 #[derive(Debug, Error)]
-#[error("change the finalizers of {name}: {}", told(source))]
+#[error("change the finalizers of {name}: {}", error_message(source))]
 pub(crate) struct FinalizerError {
     name: String,
     source: Box<kube::Error>,

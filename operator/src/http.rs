@@ -23,7 +23,7 @@ impl Readiness {
         self.0.store(ready, Ordering::Relaxed);
     }
 
-    fn answer(&self) -> (StatusCode, &'static str) {
+    fn response(&self) -> (StatusCode, &'static str) {
         if self.0.load(Ordering::Relaxed) {
             (StatusCode::OK, "ready\n")
         } else {
@@ -41,7 +41,7 @@ pub(crate) async fn serve(
 ) {
     let pages = Router::new()
         .route("/livez", get(|| async { "alive\n" }))
-        .route("/readyz", get(move || async move { readiness.answer() }))
+        .route("/readyz", get(move || async move { readiness.response() }))
         .route(
             "/metrics",
             get(move || async move { metrics.text().map_err(|_| StatusCode::INTERNAL_SERVER_ERROR) }),

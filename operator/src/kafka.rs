@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Admin, Options, Security};
 
-use crate::ca::Authority;
+use crate::ca::Ca;
 use crate::cluster::certificates::{files, plan};
 use crate::names::{ClusterKey, MANAGER};
 
@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// Validity of the operator's certificate. A new one is issued after `RENEW_AFTER`.
 const VALID_DAYS: u32 = 30;
-const USED_MAX: SignedDuration = SignedDuration::from_hours(24 * 20);
+const RENEW_AFTER: SignedDuration = SignedDuration::from_hours(24 * 20);
 
 /// The admin clients of the clusters that have topics or several nodes.
 #[derive(Debug)]
@@ -35,12 +35,12 @@ struct Session {
     admin: Arc<Admin>,
     /// The resource version of the CA Secret that signed the operator's certificate, and the time to renew that certificate.
     /// `None` for plaintext.
-    certified: Option<(Option<String>, Timestamp)>,
+    certificate: Option<(Option<String>, Timestamp)>,
 }
 
 impl Session {
-    fn fits(&self, ca: Option<&Secret>) -> bool {
-        match (&self.certified, ca) {
+    fn is_current(&self, ca: Option<&Secret>) -> bool {
+        match (&self.certificate, ca) {
             (None, None) => true,
             (Some((version, until)), Some(secret)) => {
                 *version == secret.resource_version() && Timestamp::now() < *until
@@ -62,15 +62,10 @@ impl Sessions {
 
     /// Returns the admin client of a cluster whose brokers are currently at `addresses`. `ca` is the cluster's CA Secret if the
     /// nodes use TLS.
-    pub(crate) fn admin(
-        &self,
-        key: &ClusterKey,
-        addresses: Vec<String>,
-        ca: Option<&Secret>,
-    ) -> Arc<Admin> {
+    pub(crate) fn admin(&self, key: &ClusterKey, addresses: Vec<String>, ca: Option<&Secret>) -> Arc<Admin> {
         let addresses = self.address_override.clone().map_or(addresses, |address| vec![address]);
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        let session = match sessions.remove(key).filter(|session| session.fits(ca)) {
+        let session = match sessions.remove(key).filter(|session| session.is_current(ca)) {
             Some(session) => session,
             None => self.connect(key, ca),
         };
@@ -84,7 +79,7 @@ impl Sessions {
     }
 
     fn connect(&self, key: &ClusterKey, ca: Option<&Secret>) -> Session {
-        let security = ca.map(certified).transpose().unwrap_or_else(|error| {
+        let security = ca.map(tls_security).transpose().unwrap_or_else(|error| {
             tracing::warn!(cluster = %key, error, "cannot issue the operator's client certificate");
             None
         });
@@ -96,17 +91,17 @@ impl Sessions {
             ..Options::default()
         };
         let admin = Admin::new([], options).with_address_override(self.address_override.clone());
-        let until = Timestamp::now().saturating_add(USED_MAX).unwrap_or(Timestamp::MAX);
+        let until = Timestamp::now().saturating_add(RENEW_AFTER).unwrap_or(Timestamp::MAX);
         let certificate = ca.map(|secret| (secret.resource_version(), until));
-        Session { admin: Arc::new(admin), certified: certificate }
+        Session { admin: Arc::new(admin), certificate }
     }
 }
 
 /// Issues a certificate for the operator and returns the TLS settings that use it.
-fn certified(secret: &Secret) -> Result<Security, String> {
+fn tls_security(secret: &Secret) -> Result<Security, String> {
     let files = files(secret);
     let file = |name: &str| files.get(name).map(String::as_str).unwrap_or_default();
-    let issued = Authority::from_pem(file(plan::AUTHORITY), file(plan::AUTHORITY_KEY))
+    let issued = Ca::from_pem(file(plan::CA_CERTIFICATE), file(plan::CA_KEY))
         .and_then(|ca| ca.issue_to_node(MANAGER, &[], Timestamp::now(), VALID_DAYS))
         .map_err(|error| error.to_string())?;
     let keys = [

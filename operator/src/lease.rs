@@ -20,7 +20,7 @@ use kube::{Api, Client};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::names::MANAGER;
-use crate::report::told;
+use crate::report::error_message;
 
 const CONFLICT: u16 = 409;
 /// Timeout of one attempt to acquire the Lease.
@@ -35,7 +35,7 @@ pub(crate) struct Candidate {
 }
 
 /// The last observed version of another holder's Lease, and the time since which it is unchanged.
-struct Sighting {
+struct ObservedLease {
     version: Option<String>,
     since: Instant,
 }
@@ -55,14 +55,14 @@ impl Candidate {
     /// Waits until this process holds the Lease. After an attempt that does not acquire it, calls `reached` with whether the API
     /// server responded.
     pub(crate) async fn acquire(&self, reached: impl Fn(bool)) -> Lease {
-        let mut observed = Sighting { version: None, since: Instant::now() };
+        let mut observed = ObservedLease { version: None, since: Instant::now() };
         loop {
             match timeout(ATTEMPT_TIMEOUT, self.attempt(&mut observed)).await {
                 Ok(Ok(Some(lease))) => return lease,
                 Ok(Ok(None)) => reached(true),
                 Ok(Err(error)) => {
                     reached(false);
-                    tracing::warn!(error = told(&error), "cannot read or acquire the Lease");
+                    tracing::warn!(error = error_message(&error), "cannot read or acquire the Lease");
                 }
                 Err(_) => {
                     reached(false);
@@ -94,9 +94,11 @@ impl Candidate {
                 Ok(None) => match self.leases.get_opt(&self.name).await {
                     Ok(Some(found)) if self.is_ours(&found) => lease = found,
                     Ok(_) => return None,
-                    Err(error) => tracing::warn!(error = told(&error), "the Lease could not be read"),
+                    Err(error) => {
+                        tracing::warn!(error = error_message(&error), "the Lease could not be read")
+                    }
                 },
-                Err(error) => tracing::warn!(error = told(&error), "the Lease could not be renewed"),
+                Err(error) => tracing::warn!(error = error_message(&error), "the Lease could not be renewed"),
             }
             sleep(self.duration / 15).await;
         }
@@ -112,16 +114,17 @@ impl Candidate {
             spec.holder_identity = None;
         }
         if let Err(error) = self.leases.replace(&self.name, &params(), &lease).await {
-            tracing::warn!(error = told(&error), "the Lease could not be released");
+            tracing::warn!(error = error_message(&error), "the Lease could not be released");
         }
     }
 
-    async fn attempt(&self, observed: &mut Sighting) -> kube::Result<Option<Lease>> {
+    async fn attempt(&self, observed: &mut ObservedLease) -> kube::Result<Option<Lease>> {
         let Some(lease) = self.leases.get_opt(&self.name).await? else {
             return self.create().await;
         };
         if observed.version != lease.metadata.resource_version {
-            *observed = Sighting { version: lease.metadata.resource_version.clone(), since: Instant::now() };
+            *observed =
+                ObservedLease { version: lease.metadata.resource_version.clone(), since: Instant::now() };
         }
         let spec = lease.spec.as_ref();
         let is_free = spec.and_then(|spec| spec.holder_identity.as_deref()).is_none_or(str::is_empty);
@@ -136,17 +139,17 @@ impl Candidate {
     async fn create(&self) -> kube::Result<Option<Lease>> {
         let mut lease = Lease::default();
         lease.metadata.name = Some(self.name.clone());
-        lease.spec = Some(self.claim(None));
+        lease.spec = Some(self.holder_spec(None));
         or_none(self.leases.create(&params(), &lease).await)
     }
 
     /// Writes this process into `lease` as the holder. Returns `None` if the Lease was changed concurrently.
     async fn take(&self, mut lease: Lease) -> kube::Result<Option<Lease>> {
-        lease.spec = Some(self.claim(lease.spec.as_ref()));
+        lease.spec = Some(self.holder_spec(lease.spec.as_ref()));
         or_none(self.leases.replace(&self.name, &params(), &lease).await)
     }
 
-    fn claim(&self, before: Option<&LeaseSpec>) -> LeaseSpec {
+    fn holder_spec(&self, before: Option<&LeaseSpec>) -> LeaseSpec {
         let now = MicroTime(Timestamp::now());
         let same = before.filter(|spec| spec.holder_identity.as_deref() == Some(&self.identity));
         let transitions = before.and_then(|spec| spec.lease_transitions).unwrap_or(0);

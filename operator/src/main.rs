@@ -61,7 +61,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 async fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
         Command::Run(options) => {
-            log_in(options.log_format);
+            init_logging(options.log_format);
             run::run(*options).await
         }
         Command::Crds { write: None } => print_crds(),
@@ -70,7 +70,7 @@ async fn main() -> anyhow::Result<()> {
     }
 }
 
-fn log_in(format: LogFormat) {
+fn init_logging(format: LogFormat) {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match format {

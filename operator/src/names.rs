@@ -41,7 +41,7 @@ impl Role {
     pub(crate) const ALL: [Self; 2] = [Self::Broker, Self::Controller];
 
     /// Returns the role of the node `id`.
-    pub(crate) fn of(id: i32) -> Self {
+    pub(crate) fn from_node_id(id: i32) -> Self {
         if id < FIRST_CONTROLLER_ID { Self::Broker } else { Self::Controller }
     }
 
@@ -125,12 +125,12 @@ impl ClusterKey {
     }
 
     /// Returns the name of the external Service for one listener of a broker.
-    pub(crate) fn outer_service(&self, id: impl fmt::Display, listener: &str) -> String {
+    pub(crate) fn external_service(&self, id: impl fmt::Display, listener: &str) -> String {
         format!("{}-{listener}", self.broker(id))
     }
 
     /// Returns the PVC name of one volume of a node.
-    pub(crate) fn claim(&self, volume: i32, role: Role, id: impl fmt::Display) -> String {
+    pub(crate) fn pvc(&self, volume: i32, role: Role, id: impl fmt::Display) -> String {
         format!("{}-{}", volume_name(volume), self.pod(role, id))
     }
 
@@ -140,7 +140,7 @@ impl ClusterKey {
     }
 
     /// Returns the name of the Secret with the signing CA (`ca.crt` and `ca.key`). Only the operator reads it.
-    pub(crate) fn authority_secret(&self) -> String {
+    pub(crate) fn ca_secret(&self) -> String {
         format!("{}-ca", self.name)
     }
 
@@ -177,7 +177,7 @@ impl ClusterKey {
 
     /// Returns the labels of a PVC. They omit [`INSTANCE_LABEL`], because Argo CD would delete a PVC with that label after it
     /// outlives its cluster.
-    pub(crate) fn claim_labels(&self, role: Role) -> BTreeMap<String, String> {
+    pub(crate) fn pvc_labels(&self, role: Role) -> BTreeMap<String, String> {
         let mut labels = self.labels(role);
         labels.remove(INSTANCE_LABEL);
         labels

@@ -9,7 +9,7 @@ use milena_client::Admin;
 
 use crate::cache::{Caches, Queues};
 use crate::cli::RunOptions;
-use crate::cluster::apply::Normalised;
+use crate::cluster::apply::ApplyTracker;
 use crate::cluster::is_ready;
 use crate::cluster::plan::tls_migration::Encryption;
 use crate::crd::PAUSED;
@@ -18,7 +18,7 @@ use crate::metrics::Metrics;
 use crate::names::{ClusterKey, REPLICATION_PORT, Role};
 
 /// Maximum number of concurrent API server writes per cluster.
-const WRITES_AT_ONCE: usize = 16;
+const CONCURRENT_WRITES_MAX: usize = 16;
 
 pub(crate) struct Operator {
     pub(crate) client: Client,
@@ -28,7 +28,7 @@ pub(crate) struct Operator {
     /// True if the operator copies the zone label from nodes to pods.
     pub(crate) copies_zones: bool,
     pub(crate) sessions: Sessions,
-    pub(crate) normalised: Normalised,
+    pub(crate) apply_tracker: ApplyTracker,
     /// The reporter named in published Events.
     pub(crate) reporter: Reporter,
     pub(crate) metrics: Metrics,
@@ -39,8 +39,8 @@ impl Operator {
     /// names can still resolve to deleted pods.
     pub(crate) fn admin(&self, key: &ClusterKey, brokers: i32) -> Arc<Admin> {
         let pod = |id: i32| self.caches.pods.get(&key.namespace, &key.pod(Role::Broker, id));
-        let uses_tls = (0..brokers).filter_map(pod).any(|pod| Encryption::of_pod(&pod).is_spoken());
-        let ca = || self.caches.certificates.get(&key.namespace, &key.authority_secret());
+        let uses_tls = (0..brokers).filter_map(pod).any(|pod| Encryption::from_pod(&pod).connects_with_tls());
+        let ca = || self.caches.certificates.get(&key.namespace, &key.ca_secret());
         let address = |id: i32| {
             let pod = pod(id).filter(|pod| is_ready(pod))?;
             let ip = pod.status.as_ref()?.pod_ip.clone()?;
@@ -73,11 +73,11 @@ pub(crate) fn is_paused(resource: &impl Resource) -> bool {
 }
 
 /// Runs the futures with limited concurrency and yields their results.
-pub(crate) fn side_by_side<F: Future>(writes: Vec<F>) -> impl Stream<Item = F::Output> {
-    stream::iter(writes).buffer_unordered(WRITES_AT_ONCE)
+pub(crate) fn run_concurrently<F: Future>(writes: Vec<F>) -> impl Stream<Item = F::Output> {
+    stream::iter(writes).buffer_unordered(CONCURRENT_WRITES_MAX)
 }
 
 /// Runs all futures to completion and returns the first error, so that one failing resource does not block the others.
-pub(crate) async fn all<E, F: Future<Output = Result<(), E>>>(writes: Vec<F>) -> Result<(), E> {
-    side_by_side(writes).fold(Ok(()), |first: Result<(), E>, next| async { first.and(next) }).await
+pub(crate) async fn run_all<E, F: Future<Output = Result<(), E>>>(writes: Vec<F>) -> Result<(), E> {
+    run_concurrently(writes).fold(Ok(()), |first: Result<(), E>, next| async { first.and(next) }).await
 }

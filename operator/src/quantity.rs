@@ -22,7 +22,7 @@ pub(crate) fn bytes(text: &str) -> Option<f64> {
 }
 
 /// Formats a number of bytes for display, such as `3.4 GiB`.
-pub(crate) fn shown(bytes: u64) -> String {
+pub(crate) fn format_bytes(bytes: u64) -> String {
     let power = (0..BINARY.len() - 1).rev().find(|power| bytes >> (10 * power) > 0).unwrap_or(0);
     let value = bytes as f64 / 1024f64.powi(i32::try_from(power).unwrap_or(0));
     if power == 0 { format!("{bytes} bytes") } else { format!("{value:.1} {}B", BINARY[power]) }
@@ -33,8 +33,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_read_sizes_in_units() {
-        assert_eq!([0, 1023, 1536, 5 << 30].map(shown), ["0 bytes", "1023 bytes", "1.5 KiB", "5.0 GiB"]);
+    fn sizes_are_formatted_with_units() {
+        assert_eq!(
+            [0, 1023, 1536, 5 << 30].map(format_bytes),
+            ["0 bytes", "1023 bytes", "1.5 KiB", "5.0 GiB"]
+        );
     }
 
     #[test]

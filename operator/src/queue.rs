@@ -19,7 +19,7 @@ const IDLE: Duration = Duration::from_secs(3600);
 
 /// When to reconcile a key again if no event arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Again {
+pub(crate) enum Requeue {
     /// Only an event queues the key again.
     Never,
     After(Duration),
@@ -27,7 +27,7 @@ pub(crate) enum Again {
     Backoff,
 }
 
-impl Again {
+impl Requeue {
     /// Limits the requeue delay to at most `delay`. A backoff is not changed.
     pub(crate) fn within(self, delay: Duration) -> Self {
         match self {
@@ -75,7 +75,7 @@ impl Queue {
         }
     }
 
-    pub(crate) fn done(&self, key: &ClusterKey, requeue: Again) {
+    pub(crate) fn done(&self, key: &ClusterKey, requeue: Requeue) {
         self.state().finish(key, requeue, Instant::now());
         self.changed.notify_waiters();
     }
@@ -100,18 +100,18 @@ impl State {
         Ok(key)
     }
 
-    fn finish(&mut self, key: &ClusterKey, requeue: Again, now: Instant) {
+    fn finish(&mut self, key: &ClusterKey, requeue: Requeue, now: Instant) {
         self.running.remove(key);
         let delay = match requeue {
-            Again::Never => None,
-            Again::After(delay) => Some(delay),
-            Again::Backoff => {
+            Requeue::Never => None,
+            Requeue::After(delay) => Some(delay),
+            Requeue::Backoff => {
                 let failures = self.failures.entry(key.clone()).or_default();
                 *failures = failures.saturating_add(1);
                 Some(backoff(*failures))
             }
         };
-        if requeue != Again::Backoff {
+        if requeue != Requeue::Backoff {
             self.failures.remove(key);
         }
         if let Some(delay) = delay {
@@ -142,33 +142,33 @@ mod tests {
         queue.push(key("a"));
         queue.push(key("a"));
         assert!(queue.state().take(Instant::now()).is_err(), "a running key is not given to a second worker");
-        queue.done(&taken, Again::Never);
+        queue.done(&taken, Requeue::Never);
         assert_eq!(queue.next().await, key("a"));
-        queue.done(&taken, Again::Never);
+        queue.done(&taken, Requeue::Never);
         assert!(queue.state().due.is_empty());
     }
 
     #[tokio::test]
-    async fn failures_wait_longer_each_time_and_success_forgets_them() {
+    async fn backoff_grows_with_failures_and_resets_on_success() {
         let queue = Queue::default();
         let now = Instant::now();
         for expected in [500, 1000, 2000] {
             queue.state().due.clear();
-            queue.state().finish(&key("a"), Again::Backoff, now);
+            queue.state().finish(&key("a"), Requeue::Backoff, now);
             assert_eq!(queue.state().due[&key("a")], now + Duration::from_millis(expected));
         }
-        queue.state().finish(&key("a"), Again::Never, now);
+        queue.state().finish(&key("a"), Requeue::Never, now);
         assert!(queue.state().failures.is_empty());
         assert_eq!(backoff(40), BACKOFF_MAX);
     }
 
     #[tokio::test]
-    async fn an_event_is_not_delayed_by_a_later_look() {
+    async fn event_is_not_delayed_by_a_later_requeue() {
         let queue = Queue::default();
         queue.push(key("a"));
         let taken = queue.next().await;
         queue.push(key("a"));
-        queue.done(&taken, Again::After(Duration::from_secs(30)));
+        queue.done(&taken, Requeue::After(Duration::from_secs(30)));
         assert_eq!(queue.next().await, key("a"));
     }
 }

@@ -52,7 +52,7 @@ impl Spread {
 
     /// Returns the number of brokers to which Kafka assigns replicas of new topics. This includes fenced brokers, as long as one
     /// unfenced broker can be the leader.
-    pub(crate) fn open_to_new(&self) -> usize {
+    pub(crate) fn assignable_brokers(&self) -> usize {
         if self.racks.is_empty() { 0 } else { self.registered }
     }
 
@@ -131,7 +131,7 @@ impl Spread {
 
 /// Returns reassignments that balance the replicas across the brokers, for at most `MOVING_MAX` partitions. Partitions that are
 /// already moving are not changed.
-pub(crate) fn even_out(brokers: &BTreeMap<NodeId, BrokerView>, partitions: &[PartitionView]) -> Assignments {
+pub(crate) fn rebalance(brokers: &BTreeMap<NodeId, BrokerView>, partitions: &[PartitionView]) -> Assignments {
     let mut spread = Spread::new(brokers, partitions);
     let mut targets: Vec<_> = partitions.iter().map(PartitionView::target).collect();
     let mut moves = Assignments::new();

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use thiserror::Error;
 
-use crate::conditions::{self, Outlook, find};
+use crate::conditions::{self, Health, find};
 use crate::crd::{ClusterStatus, KafkaCluster, KafkaTopic, KafkaUser, TopicStatus, UserStatus};
 use crate::names::MANAGER;
 use crate::operator::Operator;
@@ -25,14 +25,14 @@ const NOT_FOUND: u16 = 404;
 
 /// An error while writing a status.
 #[derive(Debug, Error)]
-#[error("write the status of {name}: {}", told(source))]
+#[error("write the status of {name}: {}", error_message(source))]
 pub(crate) struct ReportError {
     name: String,
     source: Box<kube::Error>,
 }
 
 /// Returns the API server's error message, without the rest of its response.
-pub(crate) fn told(error: &kube::Error) -> String {
+pub(crate) fn error_message(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
@@ -87,21 +87,21 @@ pub(crate) async fn status<K: Reporting>(
     operator: &Operator,
     resource: &K,
     status: K::Status,
-    health: Option<&Outlook>,
+    health: Option<&Health>,
 ) -> Result<(), ReportError> {
     let before = resource.status().cloned().unwrap_or_default();
     if before != status {
         write(operator, resource, &status).await?;
     }
-    tell(operator, resource, before.conditions(), health).await;
+    publish_problem(operator, resource, before.conditions(), health).await;
     Ok(())
 }
 
 /// Updates only the conditions and the observed generation of a resource.
-pub(crate) async fn outlook<K: Reporting>(
+pub(crate) async fn health<K: Reporting>(
     operator: &Operator,
     resource: &K,
-    health: &Outlook,
+    health: &Health,
 ) -> Result<(), ReportError> {
     let before = resource.status().cloned().unwrap_or_default();
     let generation = resource.meta().generation;
@@ -114,7 +114,7 @@ pub(crate) async fn outlook<K: Reporting>(
 pub(crate) async fn wait<K: Reporting>(
     operator: &Operator,
     resource: &K,
-    health: &Outlook,
+    health: &Health,
 ) -> Result<(), ReportError> {
     let before = resource.status().cloned().unwrap_or_default();
     let generation = resource.meta().generation;
@@ -156,16 +156,17 @@ async fn write<K: Reporting>(
 }
 
 /// Publishes a warning Event when a rejection or a warning first appears or changes.
-async fn tell<K>(operator: &Operator, resource: &K, before: &[Condition], health: Option<&Outlook>)
+async fn publish_problem<K>(operator: &Operator, resource: &K, before: &[Condition], health: Option<&Health>)
 where
     K: Resource<DynamicType = ()>,
 {
     let (reason, message) = match health {
-        Some(Outlook::Refused { reason, message }) => (reason.as_str(), message),
-        Some(Outlook::ReadyBut { reason, concern: warning, .. }) => (*reason, warning),
+        Some(Health::Rejected { reason, message }) => (reason.as_str(), message),
+        Some(Health::ReadyWithWarning { reason, warning, .. }) => (*reason, warning),
         _ => return,
     };
-    let is_reported = find(before, "Degraded").is_some_and(|it| it.reason == reason && it.message == *message);
+    let is_reported =
+        find(before, "Degraded").is_some_and(|it| it.reason == reason && it.message == *message);
     if is_reported {
         return;
     }
@@ -184,14 +185,14 @@ pub(crate) async fn offer(operator: &Operator, cluster: &KafkaCluster, message: 
 }
 
 /// Publishes an Event for a topic that stays in Kafka although its resource is deleted.
-pub(crate) async fn kept(operator: &Operator, topic: &KafkaTopic) {
+pub(crate) async fn topic_kept(operator: &Operator, topic: &KafkaTopic) {
     let message =
         format!("Kafka keeps the topic {} and its records: delete.topic.enable is false", topic.topic());
     publish(operator, topic, EventType::Warning, ("TopicKept", &message)).await;
 }
 
 /// Publishes an Event for ACLs that stay in Kafka although the user's resource is deleted.
-pub(crate) async fn left_behind(operator: &Operator, user: &KafkaUser, message: &str) {
+pub(crate) async fn acls_kept(operator: &Operator, user: &KafkaUser, message: &str) {
     publish(operator, user, EventType::Warning, ("RulesKept", message)).await;
 }
 

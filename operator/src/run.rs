@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::cache::{Queues, Watches};
 use crate::cli::RunOptions;
-use crate::cluster::apply::Normalised;
+use crate::cluster::apply::ApplyTracker;
 use crate::cluster::apply::zone;
 use crate::http::{self, Readiness};
 use crate::kafka::Sessions;
@@ -26,7 +26,7 @@ use crate::lease::Candidate;
 use crate::metrics::Metrics;
 use crate::names::{ClusterKey, MANAGER};
 use crate::operator::Operator;
-use crate::queue::Again;
+use crate::queue::Requeue;
 use crate::shutdown;
 use crate::{cluster, topic, user};
 
@@ -36,7 +36,7 @@ const WORKERS: usize = 8;
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Read timeout for API server responses. It is the only way to detect a dead connection in the pool.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Read timeout for watches. It must outlast an idle watch, which the API server ends after 290 seconds and the watcher after
 /// 295.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
@@ -46,7 +46,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 struct Process {
     options: RunOptions,
     client: Client,
-    watching: Client,
+    watch_client: Client,
     metrics: Metrics,
     readiness: Readiness,
     stop: CancellationToken,
@@ -63,13 +63,13 @@ pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
     tracing::info!(address = %socket.local_addr()?, "serving metrics and health");
     tasks.spawn(http::serve(socket, metrics.clone(), readiness.clone(), stop.clone()));
     let config = Config::infer().await.context("find the API server")?;
-    let client = connect(&config, ANSWER_TIMEOUT)?;
+    let client = connect(&config, RESPONSE_TIMEOUT)?;
     let watch_client = connect(&config, WATCH_TIMEOUT)?;
     let lease = (options.namespace.as_str(), options.lease.as_str());
     let candidate = Candidate::new(client.clone(), lease, &options.identity, options.lease_duration);
     let acquired = stop.run_until_cancelled(candidate.acquire(|reached| readiness.set(reached))).await;
     let Some(lease) = acquired else { return Ok(()) };
-    let process = Process { options, client, watching: watch_client, metrics, readiness, stop, tasks };
+    let process = Process { options, client, watch_client, metrics, readiness, stop, tasks };
     let outcome = tokio::select! {
         outcome = process.lead() => outcome,
         // The Lease is lost, so all running work must stop immediately.
@@ -77,7 +77,7 @@ pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
     };
     let (client, options) = (process.client.clone(), process.options.clone());
     process.end().await;
-    shutdown::say(&client, &options).await;
+    shutdown::release_finalizers(&client, &options).await;
     candidate.release().await;
     outcome
 }
@@ -107,7 +107,7 @@ impl Process {
     async fn lead(&self) -> anyhow::Result<()> {
         tracing::info!(identity = self.options.identity, "leading");
         self.readiness.set(false);
-        self.metrics.lead(true);
+        self.metrics.set_leader(true);
         let started = self.stop.run_until_cancelled(self.operator()).await;
         // A shutdown also ends the watches, which is not a failure.
         let Some(operator) = started.filter(|_| !self.stop.is_cancelled()).transpose()? else {
@@ -128,7 +128,7 @@ impl Process {
     async fn operator(&self) -> anyhow::Result<Operator> {
         let queues = Arc::new(Queues::default());
         let watches = Watches {
-            client: self.watching.clone(),
+            client: self.watch_client.clone(),
             namespaces: self.options.scope.namespaces(),
             queues: queues.clone(),
             stop: self.stop.clone(),
@@ -138,7 +138,7 @@ impl Process {
             Reporter { controller: MANAGER.to_owned(), instance: Some(self.options.identity.clone()) };
         let copies_zones = match self.options.copy_zones {
             Some(copies) => copies,
-            None => zone::is_copied(&self.client).await.context("get the API server's version")?,
+            None => zone::needs_copying(&self.client).await.context("get the API server's version")?,
         };
         Ok(Operator {
             copies_zones,
@@ -146,7 +146,7 @@ impl Process {
             queues,
             reporter,
             sessions: Sessions::new(self.options.broker_address_override.clone()),
-            normalised: Normalised::default(),
+            apply_tracker: ApplyTracker::default(),
             client: self.client.clone(),
             options: self.options.clone(),
             metrics: self.metrics.clone(),
@@ -167,7 +167,7 @@ async fn work_on_clusters(operator: Arc<Operator>, stop: CancellationToken) {
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
         let started_at = Instant::now();
         let result = cluster::reconcile(&operator, &key).await;
-        operator.metrics.passed("cluster", started_at.elapsed());
+        operator.metrics.record_reconcile("cluster", started_at.elapsed());
         let requeue =
             result.unwrap_or_else(|error| failed(&operator, "cluster", &key, (error.reason(), &error)));
         queue.done(&key, requeue);
@@ -179,8 +179,9 @@ async fn work_on_topics(operator: Arc<Operator>, stop: CancellationToken) {
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
         let started_at = Instant::now();
         let result = topic::reconcile(&operator, &key).await;
-        operator.metrics.passed("topic", started_at.elapsed());
-        let requeue = result.unwrap_or_else(|error| failed(&operator, "topic", &key, (error.reason(), &error)));
+        operator.metrics.record_reconcile("topic", started_at.elapsed());
+        let requeue =
+            result.unwrap_or_else(|error| failed(&operator, "topic", &key, (error.reason(), &error)));
         queue.done(&key, requeue);
     }
 }
@@ -190,8 +191,9 @@ async fn work_on_users(operator: Arc<Operator>, stop: CancellationToken) {
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
         let started_at = Instant::now();
         let result = user::reconcile(&operator, &key).await;
-        operator.metrics.passed("user", started_at.elapsed());
-        let requeue = result.unwrap_or_else(|error| failed(&operator, "user", &key, (error.reason(), &error)));
+        operator.metrics.record_reconcile("user", started_at.elapsed());
+        let requeue =
+            result.unwrap_or_else(|error| failed(&operator, "user", &key, (error.reason(), &error)));
         queue.done(&key, requeue);
     }
 }
@@ -201,10 +203,10 @@ fn failed(
     kind: &'static str,
     key: &ClusterKey,
     (reason, error): (&'static str, &dyn std::error::Error),
-) -> Again {
+) -> Requeue {
     tracing::warn!(kind, cluster = %key, reason, %error, "reconcile failed; will retry");
-    operator.metrics.failed(kind, reason);
-    Again::Backoff
+    operator.metrics.record_failure(kind, reason);
+    Requeue::Backoff
 }
 
 fn stop_on_signals(stop: &CancellationToken) -> anyhow::Result<()> {
@@ -226,7 +228,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_api_server_that_says_nothing_is_given_up() {
+    async fn request_to_an_unresponsive_api_server_times_out() {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", silent.local_addr().unwrap());
         let config = Config::new(address.parse().unwrap());

@@ -12,18 +12,18 @@ use serde_json::json;
 use crate::cli::RunOptions;
 use crate::crd::{KafkaTopic, KafkaUser};
 use crate::finalizer::{self, Finalized};
-use crate::report::told;
+use crate::report::error_message;
 
 /// Must be shorter than the termination grace period in the Helm chart.
 const TIMEOUT: Duration = Duration::from_secs(100);
-const WRITES_AT_ONCE: usize = 16;
+const CONCURRENT_WRITES_MAX: usize = 16;
 const NOT_FOUND: u16 = 404;
 
 /// Removes the finalizers if the operator's Deployment is deleted or scaled to zero.
-pub(crate) async fn say(client: &Client, options: &RunOptions) {
+pub(crate) async fn release_finalizers(client: &Client, options: &RunOptions) {
     let Some(deployment) = &options.deployment else { return };
     let api: Api<Deployment> = Api::namespaced(client.clone(), &options.namespace);
-    if !is_over(api.get(deployment).await) {
+    if !is_deleted_or_scaled_to_zero(api.get(deployment).await) {
         return;
     }
     let mut namespaces = options.scope.namespaces();
@@ -32,16 +32,18 @@ pub(crate) async fn say(client: &Client, options: &RunOptions) {
     }
     let all = async {
         for namespace in &namespaces {
-            let_go::<KafkaTopic>(client, namespace).await;
-            let_go::<KafkaUser>(client, namespace).await;
+            remove_finalizers::<KafkaTopic>(client, namespace).await;
+            remove_finalizers::<KafkaUser>(client, namespace).await;
         }
     };
     if tokio::time::timeout(TIMEOUT, all).await.is_err() {
-        tracing::warn!("timed out removing finalizers; deleting the remaining resources needs a running operator");
+        tracing::warn!(
+            "timed out removing finalizers; deleting the remaining resources needs a running operator"
+        );
     }
 }
 
-fn is_over(deployment: Result<Deployment, kube::Error>) -> bool {
+fn is_deleted_or_scaled_to_zero(deployment: Result<Deployment, kube::Error>) -> bool {
     match deployment {
         Ok(deployment) => {
             let replicas = deployment.spec.as_ref().and_then(|spec| spec.replicas);
@@ -53,7 +55,7 @@ fn is_over(deployment: Result<Deployment, kube::Error>) -> bool {
 }
 
 /// Removes the finalizer from all resources of kind `K` in `namespace`. An empty string means all namespaces.
-async fn let_go<K: Finalized>(client: &Client, namespace: &str) {
+async fn remove_finalizers<K: Finalized>(client: &Client, namespace: &str) {
     let all: Api<K> = match namespace {
         "" => Api::all(client.clone()),
         namespace => Api::namespaced(client.clone(), namespace),
@@ -62,7 +64,7 @@ async fn let_go<K: Finalized>(client: &Client, namespace: &str) {
     let resources = match all.list(&ListParams::default()).await {
         Ok(resources) => resources.items,
         Err(error) => {
-            return tracing::warn!(%kind, error = told(&error), "cannot list resources to remove their finalizers");
+            return tracing::warn!(%kind, error = error_message(&error), "cannot list resources to remove their finalizers");
         }
     };
     let release = |resource: K| async move {
@@ -75,7 +77,7 @@ async fn let_go<K: Finalized>(client: &Client, namespace: &str) {
     };
     let with_finalizer = resources.into_iter().filter(finalizer::is_set);
     let released: Vec<bool> =
-        stream::iter(with_finalizer).map(release).buffer_unordered(WRITES_AT_ONCE).collect().await;
+        stream::iter(with_finalizer).map(release).buffer_unordered(CONCURRENT_WRITES_MAX).collect().await;
     let count = released.iter().filter(|is_released| **is_released).count();
     tracing::info!(%kind, count, "removed finalizers because no operator will take over");
 }
@@ -85,13 +87,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operator_that_restarts_says_no_farewell() {
+    fn restarting_operator_keeps_the_finalizers() {
         let deployment = |replicas: i32| {
             let template = json!({"spec": {"containers": []}});
             let spec = json!({"replicas": replicas, "selector": {}, "template": template});
             Ok(serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap())
         };
-        assert!(!is_over(deployment(1)));
-        assert!(is_over(deployment(0)));
+        assert!(!is_deleted_or_scaled_to_zero(deployment(1)));
+        assert!(is_deleted_or_scaled_to_zero(deployment(0)));
     }
 }

@@ -29,7 +29,8 @@ pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
         let with_finalizer =
             topics.items.into_iter().filter(|topic| topic.spec.deletion_policy == DeletionPolicy::Delete);
         names.extend(
-            with_finalizer.map(|topic| format!("{}/{}", topic.namespace().unwrap_or_default(), topic.name_any())),
+            with_finalizer
+                .map(|topic| format!("{}/{}", topic.namespace().unwrap_or_default(), topic.name_any())),
         );
     }
     if names.is_empty() {

@@ -25,17 +25,17 @@ use thiserror::Error;
 
 use self::apply::Batch;
 use self::issuer::Issuer;
-use self::member::{Member, Work};
+use self::member::{ManagedUser, Work};
 use self::plan::{ITERATIONS, PasswordStep};
-use self::secret::Held;
-use self::status::Tried;
-use self::validate::{Login, principal};
-use crate::conditions::Outlook;
+use self::secret::AppliedSecret;
+use self::status::Attempt;
+use self::validate::{Credential, principal};
+use crate::conditions::Health;
 use crate::crd::{KafkaCluster, KafkaUser};
 use crate::finalizer;
 use crate::names::ClusterKey;
-use crate::operator::{Operator, all, is_paused, side_by_side};
-use crate::queue::Again;
+use crate::operator::{Operator, is_paused, run_all, run_concurrently};
+use crate::queue::Requeue;
 use crate::report::{self, ReportError};
 
 /// An error that aborted the reconcile of a cluster's users. The variant's name is the metric's label.
@@ -60,34 +60,37 @@ impl UserError {
 }
 
 /// Reconciles all users that refer to the cluster `key`.
-pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Again, UserError> {
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, UserError> {
     let users = operator.caches.users.filter(|user| user.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
-    let ownerships = validate::standings(key, cluster.as_deref(), &users);
+    let ownerships = validate::resolve_ownership(key, cluster.as_deref(), &users);
     let (mut managed_users, mut others) = (Vec::new(), Vec::new());
     for (resource, ownership) in users.into_iter().zip(ownerships) {
-        match Member::new(&resource, ownership) {
+        match ManagedUser::new(&resource, ownership) {
             Ok(managed_user) => managed_users.push(managed_user),
             Err(health) => others.push((resource, health)),
         }
     }
-    let is_skipped = |managed_user: &Member| is_paused(&*managed_user.resource) && !managed_user.is_going();
+    let is_skipped =
+        |managed_user: &ManagedUser| is_paused(&*managed_user.resource) && !managed_user.is_terminating();
     let (paused, managed_users): (Vec<_>, Vec<_>) = managed_users.into_iter().partition(is_skipped);
     let others = others.iter().map(|(user, health)| without_cluster(operator, user, health));
-    let others = all(others.collect()).await;
-    let paused = all(paused.iter().map(|it| report::pause(operator, &*it.resource)).collect()).await;
+    let others = run_all(others.collect()).await;
+    let paused = run_all(paused.iter().map(|it| report::pause(operator, &*it.resource)).collect()).await;
     let requeue = match cluster {
-        Some(cluster) if !managed_users.is_empty() => with_cluster(operator, key, &cluster, managed_users).await,
+        Some(cluster) if !managed_users.is_empty() => {
+            with_cluster(operator, key, &cluster, managed_users).await
+        }
         _ => {
             operator.close_unused(key);
-            Ok(Again::Never)
+            Ok(Requeue::Never)
         }
     };
     others.and(paused.map_err(UserError::from)).and(requeue)
 }
 
 /// Handles a resource that has no state in the cluster. Its finalizer is removed, so that it cannot block a deletion.
-async fn without_cluster(operator: &Operator, user: &KafkaUser, health: &Outlook) -> Result<(), UserError> {
+async fn without_cluster(operator: &Operator, user: &KafkaUser, health: &Health) -> Result<(), UserError> {
     let is_terminating = user.metadata.deletion_timestamp.is_some();
     if is_paused(user) && !is_terminating {
         return Ok(report::pause(operator, user).await?);
@@ -95,30 +98,38 @@ async fn without_cluster(operator: &Operator, user: &KafkaUser, health: &Outlook
     if !finalizer::set(operator, user, false).await? || is_terminating {
         return Ok(());
     }
-    Ok(report::outlook(operator, user, health).await?)
+    Ok(report::health(operator, user, health).await?)
 }
 
 async fn with_cluster(
     operator: &Operator,
     key: &ClusterKey,
     cluster: &KafkaCluster,
-    managed_users: Vec<Member>,
-) -> Result<Again, UserError> {
-    let issuer = Issuer::of(operator, key);
+    managed_users: Vec<ManagedUser>,
+) -> Result<Requeue, UserError> {
+    let issuer = Issuer::from_cache(operator, key);
     // Certificates are issued even if no broker is ready.
-    let with_certificates = side_by_side(managed_users.into_iter().map(|it| certify(operator, it, &issuer)).collect());
+    let with_certificates = run_concurrently(
+        managed_users.into_iter().map(|it| ensure_certificate(operator, it, &issuer)).collect(),
+    );
     let managed_users: Vec<_> = with_certificates.collect().await;
     let wait = async |reason, message| {
-        let health = Outlook::progressing(reason, message);
-        all(managed_users.iter().map(|managed_user| report::wait(operator, &*managed_user.resource, &health)).collect()).await
+        let health = Health::progressing(reason, message);
+        run_all(
+            managed_users
+                .iter()
+                .map(|managed_user| report::wait(operator, &*managed_user.resource, &health))
+                .collect(),
+        )
+        .await
     };
     let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
     if !is_up && !operator.sessions.is_overridden() {
         wait("ClusterNotReady", format!("waiting until KafkaCluster {key} has a ready broker")).await?;
-        return Ok(Again::Never);
+        return Ok(Requeue::Never);
     }
     let admin = operator.admin(key, cluster.brokers());
-    let requeue = in_kafka(operator, &admin, &managed_users, &issuer).await;
+    let requeue = reconcile_in_kafka(operator, &admin, &managed_users, &issuer).await;
     if let Err(UserError::ClusterUnreachable(source)) = &requeue {
         admin.move_on().await;
         wait("ClusterUnreachable", format!("KafkaCluster {key}: {source}")).await?;
@@ -127,46 +138,54 @@ async fn with_cluster(
 }
 
 /// Issues or renews the certificate of a user that authenticates with one.
-async fn certify(operator: &Operator, managed_user: Member, issuer: &Issuer) -> Member {
-    let Login::Certificate(validity) = *managed_user.login() else { return managed_user };
-    let applied = managed_user.resource.status.as_ref().and_then(status::followed);
-    let secret_state = certificate::show(operator, &managed_user.resource, (validity, applied), issuer).await;
-    Member { certificate: secret_state.map(Some).map_err(|error| error.outlook()), ..managed_user }
+async fn ensure_certificate(operator: &Operator, managed_user: ManagedUser, issuer: &Issuer) -> ManagedUser {
+    let Credential::Certificate(validity) = *managed_user.credential() else { return managed_user };
+    let applied = managed_user.resource.status.as_ref().and_then(status::applied_secret);
+    let secret_state =
+        certificate::ensure(operator, &managed_user.resource, (validity, applied), issuer).await;
+    ManagedUser { certificate: secret_state.map(Some).map_err(|error| error.health()), ..managed_user }
 }
 
 /// Runs the part of the reconcile that uses the Kafka API.
-async fn in_kafka(
+async fn reconcile_in_kafka(
     operator: &Operator,
     admin: &Admin,
-    managed_users: &[Member],
+    managed_users: &[ManagedUser],
     issuer: &Issuer,
-) -> Result<Again, UserError> {
+) -> Result<Requeue, UserError> {
     let observed = observe::observe(admin, managed_users).await?;
-    let planned = managed_users.iter().map(|managed_user| managed_user.plan(operator, observed.user(&managed_user.name), issuer));
+    let planned = managed_users
+        .iter()
+        .map(|managed_user| managed_user.plan(operator, observed.user(&managed_user.name), issuer));
     // A failure for one user must not block the others.
     let (mut recorded, mut outcome) = (Vec::new(), Ok(()));
-    for work in side_by_side(planned.map(|work| note(operator, work)).collect()).collect::<Vec<_>>().await {
+    for work in run_concurrently(planned.map(|work| record_intent(operator, work)).collect())
+        .collect::<Vec<_>>()
+        .await
+    {
         match work {
             Ok(work) => recorded.extend(work),
             Err(error) => outcome = outcome.and(Err(error)),
         }
     }
-    let prepared = side_by_side(recorded.into_iter().map(|work| prepare(operator, work, issuer)).collect());
+    let prepared =
+        run_concurrently(recorded.into_iter().map(|work| prepare(operator, work, issuer)).collect());
     let prepared: Vec<(Work<'_>, _, _)> = prepared.collect().await;
     let mut batch = Batch::default();
     for (work, change, _) in &prepared {
         batch.add(&work.member.name, &work.plan, change.clone());
     }
     let mut rejections = batch.run(admin).await?;
-    let finished = prepared.into_iter().map(|(Work { member: managed_user, observed, plan, .. }, _, secret_state)| {
-        let kafka_error = rejections.remove(&principal(&managed_user.name));
-        conclude(operator, managed_user, Tried { plan, observed, held: secret_state, refused: kafka_error })
-    });
-    let mut requeue = Again::After(operator.options.drift_interval);
-    for succeeded in side_by_side(finished.collect()).collect::<Vec<_>>().await {
+    let finished =
+        prepared.into_iter().map(|(Work { member: managed_user, observed, plan, .. }, _, secret_state)| {
+            let kafka_error = rejections.remove(&principal(&managed_user.name));
+            finish(operator, managed_user, Attempt { plan, observed, secret: secret_state, kafka_error })
+        });
+    let mut requeue = Requeue::After(operator.options.drift_interval);
+    for succeeded in run_concurrently(finished.collect()).collect::<Vec<_>>().await {
         match succeeded {
             Ok(true) => {}
-            Ok(false) => requeue = Again::Backoff,
+            Ok(false) => requeue = Requeue::Backoff,
             Err(error) => outcome = outcome.and(Err(error)),
         }
     }
@@ -175,9 +194,9 @@ async fn in_kafka(
 
 /// Adds the finalizer and records the intended writes in the status, so that they can be undone later. Returns `None` if the
 /// resource had to be updated; the update then triggers another reconcile.
-async fn note<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, UserError> {
-    let (managed_user, intended) = (work.member, &work.plan.claimed);
-    if managed_user.is_going() || intended.is_empty() {
+async fn record_intent<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, UserError> {
+    let (managed_user, intended) = (work.member, &work.plan.intended);
+    if managed_user.is_terminating() || intended.is_empty() {
         return Ok(Some(work));
     }
     if !finalizer::set(operator, &*managed_user.resource, true).await? {
@@ -198,30 +217,30 @@ async fn prepare<'a>(
     operator: &Operator,
     work: Work<'a>,
     issuer: &Issuer,
-) -> (Work<'a>, Option<PasswordChange>, Result<Option<Held>, Outlook>) {
+) -> (Work<'a>, Option<PasswordChange>, Result<Option<AppliedSecret>, Health>) {
     let managed_user = work.member;
     let user = &*managed_user.resource;
-    let applied = || user.status.as_ref().and_then(status::followed);
-    let (change, secret_state) = match (work.plan.password, managed_user.login()) {
-        _ if let Some(rejection) = &work.refusal => (None, Err(rejection.outlook())),
-        (PasswordStep::Write, Login::Password(from)) => {
-            match password::show(operator, user, from.as_ref(), issuer).await {
-                Ok((password, secret_state)) => (Some(hashed(password).await), Ok(Some(secret_state))),
-                Err(error) => (None, Err(error.outlook())),
+    let applied = || user.status.as_ref().and_then(status::applied_secret);
+    let (change, secret_state) = match (work.plan.password, managed_user.credential()) {
+        _ if let Some(rejection) = &work.rejection => (None, Err(rejection.health())),
+        (PasswordStep::Write, Credential::Password(from)) => {
+            match password::ensure(operator, user, from.as_ref(), issuer).await {
+                Ok((password, secret_state)) => (Some(hash_password(password).await), Ok(Some(secret_state))),
+                Err(error) => (None, Err(error.health())),
             }
         }
-        (_, Login::Password(_)) => (None, Ok(applied())),
+        (_, Credential::Password(_)) => (None, Ok(applied())),
         (step, credential) => {
             let change = (step == PasswordStep::Delete).then_some(PasswordChange::Delete(Hash::Sha512));
-            let has_none = *credential == Login::Elsewhere && managed_user.wanted.is_some();
+            let has_none = *credential == Credential::External && managed_user.desired.is_some();
             let removed = if has_none { secret::remove(operator, user).await } else { Ok(()) };
-            (change, removed.map_err(|error| error.outlook()).and_then(|()| managed_user.certificate.clone()))
+            (change, removed.map_err(|error| error.health()).and_then(|()| managed_user.certificate.clone()))
         }
     };
     (work, change, secret_state)
 }
 
-async fn hashed(password: String) -> PasswordChange {
+async fn hash_password(password: String) -> PasswordChange {
     let hashed = move || SaltedPassword::new(Hash::Sha512, &password, ITERATIONS);
     // Hashing takes several milliseconds per password, so run it on a blocking thread.
     PasswordChange::Set(tokio::task::spawn_blocking(hashed).await.expect("hashing does not panic"))
@@ -229,19 +248,23 @@ async fn hashed(password: String) -> PasswordChange {
 
 /// Removes the finalizer of a terminating resource whose state in Kafka is deleted. Writes the status of any other resource.
 /// Returns false if the reconcile must be retried.
-async fn conclude(operator: &Operator, managed_user: &Member, attempt: Tried) -> Result<bool, UserError> {
+async fn finish(
+    operator: &Operator,
+    managed_user: &ManagedUser,
+    attempt: Attempt,
+) -> Result<bool, UserError> {
     let user = &*managed_user.resource;
-    if managed_user.is_going() && attempt.refused.is_none() {
-        if let Some(left) = attempt.left_behind() {
-            report::left_behind(operator, user, &left).await;
+    if managed_user.is_terminating() && attempt.kafka_error.is_none() {
+        if let Some(left) = attempt.remaining_acls_message() {
+            report::acls_kept(operator, user, &left).await;
         }
         finalizer::set(operator, user, false).await?;
         return Ok(true);
     }
-    let health = status::outlook(managed_user, &attempt);
+    let health = status::health(managed_user, &attempt);
     let status = status::status(managed_user, &attempt, &health, Timestamp::now());
     let needs_finalizer = !status.written.is_empty();
     report::status(operator, user, status, Some(&health)).await?;
     finalizer::set(operator, user, needs_finalizer).await?;
-    Ok(!matches!(health, Outlook::Failing { .. }))
+    Ok(!matches!(health, Health::Failing { .. }))
 }

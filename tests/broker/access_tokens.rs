@@ -9,10 +9,10 @@ use milena_tests::ports::free_port;
 use milena_tests::{Flavor, IdentityProvider, TestBroker, eventually, frame};
 use serde_json::{Value, json};
 
-use crate::PATIENCE;
-use crate::authentication::{SASL_AUTHENTICATION_FAILED, ask, authenticate, handshake};
+use crate::TIMEOUT;
+use crate::authentication::{SASL_AUTHENTICATION_FAILED, authenticate, count_brokers, handshake};
 
-const REFUSED: &[u8] = br#"{"status":"invalid_token"}"#;
+const INVALID_TOKEN: &[u8] = br#"{"status":"invalid_token"}"#;
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
 /// Starts a broker with a listener that requires an access token.
@@ -27,7 +27,7 @@ fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
     ];
     let settings: Vec<_> = own.iter().chain(settings).copied().collect();
-    (TestBroker::start_with(Flavor::wanted(), &settings).unwrap(), address)
+    (TestBroker::start_with(Flavor::from_env(), &settings).unwrap(), address)
 }
 
 fn start_with(provider: &IdentityProvider) -> (TestBroker, String) {
@@ -42,7 +42,7 @@ fn start_with(provider: &IdentityProvider) -> (TestBroker, String) {
     ])
 }
 
-fn show(stream: &mut TcpStream, token: &str) -> SaslAuthenticateResponse {
+fn send_token(stream: &mut TcpStream, token: &str) -> SaslAuthenticateResponse {
     assert_eq!(handshake(stream, 1, "OAUTHBEARER").unwrap(), 0);
     authenticate(stream, format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}").as_bytes()).unwrap()
 }
@@ -53,7 +53,7 @@ fn now() -> u64 {
 
 /// Pitfall 47: the client reads the error and acknowledges it.
 #[test]
-fn a_refused_token_ends_in_an_error_that_says_so() {
+fn an_invalid_token_fails_with_an_invalid_token_error() {
     let provider = IdentityProvider::start().unwrap();
     let (_broker, address) = start_with(&provider);
     let other_provider = IdentityProvider::start().unwrap();
@@ -68,16 +68,16 @@ fn a_refused_token_ends_in_an_error_that_says_so() {
         (Ok("eyJhbGciOiJub25lIn0.eyJzdWIiOiJhbGljZSIsImV4cCI6OTk5OTk5OTk5OX0.".to_owned()), "unsigned"),
     ] {
         let mut stream = frame::connect(&address).unwrap();
-        let rejected = show(&mut stream, &token.unwrap());
-        assert_eq!((rejected.error_code, &*rejected.auth_bytes), (0, REFUSED), "{reason}");
+        let rejected = send_token(&mut stream, &token.unwrap());
+        assert_eq!((rejected.error_code, &*rejected.auth_bytes), (0, INVALID_TOKEN), "{reason}");
         let ended = authenticate(&mut stream, b"\x01").unwrap();
         let message = ended.error_message.unwrap_or_default();
         assert_eq!(
             (ended.error_code, message.as_bytes().as_ref()),
-            (SASL_AUTHENTICATION_FAILED, REFUSED),
+            (SASL_AUTHENTICATION_FAILED, INVALID_TOKEN),
             "{reason}"
         );
-        assert!(ask(&mut stream).is_err(), "the connection must be closed: {reason}");
+        assert!(count_brokers(&mut stream).is_err(), "the connection must be closed: {reason}");
     }
     let mut stream = frame::connect(&address).unwrap();
     handshake(&mut stream, 1, "OAUTHBEARER").unwrap();
@@ -85,16 +85,16 @@ fn a_refused_token_ends_in_an_error_that_says_so() {
 }
 
 #[test]
-fn a_login_holds_as_long_as_its_token() {
+fn a_session_expires_with_its_token() {
     let provider = IdentityProvider::start().unwrap();
     let (_broker, address) = start_with(&provider);
     let mut stream = frame::connect(&address).unwrap();
-    let response = show(&mut stream, &provider.token(&json!({})).unwrap());
+    let response = send_token(&mut stream, &provider.token(&json!({})).unwrap());
     assert!((590_000..=600_000).contains(&response.session_lifetime_ms), "{response:?}");
-    assert_eq!(ask(&mut stream).unwrap(), 1);
+    assert_eq!(count_brokers(&mut stream).unwrap(), 1);
     let other = provider.token(&json!({"sub": "bob"})).unwrap();
     // The broker rejects re-authentication within one second of the previous authentication.
-    eventually("re-authentication", PATIENCE, || {
+    eventually("re-authentication", TIMEOUT, || {
         (handshake(&mut stream, 1, "OAUTHBEARER").unwrap() == 0).then_some(())
     });
     let changed =
@@ -102,20 +102,21 @@ fn a_login_holds_as_long_as_its_token() {
     let message = changed.error_message.unwrap_or_default();
     assert_eq!(message, "Cannot change principals during re-authentication from User.alice: User.bob");
     let mut short = frame::connect(&address).unwrap();
-    let response = show(&mut short, &provider.token(&json!({"exp": now() + 3})).unwrap());
+    let response = send_token(&mut short, &provider.token(&json!({"exp": now() + 3})).unwrap());
     assert!((1..=3000).contains(&response.session_lifetime_ms), "{response:?}");
-    eventually("token expiry", PATIENCE, || ask(&mut short).is_err().then_some(()));
+    eventually("token expiry", TIMEOUT, || count_brokers(&mut short).is_err().then_some(()));
 }
 
 /// Apache Kafka differs: it rejects the first token with a new key, and reloads the keys for the next token.
 #[test]
 fn a_new_key_is_read_for_the_first_token_and_an_unknown_one_once() {
-    if Flavor::wanted() == Flavor::Kafka {
+    if Flavor::from_env() == Flavor::Kafka {
         return;
     }
     let provider = IdentityProvider::start().unwrap();
     let (_broker, address) = start_with(&provider);
-    let log_in = |token: &str| show(&mut frame::connect(&address).unwrap(), token).auth_bytes.is_empty();
+    let log_in =
+        |token: &str| send_token(&mut frame::connect(&address).unwrap(), token).auth_bytes.is_empty();
     let former = provider.token(&json!({})).unwrap();
     assert!(log_in(&former));
     provider.change_key().unwrap();
@@ -132,7 +133,7 @@ fn a_new_key_is_read_for_the_first_token_and_an_unknown_one_once() {
 }
 
 #[test]
-fn unsigned_tokens_are_accepted_where_somebody_asks_for_them() {
+fn unsigned_tokens_are_accepted_if_configured() {
     let handler = format!("{PACKAGE}.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler");
     // Apache Kafka requires a subject for the broker itself.
     let options = "unsecuredLoginStringClaim_sub=\"broker\" unsecuredValidatorRequiredScope=\"write\"";
@@ -148,9 +149,9 @@ fn unsigned_tokens_are_accepted_where_somebody_asks_for_them() {
     };
     let claims = json!({"sub": "alice", "exp": now() + 60, "scope": ["write", "read"]});
     let mut stream = frame::connect(&address).unwrap();
-    assert_eq!(&*show(&mut stream, &token(&claims)).auth_bytes, b"");
-    assert_eq!(ask(&mut stream).unwrap(), 1);
+    assert_eq!(&*send_token(&mut stream, &token(&claims)).auth_bytes, b"");
+    assert_eq!(count_brokers(&mut stream).unwrap(), 1);
     let claims = json!({"sub": "alice", "exp": now() + 60, "scope": ["read"]});
-    let rejected = show(&mut frame::connect(&address).unwrap(), &token(&claims));
+    let rejected = send_token(&mut frame::connect(&address).unwrap(), &token(&claims));
     assert_eq!(&*rejected.auth_bytes, br#"{"status":"insufficient_scope", "scope":"[write]"}"#);
 }

@@ -12,7 +12,7 @@ use milena_protocol::{PartitionIndex, Request, Uuid};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, Role, TestBroker, TestCluster, transactional, within};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 mod calls;
 mod modern_groups;
@@ -46,7 +46,7 @@ const OPEN: [i16; 5] = [
 ];
 
 /// The authorization error codes for topic, group, cluster, transactional id and delegation token.
-const REFUSALS: [&str; 5] =
+const AUTHORIZATION_ERRORS: [&str; 5] =
     ["error_code: 29", "error_code: 30", "error_code: 31", "error_code: 53", "error_code: 65"];
 /// The error code of a request that the broker failed to forward.
 const NOT_CONTROLLER: &str = "error_code: 41";
@@ -76,23 +76,23 @@ const VOLATILE: [&str; 13] = [
     "Request Request(",
 ];
 
-type Need = (i8, i8, &'static str);
-type Ask = Box<dyn Fn(Connection, i16) -> BoxFuture<'static, String> + Send + Sync>;
+type Permission = (i8, i8, &'static str);
+type SendFn = Box<dyn Fn(Connection, i16) -> BoxFuture<'static, String> + Send + Sync>;
 
 struct Call {
     name: &'static str,
-    needs: Vec<Need>,
+    permissions: Vec<Permission>,
     key: i16,
-    newest: i16,
+    max_version: i16,
     is_at_controller: bool,
     /// For list APIs: a name that the response omits when unauthorized, instead of returning an error.
     listed: Option<&'static str>,
-    ask: Ask,
+    send: SendFn,
 }
 
 impl Call {
     fn up_to(self, max_version: i16) -> Self {
-        Self { newest: max_version, ..self }
+        Self { max_version, ..self }
     }
 
     fn at_controller(self) -> Self {
@@ -103,15 +103,17 @@ impl Call {
         Self { listed: Some(name), ..self }
     }
 
-    fn is_refused(&self, response: &str) -> bool {
+    fn is_rejected(&self, response: &str) -> bool {
         // Ignore the config error: the topic is created even if the client may not describe its configuration.
         let response = response.replace("topic_config_error_code", "");
-        self.listed
-            .map_or_else(|| REFUSALS.iter().any(|code| response.contains(code)), |name| !response.contains(name))
+        self.listed.map_or_else(
+            || AUTHORIZATION_ERRORS.iter().any(|code| response.contains(code)),
+            |name| !response.contains(name),
+        )
     }
 }
 
-fn call<R: Request + Clone + Send + Sync + 'static>(needs: &[Need], request: R) -> Call
+fn call<R: Request + Clone + Send + Sync + 'static>(needs: &[Permission], request: R) -> Call
 where
     R::Response: std::fmt::Debug + Send,
 {
@@ -129,17 +131,17 @@ where
     };
     Call {
         name: R::NAME,
-        needs: needs.to_vec(),
+        permissions: needs.to_vec(),
         key: R::KEY,
-        newest: i16::MAX,
+        max_version: i16::MAX,
         is_at_controller: false,
         listed: None,
-        ask: Box::new(send),
+        send: Box::new(send),
     }
 }
 
 /// Returns an ACL that gives alice this permission.
-fn rule((kind, operation, name): Need) -> AclCreation {
+fn allow_acl((kind, operation, name): Permission) -> AclCreation {
     AclCreation {
         resource_type: kind,
         resource_name: name.into(),
@@ -152,7 +154,7 @@ fn rule((kind, operation, name): Need) -> AclCreation {
 }
 
 /// Returns a filter for all ACLs on resources with this name, or on all resources for `None`.
-fn all_rules(name: Option<&str>) -> DeleteAclsFilter {
+fn acl_filter(name: Option<&str>) -> DeleteAclsFilter {
     DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: name.map(Into::into),
@@ -169,7 +171,7 @@ fn all_rules(name: Option<&str>) -> DeleteAclsFilter {
 enum Layout {
     Combined(Flavor),
     /// A Milena broker that forwards to a Milena controller in another process.
-    Apart,
+    Separate,
 }
 
 impl Layout {
@@ -200,7 +202,7 @@ impl Layout {
                 let bootstrap = broker.bootstrap();
                 (Box::new(broker), bootstrap)
             }
-            Self::Apart => {
+            Self::Separate => {
                 let nodes = [Role::Broker, Role::Controller].map(|role| (role, Flavor::Milena));
                 let mut cluster =
                     TestCluster::prepare(&nodes, &[&settings[..], ONE_REPLICA].concat()).unwrap();
@@ -220,16 +222,16 @@ impl Layout {
 }
 
 /// Running nodes, a user without permissions, and an administrator that needs no authentication.
-struct Stage {
+struct Fixture {
     layout: Layout,
     _nodes: Box<dyn Send + Sync>,
     /// Alice's connections to the broker and to the controller.
     alice: [Connection; 2],
     admin: Connection,
-    there: Uuid,
+    topic_id: Uuid,
 }
 
-impl Stage {
+impl Fixture {
     async fn start(layout: Layout) -> Self {
         let [address, controller] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().unwrap()));
         let (nodes, bootstrap) = layout.start(&address, &controller);
@@ -250,8 +252,8 @@ impl Stage {
         let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 10_000, validate_only: false };
         let created = admin.send(&request).await.unwrap().topics;
         let there = created.iter().find(|topic| topic.name == "there").unwrap().topic_id;
-        let fixture = Self { layout, _nodes: nodes, alice, admin, there };
-        patiently(PATIENCE, || fixture.use_coordinators()).await.unwrap();
+        let fixture = Self { layout, _nodes: nodes, alice, admin, topic_id: there };
+        patiently(TIMEOUT, || fixture.use_coordinators()).await.unwrap();
         fixture
     }
 
@@ -271,53 +273,53 @@ impl Stage {
     }
 
     /// Gives alice exactly these permissions and waits until the broker applies them. The controller applies them earlier.
-    async fn allow(&self, needs: &[Need]) {
-        self.admin.send(&DeleteAclsRequest { filters: vec![all_rules(None)] }).await.unwrap();
+    async fn allow(&self, needs: &[Permission]) {
+        self.admin.send(&DeleteAclsRequest { filters: vec![acl_filter(None)] }).await.unwrap();
         // ACLs take effect in order, so this marker ACL is created last.
         let marker = AclCreation {
             resource_name: Uuid::new_v4().to_string().into(),
-            ..rule((TRANSACTIONAL_ID, DESCRIBE, ""))
+            ..allow_acl((TRANSACTIONAL_ID, DESCRIBE, ""))
         };
         let transactional_ids = vec![marker.resource_name.clone()];
-        let creations = needs.iter().copied().map(rule).chain([marker]).collect();
+        let creations = needs.iter().copied().map(allow_acl).chain([marker]).collect();
         let response = self.admin.send(&CreateAclsRequest { creations }).await.unwrap();
         assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
         let probe = call(&[], DescribeTransactionsRequest { transactional_ids });
-        assert!(!probe.is_refused(&self.ask_until(&probe, false)), "the ACLs did not take effect");
+        assert!(!probe.is_rejected(&self.send_until(&probe, false)), "the ACLs did not take effect");
     }
 
     /// Repeats the call until it is rejected or accepted as expected, or until a timeout. Returns the last response.
-    fn ask_until(&self, call: &Call, expect_rejection: bool) -> String {
-        let send = || (call.ask)(self.alice[usize::from(call.is_at_controller)].clone(), call.newest);
+    fn send_until(&self, call: &Call, expect_rejection: bool) -> String {
+        let send = || (call.send)(self.alice[usize::from(call.is_at_controller)].clone(), call.max_version);
         let (handle, mut last) = (tokio::runtime::Handle::current(), String::new());
         tokio::task::block_in_place(|| {
-            within(PATIENCE / 10, || {
+            within(TIMEOUT / 10, || {
                 last = handle.block_on(send());
-                (call.is_refused(&last) == expect_rejection).then_some(())
+                (call.is_rejected(&last) == expect_rejection).then_some(())
             })
         });
         last
     }
 
     /// Sends each call once per missing permission, then with all permissions. Returns the rejections and the wrong outcomes.
-    async fn judge(self) -> (BTreeMap<String, String>, Vec<String>) {
+    async fn run_all_calls(self) -> (BTreeMap<String, String>, Vec<String>) {
         let (mut rejections, mut wrong) = (BTreeMap::new(), Vec::new());
-        for (at, call) in calls::calls(self.there).into_iter().enumerate() {
-            for missing in call.needs.iter().map(Some).chain([None]) {
+        for (at, call) in calls::calls(self.topic_id).into_iter().enumerate() {
+            for missing in call.permissions.iter().map(Some).chain([None]) {
                 let granted: Vec<_> =
-                    call.needs.iter().filter(|need| Some(*need) != missing).copied().collect();
+                    call.permissions.iter().filter(|need| Some(*need) != missing).copied().collect();
                 self.allow(&granted).await;
                 // In this API, Kafka reveals the topic id even when it rejects the topic.
                 let id =
                     if call.key == AlterShareGroupOffsetsRequest::KEY { Uuid::nil() } else { Uuid::max() };
                 let response = self
-                    .ask_until(&call, missing.is_some())
-                    .replace(&self.there.to_string(), &id.to_string());
+                    .send_until(&call, missing.is_some())
+                    .replace(&self.topic_id.to_string(), &id.to_string());
                 let case = format!("{at:03} {} without {missing:?}", call.name);
-                if call.is_refused(&response) != missing.is_some() || response.contains(NOT_CONTROLLER) {
+                if call.is_rejected(&response) != missing.is_some() || response.contains(NOT_CONTROLLER) {
                     wrong.push(format!("{:?}: {case}: {response}", self.layout));
                 }
-                rejections.extend(missing.map(|_| (case, steady(&response))));
+                rejections.extend(missing.map(|_| (case, normalize(&response))));
             }
         }
         (rejections, wrong)
@@ -330,25 +332,25 @@ impl Stage {
             let served = connection.send_at(0, &ApiVersionsRequest::default()).await.unwrap().api_keys;
             keys.extend(served.iter().map(|api| api.api_key));
         }
-        &keys - &calls::calls(self.there).iter().map(|call| call.key).chain(OPEN).collect()
+        &keys - &calls::calls(self.topic_id).iter().map(|call| call.key).chain(OPEN).collect()
     }
 }
 
 /// Removes the fields that may differ between runs.
-fn steady(response: &str) -> String {
+fn normalize(response: &str) -> String {
     let fields = response.split(", ").filter(|field| !VOLATILE.iter().any(|name| field.contains(name)));
     fields.collect::<Vec<_>>().join(", ")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_request_needs_what_it_needs_in_kafka() {
+async fn every_request_needs_the_same_acls_as_in_kafka() {
     let mut tasks = Vec::new();
-    for layout in [Layout::Combined(Flavor::Milena), Layout::Apart] {
-        let fixture = Stage::start(layout).await;
+    for layout in [Layout::Combined(Flavor::Milena), Layout::Separate] {
+        let fixture = Fixture::start(layout).await;
         assert_eq!(fixture.untested().await, BTreeSet::new());
-        tasks.push((layout, tokio::spawn(fixture.judge())));
+        tasks.push((layout, tokio::spawn(fixture.run_all_calls())));
     }
-    let (theirs, mut wrong) = Stage::start(Layout::Combined(Flavor::Kafka)).await.judge().await;
+    let (theirs, mut wrong) = Fixture::start(Layout::Combined(Flavor::Kafka)).await.run_all_calls().await;
     for (layout, task) in tasks {
         let (ours, our_wrong) = task.await.unwrap();
         wrong.extend(our_wrong);

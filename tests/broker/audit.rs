@@ -15,18 +15,18 @@ use milena_tests::{Process, paths};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const PASSWORD: &str = "a-secret";
 
-struct Stage {
+struct Fixture {
     _process: Process,
-    folder: TempDir,
-    open: String,
-    guarded: String,
+    dir: TempDir,
+    plaintext_address: String,
+    sasl_address: String,
 }
 
-impl Stage {
+impl Fixture {
     fn start() -> Self {
         let dir = TempDir::new().unwrap();
         let [open, guarded, controller] = [(); 3].map(|()| format!("localhost:{}", free_port().unwrap()));
@@ -47,12 +47,10 @@ impl Stage {
         let mut command = Command::new(paths::binary("milena-broker"));
         command.args(settings.iter().flat_map(|setting| ["--override", setting]));
         command.args(["--http-listen", "127.0.0.1:0", "--audit-exclude", "User:nobody; User:prober"]);
-        command
-            .env("MILENA_AUDIT_LOG", dir.path().join("audit.log"))
-            .env("MILENA_READY_LINE", "it serves");
+        command.env("MILENA_AUDIT_LOG", dir.path().join("audit.log")).env("MILENA_READY_LINE", "it serves");
         let mut process = Process::start(command).unwrap();
-        process.line_with("it serves", PATIENCE);
-        Self { _process: process, folder: dir, open, guarded }
+        process.line_with("it serves", TIMEOUT);
+        Self { _process: process, dir, plaintext_address: open, sasl_address: guarded }
     }
 
     fn options(password: &str) -> Options {
@@ -66,7 +64,7 @@ impl Stage {
     }
 
     fn text(&self) -> String {
-        fs::read_to_string(self.folder.path().join("audit.log")).unwrap()
+        fs::read_to_string(self.dir.path().join("audit.log")).unwrap()
     }
 
     /// Returns the lines without the fields that differ between runs.
@@ -86,7 +84,7 @@ impl Stage {
     /// Waits for a line with these fields.
     fn expect(&self, expected: &str) {
         let found = || self.lines().iter().any(|line| line == expected).then_some(());
-        if milena_tests::within(PATIENCE, found).is_none() {
+        if milena_tests::within(TIMEOUT, found).is_none() {
             panic!("no line {expected}\nin {:#?}", self.lines());
         }
     }
@@ -126,15 +124,15 @@ async fn prepare(admin: &Connection) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn audit_log_names_each_login_denial_change_and_use() {
-    let fixture = Stage::start();
-    let admin = Connection::dial(&fixture.open, Options::default()).await.unwrap();
+    let fixture = Fixture::start();
+    let admin = Connection::dial(&fixture.plaintext_address, Options::default()).await.unwrap();
     prepare(&admin).await;
     let acls = "Allow User:alice from * to Write on Topic Prefixed:ord,Deny User:alice from * to Delete on Topic Prefixed:ord";
     fixture.expect("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=CreateTopics resources=[Topic:orders]");
     fixture.expect(&format!("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=CreateAcls resources=[{acls}]"));
     fixture.expect("client_id=milena errors=[] event=change listener=PLAINTEXT principal=User:ANONYMOUS request=AlterUserScramCredentials resources=[User:bob]");
 
-    let alice = Connection::dial(&fixture.guarded, Stage::options(PASSWORD)).await.unwrap();
+    let alice = Connection::dial(&fixture.sasl_address, Fixture::options(PASSWORD)).await.unwrap();
     fixture.expect("client_id=shop event=login listener=LOGIN principal=User:alice");
     let topics = vec![delete_topics::DeleteTopicState { name: Some("orders".into()), ..Default::default() }];
     alice.send(&DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() }).await.unwrap();
@@ -147,7 +145,7 @@ async fn audit_log_names_each_login_denial_change_and_use() {
          request=DeleteTopics resources=[Topic:orders]",
     );
 
-    let admin = Arc::new(Admin::new([fixture.guarded.clone()], Stage::options(PASSWORD)));
+    let admin = Arc::new(Admin::new([fixture.sasl_address.clone()], Fixture::options(PASSWORD)));
     let producer = Producer::new(admin, ProducerOptions::default());
     for _ in 0..2 {
         let record =
@@ -158,7 +156,7 @@ async fn audit_log_names_each_login_denial_change_and_use() {
     fixture.expect(used);
     assert_eq!(fixture.lines().iter().filter(|line| *line == used).count(), 1);
 
-    assert!(Connection::dial(&fixture.guarded, Stage::options("wrong")).await.is_err());
+    assert!(Connection::dial(&fixture.sasl_address, Fixture::options("wrong")).await.is_err());
     fixture.expect("client_id=shop event=login failed listener=LOGIN principal=User:alice");
     assert!(!fixture.text().contains(PASSWORD) && !fixture.text().contains("wrong"), "{}", fixture.text());
 }

@@ -17,7 +17,7 @@ use milena_protocol::records::Compression;
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::records::mk_batch;
 
 const ILLEGAL_SASL_STATE: i16 = 34;
@@ -41,7 +41,7 @@ pub(crate) fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
         ("listener.name.login.plain.sasl.jaas.config", &*jaas),
     ];
     let settings: Vec<_> = own.iter().chain(settings).copied().collect();
-    (TestBroker::start_with(Flavor::wanted(), &settings).unwrap(), address)
+    (TestBroker::start_with(Flavor::from_env(), &settings).unwrap(), address)
 }
 
 pub(crate) fn handshake(stream: &mut TcpStream, version: i16, mechanism: &str) -> io::Result<i16> {
@@ -53,12 +53,12 @@ pub(crate) fn authenticate(stream: &mut TcpStream, message: &[u8]) -> io::Result
     frame::exchange(stream, 2, &SaslAuthenticateRequest { auth_bytes: Bytes::copy_from_slice(message) })
 }
 
-pub(crate) fn ask(stream: &mut TcpStream) -> io::Result<usize> {
+pub(crate) fn count_brokers(stream: &mut TcpStream) -> io::Result<usize> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     frame::exchange(stream, 12, &request).map(|response| response.brokers.len())
 }
 
-pub(crate) fn log_in(address: &str) -> TcpStream {
+pub(crate) fn connect_as_alice(address: &str) -> TcpStream {
     let mut stream = frame::connect(address).unwrap();
     assert_eq!(handshake(&mut stream, 1, "PLAIN").unwrap(), 0);
     assert_eq!(authenticate(&mut stream, ALICE).unwrap().error_code, 0);
@@ -66,13 +66,14 @@ pub(crate) fn log_in(address: &str) -> TcpStream {
 }
 
 #[test]
-fn nothing_but_a_login_is_answered_first() {
+fn requests_before_authentication_are_rejected() {
     let (_broker, address) = start(&[]);
     let mut early = frame::connect(&address).unwrap();
-    assert!(ask(&mut early).is_err(), "metadata before authentication");
+    assert!(count_brokers(&mut early).is_err(), "metadata before authentication");
     let mut unprepared = frame::connect(&address).unwrap();
     assert!(
-        authenticate(&mut unprepared, ALICE).map_or(true, |response| response.error_code == ILLEGAL_SASL_STATE)
+        authenticate(&mut unprepared, ALICE)
+            .map_or(true, |response| response.error_code == ILLEGAL_SASL_STATE)
     );
     let mut other = frame::connect(&address).unwrap();
     assert_eq!(handshake(&mut other, 1, "SCRAM-SHA-256").unwrap(), UNSUPPORTED_SASL_MECHANISM);
@@ -80,18 +81,18 @@ fn nothing_but_a_login_is_answered_first() {
     let mut wrong = frame::connect(&address).unwrap();
     handshake(&mut wrong, 1, "PLAIN").unwrap();
     assert_eq!(authenticate(&mut wrong, b"\0alice\0wrong").unwrap().error_code, SASL_AUTHENTICATION_FAILED);
-    assert!(ask(&mut wrong).is_err(), "the connection must be closed");
-    assert_eq!(ask(&mut log_in(&address)).unwrap(), 1);
+    assert!(count_brokers(&mut wrong).is_err(), "the connection must be closed");
+    assert_eq!(count_brokers(&mut connect_as_alice(&address)).unwrap(), 1);
 }
 
 #[test]
-fn a_stranger_gets_little_memory_and_one_line_of_the_log() {
-    const STRANGERS: usize = 20;
+fn an_unauthenticated_client_gets_little_memory_and_one_log_line() {
+    const CLIENTS: usize = 20;
     let (mut broker, address) = start(&[]);
-    assert_eq!(ask(&mut log_in(&address)).unwrap(), 1);
+    assert_eq!(count_brokers(&mut connect_as_alice(&address)).unwrap(), 1);
     let large = [ALICE, &[b'x'; 512 * 1024]].concat();
     let mut ports = Vec::new();
-    for number in 0..STRANGERS {
+    for number in 0..CLIENTS {
         let mut stream = frame::connect(&address).unwrap();
         ports.push(format!("127.0.0.1:{}", stream.local_addr().unwrap().port()));
         handshake(&mut stream, 1, "PLAIN").unwrap();
@@ -109,7 +110,7 @@ fn a_stranger_gets_little_memory_and_one_line_of_the_log() {
         broker.stop();
         let lines = broker.process().lines();
         let client_lines = lines.iter().filter(|line| ports.iter().any(|port| line.contains(port)));
-        assert_eq!(client_lines.count(), STRANGERS, "{lines:#?}");
+        assert_eq!(client_lines.count(), CLIENTS, "{lines:#?}");
     }
 }
 
@@ -125,7 +126,7 @@ fn older_clients_send_bare_messages() {
     };
     send(&mut stream, ALICE);
     assert_eq!(frame::read_frame(&mut stream).unwrap(), Bytes::new());
-    assert_eq!(ask(&mut stream).unwrap(), 1);
+    assert_eq!(count_brokers(&mut stream).unwrap(), 1);
     let mut wrong = frame::connect(&address).unwrap();
     handshake(&mut wrong, 0, "PLAIN").unwrap();
     send(&mut wrong, b"\0alice\0wrong");
@@ -135,29 +136,31 @@ fn older_clients_send_bare_messages() {
 }
 
 #[test]
-fn a_login_is_renewed_on_its_connection_or_ends_it() {
+fn a_connection_must_reauthenticate_or_is_closed() {
     let (_broker, address) = start(&[("connections.max.reauth.ms", "3000")]);
     let mut renewed = frame::connect(&address).unwrap();
     handshake(&mut renewed, 1, "PLAIN").unwrap();
     assert_eq!(authenticate(&mut renewed, ALICE).unwrap().session_lifetime_ms, 3000);
-    let (mut left, mut changed) = (log_in(&address), log_in(&address));
+    let (mut left, mut changed) = (connect_as_alice(&address), connect_as_alice(&address));
     for (stream, user, code) in [(&mut renewed, ALICE, 0), (&mut changed, BOB, SASL_AUTHENTICATION_FAILED)] {
-        assert_eq!(ask(stream).unwrap(), 1);
+        assert_eq!(count_brokers(stream).unwrap(), 1);
         // The broker rejects re-authentication within one second of the previous authentication.
-        eventually("re-authentication", PATIENCE, || {
+        eventually("re-authentication", TIMEOUT, || {
             let code = handshake(stream, 1, "PLAIN").unwrap();
             assert!([0, ILLEGAL_SASL_STATE].contains(&code), "{code}");
             (code == 0).then_some(())
         });
         assert_eq!(authenticate(stream, user).unwrap().error_code, code);
     }
-    eventually("expiry of the session that was not renewed", PATIENCE, || ask(&mut left).is_err().then_some(()));
-    assert!(ask(&mut changed).is_err(), "another user");
+    eventually("expiry of the session that was not renewed", TIMEOUT, || {
+        count_brokers(&mut left).is_err().then_some(())
+    });
+    assert!(count_brokers(&mut changed).is_err(), "another user");
 }
 
 /// With `acks=0`, the broker reports a rejection by closing the connection.
 #[test]
-fn records_without_an_answer_go_where_they_may() {
+fn acks_zero_writes_only_to_authorized_topics() {
     let (broker, address) = start(&[
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", "User:ANONYMOUS"),
@@ -194,8 +197,8 @@ fn records_without_an_answer_go_where_they_may() {
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
         frame::exchange(&mut admin, 5, &request).unwrap().topics[0].partitions[0].offset
     };
-    eventually("the allowed record", PATIENCE, || {
-        let mut alice = log_in(&address);
+    eventually("the allowed record", TIMEOUT, || {
+        let mut alice = connect_as_alice(&address);
         alice.write_all(&frame::request_bytes(1, 9, &produce)).unwrap();
         let mut response = Vec::new();
         alice.read_to_end(&mut response).unwrap();

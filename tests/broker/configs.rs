@@ -15,7 +15,7 @@ use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, Records, Request};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "truck_gps";
 const TOPICS: i8 = 2;
@@ -32,7 +32,7 @@ const STATIC_BROKER: i8 = 4;
 const DEFAULT: i8 = 5;
 
 /// Name, value and source of a configured value.
-type Known = (String, String, i8);
+type ConfigEntry = (String, String, i8);
 
 /// Type, name and values of a resource.
 type Replacement<'a> = (i8, &'a str, &'a [(&'a str, Option<&'a str>)]);
@@ -129,7 +129,12 @@ impl Client {
     }
 
     /// Returns the effective entry for a key, and its synonyms.
-    fn describe(&mut self, resource_type: i8, resource_name: &str, key: &str) -> (Known, Vec<Known>) {
+    fn describe(
+        &mut self,
+        resource_type: i8,
+        resource_name: &str,
+        key: &str,
+    ) -> (ConfigEntry, Vec<ConfigEntry>) {
         self.try_describe(resource_type, resource_name, key).unwrap()
     }
 
@@ -138,7 +143,7 @@ impl Client {
         resource_type: i8,
         resource_name: &str,
         key: &str,
-    ) -> Option<(Known, Vec<Known>)> {
+    ) -> Option<(ConfigEntry, Vec<ConfigEntry>)> {
         let resource = DescribeConfigsResource {
             resource_type,
             resource_name: resource_name.into(),
@@ -183,7 +188,7 @@ fn resources_are_listed_by_type() {
     let (topic, node) = (named(TOPICS, TOPIC), named(BROKERS, "1"));
     let (metrics, group) = (named(CLIENT_METRICS, "latencies"), named(GROUPS, "trucks"));
     // Apache Kafka publishes each kind of change separately, sometimes after the response.
-    eventually("the group and the subscription", PATIENCE, || {
+    eventually("the group and the subscription", TIMEOUT, || {
         (client.list(1, &[GROUPS, CLIENT_METRICS]).unwrap() == [metrics.clone(), group.clone()]).then_some(())
     });
     assert_eq!(client.list(0, &[]).unwrap(), std::slice::from_ref(&metrics));
@@ -205,9 +210,9 @@ fn values_of_a_resource_are_replaced_as_a_whole() {
         assert_eq!(client.replace(version, true, &[(TOPICS, TOPIC, &values)]), done);
         assert_eq!(client.replace(version, false, &[(TOPICS, TOPIC, &values)]), done);
         let expected = values.map(|(name, value)| (name.to_owned(), value.unwrap().to_owned()));
-        eventually("both values", PATIENCE, || (client.topic_values() == expected).then_some(()));
+        eventually("both values", TIMEOUT, || (client.topic_values() == expected).then_some(()));
         assert_eq!(client.replace(version, false, &[(TOPICS, TOPIC, &[])]), done);
-        eventually("no value", PATIENCE, || client.topic_values().is_empty().then_some(()));
+        eventually("no value", TIMEOUT, || client.topic_values().is_empty().then_some(()));
     }
 }
 
@@ -222,25 +227,25 @@ fn dynamic_values_of_brokers_take_effect_and_are_described_with_their_source() {
 
     client.set(BROKERS, "", size, "2000");
     let all = entry(size, "2000", DYNAMIC_DEFAULT_BROKER);
-    eventually("the value of all brokers", PATIENCE, || {
+    eventually("the value of all brokers", TIMEOUT, || {
         (client.describe(BROKERS, "1", size) == (all.clone(), vec![all.clone(), default.clone()]))
             .then_some(())
     });
     client.set(BROKERS, "1", size, "1000");
     let own = entry(size, "1000", DYNAMIC_BROKER);
     let layers = vec![own.clone(), all.clone(), default];
-    eventually("the value of one broker", PATIENCE, || {
+    eventually("the value of one broker", TIMEOUT, || {
         (client.describe(BROKERS, "1", size) == (own.clone(), layers.clone())).then_some(())
     });
     let topic = (entry(topic_key, "1000", DYNAMIC_BROKER), layers);
-    eventually("the default of a topic", PATIENCE, || {
+    eventually("the default of a topic", TIMEOUT, || {
         (client.describe(TOPICS, TOPIC, topic_key) == topic).then_some(())
     });
     assert_eq!(client.describe(BROKERS, "", size).0, all);
 
     assert_eq!(client.produce(1_500), ErrorCode::MessageTooLarge);
     client.replace(2, false, &[(BROKERS, "1", &[])]);
-    eventually("the value of all brokers again", PATIENCE, || {
+    eventually("the value of all brokers again", TIMEOUT, || {
         (client.produce(1_500) == ErrorCode::None).then_some(())
     });
 }
@@ -248,21 +253,21 @@ fn dynamic_values_of_brokers_take_effect_and_are_described_with_their_source() {
 #[test]
 fn keys_internal_to_kafka_are_described_where_they_are_set() {
     let key = "log.initial.task.delay.ms";
-    let broker = TestBroker::start_with(Flavor::wanted(), &[(key, "86400000")]).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), &[(key, "86400000")]).unwrap();
     let mut client = Client::new(&broker);
     assert_eq!(client.describe(BROKERS, "1", key).0, (key.to_owned(), "86400000".to_owned(), STATIC_BROKER));
     assert!(client.try_describe(TOPICS, TOPIC, "internal.segment.bytes").is_none());
 }
 
 #[test]
-fn a_key_of_one_listener_is_described_with_the_key_of_all() {
+fn a_listener_key_has_the_broker_key_as_synonym() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let (one, all) = ("listener.name.plaintext.max.connections", "max.connections");
     client.set(BROKERS, "1", one, "500");
     let own = (one.to_owned(), "500".to_owned(), DYNAMIC_BROKER);
     let default = (all.to_owned(), i32::MAX.to_string(), DEFAULT);
-    eventually("the value of the listener", PATIENCE, || {
+    eventually("the value of the listener", TIMEOUT, || {
         let found = client.try_describe(BROKERS, "1", one)?;
         (found == (own.clone(), vec![own.clone(), default.clone()])).then_some(())
     });
@@ -281,7 +286,7 @@ fn a_pool_of_threads_changes_in_steps() {
 }
 
 #[test]
-fn what_locks_everybody_out_or_deletes_every_record_is_refused() {
+fn values_that_block_all_clients_or_delete_all_records_are_rejected() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let keys = [
@@ -301,7 +306,7 @@ fn what_locks_everybody_out_or_deletes_every_record_is_refused() {
 }
 
 #[test]
-fn refused_replacements_leave_the_others_alone() {
+fn a_rejected_replacement_does_not_affect_other_resources() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let one = [("segment.ms", Some("5000"))];
@@ -328,5 +333,5 @@ fn refused_replacements_leave_the_others_alone() {
         (GROUPS, "trucks", ErrorCode::InvalidConfig),
     ];
     assert_eq!(errors, expected.map(|(kind, name, error)| (kind, name.to_owned(), error)));
-    eventually("the value", PATIENCE, || (client.topic_values().len() == 1).then_some(()));
+    eventually("the value", TIMEOUT, || (client.topic_values().len() == 1).then_some(()));
 }

@@ -17,21 +17,21 @@ use milena_protocol::{ErrorCode, Records, frames};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// How long to wait to confirm that a connection gets no response.
 const SILENCE: Duration = Duration::from_millis(700);
 
 /// Connects and checks that the broker responds to ApiVersions.
-fn served(address: &str) -> io::Result<TcpStream> {
+fn try_connect(address: &str) -> io::Result<TcpStream> {
     let mut stream = frame::connect(address)?;
     frame::exchange(&mut stream, 0, &ApiVersionsRequest::default())?;
     Ok(stream)
 }
 
 /// Retries until a new connection is served. The broker may not have noticed an earlier disconnect yet.
-fn served_at_last(address: &str) -> TcpStream {
-    eventually("a connection that is served", PATIENCE, || served(address).ok())
+fn connect_with_retry(address: &str) -> TcpStream {
+    eventually("a connection that is served", TIMEOUT, || try_connect(address).ok())
 }
 
 fn is_closed(stream: &mut TcpStream) -> bool {
@@ -43,7 +43,7 @@ fn is_closed(stream: &mut TcpStream) -> bool {
     }
 }
 
-fn set_of_brokers(stream: &mut TcpStream, key: &str, value: &str) {
+fn set_cluster_config(stream: &mut TcpStream, key: &str, value: &str) {
     let config =
         AlterableConfig { name: key.into(), value: Some(value.into()), ..AlterableConfig::default() };
     let resource = AlterConfigsResource { resource_type: 4, resource_name: "".into(), configs: vec![config] };
@@ -56,19 +56,19 @@ fn set_of_brokers(stream: &mut TcpStream, key: &str, value: &str) {
 }
 
 #[test]
-fn address_has_no_more_connections_than_it_may() {
+fn connections_per_ip_are_limited() {
     let settings = [("max.connections.per.ip", "1"), ("max.connections.per.ip.overrides", "127.0.0.1:2")];
-    let broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
-    let first = served_at_last(&broker.bootstrap());
-    let _second = served_at_last(&broker.bootstrap());
-    assert!(served(&broker.bootstrap()).is_err(), "a third is closed");
+    let broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
+    let first = connect_with_retry(&broker.bootstrap());
+    let _second = connect_with_retry(&broker.bootstrap());
+    assert!(try_connect(&broker.bootstrap()).is_err(), "a third is closed");
     drop(first);
-    served_at_last(&broker.bootstrap());
+    connect_with_retry(&broker.bootstrap());
 }
 
 /// The inter-broker listener has priority under the broker-wide connection limit.
 #[test]
-fn full_broker_still_serves_brokers_and_ends_who_was_idle_longest() {
+fn full_broker_accepts_brokers_and_closes_the_longest_idle_clients() {
     let internal = format!("127.0.0.1:{}", free_port().unwrap());
     let listeners = format!("PLAINTEXT://{internal},CLIENT://{{client}},CONTROLLER://{{controller}}");
     let advertised = format!("PLAINTEXT://{internal},CLIENT://{{client}}");
@@ -79,8 +79,8 @@ fn full_broker_still_serves_brokers_and_ends_who_was_idle_longest() {
         ("max.connections", "3"),
         ("listener.name.plaintext.max.connections", "2"),
     ];
-    let broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
-    let mut clients: Vec<_> = (0..3).map(|_| served_at_last(&broker.bootstrap())).collect();
+    let broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
+    let mut clients: Vec<_> = (0..3).map(|_| connect_with_retry(&broker.bootstrap())).collect();
     let mut waiting = frame::connect(&broker.bootstrap()).unwrap();
     waiting.write_all(&frame::request_bytes(1, 0, &ApiVersionsRequest::default())).unwrap();
     waiting.set_read_timeout(Some(SILENCE)).unwrap();
@@ -88,8 +88,8 @@ fn full_broker_still_serves_brokers_and_ends_who_was_idle_longest() {
     // Use the first connection, so that it is no longer the longest idle one.
     frame::exchange(&mut clients[0], 0, &ApiVersionsRequest::default()).unwrap();
 
-    let _peers: Vec<_> = (0..2).map(|_| served(&internal).unwrap()).collect();
-    eventually("the two longest idle connections to close", PATIENCE, || {
+    let _peers: Vec<_> = (0..2).map(|_| try_connect(&internal).unwrap()).collect();
+    eventually("the two longest idle connections to close", TIMEOUT, || {
         let closed: Vec<bool> = clients.iter_mut().map(is_closed).collect();
         // Apache Kafka spreads connections over threads, and each thread considers only its own connections.
         (closed.iter().filter(|closed| **closed).count() == 2)
@@ -101,52 +101,52 @@ fn full_broker_still_serves_brokers_and_ends_who_was_idle_longest() {
     third.set_read_timeout(Some(SILENCE)).unwrap();
     assert!(third.read(&mut [0]).is_err(), "the listener limit applies");
     drop(clients);
-    waiting.set_read_timeout(Some(PATIENCE)).unwrap();
+    waiting.set_read_timeout(Some(TIMEOUT)).unwrap();
     frame::read_frame(&mut waiting).unwrap();
 }
 
 #[test]
 fn limits_change_while_the_broker_runs() {
     let broker = TestBroker::start().unwrap();
-    let mut clients: Vec<_> = (0..4).map(|_| served_at_last(&broker.bootstrap())).collect();
-    set_of_brokers(&mut clients[3], "max.connections", "1");
-    eventually("the excess connections to close", PATIENCE, || {
+    let mut clients: Vec<_> = (0..4).map(|_| connect_with_retry(&broker.bootstrap())).collect();
+    set_cluster_config(&mut clients[3], "max.connections", "1");
+    eventually("the excess connections to close", TIMEOUT, || {
         (clients.iter_mut().filter_map(|client| is_closed(client).then_some(())).count() == 3).then_some(())
     });
     let mut left: Vec<_> =
         clients.into_iter().filter_map(|mut client| (!is_closed(&mut client)).then_some(client)).collect();
-    left[0].set_read_timeout(Some(PATIENCE)).unwrap();
-    set_of_brokers(&mut left[0], "max.connections", "100");
-    served_at_last(&broker.bootstrap());
+    left[0].set_read_timeout(Some(TIMEOUT)).unwrap();
+    set_cluster_config(&mut left[0], "max.connections", "100");
+    connect_with_retry(&broker.bootstrap());
 }
 
 #[test]
 fn connections_beyond_the_rate_wait() {
     let settings = [("quota.window.num", "2"), ("max.connection.creation.rate", "20")];
-    let broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
     let serve_45 = || {
         let started = Instant::now();
         for _ in 0..45 {
-            served_at_last(&broker.bootstrap());
+            connect_with_retry(&broker.bootstrap());
         }
         started.elapsed()
     };
     let elapsed = serve_45();
     assert!(elapsed > Duration::from_millis(900), "45 connections took {elapsed:?}");
-    let mut client = served_at_last(&broker.bootstrap());
-    set_of_brokers(&mut client, "max.connection.creation.rate", "100000");
-    eventually("as many connections in less time", PATIENCE, || (serve_45() < elapsed).then_some(()));
+    let mut client = connect_with_retry(&broker.bootstrap());
+    set_cluster_config(&mut client, "max.connection.creation.rate", "100000");
+    eventually("as many connections in less time", TIMEOUT, || (serve_45() < elapsed).then_some(()));
 }
 
 /// The idle timeout is long, so that a busy machine cannot make the active connection look idle.
 #[test]
 fn idle_connections_are_closed() {
-    let broker = TestBroker::start_with(Flavor::wanted(), &[("connections.max.idle.ms", "15000")]).unwrap();
-    let mut used = served_at_last(&broker.bootstrap());
-    let mut idle = served_at_last(&broker.bootstrap());
+    let broker = TestBroker::start_with(Flavor::from_env(), &[("connections.max.idle.ms", "15000")]).unwrap();
+    let mut used = connect_with_retry(&broker.bootstrap());
+    let mut idle = connect_with_retry(&broker.bootstrap());
     let mut half = frame::connect(&broker.bootstrap()).unwrap();
     half.write_all(&[0, 0]).unwrap();
-    eventually("the idle connections to close", PATIENCE, || {
+    eventually("the idle connections to close", TIMEOUT, || {
         frame::exchange(&mut used, 0, &ApiVersionsRequest::default()).unwrap();
         (is_closed(&mut idle) && is_closed(&mut half)).then_some(())
     });
@@ -155,10 +155,10 @@ fn idle_connections_are_closed() {
 /// Covers idle connections, connections with a partial frame, and connections with a pending fetch.
 #[test]
 fn connections_that_wait_cost_little() {
-    const OF_EACH: usize = 400;
+    const CONNECTIONS_PER_KIND: usize = 400;
     const BYTES_EACH_MAX: u64 = 24 * 1024;
     let mut broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
-    let mut client = served_at_last(&broker.bootstrap());
+    let mut client = connect_with_retry(&broker.bootstrap());
     let topic =
         CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
@@ -175,18 +175,18 @@ fn connections_that_wait_cost_little() {
     };
     let before = broker.process().resident_bytes();
     let mut streams = Vec::new();
-    for _ in 0..OF_EACH {
-        streams.push(served(&broker.bootstrap()).unwrap());
-        let mut half = served(&broker.bootstrap()).unwrap();
+    for _ in 0..CONNECTIONS_PER_KIND {
+        streams.push(try_connect(&broker.bootstrap()).unwrap());
+        let mut half = try_connect(&broker.bootstrap()).unwrap();
         half.write_all(&[0, 0, 100]).unwrap();
         streams.push(half);
-        let mut fetching = served(&broker.bootstrap()).unwrap();
+        let mut fetching = try_connect(&broker.bootstrap()).unwrap();
         fetching.write_all(&frame::request_bytes(1, 11, &fetch)).unwrap();
         streams.push(fetching);
     }
     frame::exchange(&mut client, 12, &MetadataRequest::default()).unwrap();
     let grown = broker.process().resident_bytes().saturating_sub(before);
-    let each = grown / (3 * OF_EACH as u64);
+    let each = grown / (3 * CONNECTIONS_PER_KIND as u64);
     assert!(each < BYTES_EACH_MAX, "a connection costs {each} bytes");
 }
 
@@ -196,7 +196,7 @@ fn senders_that_stall_give_way_to_others() {
     let broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
     let stalled: Vec<_> = (0..4)
         .map(|_| {
-            let mut stream = served_at_last(&broker.bootstrap());
+            let mut stream = connect_with_retry(&broker.bootstrap());
             stream.write_all(&100_000_000_i32.to_be_bytes()).unwrap();
             // The last sender waits for memory, so the broker does not read all of its data.
             stream.set_write_timeout(Some(SILENCE)).unwrap();
@@ -205,37 +205,37 @@ fn senders_that_stall_give_way_to_others() {
         })
         .collect();
     let started = Instant::now();
-    let mut stream = served_at_last(&broker.bootstrap());
-    stream.write_all(&produce_to_nobody(5_000_000)).unwrap();
-    assert_refused(&mut stream);
+    let mut stream = connect_with_retry(&broker.bootstrap());
+    stream.write_all(&produce_to_missing_topic(5_000_000)).unwrap();
+    assert_unknown_topic(&mut stream);
     assert!(started.elapsed() < Duration::from_secs(15), "the response took {:?}", started.elapsed());
     drop(stalled);
 }
 
 /// The buffer of a completed request is freed, even if it already contains the start of the next request.
 #[test]
-fn answered_requests_keep_no_memory() {
+fn completed_requests_keep_no_memory() {
     const BYTES_EACH: usize = 50_000_000;
     const RESIDENT_BYTES_MAX: u64 = 150_000_000;
     let mut broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
-    let mut request = produce_to_nobody(BYTES_EACH);
+    let mut request = produce_to_missing_topic(BYTES_EACH);
     request.push(0);
     let streams: Vec<_> = (0..6)
         .map(|_| {
-            let mut stream = served_at_last(&broker.bootstrap());
+            let mut stream = connect_with_retry(&broker.bootstrap());
             stream.write_all(&request).unwrap();
-            assert_refused(&mut stream);
+            assert_unknown_topic(&mut stream);
             stream
         })
         .collect();
-    eventually("memory to be freed", PATIENCE, || {
+    eventually("memory to be freed", TIMEOUT, || {
         (broker.process().resident_bytes() < RESIDENT_BYTES_MAX).then_some(())
     });
     drop(streams);
 }
 
 /// Encodes a Produce request with `bytes` bytes for a topic that does not exist.
-fn produce_to_nobody(bytes: usize) -> Vec<u8> {
+fn produce_to_missing_topic(bytes: usize) -> Vec<u8> {
     let records = Some(Records::Bytes(Bytes::from(vec![0; bytes])));
     let data = PartitionProduceData { index: 0, records };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
@@ -243,7 +243,7 @@ fn produce_to_nobody(bytes: usize) -> Vec<u8> {
     frame::request_bytes(7, 9, &produce).to_vec()
 }
 
-fn assert_refused(stream: &mut TcpStream) {
+fn assert_unknown_topic(stream: &mut TcpStream) {
     let response = frame::read_frame(stream).unwrap();
     let response = frames::decode_response::<ProduceRequest>(response, 9).unwrap();
     let code = response.responses[0].partition_responses[0].error_code;

@@ -9,7 +9,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ErrorCode, Message as _, frames};
 use milena_tests::{TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 fn envelope(request_data: Bytes) -> EnvelopeRequest {
     let principal =
@@ -31,21 +31,21 @@ fn bytes_of<R: milena_protocol::Request>(version: i16, request: &R) -> Bytes {
     frame::request_bytes(11, version, request).slice(4..)
 }
 
-fn ask(broker: &TestBroker, request: &EnvelopeRequest) -> EnvelopeResponse {
+fn send_envelope(broker: &TestBroker, request: &EnvelopeRequest) -> EnvelopeResponse {
     let address = format!("127.0.0.1:{}", broker.ports()[1]);
     frame::exchange(&mut frame::connect(&address).unwrap(), 0, request).unwrap()
 }
 
 #[test]
-fn a_forwarded_request_is_answered_inside_its_envelope() {
+fn the_response_to_a_forwarded_request_is_inside_the_envelope() {
     let broker = TestBroker::start().unwrap();
-    let envelope_response = ask(&broker, &envelope(bytes_of(7, &create("forwarded"))));
+    let envelope_response = send_envelope(&broker, &envelope(bytes_of(7, &create("forwarded"))));
     assert_eq!(envelope_response.error_code, 0);
     let response = envelope_response.response_data.unwrap();
     assert_eq!(frames::correlation_id(&response), Ok(11));
     let response = frames::decode_response::<CreateTopicsRequest>(response, 7).unwrap();
     assert_eq!((&*response.topics[0].name, response.topics[0].error_code), ("forwarded", 0));
-    eventually("the topic at the client's listener", PATIENCE, || {
+    eventually("the topic at the client's listener", TIMEOUT, || {
         let mut stream = frame::connect(&broker.bootstrap()).unwrap();
         let all = MetadataRequest { topics: None, ..Default::default() };
         let metadata = frame::exchange(&mut stream, 12, &all).unwrap();
@@ -54,7 +54,7 @@ fn a_forwarded_request_is_answered_inside_its_envelope() {
 }
 
 #[test]
-fn an_envelope_that_should_not_be_is_refused_as_a_whole() {
+fn an_invalid_envelope_is_rejected() {
     let broker = TestBroker::start().unwrap();
     let good = || envelope(bytes_of(7, &create("refused")));
     let table = [
@@ -73,7 +73,7 @@ fn an_envelope_that_should_not_be_is_refused_as_a_whole() {
         ),
     ];
     for (request, code) in table {
-        let response = ask(&broker, &request);
+        let response = send_envelope(&broker, &request);
         assert_eq!(ErrorCode::from(response.error_code), code, "{request:?}");
     }
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use milena_tests::{Flavor, Process, TestBroker, dump, eventually, java, paths};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 pub(crate) const TOPIC: &str = "ledger";
 pub(crate) const PARTITIONS: usize = 3;
@@ -20,14 +20,14 @@ const KILLED_AT: [usize; 3] = [2_000, 9_000, 17_000];
 const SETTINGS: &[(&str, &str)] = &[("log.segment.bytes", "1048576")];
 
 /// Maps partition and offset to the record number, as printed by the client.
-pub(crate) type Written = BTreeMap<(usize, u64), usize>;
+pub(crate) type RecordNumbers = BTreeMap<(usize, u64), usize>;
 
 #[test]
 fn acknowledged_records_outlive_kills_once_and_in_order() {
-    let mut broker = TestBroker::start_with(Flavor::wanted(), SETTINGS).unwrap();
+    let mut broker = TestBroker::start_with(Flavor::from_env(), SETTINGS).unwrap();
     let mut writer = Process::start_held(franz(&broker, &["write", &RECORDS.to_string()])).unwrap();
     for acknowledged in KILLED_AT {
-        eventually("enough acknowledged records", PATIENCE, || {
+        eventually("enough acknowledged records", TIMEOUT, || {
             assert!(writer.ended().is_none(), "the writer ended early:\n{}", writer.lines().join("\n"));
             (writer.lines().len() >= acknowledged).then_some(())
         });
@@ -35,7 +35,7 @@ fn acknowledged_records_outlive_kills_once_and_in_order() {
         broker.restart().unwrap();
     }
     writer.release();
-    let status = eventually("the writer to exit", PATIENCE, || writer.ended());
+    let status = eventually("the writer to exit", TIMEOUT, || writer.ended());
     assert!(status.success(), "{:?}", writer.lines().last());
 
     let acknowledged = parse(&writer.lines().join("\n"));
@@ -52,12 +52,12 @@ fn acknowledged_records_outlive_kills_once_and_in_order() {
 }
 
 #[test]
-fn torn_tail_is_cut_and_written_over() {
-    let mut broker = TestBroker::start_with(Flavor::wanted(), SETTINGS).unwrap();
+fn partial_write_is_truncated_and_overwritten() {
+    let mut broker = TestBroker::start_with(Flavor::from_env(), SETTINGS).unwrap();
     let first = write(&broker, 3_000);
     broker.kill();
     for partition in dump::partitions(&broker.data()) {
-        tear(&dump::active_segment(&partition));
+        append_partial_batch(&dump::active_segment(&partition));
     }
     broker.restart().unwrap();
     assert_eq!(read(&broker), first, "nothing acknowledged is lost");
@@ -69,8 +69,8 @@ fn torn_tail_is_cut_and_written_over() {
 }
 
 #[test]
-fn orderly_stop_leaves_what_kafka_reads() {
-    let mut broker = TestBroker::start_with(Flavor::wanted(), SETTINGS).unwrap();
+fn clean_shutdown_leaves_files_that_kafka_can_read() {
+    let mut broker = TestBroker::start_with(Flavor::from_env(), SETTINGS).unwrap();
     let written = write(&broker, 20_000);
     broker.stop();
     for index in 0..PARTITIONS {
@@ -86,13 +86,13 @@ fn orderly_stop_leaves_what_kafka_reads() {
 }
 
 /// Appends the start of a batch to simulate an interrupted write.
-fn tear(segment: &Path) {
+fn append_partial_batch(segment: &Path) {
     let bytes = fs::read(segment).unwrap();
     let Some(batch) = bytes.get(..bytes.len().min(80)).filter(|batch| !batch.is_empty()) else { return };
     OpenOptions::new().append(true).open(segment).unwrap().write_all(&batch[..batch.len() - 1]).unwrap();
 }
 
-fn assert_in_order(stored: &Written) {
+fn assert_in_order(stored: &RecordNumbers) {
     for partition in 0..PARTITIONS {
         let numbers: Vec<_> =
             stored.range((partition, 0)..(partition + 1, 0)).map(|(_, number)| *number).collect();
@@ -101,11 +101,11 @@ fn assert_in_order(stored: &Written) {
     }
 }
 
-pub(crate) fn write(broker: &TestBroker, count: usize) -> Written {
+pub(crate) fn write(broker: &TestBroker, count: usize) -> RecordNumbers {
     parse(&java::run(franz(broker, &["write", &count.to_string()]), "").unwrap())
 }
 
-pub(crate) fn read(broker: &TestBroker) -> Written {
+pub(crate) fn read(broker: &TestBroker) -> RecordNumbers {
     parse(&java::run(franz(broker, &["read"]), "").unwrap())
 }
 
@@ -115,8 +115,8 @@ fn franz(broker: &TestBroker, arguments: &[&str]) -> Command {
     command
 }
 
-fn parse(lines: &str) -> Written {
-    let mut written = Written::new();
+fn parse(lines: &str) -> RecordNumbers {
+    let mut written = RecordNumbers::new();
     for line in lines.lines() {
         let fields: Vec<_> =
             line.split(' ').map(|field| field.parse().unwrap_or_else(|_| panic!("{line}"))).collect();

@@ -13,7 +13,7 @@ use milena_protocol::{Bytes, ErrorCode};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const SCRAM: [&str; 2] = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// Apache Kafka requires a JAAS entry for each mechanism.
@@ -21,12 +21,12 @@ const MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule re
 const USER: i8 = 7;
 const CREATE_TOKENS: i8 = 13;
 
-struct Stage {
+struct Fixture {
     broker: TestBroker,
     address: String,
 }
 
-impl Stage {
+impl Fixture {
     fn start(flavor: Flavor) -> Self {
         let address = format!("127.0.0.1:{}", free_port().unwrap());
         let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
@@ -51,16 +51,16 @@ impl Stage {
         Self { broker: TestBroker::start_with(flavor, &settings).unwrap(), address }
     }
 
-    async fn dial(&self, login: Login) -> Result<Connection, ClientError> {
+    async fn connect(&self, login: Login) -> Result<Connection, ClientError> {
         let security = Security { login: Some(login), ..Security::default() };
         Connection::dial(&self.address, Options { security, ..Options::default() }).await
     }
 
-    async fn log_in(&self, user: &str) -> Connection {
-        self.dial(Login::new(Mechanism::Plain, user.to_owned(), user.to_owned())).await.unwrap()
+    async fn connect_as(&self, user: &str) -> Connection {
+        self.connect(Login::new(Mechanism::Plain, user.to_owned(), user.to_owned())).await.unwrap()
     }
 
-    async fn log_in_by(
+    async fn connect_with_token(
         &self,
         mechanism: &str,
         (id, secret): (&str, &Bytes),
@@ -71,11 +71,11 @@ impl Stage {
         let options = options.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         let module = Module { class: String::new(), options: options.collect() };
         let mechanism = Mechanism::from_name(mechanism).unwrap();
-        self.dial(Login::of_module(mechanism, &module).unwrap()).await
+        self.connect(Login::of_module(mechanism, &module).unwrap()).await
     }
 
-    fn log_in_by_new(&self, mechanism: &str, token: &CreateDelegationTokenResponse) -> Connection {
-        let connect = async || self.log_in_by(mechanism, (&token.token_id, &token.hmac)).await;
+    fn connect_with_new_token(&self, mechanism: &str, token: &CreateDelegationTokenResponse) -> Connection {
+        let connect = async || self.connect_with_token(mechanism, (&token.token_id, &token.hmac)).await;
         wait_for("authentication with a token", connect, Result::is_ok).unwrap()
     }
 
@@ -88,7 +88,7 @@ impl Stage {
 fn wait_for<T>(what: &str, request: impl AsyncFn() -> T, condition: impl Fn(&T) -> bool) -> T {
     let runtime = tokio::runtime::Handle::current();
     let request = || Some(runtime.block_on(request())).filter(&condition);
-    tokio::task::block_in_place(|| eventually(what, PATIENCE, request))
+    tokio::task::block_in_place(|| eventually(what, TIMEOUT, request))
 }
 
 async fn create(connection: &Connection, owner: Option<&str>) -> CreateDelegationTokenResponse {
@@ -124,20 +124,23 @@ async fn describe(connection: &Connection, owners: Option<&[&str]>) -> Vec<Descr
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_a_login_of_its_owner_while_it_lives() {
-    let fixture = Stage::start(Flavor::wanted());
-    let (alice, bob, carol) =
-        (fixture.log_in("alice").await, fixture.log_in("bob").await, fixture.log_in("carol").await);
+async fn a_token_authenticates_its_owner_until_it_expires() {
+    let fixture = Fixture::start(Flavor::from_env());
+    let (alice, bob, carol) = (
+        fixture.connect_as("alice").await,
+        fixture.connect_as("bob").await,
+        fixture.connect_as("carol").await,
+    );
     let token = create(&alice, None).await;
     assert_eq!((token.error_code, &*token.principal_name), (0, "alice"));
     assert_eq!(token.max_timestamp_ms - token.issue_timestamp_ms, 7 * 24 * 60 * 60 * 1000);
     let (id, secret) = (&*token.token_id, &token.hmac);
     for mechanism in SCRAM {
-        let by_token = fixture.log_in_by_new(mechanism, &token);
+        let by_token = fixture.connect_with_new_token(mechanism, &token);
         let rejected = create(&by_token, None).await;
         assert_eq!(rejected.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code(), "{mechanism}");
         assert_eq!(&*rejected.principal_name, "alice");
-        let wrong = fixture.log_in_by(mechanism, (id, &Bytes::from_static(b"wrong"))).await;
+        let wrong = fixture.connect_with_token(mechanism, (id, &Bytes::from_static(b"wrong"))).await;
         assert!(wrong.unwrap_err().to_string().contains("SASL_AUTHENTICATION_FAILED"));
     }
     let listings =
@@ -155,13 +158,18 @@ async fn a_token_is_a_login_of_its_owner_while_it_lives() {
     assert_eq!(expire(&alice, secret, -1).await, ErrorCode::None);
     let gone = |code: &ErrorCode| *code == ErrorCode::DelegationTokenNotFound;
     wait_for("token expiry", async || expire(&alice, secret, -1).await, gone);
-    wait_for("authentication to fail", async || fixture.log_in_by(SCRAM[0], (id, secret)).await, Result::is_err).unwrap_err();
+    wait_for(
+        "authentication to fail",
+        async || fixture.connect_with_token(SCRAM[0], (id, secret)).await,
+        Result::is_err,
+    )
+    .unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_for_others_need_a_permission_and_all_need_a_login() {
-    let fixture = Stage::start(Flavor::wanted());
-    let (admin, bob) = (fixture.admin().await, fixture.log_in("bob").await);
+async fn tokens_need_authentication_and_tokens_for_others_need_an_acl() {
+    let fixture = Fixture::start(Flavor::from_env());
+    let (admin, bob) = (fixture.admin().await, fixture.connect_as("bob").await);
     let not_allowed = ErrorCode::DelegationTokenRequestNotAllowed;
     assert_eq!(ErrorCode::from(create(&admin, None).await.error_code), not_allowed, "in plain text");
     assert_eq!(renew(&admin, &Bytes::new()).await, (not_allowed, -1));
@@ -184,7 +192,7 @@ async fn tokens_for_others_need_a_permission_and_all_need_a_login() {
         async || create(&bob, Some("alice")).await,
         |token| token.error_code == 0,
     );
-    fixture.log_in_by_new(SCRAM[1], &token);
+    fixture.connect_with_new_token(SCRAM[1], &token);
     for version in 1..=3 {
         let request = CreateDelegationTokenRequest { max_lifetime_ms: 5000, ..Default::default() };
         let token = bob.send_at(version, &request).await.unwrap();
@@ -206,15 +214,15 @@ async fn tokens_for_others_need_a_permission_and_all_need_a_login() {
 
 /// Tokens and their secrets stay valid when a cluster migrates in either direction.
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_of_apache_kafka_are_obeyed_and_ours_by_it() {
+async fn tokens_work_after_migration_from_and_to_apache_kafka() {
     for [from, to] in [[Flavor::Kafka, Flavor::Milena], [Flavor::Milena, Flavor::Kafka]] {
-        let mut fixture = Stage::start(from);
-        let token = create(&fixture.log_in("alice").await, None).await;
+        let mut fixture = Fixture::start(from);
+        let token = create(&fixture.connect_as("alice").await, None).await;
         assert_eq!(token.error_code, 0, "{from:?}");
         fixture.broker.stop();
         fixture.broker.restart_as(to).unwrap();
-        let connection = fixture.log_in_by(SCRAM[0], (&token.token_id, &token.hmac)).await;
+        let connection = fixture.connect_with_token(SCRAM[0], (&token.token_id, &token.hmac)).await;
         assert!(connection.is_ok(), "{from:?}: {connection:?}");
-        assert_eq!(describe(&fixture.log_in("alice").await, None).await[0].hmac, token.hmac);
+        assert_eq!(describe(&fixture.connect_as("alice").await, None).await[0].hmac, token.hmac);
     }
 }

@@ -26,7 +26,7 @@ use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Request, Ti
 use milena_tests::{Flavor, TestBroker, dump, eventually, frame, java, paths};
 use serde_json::{Value, json};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const START_MS: i64 = 1_700_000_000_000;
 const GROUP: &str = "readers";
@@ -55,8 +55,8 @@ const TOPICS: &[(&str, &[(&str, &str)])] = &[
     ("java", &[]),
 ];
 /// The topics that the external clients write to, and the number of records in each.
-const OUTSIDE: [&str; 2] = ["franz", "java"];
-const OUTSIDE_RECORDS: usize = CODECS.len() * 5;
+const EXTERNAL_TOPICS: [&str; 2] = ["franz", "java"];
+const EXTERNAL_RECORDS: usize = CODECS.len() * 5;
 
 /// Aborted transactions, by producer id and first offset.
 type Aborted = BTreeSet<(i64, i64)>;
@@ -78,7 +78,7 @@ impl Client {
         Self(frame::connect(&broker.bootstrap()).unwrap())
     }
 
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         frame::exchange(&mut self.0, version, request).unwrap()
     }
 
@@ -97,7 +97,8 @@ impl Client {
             ..CreatableTopic::default()
         };
         let topics = TOPICS.iter().map(topic).collect();
-        let response = self.ask(7, &CreateTopicsRequest { topics, timeout_ms: 30_000, validate_only: false });
+        let response =
+            self.call(7, &CreateTopicsRequest { topics, timeout_ms: 30_000, validate_only: false });
         assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
     }
 
@@ -114,8 +115,8 @@ impl Client {
         let partition_data = vec![PartitionProduceData { index: 0, records }];
         let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
         let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data };
-        eventually("a leader that appends", PATIENCE, || {
-            let response = self.ask(9, &request);
+        eventually("a leader that appends", TIMEOUT, || {
+            let response = self.call(9, &request);
             let partition = &response.responses[0].partition_responses[0];
             let code = ErrorCode::from(partition.error_code);
             let is_early =
@@ -136,11 +137,11 @@ impl Client {
             key_type: 1,
             ..FindCoordinatorRequest::default()
         };
-        eventually("a producer id", PATIENCE, || {
-            if transactional_id.is_some() && self.ask(2, &find).error_code != 0 {
+        eventually("a producer id", TIMEOUT, || {
+            if transactional_id.is_some() && self.call(2, &find).error_code != 0 {
                 return None;
             }
-            let response = self.ask(4, &request);
+            let response = self.call(4, &request);
             let granted = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
             (response.error_code == 0).then_some(granted)
         })
@@ -156,8 +157,8 @@ impl Client {
             v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: topic.into(), partitions: vec![0] }],
             ..AddPartitionsToTxnRequest::default()
         };
-        eventually("the partition in the transaction", PATIENCE, || {
-            let added = self.ask(3, &request);
+        eventually("the partition in the transaction", TIMEOUT, || {
+            let added = self.call(3, &request);
             (added.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code == 0)
                 .then_some(())
         });
@@ -176,15 +177,15 @@ impl Client {
             producer_epoch: epoch.0,
             committed,
         };
-        eventually("the end of the transaction", PATIENCE, || {
-            (self.ask(3, &request).error_code == 0).then_some(())
+        eventually("the end of the transaction", TIMEOUT, || {
+            (self.call(3, &request).error_code == 0).then_some(())
         });
     }
 
     fn delete_records(&mut self, topic: &str, offset: i64) {
         let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
         let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
-        let response = self.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+        let response = self.call(2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
         assert_eq!(response.topics[0].partitions[0].error_code, 0, "{response:?}");
     }
 
@@ -205,11 +206,11 @@ impl Client {
             ..OffsetCommitRequest::default()
         };
         let find = FindCoordinatorRequest { key: GROUP.into(), ..FindCoordinatorRequest::default() };
-        eventually("the coordinator", PATIENCE, || {
-            if self.ask(2, &find).error_code != 0 {
+        eventually("the coordinator", TIMEOUT, || {
+            if self.call(2, &find).error_code != 0 {
                 return None;
             }
-            (self.ask(8, &request).topics[0].partitions[0].error_code == 0).then_some(())
+            (self.call(8, &request).topics[0].partitions[0].error_code == 0).then_some(())
         });
     }
 
@@ -222,8 +223,8 @@ impl Client {
         let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
         let request =
             ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..ListOffsetsRequest::default() };
-        eventually("a leader", PATIENCE, || {
-            let response = self.ask(7, &request);
+        eventually("a leader", TIMEOUT, || {
+            let response = self.call(7, &request);
             let found = &response.topics[0].partitions[0];
             (found.error_code == 0).then_some((found.offset, found.timestamp))
         })
@@ -252,11 +253,12 @@ impl Client {
                 topics: vec![topic],
                 ..FetchRequest::default()
             };
-            let mut response = self.ask(12, &request);
+            let mut response = self.call(12, &request);
             let data = response.responses.remove(0).partitions.remove(0);
             assert_eq!(data.error_code, 0);
             let transactions = data.aborted_transactions.into_iter().flatten();
-            aborted.extend(transactions.map(|transaction| (transaction.producer_id, transaction.first_offset)));
+            aborted
+                .extend(transactions.map(|transaction| (transaction.producer_id, transaction.first_offset)));
             let before = next;
             for batch in batches(data.records.unwrap().into_bytes().unwrap()).map_while(Result::ok) {
                 batch.check_crc().unwrap();
@@ -275,8 +277,8 @@ impl Client {
         let is_found = |(topic, stamp): &(&'static str, i64)| *topic != "rolled" || *stamp < 0;
         let keys = topics().flat_map(|topic| stamps.map(|stamp| (topic, stamp))).filter(is_found);
         let request = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
-        let committed = eventually("the coordinator", PATIENCE, || {
-            let response = self.ask(7, &request);
+        let committed = eventually("the coordinator", TIMEOUT, || {
+            let response = self.call(7, &request);
             (response.error_code == 0).then_some(response.topics)
         });
         View {
@@ -331,7 +333,7 @@ fn bare(mut batch: BatchBuilder) -> BatchBuilder {
 }
 
 /// Returns the input for an external client: one batch per codec.
-fn outside_batches(topic: &str) -> Value {
+fn external_batches(topic: &str) -> Value {
     let record = |key: Value, value: Value, headers: Value| json!({"key": key, "value": value, "repeat": 1, "headers": headers, "timestamp": START_MS});
     let records = json!([
         record(json!("key"), json!("value"), json!([["header", "value"], ["null", null], ["empty", ""]])),
@@ -345,17 +347,17 @@ fn outside_batches(topic: &str) -> Value {
 }
 
 /// Runs the external clients, which write to their topics.
-fn write_outside(broker: &TestBroker) {
+fn write_external(broker: &TestBroker) {
     let mut java = java::java_with(&paths::cache().join("clients/java"));
     java.args(["Breadth", &broker.bootstrap(), "write"]);
-    for (topic, command) in OUTSIDE.into_iter().zip([franz(broker, &["spec"]), java]) {
-        java::run(command, &outside_batches(topic).to_string()).unwrap();
+    for (topic, command) in EXTERNAL_TOPICS.into_iter().zip([franz(broker, &["spec"]), java]) {
+        java::run(command, &external_batches(topic).to_string()).unwrap();
     }
 }
 
 /// Reads the external topics with franz-go and returns one line per record.
-fn read_outside(broker: &TestBroker) -> Vec<String> {
-    let topics = OUTSIDE.map(|topic| format!("{topic}:{OUTSIDE_RECORDS}"));
+fn read_external(broker: &TestBroker) -> Vec<String> {
+    let topics = EXTERNAL_TOPICS.map(|topic| format!("{topic}:{EXTERNAL_RECORDS}"));
     let printed = java::run(franz(broker, &["show", &topics[0], &topics[1]]), "").unwrap();
     let mut lines: Vec<_> = printed.lines().map(str::to_owned).collect();
     lines.sort();
@@ -389,17 +391,17 @@ fn data_directory_of_apache_kafka_is_served_as_it_is_and_goes_back() {
     client.transaction(false);
     client.transaction(true);
     client.begin(ENDLESS, "open");
-    write_outside(&broker);
+    write_external(&broker);
     client.delete_records("rolled", 3);
     client.commit("codecs", 4);
     client.commit("rolled", 5);
     let written = 12;
-    eventually("a compacted log", PATIENCE, || {
+    eventually("a compacted log", TIMEOUT, || {
         let batches = client.batches("compacted");
         let records: usize = batches.iter().map(batches_records).sum();
         (records < written).then_some(())
     });
-    let (theirs, read) = (client.view(), read_outside(&broker));
+    let (theirs, read) = (client.view(), read_external(&broker));
     assert_eq!(theirs.finished["money"].1.len(), 1, "an aborted transaction");
     assert_eq!(theirs.finished["open"].0, Vec::<Bytes>::new(), "nothing of a transaction that is open");
     broker.stop();
@@ -409,7 +411,7 @@ fn data_directory_of_apache_kafka_is_served_as_it_is_and_goes_back() {
     broker.restart_as(Flavor::Milena).unwrap();
     let mut client = Client::new(&broker);
     assert_same(&client.view(), &theirs);
-    assert_eq!(read_outside(&broker), read);
+    assert_eq!(read_external(&broker), read);
     client.write(producer, 2);
     client.delete_records("rolled", 7);
     client.commit("codecs", 9);
@@ -427,7 +429,7 @@ fn data_directory_of_apache_kafka_is_served_as_it_is_and_goes_back() {
     let mut expected = ours;
     expected.batches.remove("compacted");
     assert_same(&back, &expected);
-    assert_eq!(read_outside(&broker), read);
+    assert_eq!(read_external(&broker), read);
     client.write(producer, 4);
 }
 

@@ -15,7 +15,7 @@ use milena_protocol::{ErrorCode, Records, Timestamp};
 use milena_tests::{Flavor, SmallDisk, TestBroker, dump, eventually, frame};
 use tempfile::TempDir;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "ledger";
 const DISK_BYTES: u64 = 16 << 20;
@@ -109,7 +109,7 @@ fn fill(broker: &TestBroker) -> (Vec<i64>, ErrorCode) {
 }
 
 /// Writes a file that fills the remaining disk space to the last byte.
-fn take_the_rest(path: &Path) {
+fn fill_remaining_space(path: &Path) {
     let mut file = File::create(path).unwrap();
     for size in [1 << 16, 1] {
         while file.write_all(&vec![1; size]).is_ok() {}
@@ -117,7 +117,7 @@ fn take_the_rest(path: &Path) {
 }
 
 #[test]
-fn full_disk_refuses_producers_until_there_is_room_and_loses_nothing() {
+fn full_disk_rejects_writes_until_space_is_freed_and_loses_nothing() {
     let disk = TempDir::with_prefix("milena-disk-").unwrap();
     let _mounted = SmallDisk::mount(disk.path(), DISK_BYTES);
     let ballast = disk.path().join("ballast");
@@ -128,7 +128,7 @@ fn full_disk_refuses_producers_until_there_is_room_and_loses_nothing() {
     let (mut acknowledged, error) = fill(&broker);
     assert_eq!(error, ErrorCode::KafkaStorageError);
     assert!(acknowledged.len() > 10);
-    let line = broker.process().line_with("log directory goes offline", PATIENCE);
+    let line = broker.process().line_with("log directory goes offline", TIMEOUT);
     assert!(line.contains("00000000000000000000.log") && line.contains("os error 28"), "{line}");
     assert!(is_offline(&broker));
     assert_eq!(ErrorCode::from(describe(&broker).error_code), ErrorCode::KafkaStorageError);
@@ -136,7 +136,7 @@ fn full_disk_refuses_producers_until_there_is_room_and_loses_nothing() {
 
     fs::remove_file(&ballast).unwrap();
     let next = acknowledged.len() as i64;
-    let offset = eventually("a successful append", PATIENCE, || produce(&broker, next).ok());
+    let offset = eventually("a successful append", TIMEOUT, || produce(&broker, next).ok());
     assert_eq!(offset, next);
     acknowledged.push(next);
     assert!(!is_offline(&broker));
@@ -159,9 +159,9 @@ fn kills_and_starts_without_any_room_lose_nothing() {
     broker.kill();
     let rest = disk.path().join("rest");
     for _ in 0..2 {
-        take_the_rest(&rest);
+        fill_remaining_space(&rest);
         broker.launch().unwrap();
-        eventually("a start or its failure", PATIENCE, || {
+        eventually("a start or its failure", TIMEOUT, || {
             let lines = broker.process().lines();
             let is_started = lines.iter().any(|line| line.contains("broker started"));
             (is_started || broker.process().ended().is_some()).then_some(())
@@ -187,7 +187,7 @@ fn one_log_that_cannot_be_opened_does_not_stop_the_start() {
     fs::rename(&dir, &aside).unwrap();
     fs::write(&dir, "not a folder").unwrap();
     broker.restart().unwrap();
-    broker.process().line_with("cannot open log, it stays offline", PATIENCE);
+    broker.process().line_with("cannot open log, it stays offline", TIMEOUT);
     assert_eq!(produce(&broker, 1), Err(ErrorCode::KafkaStorageError));
     broker.stop();
     fs::remove_file(&dir).unwrap();

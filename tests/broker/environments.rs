@@ -13,7 +13,7 @@ use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually, paths};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One environment per line. Variables get the prefix `KAFKA_` unless they begin with `.`. `{1}` to `{4}` are free ports. `=>` is
 /// followed by the port that clients connect to, and `=!` by a part of the expected error.
@@ -81,7 +81,7 @@ fn launch(line: &str, directory: &TempDir) -> Process {
 }
 
 /// Produces and consumes one record through the advertised addresses.
-async fn use_it(port: &str) {
+async fn produce_and_consume(port: &str) {
     let admin = Arc::new(Admin::new([format!("localhost:{port}")], Options::default()));
     let producer = Producer::new(admin.clone(), ProducerOptions::default());
     let record =
@@ -89,12 +89,12 @@ async fn use_it(port: &str) {
     let sent = producer.send(record).await.unwrap().outcome().await.unwrap();
     let mut consumer = Consumer::new(admin, ConsumerOptions::default());
     consumer.assign([(("hello".to_owned(), sent.partition), Position::Start)].into());
-    let records = consumer.poll(PATIENCE).await.unwrap();
+    let records = consumer.poll(TIMEOUT).await.unwrap();
     assert_eq!(records[0].record.value.as_deref(), Some(&b"world"[..]));
 }
 
 #[test]
-fn environments_of_compose_files_start_or_are_refused() {
+fn environments_of_compose_files_start_or_are_rejected() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut count = 0;
     for line in ENVIRONMENTS.lines().filter(|line| !line.is_empty()) {
@@ -106,16 +106,16 @@ fn environments_of_compose_files_start_or_are_refused() {
         let directory = TempDir::with_prefix("milena-environment-").unwrap();
         if let Some((variables, reason)) = line.split_once(" =! ") {
             let mut process = launch(variables, &directory);
-            process.line_with(reason, PATIENCE);
-            assert!(!eventually("the broker to exit", PATIENCE, || process.ended()).success(), "{line}");
+            process.line_with(reason, TIMEOUT);
+            assert!(!eventually("the broker to exit", TIMEOUT, || process.ended()).success(), "{line}");
             continue;
         }
         let (variables, port) = line.split_once(" => ").unwrap();
         let mut process = launch(variables, &directory);
-        process.line_with("Kafka Server started", PATIENCE);
-        runtime.block_on(use_it(port));
+        process.line_with("Kafka Server started", TIMEOUT);
+        runtime.block_on(produce_and_consume(port));
         if variables.contains(" CREATE_TOPICS=") {
-            process.line_with("topic of create.topics created", PATIENCE);
+            process.line_with("topic of create.topics created", TIMEOUT);
             let admin = Admin::new([format!("localhost:{port}")], Options::default());
             let topic =
                 runtime.block_on(admin.describe_topics(&["first".to_owned()])).unwrap().remove("first");

@@ -11,7 +11,7 @@ use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbe
 use milena_protocol::{ErrorCode, Request};
 use milena_tests::{Flavor, TestBroker, eventually, frame, java};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
@@ -68,7 +68,7 @@ fn feature_levels_change_as_far_as_they_are_supported() {
             .collect();
         assert_eq!(results, if version < 2 { vec![(metadata, 0, Some("NONE"))] } else { vec![] });
     }
-    eventually("a newer epoch", PATIENCE, || (finalized(&mut stream).1 > epoch).then_some(()));
+    eventually("a newer epoch", TIMEOUT, || (finalized(&mut stream).1 > epoch).then_some(()));
     let rejected = [
         (metadata, 5, SAFE_DOWNGRADE),
         (metadata, 900, UPGRADE),
@@ -116,7 +116,7 @@ fn consumer_groups_and_share_groups_need_their_features() {
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     for (level, kind) in [(0, SAFE_DOWNGRADE), (1, UPGRADE)] {
         update(&mut stream, 2, &[("group.version", level, kind), ("share.version", level, kind)], false);
-        eventually("heartbeats that follow the level", PATIENCE, || {
+        eventually("heartbeats that follow the level", TIMEOUT, || {
             let consumer = call(&mut stream, 1, &ConsumerGroupHeartbeatRequest::default());
             let share = call(
                 &mut stream,
@@ -131,7 +131,7 @@ fn consumer_groups_and_share_groups_need_their_features() {
 }
 
 #[test]
-fn a_client_that_does_not_wait_is_told_so() {
+fn a_zero_or_negative_timeout_returns_request_timed_out() {
     let broker = TestBroker::start().unwrap();
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     for timeout_ms in [0, -1, 0, -1] {

@@ -29,11 +29,11 @@ use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Request, Timestamp};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "rides";
 /// Features that Milena supports.
-const BUILT: [&str; 6] = [
+const SUPPORTED_FEATURES: [&str; 6] = [
     "eligible.leader.replicas.version",
     "group.version",
     "kraft.version",
@@ -74,12 +74,12 @@ impl Client {
         Self(frame::connect(&broker.bootstrap()).unwrap())
     }
 
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         frame::exchange(&mut self.0, version, request).unwrap()
     }
 
     /// Repeats the request until `code_of` finds no error. Coordinators and leaders become ready after the broker starts.
-    fn until_done<R: Request>(
+    fn call_until_ok<R: Request>(
         &mut self,
         version: i16,
         request: &R,
@@ -89,8 +89,8 @@ impl Client {
         R::Response: std::fmt::Debug,
     {
         let mut last_error = None;
-        eventually("a response without an error", PATIENCE, || {
-            let response = self.ask(version, request);
+        eventually("a response without an error", TIMEOUT, || {
+            let response = self.call(version, request);
             let code = ErrorCode::from(code_of(&response));
             if code != ErrorCode::None && last_error.replace(code) != Some(code) {
                 eprintln!("{response:?}");
@@ -107,7 +107,7 @@ impl Client {
                 key_type,
                 ..FindCoordinatorRequest::default()
             };
-            self.until_done(2, &request, |response| response.error_code);
+            self.call_until_ok(2, &request, |response| response.error_code);
         }
     }
 
@@ -119,13 +119,13 @@ impl Client {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-        self.until_done(7, &request, |response| response.topics[0].error_code);
+        self.call_until_ok(7, &request, |response| response.topics[0].error_code);
     }
 
     fn finalized(&mut self) -> Vec<(String, i16)> {
         let request =
             ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
-        let levels = self.ask(4, &request).finalized_features;
+        let levels = self.call(4, &request).finalized_features;
         let mut levels: Vec<_> =
             levels.iter().map(|level| (level.name.to_string(), level.max_version_level)).collect();
         levels.sort();
@@ -143,7 +143,7 @@ impl Client {
             topic_partitions: (member_epoch == 0).then(Vec::new),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        self.until_done(1, &request, |response| response.error_code).member_epoch
+        self.call_until_ok(1, &request, |response| response.error_code).member_epoch
     }
 
     fn share(&mut self, group: &str, member_epoch: i32) -> i32 {
@@ -154,7 +154,7 @@ impl Client {
             subscribed_topic_names: (member_epoch == 0).then(|| vec![TOPIC.into()]),
             ..ShareGroupHeartbeatRequest::default()
         };
-        self.until_done(1, &request, |response| response.error_code).member_epoch
+        self.call_until_ok(1, &request, |response| response.error_code).member_epoch
     }
 
     fn stream(&mut self, group: &str, member_epoch: i32) {
@@ -176,7 +176,7 @@ impl Client {
             process_id: joins.then(|| MEMBER.into()),
             ..StreamsGroupHeartbeatRequest::default()
         };
-        self.until_done(0, &request, |response| response.error_code);
+        self.call_until_ok(0, &request, |response| response.error_code);
     }
 
     /// Sends a classic JoinGroup and returns its error code.
@@ -190,7 +190,7 @@ impl Client {
             protocols: vec![protocol],
             ..JoinGroupRequest::default()
         };
-        ErrorCode::from(self.ask(9, &request).error_code)
+        ErrorCode::from(self.call(9, &request).error_code)
     }
 
     /// Commits an offset as the member with `epoch`, or without a member id for `None`.
@@ -212,7 +212,7 @@ impl Client {
             topics: vec![topic],
             ..OffsetCommitRequest::default()
         };
-        self.until_done(9, &request, |response| response.topics[0].partitions[0].error_code);
+        self.call_until_ok(9, &request, |response| response.topics[0].partitions[0].error_code);
     }
 
     fn producer(&mut self) -> (ProducerId, ProducerEpoch) {
@@ -221,7 +221,7 @@ impl Client {
             transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
             ..InitProducerIdRequest::default()
         };
-        let granted = self.until_done(4, &request, |response| response.error_code);
+        let granted = self.call_until_ok(4, &request, |response| response.error_code);
         (ProducerId(granted.producer_id), ProducerEpoch(granted.producer_epoch))
     }
 
@@ -240,8 +240,8 @@ impl Client {
         let topic_data = vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }];
         let transactional_id = producer.is_some().then(|| TRANSACTION.into());
         let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data };
-        let response =
-            self.until_done(12, &request, |response| response.responses[0].partition_responses[0].error_code);
+        let response = self
+            .call_until_ok(12, &request, |response| response.responses[0].partition_responses[0].error_code);
         response.responses[0].partition_responses[0].base_offset
     }
 
@@ -260,7 +260,7 @@ impl Client {
             topics: vec![topic],
             ..TxnOffsetCommitRequest::default()
         };
-        self.until_done(5, &request, |response| response.topics[0].partitions[0].error_code);
+        self.call_until_ok(5, &request, |response| response.topics[0].partitions[0].error_code);
     }
 
     /// Ends the transaction and returns the producer id and epoch for the next one.
@@ -271,8 +271,8 @@ impl Client {
             producer_epoch: producer.1.0,
             committed,
         };
-        let ended = self.until_done(5, &request, |response| response.error_code);
-        eventually("the marker of the transaction", PATIENCE, || {
+        let ended = self.call_until_ok(5, &request, |response| response.error_code);
+        eventually("the marker of the transaction", TIMEOUT, || {
             let read = self.read_committed();
             (read.last_stable_offset == read.high_watermark).then_some(())
         });
@@ -289,7 +289,7 @@ impl Client {
             ..FetchRequest::default()
         };
         let code = |data: &PartitionData| data.error_code;
-        self.until_done(12, &request, |response| code(&response.responses[0].partitions[0]))
+        self.call_until_ok(12, &request, |response| code(&response.responses[0].partitions[0]))
             .responses
             .remove(0)
             .partitions
@@ -300,7 +300,7 @@ impl Client {
         let partition = ListOffsetsPartition { timestamp: -1, ..ListOffsetsPartition::default() };
         let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] }];
         let request = ListOffsetsRequest { replica_id: -1, isolation_level: 1, topics, ..Default::default() };
-        let found = self.until_done(7, &request, |response| response.topics[0].partitions[0].error_code);
+        let found = self.call_until_ok(7, &request, |response| response.topics[0].partitions[0].error_code);
         found.topics[0].partitions[0].offset
     }
 
@@ -316,22 +316,25 @@ impl Client {
             let group = &response.groups[0];
             group.topics.first().map_or(group.error_code, |topic| topic.partitions[0].error_code)
         };
-        let found = self.until_done(9, &request, code);
+        let found = self.call_until_ok(9, &request, code);
         found.groups[0].topics.first().map_or(-1, |topic| topic.partitions[0].committed_offset)
     }
 
     /// Commits the open transaction with a group offset and begins the next transaction.
-    fn go_on(&mut self, producer: (ProducerId, ProducerEpoch)) -> ((ProducerId, ProducerEpoch), i64) {
+    fn commit_and_begin(
+        &mut self,
+        producer: (ProducerId, ProducerEpoch),
+    ) -> ((ProducerId, ProducerEpoch), i64) {
         self.commit_in_transaction(producer, 9);
         let producer = self.end(producer, true);
-        eventually("the offset of the transaction", PATIENCE, || (self.offset("copied") == 9).then_some(()));
+        eventually("the offset of the transaction", TIMEOUT, || (self.offset("copied") == 9).then_some(()));
         (producer, self.produce(Some(producer)))
     }
 
     fn view(&mut self) -> View {
         let groups = ["left", "there", "turned", "shared", "streamed", "copied"];
         let offsets = groups.map(|group| (group, self.offset(group))).into_iter().collect();
-        let listed = self.until_done(5, &ListGroupsRequest::default(), |response| response.error_code);
+        let listed = self.call_until_ok(5, &ListGroupsRequest::default(), |response| response.error_code);
         let read = self.read_committed();
         let kind = |text: &ByteString| text.to_lowercase();
         View {
@@ -364,7 +367,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     client.create_topic();
     client.find_coordinators();
     let levels = client.finalized();
-    let unsupported = levels.iter().filter(|(name, _)| !BUILT.contains(&&**name));
+    let unsupported = levels.iter().filter(|(name, _)| !SUPPORTED_FEATURES.contains(&&**name));
     let unsupported: Vec<_> = unsupported.cloned().collect();
     assert!(unsupported.contains(&("streams.version".to_owned(), 1)), "{unsupported:?}");
     for (group, offset) in [("left", 3), ("turned", 5)] {
@@ -383,7 +386,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
         client.commit_in_transaction(producer, offset);
         producer = client.end(producer, is_committed);
     }
-    eventually("the offset of the transaction", PATIENCE, || (client.offset("copied") == 7).then_some(()));
+    eventually("the offset of the transaction", TIMEOUT, || (client.offset("copied") == 7).then_some(()));
     let open = client.produce(Some(producer));
     let theirs = client.view();
     assert_eq!(theirs.offsets["copied"], 7);
@@ -398,7 +401,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
         assert_eq!(warnings.iter().filter(is_named).count(), 1, "{name}={level}: {warnings:#?}");
     }
     let served: Vec<_> = client.finalized().into_iter().map(|(name, _)| name).collect();
-    assert_eq!(served, BUILT);
+    assert_eq!(served, SUPPORTED_FEATURES);
     assert_eq!(client.view(), theirs);
     assert_eq!(client.consume("there", there), there);
     assert_eq!(client.join("shared"), ErrorCode::InconsistentGroupProtocol);
@@ -406,7 +409,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     client.commit("turned", None, 6);
     client.commit("left", None, 9);
     client.produce(None);
-    let (producer, open) = client.go_on(producer);
+    let (producer, open) = client.commit_and_begin(producer);
     let ours = client.view();
     assert_eq!(ours.groups["turned"], ("classic".to_owned(), String::new()));
     assert_eq!((ours.offsets["turned"], ours.offsets["left"]), (6, 9));
@@ -427,7 +430,6 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     let after = client.view();
     assert_eq!((after.offsets["there"], after.offsets["left"]), (10, 11));
     assert_eq!(after.aborted.last(), Some(&(producer.0.0, open)), "{after:?}");
-    let errors: Vec<_> =
-        broker.process().lines().into_iter().filter(|line| line.contains("ERROR")).collect();
+    let errors: Vec<_> = broker.process().lines().into_iter().filter(|line| line.contains("ERROR")).collect();
     assert!(errors.is_empty(), "{errors:#?}");
 }

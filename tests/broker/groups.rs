@@ -30,7 +30,7 @@ use milena_protocol::messages::sync_group::{
 use milena_protocol::{ErrorCode, Message as _, Request, Uuid, frames};
 use milena_tests::{TestBroker, eventually, frame, java};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 mod pitfalls;
 
@@ -238,7 +238,7 @@ fn start() -> (TestBroker, Uuid) {
 }
 
 fn await_coordinator(broker: &TestBroker) {
-    eventually("a loaded coordinator", PATIENCE, || {
+    eventually("a loaded coordinator", TIMEOUT, || {
         let mut client = Member::new(broker);
         let request = FindCoordinatorRequest {
             coordinator_keys: vec![GROUP.into()],
@@ -298,7 +298,7 @@ fn second_member_shares_and_takes_over_what_the_first_leaves() {
     let first_id = first.id.clone();
     first.sync(5, &[(&first_id, "both")]);
     second.begin_join(9);
-    eventually("the rebalance", PATIENCE, || {
+    eventually("the rebalance", TIMEOUT, || {
         (first.heartbeat() == ErrorCode::RebalanceInProgress).then_some(())
     });
     assert_eq!(first.commit(9, topic_id, 5, None), ErrorCode::None, "the old generation may still commit");
@@ -319,7 +319,7 @@ fn second_member_shares_and_takes_over_what_the_first_leaves() {
 }
 
 #[test]
-fn static_member_comes_back_without_a_rebalance_and_fences_its_double() {
+fn static_member_rejoins_without_a_rebalance_and_fences_the_old_instance() {
     let (broker, topic_id) = start();
     let mut old = Member::named(&broker, "truck-1");
     old.join(9);
@@ -376,7 +376,11 @@ fn offsets_are_deleted_unless_members_need_them() {
     assert_eq!(member.delete_offsets(GROUP, &[(TOPIC, 7)]), Ok(vec![ErrorCode::UnknownTopicOrPartition]));
     assert_eq!(member.delete_offsets(GROUP, &[mine]), Ok(vec![ErrorCode::None]));
     assert_eq!(member.committed(9, topic_id).0, -1);
-    assert_eq!(member.delete_offsets(GROUP, &[mine]), Ok(vec![ErrorCode::None]), "the offset is already deleted");
+    assert_eq!(
+        member.delete_offsets(GROUP, &[mine]),
+        Ok(vec![ErrorCode::None]),
+        "the offset is already deleted"
+    );
     broker.kill();
     broker.restart().unwrap();
     await_coordinator(&broker);
@@ -384,7 +388,7 @@ fn offsets_are_deleted_unless_members_need_them() {
 }
 
 #[test]
-fn topics_without_partitions_are_told_if_they_are_unknown() {
+fn topics_without_partitions_are_in_the_response_only_if_unknown() {
     let (broker, topic_id) = start();
     let mut client = Member::new(&broker);
     assert_eq!(client.commit(9, topic_id, 42, None), ErrorCode::None);
@@ -430,8 +434,7 @@ fn dumped_groups(broker: &TestBroker) -> String {
     let dirs = std::fs::read_dir(broker.data()).unwrap().map(|dir| dir.unwrap().path());
     let dirs =
         dirs.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with("__consumer_offsets-"));
-    let logs: Vec<_> =
-        dirs.map(|path| path.join("00000000000000000000.log").display().to_string()).collect();
+    let logs: Vec<_> = dirs.map(|path| path.join("00000000000000000000.log").display().to_string()).collect();
     let arguments = ["--offsets-decoder", "--files", &logs.join(",")];
     java::tool("org.apache.kafka.tools.DumpLogSegments", &arguments).unwrap()
 }

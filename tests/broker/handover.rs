@@ -6,18 +6,18 @@ use std::fs;
 use milena_tests::wait::eventually;
 use milena_tests::{Flavor, Process, TestBroker, dump, java};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// Settings that take a snapshot after nearly every change and keep nothing older than the latest two snapshots.
 const SNAPSHOTS: &[(&str, &str)] =
     &[("metadata.log.max.record.bytes.between.snapshots", "100"), ("metadata.max.retention.bytes", "1000")];
 
 #[test]
-fn apache_kafka_goes_on_from_our_log_and_we_from_its() {
+fn apache_kafka_and_milena_start_from_each_others_metadata_log() {
     let mut broker = TestBroker::start_with(Flavor::Milena, SNAPSHOTS).unwrap();
     create(&broker, "ours");
     produce(&broker, "ours", "from us");
-    eventually("deletion of the log before a snapshot", PATIENCE, || {
+    eventually("deletion of the log before a snapshot", TIMEOUT, || {
         let (snapshots, segments) = (files(&broker, ".checkpoint"), files(&broker, ".log"));
         let is_cut = segments.iter().all(|name| !name.starts_with(FIRST));
         (is_cut && snapshots.iter().all(|name| !name.starts_with(FIRST))).then_some(())
@@ -28,12 +28,12 @@ fn apache_kafka_goes_on_from_our_log_and_we_from_its() {
     let mut kafka = java::java();
     kafka.arg("kafka.Kafka").arg(broker.data().with_file_name("server.properties"));
     let mut kafka = Process::start(kafka).unwrap();
-    eventually("Apache Kafka on our data", PATIENCE, || topics(&broker).ok());
+    eventually("Apache Kafka on our data", TIMEOUT, || topics(&broker).ok());
     create(&broker, "theirs");
     produce(&broker, "theirs", "from them");
     assert_eq!(consume(&broker, "ours"), "from us");
     let ours = files(&broker, ".checkpoint");
-    eventually("a snapshot of Apache Kafka's", PATIENCE, || {
+    eventually("a snapshot of Apache Kafka's", TIMEOUT, || {
         files(&broker, ".checkpoint").iter().any(|name| !ours.contains(name)).then_some(())
     });
     kafka.kill();

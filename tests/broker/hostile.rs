@@ -13,7 +13,7 @@ use milena_protocol::{ErrorCode, Message, Records, Request};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
 /// How long to wait for the broker to close a connection that violated the protocol.
-const END_PATIENCE: Duration = Duration::from_secs(20);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum memory growth for all hostile connections together, in bytes.
 const MEMORY_GROWTH_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const RANDOM_FRAMES: u64 = 3_000;
@@ -22,16 +22,16 @@ const KEY_MAX: i16 = 92;
 
 /// The result of sending hostile bytes on a connection.
 #[derive(Debug, PartialEq)]
-struct Ending {
+struct Outcome {
     /// The bytes received before the connection closed.
-    answer: Vec<u8>,
+    response: Vec<u8>,
     /// Whether the broker closed the connection.
     closed: bool,
 }
 
-impl Ending {
+impl Outcome {
     fn is_silent_close(&self) -> bool {
-        self.closed && self.answer.is_empty()
+        self.closed && self.response.is_empty()
     }
 }
 
@@ -106,7 +106,7 @@ fn unknown_keys_and_versions_close_the_connection() {
 
 /// Pitfall 1.
 #[test]
-fn api_versions_of_an_unknown_version_is_answered_in_version_0() {
+fn api_versions_of_an_unknown_version_gets_a_version_0_response() {
     let broker = TestBroker::start().unwrap();
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     for version in [5, 99, i16::MAX] {
@@ -190,7 +190,7 @@ fn random_frames_leave_the_broker_serving() {
 fn each_broken_connection_costs_at_most_one_log_line() {
     let mut broker = TestBroker::start().unwrap();
     assert_serves(&broker);
-    let before = eventually("the startup log lines", END_PATIENCE, || {
+    let before = eventually("the startup log lines", CLOSE_TIMEOUT, || {
         let lines = broker.process().lines();
         let has_started = lines.iter().any(|line| line.contains("broker started"));
         (has_started || broker.flavor() != Flavor::Milena).then_some(lines.len())
@@ -200,7 +200,7 @@ fn each_broken_connection_costs_at_most_one_log_line() {
     }
     assert_serves(&broker);
     if broker.flavor() == Flavor::Milena {
-        let lines = eventually("one log line per connection", END_PATIENCE, || {
+        let lines = eventually("one log line per connection", CLOSE_TIMEOUT, || {
             let lines = broker.process().lines();
             let named = lines[before..].iter().filter(|line| line.contains("999")).count();
             (named >= 50).then_some(lines)
@@ -211,9 +211,9 @@ fn each_broken_connection_costs_at_most_one_log_line() {
 
 /// Sends bytes on a new connection and reads until the broker closes it. With `half_close`, the client first shuts down its write
 /// side, like a client that disconnects.
-fn send(broker: &TestBroker, bytes: &[u8], half_close: bool) -> Ending {
+fn send(broker: &TestBroker, bytes: &[u8], half_close: bool) -> Outcome {
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    stream.set_read_timeout(Some(END_PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(CLOSE_TIMEOUT)).unwrap();
     // The broker may close the connection before the last byte is sent.
     let sent = stream.write_all(bytes);
     if half_close && sent.is_ok() {
@@ -222,13 +222,13 @@ fn send(broker: &TestBroker, bytes: &[u8], half_close: bool) -> Ending {
     read_to_end(&mut stream)
 }
 
-fn read_to_end(stream: &mut TcpStream) -> Ending {
+fn read_to_end(stream: &mut TcpStream) -> Outcome {
     let mut response = Vec::new();
     let closed = match stream.read_to_end(&mut response) {
         Ok(_) => true,
         Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
     };
-    Ending { answer: response, closed }
+    Outcome { response, closed }
 }
 
 /// Builds a frame with a version 1 request header followed by `rest`.

@@ -10,18 +10,18 @@ use milena_tests::ports::free_port;
 use milena_tests::{Flavor, Process, TestBroker, java, paths};
 use tempfile::TempDir;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 
 fn start(mut command: Command) -> Process {
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0").env("MILENA_READY_LINE", "it serves");
     let mut process = Process::start(command).unwrap();
-    process.line_with("it serves", PATIENCE);
+    process.line_with("it serves", TIMEOUT);
     process
 }
 
-async fn logs_in(address: &str, mechanism: Mechanism, (user, password): (&str, &str)) -> bool {
+async fn can_authenticate(address: &str, mechanism: Mechanism, (user, password): (&str, &str)) -> bool {
     let login = Some(Login::new(mechanism, user.to_owned(), password.to_owned()));
     let options = Options { security: Security { login, ..Security::default() }, ..Options::default() };
     Connection::dial(address, options).await.is_ok()
@@ -50,8 +50,8 @@ async fn users_of_bitnamis_variables_log_in() {
     ]);
     let _process = start(command);
     for mechanism in [Mechanism::Plain, Mechanism::Scram(Hash::Sha256), Mechanism::Scram(Hash::Sha512)] {
-        assert!(logs_in(&clients, mechanism, ("bob", "secret-of-bob")).await, "{mechanism:?}");
-        assert!(!logs_in(&clients, mechanism, ("bob", "secret-of-alice")).await, "{mechanism:?}");
+        assert!(can_authenticate(&clients, mechanism, ("bob", "secret-of-bob")).await, "{mechanism:?}");
+        assert!(!can_authenticate(&clients, mechanism, ("bob", "secret-of-alice")).await, "{mechanism:?}");
     }
 }
 
@@ -89,8 +89,14 @@ async fn users_of_a_formatted_directory_log_in() {
         command.arg(&path);
         let _process = start(command);
         let mechanism = Mechanism::Scram(Hash::Sha512);
-        assert!(logs_in(&clients, mechanism, ("alice", "secret")).await, "formatted by us: {is_ours}");
-        assert!(!logs_in(&clients, mechanism, ("alice", "wrong")).await, "formatted by us: {is_ours}");
+        assert!(
+            can_authenticate(&clients, mechanism, ("alice", "secret")).await,
+            "formatted by us: {is_ours}"
+        );
+        assert!(
+            !can_authenticate(&clients, mechanism, ("alice", "wrong")).await,
+            "formatted by us: {is_ours}"
+        );
     }
 }
 
@@ -110,6 +116,6 @@ async fn jaas_entry_of_a_client_listener_is_not_a_scram_user() {
         ("create.users", "alice:secret"),
     ];
     let _broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
-    assert!(logs_in(&address, mechanism, ("alice", "secret")).await);
-    assert!(!logs_in(&address, mechanism, ("admin", "admin-secret")).await);
+    assert!(can_authenticate(&address, mechanism, ("alice", "secret")).await);
+    assert!(!can_authenticate(&address, mechanism, ("admin", "admin-secret")).await);
 }

@@ -12,7 +12,7 @@ use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually, frame, java, paths, within};
 use tempfile::TempDir;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 mod addresses;
 mod files;
@@ -51,22 +51,22 @@ fn node() -> (String, String) {
 }
 
 /// Waits until the Metadata response from `address` lists a broker, and returns the response.
-fn served(address: &str) -> MetadataResponse {
+fn await_metadata(address: &str) -> MetadataResponse {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-    eventually("a broker that serves", PATIENCE, || {
+    eventually("a broker that serves", TIMEOUT, || {
         let response = frame::exchange(&mut frame::connect(address).ok()?, 12, &request).ok()?;
         (!response.brokers.is_empty()).then_some(response)
     })
 }
 
 /// A broker whose stdout and stderr are controlled by the test.
-struct Loud {
+struct RedirectedBroker {
     child: Child,
     address: String,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
-impl Loud {
+impl RedirectedBroker {
     /// Starts a broker with stderr sent to `output`, stdout sent to `printed`, and its HTTP listener on `http`.
     fn start(output: impl Into<Stdio>, printed: impl Into<Stdio>, http: &str) -> Self {
         let dir = TempDir::new().unwrap();
@@ -74,7 +74,7 @@ impl Loud {
         let mut command = broker(dir.path(), &properties);
         command.env("MILENA_HTTP_LISTEN", http).stdin(Stdio::null());
         let child = command.stderr(output).stdout(printed).spawn().unwrap();
-        Self { child, address, _folder: dir }
+        Self { child, address, _dir: dir }
     }
 
     /// Opens `count` connections that violate the protocol. The broker logs one line for each.
@@ -91,11 +91,11 @@ impl Loud {
     fn stop(mut self) -> ExitStatus {
         let killed = Command::new("kill").arg(self.child.id().to_string()).status();
         assert!(killed.unwrap().success());
-        eventually("exit after SIGTERM", PATIENCE, || self.child.try_wait().unwrap())
+        eventually("exit after SIGTERM", TIMEOUT, || self.child.try_wait().unwrap())
     }
 }
 
-impl Drop for Loud {
+impl Drop for RedirectedBroker {
     fn drop(&mut self) {
         self.child.kill().ok();
         self.child.wait().ok();
@@ -118,11 +118,11 @@ fn lost_lines(http: &str) -> u64 {
 }
 
 #[test]
-fn full_log_output_ends_nothing() {
+fn full_log_output_does_not_stop_the_broker() {
     let full = || File::options().write(true).open("/dev/full").unwrap();
     let http = format!("127.0.0.1:{}", free_port().unwrap());
-    let broker = Loud::start(full(), full(), &http);
-    served(&broker.address);
+    let broker = RedirectedBroker::start(full(), full(), &http);
+    await_metadata(&broker.address);
     broker.provoke_lines(3);
     assert!(lost_lines(&http) >= 3);
     assert!(page(&http, "/livez").ends_with("ok\n"));
@@ -130,28 +130,28 @@ fn full_log_output_ends_nothing() {
 }
 
 #[test]
-fn log_reader_that_has_gone_ends_nothing() {
+fn closed_log_reader_does_not_stop_the_broker() {
     let (reader, writer): (PipeReader, PipeWriter) = io::pipe().unwrap();
     let http = format!("127.0.0.1:{}", free_port().unwrap());
-    let broker = Loud::start(writer.try_clone().unwrap(), writer, &http);
-    served(&broker.address);
+    let broker = RedirectedBroker::start(writer.try_clone().unwrap(), writer, &http);
+    await_metadata(&broker.address);
     drop(reader);
     broker.provoke_lines(3);
-    eventually("lost lines in the metric", PATIENCE, || (lost_lines(&http) >= 3).then_some(()));
-    served(&broker.address);
+    eventually("lost lines in the metric", TIMEOUT, || (lost_lines(&http) >= 3).then_some(()));
+    await_metadata(&broker.address);
     assert!(broker.stop().success());
 }
 
 /// The pipe holds 64 KiB, and each line is longer than 64 bytes.
 #[test]
-fn log_reader_that_stands_still_holds_nothing_up() {
+fn stalled_log_reader_does_not_block_the_broker() {
     const LINES: usize = 1500;
     let (mut reader, writer) = io::pipe().unwrap();
     let http = format!("127.0.0.1:{}", free_port().unwrap());
-    let broker = Loud::start(writer.try_clone().unwrap(), writer, &http);
-    served(&broker.address);
+    let broker = RedirectedBroker::start(writer.try_clone().unwrap(), writer, &http);
+    await_metadata(&broker.address);
     broker.provoke_lines(LINES);
-    served(&broker.address);
+    await_metadata(&broker.address);
     assert!(page(&http, "/livez").ends_with("ok\n"));
     // When reading resumes, every line arrives, because the log buffer had room for all of them.
     let reading = std::thread::spawn(move || {
@@ -176,16 +176,16 @@ fn start_with_signals(dir: &Path, option: &str) -> (Process, String) {
     }
     command.current_dir(dir).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let process = Process::start(command).unwrap();
-    served(&address);
+    await_metadata(&address);
     (process, address)
 }
 
 #[test]
-fn hangup_stops_the_broker_in_order() {
+fn hangup_shuts_the_broker_down_cleanly() {
     let dir = TempDir::new().unwrap();
     let (mut process, _) = start_with_signals(dir.path(), "--default-signal=HUP");
     process.signal("HUP");
-    let status = eventually("exit after SIGHUP", PATIENCE, || process.ended());
+    let status = eventually("exit after SIGHUP", TIMEOUT, || process.ended());
     assert!(status.success(), "{status}");
     assert!(process.lines().iter().any(|line| line.contains("broker stopped")));
 }
@@ -199,8 +199,8 @@ fn ignored_hangup_stays_ignored() {
     let status = fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
     assert_eq!(u64::from_str_radix(ignored.trim(), 16).unwrap() & 1, 1, "SIGHUP is ignored");
-    served(&address);
-    assert!(process.terminate(PATIENCE).success());
+    await_metadata(&address);
+    assert!(process.terminate(TIMEOUT).success());
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn localhost_is_reached_by_both_families() {
     let mut command = broker(dir.path(), [SETTINGS, &listeners].concat());
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let _process = Process::start(command).unwrap();
-    let response = served(&format!("127.0.0.1:{client}"));
+    let response = await_metadata(&format!("127.0.0.1:{client}"));
     assert_eq!((&*response.brokers[0].host, response.brokers[0].port), ("localhost", i32::from(client)));
     // A machine without IPv6 has no ::1 to listen on.
     if TcpListener::bind("[::1]:0").is_ok() {
@@ -238,34 +238,34 @@ fn unset_advertised_listeners_give_the_name_that_java_finds() {
     let mut command = broker(dir.path(), [SETTINGS, &listeners].concat());
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let _process = Process::start(command).unwrap();
-    let response = served(&format!("127.0.0.1:{client}"));
+    let response = await_metadata(&format!("127.0.0.1:{client}"));
     assert_eq!(*response.brokers[0].host, *name);
 }
 
 #[test]
-fn taken_port_of_pages_stops_only_a_broker_that_was_told_to_use_it() {
+fn http_port_in_use_is_fatal_only_if_it_was_set_explicitly() {
     // Another test's broker may use the port briefly. If it stays in use, another program holds it.
-    let _taken = within(PATIENCE, || TcpListener::bind("0.0.0.0:9644").ok());
+    let _taken = within(TIMEOUT, || TcpListener::bind("0.0.0.0:9644").ok());
     let dir = TempDir::new().unwrap();
     let (address, properties) = node();
     let mut process = Process::start(broker(dir.path(), &properties)).unwrap();
-    served(&address);
-    let line = process.line_with("port 9644 is taken", PATIENCE);
+    await_metadata(&address);
+    let line = process.line_with("port 9644 is taken", TIMEOUT);
     let port = line.rsplit(':').next().unwrap().trim().to_owned();
     assert!(page(&format!("127.0.0.1:{port}"), "/readyz").ends_with("ok\n"));
-    assert!(process.terminate(PATIENCE).success());
+    assert!(process.terminate(TIMEOUT).success());
 
     let mut command = broker(dir.path(), &properties);
     command.env("MILENA_HTTP_LISTEN", "0.0.0.0:9644");
     let mut process = Process::start(command).unwrap();
-    let status = eventually("the broker to exit", PATIENCE, || process.ended());
+    let status = eventually("the broker to exit", TIMEOUT, || process.ended());
     assert!(!status.success());
     assert!(process.lines().iter().any(|line| line.contains("0.0.0.0:9644")), "{:?}", process.lines());
 }
 
 /// Kafka 4.3 rejects the first setting with the same message, and times out in the same way for the second.
 #[test]
-fn keys_of_the_start_are_obeyed() {
+fn startup_settings_are_supported() {
     let cases = [
         ("early.start.listeners=NOBODY\n", "early.start.listeners contains listener NOBODY"),
         ("server.max.startup.time.ms=300\n", "server.max.startup.time.ms=300"),
@@ -282,7 +282,7 @@ fn keys_of_the_start_are_obeyed() {
             let mut command = broker(dir.path(), &properties);
             command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0").envs(cluster.map(|id| ("CLUSTER_ID", id)));
             let mut process = Process::start(command).unwrap();
-            let status = eventually("the broker to exit", PATIENCE, || process.ended());
+            let status = eventually("the broker to exit", TIMEOUT, || process.ended());
             assert!(!status.success(), "{line}{cluster:?}");
             assert!(process.lines().iter().any(|line| line.contains(reason)), "{:?}", process.lines());
         }

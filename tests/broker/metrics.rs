@@ -15,18 +15,18 @@ use milena_protocol::messages::{
 };
 use milena_tests::{Flavor, TestBroker, TestCluster, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::crash::{PARTITIONS, TOPIC, read, write};
 
 const RECORDS: usize = 5_000;
 /// Number of ApiVersions requests that the test sends and counts.
-const ASKED: usize = 7;
+const REQUESTS: usize = 7;
 
 /// A page of metrics.
 struct Page(String);
 
 impl Page {
-    fn of(broker: &TestBroker) -> Self {
+    fn scrape(broker: &TestBroker) -> Self {
         Self(broker.metrics().unwrap())
     }
 
@@ -75,14 +75,14 @@ fn documented() -> BTreeSet<[String; 3]> {
 #[test]
 fn documentation_lists_every_metric_and_no_other() {
     let broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
-    assert_eq!(Page::of(&broker).described(), documented(), "printed and documented");
+    assert_eq!(Page::scrape(&broker).described(), documented(), "printed and documented");
 }
 
 #[test]
 fn what_clients_did_is_counted() {
     let mut broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
     assert_eq!(write(&broker, RECORDS).len(), RECORDS);
-    let page = Page::of(&broker);
+    let page = Page::scrape(&broker);
     let topic = format!("topic=\"{TOPIC}\"");
     assert_eq!(page.sum("milena_topic_received_records_total", &topic), RECORDS as u64);
     assert_eq!(page.sum("milena_partition_log_end_offset", &topic), RECORDS as u64);
@@ -99,43 +99,43 @@ fn what_clients_did_is_counted() {
     assert!((1..=page.sum("milena_topic_produce_requests_total", &topic)).contains(&produced));
 
     assert_eq!(read(&broker).len(), RECORDS);
-    let page = Page::of(&broker);
+    let page = Page::scrape(&broker);
     assert_eq!(page.sum("milena_topic_sent_bytes_total", &topic), bytes);
     assert!(page.sum("milena_response_size_bytes_sum", "api=\"Fetch\"") > bytes);
     assert!(page.sum("milena_sent_bytes_total", "") > bytes);
-    eventually("all connections to be counted as closed", PATIENCE, || {
-        let page = Page::of(&broker);
+    eventually("all connections to be counted as closed", TIMEOUT, || {
+        let page = Page::scrape(&broker);
         let accepted = page.sum("milena_connections_accepted_total", "PLAINTEXT");
         let closed = page.sum("milena_connections_closed_total", "PLAINTEXT");
         (accepted > 0 && accepted == closed && page.sum("milena_connections", "PLAINTEXT") == 0).then_some(())
     });
     broker.restart().unwrap();
-    let page = Page::of(&broker);
+    let page = Page::scrape(&broker);
     assert_eq!(page.sum("milena_topic_received_records_total", &topic), 0, "counters reset on restart");
     assert_eq!(page.sum("milena_partition_log_end_offset", &topic), RECORDS as u64);
 }
 
 #[test]
-fn requests_refusals_and_groups_are_counted() {
+fn requests_rejections_and_groups_are_counted() {
     let broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
     write(&broker, 1);
-    let before = Page::of(&broker);
+    let before = Page::scrape(&broker);
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    for _ in 0..ASKED {
+    for _ in 0..REQUESTS {
         frame::exchange(&mut stream, 3, &ApiVersionsRequest::default()).unwrap();
     }
     assert_eq!(produce_nonsense(&mut stream).responses[0].partition_responses[0].error_code, 87);
     commit(&mut stream);
-    let after = Page::of(&broker);
+    let after = Page::scrape(&broker);
     let grown = |name: &str, label: &str| after.sum(name, label) - before.sum(name, label);
     for histogram in ["request_time_seconds", "request_queue_time_seconds", "request_local_time_seconds"] {
-        assert_eq!(grown(&format!("milena_{histogram}_count"), "api=\"ApiVersions\""), ASKED as u64);
+        assert_eq!(grown(&format!("milena_{histogram}_count"), "api=\"ApiVersions\""), REQUESTS as u64);
     }
     for histogram in ["request_remote_time_seconds", "response_send_time_seconds", "response_size_bytes"] {
-        assert_eq!(grown(&format!("milena_{histogram}_count"), "api=\"ApiVersions\""), ASKED as u64);
+        assert_eq!(grown(&format!("milena_{histogram}_count"), "api=\"ApiVersions\""), REQUESTS as u64);
     }
     let size = frame::request_bytes(7, 3, &ApiVersionsRequest::default()).len();
-    assert_eq!(grown("milena_request_size_bytes_sum", "api=\"ApiVersions\""), (ASKED * size) as u64);
+    assert_eq!(grown("milena_request_size_bytes_sum", "api=\"ApiVersions\""), (REQUESTS * size) as u64);
     assert_eq!(grown("milena_topic_failed_produce_requests_total", TOPIC), 1);
     assert_eq!(grown("milena_topic_received_records_total", &format!("topic=\"{TOPIC}\"")), 0);
     assert_eq!(grown("milena_groups", "Empty"), 1);
@@ -150,7 +150,7 @@ fn extreme_committed_offsets_do_not_overflow_lags_and_sums() {
     let cluster = TestCluster::start(1, &settings).unwrap();
     let node = cluster.node(1);
     let topics = Some(vec![MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() }]);
-    node.ask(12, &MetadataRequest { topics, ..Default::default() }).unwrap();
+    node.send(12, &MetadataRequest { topics, ..Default::default() }).unwrap();
     let partitions = (0..).zip([i64::MAX, i64::MAX, i64::MIN]).map(|(partition_index, committed_offset)| {
         OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }
     });
@@ -160,11 +160,11 @@ fn extreme_committed_offsets_do_not_overflow_lags_and_sums() {
         ..Default::default()
     };
     let request = OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
-    eventually("committed offsets", PATIENCE, || {
-        node.ask(3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() }).unwrap();
-        node.ask(8, &request).unwrap().topics[0].partitions.iter().all(|it| it.error_code == 0).then_some(())
+    eventually("committed offsets", TIMEOUT, || {
+        node.send(3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() }).unwrap();
+        node.send(8, &request).unwrap().topics[0].partitions.iter().all(|it| it.error_code == 0).then_some(())
     });
-    let page = eventually("metrics of the group", PATIENCE, || {
+    let page = eventually("metrics of the group", TIMEOUT, || {
         let page = node.page("/metrics/kafka-exporter").unwrap().1;
         page.contains("kafka_consumergroup_lag{").then_some(Page(page))
     });
@@ -193,7 +193,7 @@ fn produce_nonsense(stream: &mut std::net::TcpStream) -> ProduceResponse {
 
 /// Commits an offset as a consumer that assigns its partitions itself.
 fn commit(stream: &mut std::net::TcpStream) {
-    eventually("the coordinator", PATIENCE, || {
+    eventually("the coordinator", TIMEOUT, || {
         let find = FindCoordinatorRequest { key: "g".into(), ..FindCoordinatorRequest::default() };
         let found = frame::exchange(stream, 3, &find).unwrap();
         let partition = OffsetCommitRequestPartition { committed_offset: 1, ..Default::default() };

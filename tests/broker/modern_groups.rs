@@ -10,7 +10,7 @@ use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{Request, Timestamp, Uuid};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 mod consumer;
 mod share;
@@ -28,17 +28,17 @@ const SETTINGS: [(&str, &str); 8] = [
 /// Each topic with its number of partitions.
 const TOPICS: [(&str, i32); 4] = [("four", 4), ("two", 2), ("jobs", 1), ("decided", 1)];
 /// Fields that may differ: error messages, and the heartbeat interval, which is short while a member waits.
-const FREE: [&str; 2] = ["error_message: ", "heartbeat_interval_ms: "];
+const IGNORED_FIELDS: [&str; 2] = ["error_message: ", "heartbeat_interval_ms: "];
 
 /// A broker and a transcript of its responses.
-struct Stage {
+struct Fixture {
     broker: TestBroker,
     stream: RefCell<TcpStream>,
     ids: Vec<(String, Uuid)>,
     transcript: RefCell<Vec<String>>,
 }
 
-impl Stage {
+impl Fixture {
     fn start(flavor: Flavor) -> Self {
         let broker = TestBroker::start_with(flavor, &SETTINGS).unwrap();
         let stream = frame::connect(&broker.bootstrap()).unwrap().into();
@@ -49,7 +49,7 @@ impl Stage {
             replication_factor: 1,
             ..Default::default()
         });
-        let created = fixture.ask(&CreateTopicsRequest {
+        let created = fixture.call(&CreateTopicsRequest {
             topics: topics.into(),
             timeout_ms: 30_000,
             validate_only: false,
@@ -60,16 +60,19 @@ impl Stage {
     }
 
     fn await_coordinator(&self) {
-        eventually("the group coordinator", PATIENCE, || {
-            self.ask(&FindCoordinatorRequest { coordinator_keys: vec!["none".into()], ..Default::default() });
+        eventually("the group coordinator", TIMEOUT, || {
+            self.call(&FindCoordinatorRequest {
+                coordinator_keys: vec!["none".into()],
+                ..Default::default()
+            });
             let groups = self
-                .ask(&ConsumerGroupDescribeRequest { group_ids: vec!["none".into()], ..Default::default() })
+                .call(&ConsumerGroupDescribeRequest { group_ids: vec!["none".into()], ..Default::default() })
                 .groups;
             (groups[0].error_code == milena_protocol::ErrorCode::GroupIdNotFound.code()).then_some(())
         });
     }
 
-    fn hand_to(&mut self, flavor: Flavor) {
+    fn restart_as(&mut self, flavor: Flavor) {
         self.broker.stop();
         self.broker.restart_as(flavor).unwrap();
         self.reconnect();
@@ -84,21 +87,22 @@ impl Stage {
         self.ids.iter().find(|(name, _)| name == topic).map_or(Uuid::max(), |(_, id)| *id)
     }
 
-    fn ask<R: Request>(&self, request: &R) -> R::Response {
-        self.ask_at(*R::VERSIONS.end(), request)
+    fn call<R: Request>(&self, request: &R) -> R::Response {
+        self.call_at(*R::VERSIONS.end(), request)
     }
 
-    fn ask_at<R: Request>(&self, version: i16, request: &R) -> R::Response {
+    fn call_at<R: Request>(&self, version: i16, request: &R) -> R::Response {
         frame::exchange(&mut self.stream.borrow_mut(), version, request).unwrap()
     }
 
     /// Adds a response to the transcript, with the caller's source location.
     #[track_caller]
-    fn note(&self, response: impl Debug) {
+    fn record(&self, response: impl Debug) {
         let text = format!("{response:#?}");
-        let (mut lines, mut entry) = (text.lines().map(str::trim), std::panic::Location::caller().to_string());
+        let (mut lines, mut entry) =
+            (text.lines().map(str::trim), std::panic::Location::caller().to_string());
         while let Some(line) = lines.next() {
-            match FREE.iter().any(|field| line.contains(field)) {
+            match IGNORED_FIELDS.iter().any(|field| line.contains(field)) {
                 true if line.ends_with('(') => drop(lines.nth(1)),
                 true => {}
                 false => entry.extend([" ", line]),
@@ -110,21 +114,21 @@ impl Stage {
     }
 
     #[track_caller]
-    fn show<R: Request<Response: Debug>>(&self, request: &R) {
-        self.note(self.ask(request));
+    fn call_and_record<R: Request<Response: Debug>>(&self, request: &R) {
+        self.record(self.call(request));
     }
 
     /// Records the type and state of a group.
     #[track_caller]
     fn list(&self, group: &str) {
-        self.note(
-            self.ask(&ListGroupsRequest::default()).groups.iter().find(|listed| listed.group_id == group),
+        self.record(
+            self.call(&ListGroupsRequest::default()).groups.iter().find(|listed| listed.group_id == group),
         );
     }
 
     #[track_caller]
     fn delete(&self, group: &str) {
-        self.show(&DeleteGroupsRequest { groups_names: vec![group.into()] });
+        self.call_and_record(&DeleteGroupsRequest { groups_names: vec![group.into()] });
     }
 
     /// Appends a batch of `count` records to `jobs`.
@@ -142,8 +146,8 @@ impl Stage {
             ..Default::default()
         }];
         let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 30_000, topic_data };
-        eventually("a leader", PATIENCE, || {
-            (self.ask(&request).responses[0].partition_responses[0].error_code == 0).then_some(())
+        eventually("a leader", TIMEOUT, || {
+            (self.call(&request).responses[0].partition_responses[0].error_code == 0).then_some(())
         });
     }
 }
@@ -158,9 +162,9 @@ fn assert_alike([expected, found]: [Vec<String>; 2]) {
 
 /// Pitfall 34.
 #[test]
-fn groups_are_answered_as_by_apache_kafka() {
+fn group_responses_match_apache_kafka() {
     assert_alike([Flavor::Kafka, Flavor::Milena].map(|flavor| {
-        let fixture = Stage::start(flavor);
+        let fixture = Fixture::start(flavor);
         consumer::SCRIPTS.iter().chain(&share::SCRIPTS).for_each(|script| script(&fixture));
         fixture.transcript.take()
     }));
@@ -168,13 +172,13 @@ fn groups_are_answered_as_by_apache_kafka() {
 
 /// A different metadata hash, or a record that is decoded differently, would change the epochs or deliveries.
 #[test]
-fn groups_go_on_in_apache_kafka_and_back_as_if_they_had_stayed() {
+fn groups_are_unchanged_by_migration_to_apache_kafka_and_back() {
     assert_alike([Flavor::Milena, Flavor::Kafka].map(|visited| {
-        let mut fixture = Stage::start(Flavor::Milena);
+        let mut fixture = Fixture::start(Flavor::Milena);
         for (phase, next) in [Some(visited), Some(Flavor::Milena), None].into_iter().enumerate() {
-            consumer::goes_on(&fixture, phase);
-            share::goes_on(&fixture, phase);
-            next.into_iter().for_each(|flavor| fixture.hand_to(flavor));
+            consumer::run_phase(&fixture, phase);
+            share::run_phase(&fixture, phase);
+            next.into_iter().for_each(|flavor| fixture.restart_as(flavor));
         }
         fixture.transcript.take()
     }));

@@ -7,7 +7,7 @@ use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic}
 use milena_tests::broker::Flavor;
 use milena_tests::{TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const RULE: [(&str, &str); 3] = [
     ("topic.names", "[a-z]+[.]v[0-9]+"),
@@ -42,7 +42,7 @@ fn names_of_new_topics_follow_the_rule() {
     let looked_up = frame::exchange(&mut stream, 12, &request).unwrap().topics;
     assert_eq!(ErrorCode::from(looked_up[0].error_code), ErrorCode::PolicyViolation);
 
-    eventually("a coordinator, whose topic is exempt", PATIENCE, || {
+    eventually("a coordinator, whose topic is exempt", TIMEOUT, || {
         let request = FindCoordinatorRequest { coordinator_keys: vec!["group".into()], ..Default::default() };
         let found = frame::exchange(&mut stream, 4, &request).unwrap();
         (found.coordinators[0].error_code == 0).then_some(())

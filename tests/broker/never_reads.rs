@@ -16,7 +16,7 @@ const CLIENTS: usize = 8;
 /// Number of requests that each client tries to send. Each request fetches all the data.
 const REQUESTS: usize = 200_000;
 /// A write that blocks for this long shows that the broker stopped reading.
-const WRITE_PATIENCE: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[test]
 fn client_that_never_reads_is_not_read_from_either() {
@@ -27,7 +27,7 @@ fn client_that_never_reads_is_not_read_from_either() {
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-        stream.set_write_timeout(Some(WRITE_PATIENCE)).unwrap();
+        stream.set_write_timeout(Some(WRITE_TIMEOUT)).unwrap();
         let sent = (0..REQUESTS).take_while(|_| stream.write_all(&request).is_ok()).count();
         assert!(sent < REQUESTS, "the broker read {sent} requests although the client reads no response");
         clients.push(stream);
@@ -46,7 +46,7 @@ fn client_that_never_reads_is_not_read_from_either() {
 
 /// These responses are large and ready at once, so the broker must not build one before the previous one was read.
 #[test]
-fn answers_of_small_requests_do_not_pile_up() {
+fn responses_to_small_requests_do_not_accumulate() {
     let mut broker = TestBroker::start().unwrap();
     let resource =
         DescribeConfigsResource { resource_type: 4, resource_name: "1".into(), configuration_keys: None };

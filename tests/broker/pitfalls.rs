@@ -17,11 +17,11 @@ use milena_protocol::messages::{ApiVersionsRequest, ProduceRequest};
 use milena_protocol::{ErrorCode, Request, Uuid};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "truck_gps";
 /// Cloud load balancers drop an idle connection after this many seconds.
-const FLOW_FORGOTTEN_S: u64 = 350;
+const LOAD_BALANCER_IDLE_TIMEOUT_S: u64 = 350;
 
 /// The highest version of each API that kafkajs uses. It ignores the broker's minimum version.
 const KAFKAJS_MAX: [(i16, i16); 19] = [
@@ -108,7 +108,7 @@ impl Client {
     }
 
     fn await_policy(&mut self, expected: &str) {
-        eventually(expected, PATIENCE, || {
+        eventually(expected, TIMEOUT, || {
             let described = self.describe(2, TOPIC);
             let policy = described.configs.iter().find(|config| config.name == "cleanup.policy").unwrap();
             (policy.value.as_deref() == Some(expected)).then_some(())
@@ -148,7 +148,7 @@ fn advertised_versions_serve_old_and_new_clients() {
 /// Pitfall 2: the ApiVersions response header has no tagged fields in any version. Other response headers have them in flexible
 /// versions. `tests/golden/headers.rs` checks this for every API.
 #[test]
-fn api_versions_is_answered_below_the_plain_header() {
+fn api_versions_response_header_has_no_tagged_fields() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     for version in 0..=4 {
@@ -173,7 +173,7 @@ fn api_versions_is_answered_below_the_plain_header() {
 
 /// Pitfall 6: a broker that advertises Fetch 13, Produce 13 or OffsetCommit 10 must also return topic ids.
 #[test]
-fn topic_ids_are_told_by_whoever_asks_for_them() {
+fn metadata_returns_the_topic_ids_that_newer_versions_need() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     client.create(TOPIC, 1);
@@ -182,7 +182,7 @@ fn topic_ids_are_told_by_whoever_asks_for_them() {
         advertised.iter().any(|(api, range)| api == key && range.contains(version))
     }));
     for version in 10..=13 {
-        let topic = eventually("the topic", PATIENCE, || {
+        let topic = eventually("the topic", TIMEOUT, || {
             Some(client.metadata(version, TOPIC, false)).filter(|topic| topic.error_code == 0)
         });
         assert_ne!(topic.topic_id, Uuid::nil(), "version {version}");
@@ -202,7 +202,7 @@ fn created_topics_and_partitions_are_there_at_once() {
             (ErrorCode::from(topic.error_code), led)
         };
         if broker.flavor() == Flavor::Kafka {
-            eventually("the topic", PATIENCE, || (state() == (ErrorCode::None, count)).then_some(()));
+            eventually("the topic", TIMEOUT, || (state() == (ErrorCode::None, count)).then_some(()));
         }
         assert_eq!(state(), (ErrorCode::None, count), "{name}");
     };
@@ -221,14 +221,14 @@ fn created_topics_and_partitions_are_there_at_once() {
 /// Pitfall 39: every key has its source and synonyms. Lists support append and subtract. The broker keeps serving after a
 /// rejected request.
 #[test]
-fn configurations_tell_their_source_and_take_list_operations() {
+fn configs_have_a_source_and_support_list_operations() {
     const DYNAMIC_TOPIC: i8 = 1;
     const STATIC_BROKER: i8 = 4;
     const DEFAULT: i8 = 5;
-    let broker = TestBroker::start_with(Flavor::wanted(), &[("log.retention.ms", "7000000")]).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), &[("log.retention.ms", "7000000")]).unwrap();
     let mut client = Client::new(&broker);
     client.create(TOPIC, 1);
-    let described = eventually("the topic", PATIENCE, || {
+    let described = eventually("the topic", TIMEOUT, || {
         Some(client.describe(2, TOPIC)).filter(|described| described.error_code == 0)
     });
     let config = |name: &str| described.configs.iter().find(|config| config.name == name).unwrap();
@@ -266,7 +266,7 @@ fn configurations_tell_their_source_and_take_list_operations() {
 
 /// Pitfall 40: Metadata auto-creates a topic only if both the client and the broker allow it.
 #[test]
-fn asking_creates_a_topic_only_where_it_may() {
+fn metadata_creates_a_topic_only_if_allowed() {
     let mut broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
@@ -276,7 +276,7 @@ fn asking_creates_a_topic_only_where_it_may() {
             assert_eq!(client.metadata(version, &name, false).error_code, unknown, "version {version}");
         }
         let mut codes = Vec::new();
-        eventually("the topic", PATIENCE, || {
+        eventually("the topic", TIMEOUT, || {
             let topic = client.metadata(version, &name, true);
             codes.push(ErrorCode::from(topic.error_code));
             (topic.error_code == 0 && topic.partitions[0].error_code == 0).then_some(())
@@ -298,14 +298,14 @@ fn asking_creates_a_topic_only_where_it_may() {
 /// test reads the socket's keepalive timer from the kernel.
 #[test]
 fn silent_connections_are_probed_and_idle_ones_ended() {
-    let broker = TestBroker::start_with(Flavor::wanted(), &[("connections.max.idle.ms", "15000")]).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), &[("connections.max.idle.ms", "15000")]).unwrap();
     let mut client = Client::new(&broker);
     client.advertised();
     let seconds = keepalive_timer(&client.0);
     if broker.flavor() == Flavor::Milena {
-        assert!(seconds < FLOW_FORGOTTEN_S, "probed after {seconds} s");
+        assert!(seconds < LOAD_BALANCER_IDLE_TIMEOUT_S, "probed after {seconds} s");
     }
-    client.0.set_read_timeout(Some(PATIENCE)).unwrap();
+    client.0.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut rest = Vec::new();
     client.0.read_to_end(&mut rest).unwrap();
     assert!(rest.is_empty(), "the broker must close without sending data");

@@ -7,7 +7,7 @@ use milena_client::{Connection, Options, Security};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::CreateTopicsRequest;
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_tests::ca::{Authority, Format};
+use milena_tests::ca::{Format, TestCa};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker};
 use tempfile::TempDir;
@@ -50,7 +50,7 @@ async fn create(address: &str, dir: &Path, name: &str, topic: &str) -> ErrorCode
 #[tokio::test]
 async fn subjects_of_certificates_are_users() {
     let dir = TempDir::new().unwrap();
-    let ca = Authority::new("ours").unwrap();
+    let ca = TestCa::new("ours").unwrap();
     let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
     let issued = ca.issue("broker", &["localhost", "127.0.0.1"]).unwrap();
     let keys = issued.key_store(dir.path(), "broker", Format::Pem).unwrap();
@@ -71,7 +71,7 @@ async fn subjects_of_certificates_are_users() {
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", &format!("User:ANONYMOUS;{}", property(&users))),
     ];
-    let _broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
+    let _broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
     for (number, (name, user)) in USERS.into_iter().enumerate() {
         let (store, topic) = (format!("client-{number}"), format!("topic-{number}"));
         ca.issue(name, &[]).unwrap().key_store(dir.path(), &store, Format::Pem).unwrap();

@@ -25,16 +25,16 @@ use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, Records, Request, Timestamp, frames};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 mod rates;
 
 const TOPIC: &str = "limited";
 /// How long to wait to confirm that the broker does not read from a connection.
 const SILENCE: Duration = Duration::from_millis(700);
-const PRODUCED: &str = "producer_byte_rate";
-const FETCHED: &str = "consumer_byte_rate";
-const TIME: &str = "request_percentage";
+const PRODUCER_RATE: &str = "producer_byte_rate";
+const CONSUMER_RATE: &str = "consumer_byte_rate";
+const REQUEST_PERCENTAGE: &str = "request_percentage";
 const MUTATIONS: &str = "controller_mutation_rate";
 
 /// A connection with the client id `id`.
@@ -53,22 +53,22 @@ impl Client {
         self.stream.write_all(&bytes).unwrap();
     }
 
-    fn answer<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
+    fn receive<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
         frames::decode_response::<R>(frame::read_frame(&mut self.stream)?, version).map_err(io::Error::other)
     }
 
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         self.send(version, request);
-        self.answer::<R>(version).unwrap()
+        self.receive::<R>(version).unwrap()
     }
 
     /// Sends a small request. The response arrives once the connection is unmuted.
     fn ping(&mut self) {
-        self.ask(0, &ApiVersionsRequest::default());
+        self.call(0, &ApiVersionsRequest::default());
     }
 
     fn produce(&mut self, bytes: usize) -> ProduceResponse {
-        let response = self.ask(9, &produce(bytes, 1));
+        let response = self.call(9, &produce(bytes, 1));
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0, "{response:?}");
         response
     }
@@ -76,7 +76,7 @@ impl Client {
     /// Produces until the response has a throttle time, and returns it in milliseconds. Apache Kafka applies a new quota with a
     /// short delay.
     fn produce_until_throttled(&mut self, bytes: usize) -> u64 {
-        eventually("throttling", PATIENCE, || {
+        eventually("throttling", TIMEOUT, || {
             u64::try_from(self.produce(bytes).throttle_time_ms).ok().filter(|pause_ms| *pause_ms > 0)
         })
     }
@@ -85,7 +85,7 @@ impl Client {
         self.stream.set_read_timeout(Some(SILENCE)).unwrap();
         let silence = self.stream.read(&mut [0]).unwrap_err();
         assert!(matches!(silence.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{silence}");
-        self.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        self.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     }
 }
 
@@ -119,10 +119,10 @@ fn start(flavor: Flavor, settings: &[(&str, &str)]) -> TestBroker {
     let burst = [("quota.window.num", "2"), ("controller.quota.window.num", "2")];
     let broker = TestBroker::start_with(flavor, &[&burst, settings].concat()).unwrap();
     let mut client = Client::new(&broker, "setup");
-    assert_eq!(client.ask(7, &topic(TOPIC, 1)).topics[0].error_code, 0);
+    assert_eq!(client.call(7, &topic(TOPIC, 1)).topics[0].error_code, 0);
     // Kafka responds to CreateTopics before the partition has a leader.
-    eventually("a leader", PATIENCE, || {
-        let response = client.ask(9, &produce(1, 1));
+    eventually("a leader", TIMEOUT, || {
+        let response = client.call(9, &produce(1, 1));
         (response.responses[0].partition_responses[0].error_code == 0).then_some(())
     });
     broker
@@ -135,7 +135,7 @@ fn administer<T>(broker: &TestBroker, operation: impl AsyncFnOnce(&Admin) -> T) 
 }
 
 /// Sets a quota for a client id or an IP address. `None` removes the quota.
-fn limit(broker: &TestBroker, (kind, name): (&str, &str), key: &str, value: Option<f64>) {
+fn set_quota(broker: &TestBroker, (kind, name): (&str, &str), key: &str, value: Option<f64>) {
     let entity = [(kind.to_owned(), Some(name.to_owned()))].into();
     let change = (entity, [(key.to_owned(), value)].into());
     let results = administer(broker, async |admin| admin.alter_client_quotas(&[change], false).await);
@@ -144,9 +144,9 @@ fn limit(broker: &TestBroker, (kind, name): (&str, &str), key: &str, value: Opti
 
 /// Pitfall 37.
 #[test]
-fn client_above_its_quota_is_answered_at_once_and_then_not_read() {
-    let broker = start(Flavor::wanted(), &[]);
-    limit(&broker, ("client-id", "slow"), PRODUCED, Some(100.0));
+fn client_above_its_quota_gets_its_response_at_once_and_is_then_muted() {
+    let broker = start(Flavor::from_env(), &[]);
+    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(100.0));
     let (mut slow, mut neighbour) = (Client::new(&broker, "slow"), Client::new(&broker, "neighbour"));
     // If the response came only after the throttle time, this test would time out.
     assert!(slow.produce_until_throttled(100_000) > 900_000);
@@ -161,17 +161,17 @@ fn client_above_its_quota_is_answered_at_once_and_then_not_read() {
     deaf.send(0, &ApiVersionsRequest::default());
     deaf.assert_unread();
     if broker.flavor() == Flavor::Milena {
-        limit(&broker, ("client-id", "slow"), PRODUCED, None);
+        set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, None);
         for client in [&mut slow, &mut deaf] {
-            client.answer::<ApiVersionsRequest>(0).unwrap();
+            client.receive::<ApiVersionsRequest>(0).unwrap();
         }
     }
 }
 
 #[test]
-fn client_goes_on_after_its_pause() {
-    let broker = start(Flavor::wanted(), &[]);
-    limit(&broker, ("client-id", "slow"), PRODUCED, Some(10_000.0));
+fn client_is_unmuted_after_its_throttle_time() {
+    let broker = start(Flavor::from_env(), &[]);
+    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(10_000.0));
     let mut slow = Client::new(&broker, "slow");
     let pause = loop {
         let started = Instant::now();
@@ -185,9 +185,9 @@ fn client_goes_on_after_its_pause() {
 }
 
 #[test]
-fn muted_client_is_not_idle_and_is_missed_when_it_leaves() {
+fn muted_client_is_not_idle_and_its_disconnect_is_detected() {
     let broker = start(Flavor::Milena, &[("connections.max.idle.ms", "1000")]);
-    limit(&broker, ("client-id", "slow"), PRODUCED, Some(10_000.0));
+    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(10_000.0));
     let mut slow = Client::new(&broker, "slow");
     assert!(slow.produce_until_throttled(50_000) > 3_000);
     slow.ping();
@@ -195,11 +195,11 @@ fn muted_client_is_not_idle_and_is_missed_when_it_leaves() {
     // A request that is sent before the disconnect is still processed.
     slow.send(9, &produce(1, 0));
     drop(slow);
-    eventually("the connection to close", PATIENCE, || {
+    eventually("the connection to close", TIMEOUT, || {
         let page = broker.metrics().unwrap();
         page.lines().find(|line| *line == "milena_connections{listener=\"PLAINTEXT\"} 0").map(drop)
     });
-    limit(&broker, ("client-id", "slow"), PRODUCED, None);
+    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, None);
     assert_eq!(base_offset(&Client::new(&broker, "after").produce(1)), 4);
 }
 
@@ -227,7 +227,7 @@ impl Reader {
             topics: vec![topic],
             ..FetchRequest::default()
         };
-        let response = self.client.ask(12, &request);
+        let response = self.client.call(12, &request);
         assert_eq!(response.error_code, 0, "{response:?}");
         self.session = (response.session_id, if response.session_id == 0 { 0 } else { session_epoch + 1 });
         let records = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -249,12 +249,12 @@ impl Reader {
 /// A throttled fetch response is empty and keeps the session. The records arrive later.
 #[test]
 fn small_quota_still_gets_every_record() {
-    let broker = start(Flavor::wanted(), &[]);
+    let broker = start(Flavor::from_env(), &[]);
     let mut writer = Client::new(&broker, "writer");
     // Apache Kafka never returns a batch that is larger than the quota's burst.
     let largest = if broker.flavor() == Flavor::Milena { 25_000 } else { 9_000 };
     let [.., last] = [9_000, 9_000, largest, 9_000].map(|bytes| base_offset(&writer.produce(bytes)));
-    limit(&broker, ("client-id", "reader"), FETCHED, Some(10_000.0));
+    set_quota(&broker, ("client-id", "reader"), CONSUMER_RATE, Some(10_000.0));
     let mut reader = Reader { client: Client::new(&broker, "reader"), session: (0, 0), offset: 0 };
     let mut pauses = 0;
     while reader.offset <= last {
@@ -271,32 +271,32 @@ fn small_quota_still_gets_every_record() {
 
 #[test]
 fn time_of_requests_is_limited_for_a_window_at_most() {
-    let broker = start(Flavor::wanted(), &[]);
-    limit(&broker, ("client-id", "busy"), TIME, Some(0.01));
+    let broker = start(Flavor::from_env(), &[]);
+    set_quota(&broker, ("client-id", "busy"), REQUEST_PERCENTAGE, Some(0.01));
     let mut busy = Client::new(&broker, "busy");
-    let pause_ms = eventually("throttling", PATIENCE, || {
-        let response = busy.ask(12, &MetadataRequest::default());
+    let pause_ms = eventually("throttling", TIMEOUT, || {
+        let response = busy.call(12, &MetadataRequest::default());
         (response.throttle_time_ms > 0).then_some(response.throttle_time_ms)
     });
     assert!(pause_ms <= 1_000, "{pause_ms} ms");
-    let idle = Client::new(&broker, "other").ask(12, &MetadataRequest::default());
+    let idle = Client::new(&broker, "other").call(12, &MetadataRequest::default());
     assert_eq!(idle.throttle_time_ms, 0);
 }
 
 #[test]
 fn replica_id_does_not_exempt_offset_for_leader_epoch_from_the_request_quota() {
-    let broker = start(Flavor::wanted(), &[]);
-    limit(&broker, ("client-id", "busy"), TIME, Some(0.01));
+    let broker = start(Flavor::from_env(), &[]);
+    set_quota(&broker, ("client-id", "busy"), REQUEST_PERCENTAGE, Some(0.01));
     let mut busy = Client::new(&broker, "busy");
     let request = OffsetForLeaderEpochRequest { replica_id: 7, topics: Vec::new() };
-    eventually("throttling", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
+    eventually("throttling", TIMEOUT, || (busy.call(4, &request).throttle_time_ms > 0).then_some(()));
 }
 
 #[test]
 fn denied_request_of_a_node_counts_against_the_request_quota() {
     let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
-    let broker = start(Flavor::wanted(), &[authorizer, ("allow.everyone.if.no.acl.found", "true")]);
-    limit(&broker, ("client-id", "busy"), TIME, Some(0.01));
+    let broker = start(Flavor::from_env(), &[authorizer, ("allow.everyone.if.no.acl.found", "true")]);
+    set_quota(&broker, ("client-id", "busy"), REQUEST_PERCENTAGE, Some(0.01));
     // Any ACL on the cluster denies the operations that it does not name.
     let creation = AclCreation {
         resource_type: 4,
@@ -307,35 +307,35 @@ fn denied_request_of_a_node_counts_against_the_request_quota() {
         operation: 2,
         permission_type: 3,
     };
-    let created = Client::new(&broker, "admin").ask(3, &CreateAclsRequest { creations: vec![creation] });
+    let created = Client::new(&broker, "admin").call(3, &CreateAclsRequest { creations: vec![creation] });
     assert_eq!(created.results[0].error_code, 0, "{created:?}");
     let transactions = vec![AddPartitionsToTxnTransaction::default()];
     let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
     let mut busy = Client::new(&broker, "busy");
-    eventually("throttling", PATIENCE, || (busy.ask(4, &request).throttle_time_ms > 0).then_some(()));
+    eventually("throttling", TIMEOUT, || (busy.call(4, &request).throttle_time_ms > 0).then_some(()));
 }
 
 #[test]
-fn changes_above_the_quota_are_refused_and_older_clients_wait() {
-    let broker = start(Flavor::wanted(), &[]);
-    limit(&broker, ("client-id", "maker"), MUTATIONS, Some(1.0));
+fn mutations_above_the_quota_are_rejected_and_older_clients_wait() {
+    let broker = start(Flavor::from_env(), &[]);
+    set_quota(&broker, ("client-id", "maker"), MUTATIONS, Some(1.0));
     let mut maker = Client::new(&broker, "maker");
     let mut names = (0..).map(|number| format!("made-{number}"));
     let mut rejected = || {
-        eventually("a rejection", PATIENCE, || {
-            let response = Client::new(&broker, "maker").ask(7, &topic(&names.next().unwrap(), 3));
+        eventually("a rejection", TIMEOUT, || {
+            let response = Client::new(&broker, "maker").call(7, &topic(&names.next().unwrap(), 3));
             let code = ErrorCode::from(response.topics[0].error_code);
             assert!(matches!(code, ErrorCode::None | ErrorCode::ThrottlingQuotaExceeded), "{response:?}");
             (code == ErrorCode::ThrottlingQuotaExceeded).then_some(response.throttle_time_ms)
         })
     };
     assert!(rejected() > 0);
-    let created = maker.ask(5, &topic("old", 3));
+    let created = maker.call(5, &topic("old", 3));
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
     assert!(created.throttle_time_ms > 0, "{created:?}");
     // The topic was created, so creating it again fails.
     let mut other = Client::new(&broker, "other");
-    assert_eq!(other.ask(7, &topic("old", 3)).topics[0].error_code, ErrorCode::TopicAlreadyExists.code());
+    assert_eq!(other.call(7, &topic("old", 3)).topics[0].error_code, ErrorCode::TopicAlreadyExists.code());
     let delete = |names: &[&str]| DeleteTopicsRequest {
         topics: names
             .iter()
@@ -344,31 +344,31 @@ fn changes_above_the_quota_are_refused_and_older_clients_wait() {
         timeout_ms: 30_000,
         ..Default::default()
     };
-    let deleted = Client::new(&broker, "maker").ask(6, &delete(&["old"]));
+    let deleted = Client::new(&broker, "maker").call(6, &delete(&["old"]));
     assert_eq!(deleted.responses[0].error_code, ErrorCode::ThrottlingQuotaExceeded.code(), "{deleted:?}");
-    assert_eq!(other.ask(6, &delete(&["old"])).responses[0].error_code, 0);
+    assert_eq!(other.call(6, &delete(&["old"])).responses[0].error_code, 0);
 }
 
 #[test]
 fn connections_of_an_address_are_limited() {
-    let broker = start(Flavor::wanted(), &[]);
+    let broker = start(Flavor::from_env(), &[]);
     let mut admin = Client::new(&broker, "admin");
-    limit(&broker, ("ip", "127.0.0.1"), "connection_creation_rate", Some(1.0));
+    set_quota(&broker, ("ip", "127.0.0.1"), "connection_creation_rate", Some(1.0));
     let is_served = || {
         let mut stream = frame::connect(&broker.bootstrap()).ok()?;
         frame::exchange(&mut stream, 0, &ApiVersionsRequest::default()).ok().map(drop)
     };
-    eventually("a connection that is not served", PATIENCE, || is_served().is_none().then_some(()));
+    eventually("a connection that is not served", TIMEOUT, || is_served().is_none().then_some(()));
     admin.ping();
-    eventually("a connection that is served", PATIENCE, is_served);
+    eventually("a connection that is served", TIMEOUT, is_served);
 }
 
 /// Quotas in an Apache Kafka data directory apply in Milena, and still exist after migrating back.
 #[test]
-fn quotas_of_apache_kafka_are_obeyed_and_kept() {
+fn quotas_of_apache_kafka_are_enforced_and_kept() {
     let mut broker = start(Flavor::Kafka, &[]);
-    limit(&broker, ("client-id", "slow"), PRODUCED, Some(100.0));
-    limit(&broker, ("ip", "192.0.2.1"), "connection_creation_rate", Some(7.0));
+    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(100.0));
+    set_quota(&broker, ("ip", "192.0.2.1"), "connection_creation_rate", Some(7.0));
     let all = |broker: &TestBroker| -> BTreeMap<_, _> {
         let each = ["client-id", "ip"].map(|kind| {
             let filter = [(kind.to_owned(), QuotaMatch::Any)].into();
@@ -382,7 +382,7 @@ fn quotas_of_apache_kafka_are_obeyed_and_kept() {
     broker.restart_as(Flavor::Milena).unwrap();
     assert_eq!(all(&broker), set);
     assert!(Client::new(&broker, "slow").produce_until_throttled(100_000) > 900_000);
-    limit(&broker, ("client-id", "slow"), PRODUCED, Some(200.0));
+    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(200.0));
     let set = all(&broker);
     broker.stop();
     broker.restart_as(Flavor::Kafka).unwrap();

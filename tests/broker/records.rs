@@ -18,7 +18,7 @@ use milena_protocol::records::{BatchBuilder, Compression, NewRecord, RecordBatch
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Timestamp, Uuid};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 mod compaction;
 mod pitfalls;
@@ -42,7 +42,7 @@ impl Client {
         client
     }
 
-    fn of_leader(broker: &TestBroker) -> Self {
+    fn with_ready_leader(broker: &TestBroker) -> Self {
         let mut client = Self::new(broker);
         client.await_leader();
         client
@@ -50,7 +50,7 @@ impl Client {
 
     /// Apache Kafka responds to CreateTopics before the partition leader is ready.
     fn await_leader(&mut self) {
-        eventually("a leader", PATIENCE, || (self.list(4, -1).error_code == 0).then_some(()));
+        eventually("a leader", TIMEOUT, || (self.list(4, -1).error_code == 0).then_some(()));
     }
 
     fn create_topic(&mut self) {
@@ -106,7 +106,7 @@ impl Client {
     fn producer_id(&mut self) -> ProducerId {
         let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
         // Apache Kafka fetches its first producer ids after its start.
-        let response = eventually("a producer id", PATIENCE, || {
+        let response = eventually("a producer id", TIMEOUT, || {
             let response = frame::exchange(&mut self.stream, 5, &request).unwrap();
             (response.error_code != ErrorCode::CoordinatorLoadInProgress.code()).then_some(response)
         });
@@ -161,7 +161,7 @@ fn every_version_produces_and_fetches() {
 
 /// Pitfalls 11 and 13.
 #[test]
-fn whole_batches_come_and_the_first_one_always() {
+fn fetch_returns_whole_batches_and_always_the_first_one() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     for first in [0, 10, 20] {
@@ -265,7 +265,7 @@ fn idempotent_producer_is_held_to_its_sequences() {
 }
 
 #[test]
-fn refused_batches_carry_kafkas_codes() {
+fn rejected_batches_get_kafkas_error_codes() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let good = mk_batch(0, 2, Compression::None).into_bytes();
@@ -295,7 +295,7 @@ fn refused_batches_carry_kafkas_codes() {
 
 /// Pitfall 7.
 #[test]
-fn topic_created_again_under_its_name_is_empty_and_another() {
+fn recreated_topic_is_empty_and_has_a_new_id() {
     let mut broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     client.produce(&mk_batch(0, 5, Compression::None));

@@ -16,7 +16,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ErrorCode, Request, Uuid};
 use milena_tests::{TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// An error code and message.
 type Outcome = (ErrorCode, Option<String>);
@@ -77,7 +77,7 @@ fn elect(stream: &mut TcpStream, election_type: i8, topic: &str, partition: i32)
 }
 
 #[test]
-fn reassignments_are_judged_each_by_itself() {
+fn reassignments_are_validated_individually() {
     use ErrorCode::{
         InvalidReplicaAssignment, InvalidReplicationFactor, NoReassignmentInProgress, UnknownTopicOrPartition,
     };
@@ -165,7 +165,7 @@ fn register(stream: &mut TcpStream, request: &BrokerRegistrationRequest) -> (Err
 }
 
 /// Sends a heartbeat for broker 7. Returns `is_caught_up`, `is_fenced` and `should_shut_down`.
-fn beat(
+fn heartbeat(
     stream: &mut TcpStream,
     broker_epoch: i64,
     metadata_offset: i64,
@@ -186,7 +186,7 @@ fn beat(
 }
 
 #[test]
-fn broker_registers_with_the_controller_and_is_forgotten_again() {
+fn broker_registers_and_unregisters_with_the_controller() {
     let broker = TestBroker::start().unwrap();
     let (mut clients, mut stream) = (clients(&broker), controllers(&broker));
     // Create the topic first, so that it cannot be assigned to broker 7.
@@ -202,24 +202,36 @@ fn broker_registers_with_the_controller_and_is_forgotten_again() {
     assert_eq!(register(&mut stream, &first), (ErrorCode::None, epoch), "the same process");
 
     let (all, stay, wait, stop) = (i64::MAX, (false, false), (true, false), (false, true));
-    assert_eq!(beat(&mut stream, epoch + 1, 0, stay), Err(ErrorCode::StaleBrokerEpoch));
-    assert_eq!(beat(&mut stream, epoch, 0, stay), Ok((false, true, false)), "the broker has no metadata yet");
-    assert_eq!(beat(&mut stream, epoch, all, wait), Ok((true, true, false)), "the broker requests fencing");
-    assert_eq!(beat(&mut stream, epoch, all, stay), Ok((true, false, false)));
+    assert_eq!(heartbeat(&mut stream, epoch + 1, 0, stay), Err(ErrorCode::StaleBrokerEpoch));
+    assert_eq!(
+        heartbeat(&mut stream, epoch, 0, stay),
+        Ok((false, true, false)),
+        "the broker has no metadata yet"
+    );
+    assert_eq!(
+        heartbeat(&mut stream, epoch, all, wait),
+        Ok((true, true, false)),
+        "the broker requests fencing"
+    );
+    assert_eq!(heartbeat(&mut stream, epoch, all, stay), Ok((true, false, false)));
     let other = BrokerRegistrationRequest {
         incarnation_id: Uuid::from_u128(2 << 70),
         log_dirs: vec![Uuid::from_u128(2 << 71)],
         ..first
     };
     assert_eq!(register(&mut stream, &other), (ErrorCode::DuplicateBrokerRegistration, -1));
-    eventually("broker 7 at the clients' listener", PATIENCE, || {
+    eventually("broker 7 at the clients' listener", TIMEOUT, || {
         let cluster = call(&mut clients, 0, &DescribeClusterRequest::default());
         cluster.brokers.iter().any(|broker| broker.broker_id == 7).then_some(())
     });
     assert_eq!(reassign_to_seven(&mut clients), outcome(0, None));
     let ids = call(&mut stream, 0, &AllocateProducerIdsRequest { broker_id: 7, broker_epoch: epoch });
     assert_eq!((ids.error_code, ids.producer_id_len), (0, 1000));
-    assert_eq!(beat(&mut stream, epoch, all, stop), Ok((true, true, true)), "the broker leads no partition");
+    assert_eq!(
+        heartbeat(&mut stream, epoch, all, stop),
+        Ok((true, true, true)),
+        "the broker leads no partition"
+    );
 
     let unregister = UnregisterBrokerRequest { broker_id: 7 };
     assert_eq!(call(&mut clients, 0, &unregister).error_code, 0);

@@ -26,7 +26,7 @@ use milena_protocol::records::{BatchBuilder, NewRecord, batches};
 use milena_protocol::{ErrorCode, Records, Timestamp, Uuid};
 use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, java};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "truck_gps";
 /// An unresponsive broker leaves the ISR long before its session expires. Each broker is in a separate rack.
@@ -38,7 +38,7 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// A cluster with one partition that has three replicas and `min.insync.replicas=2`.
-struct World {
+struct Fixture {
     cluster: TestCluster,
     topic_id: Uuid,
     acknowledged: BTreeSet<String>,
@@ -47,7 +47,7 @@ struct World {
     padding: usize,
 }
 
-impl World {
+impl Fixture {
     fn new(nodes: &[(Role, Flavor)]) -> Self {
         let mut cluster = TestCluster::prepare(nodes, SETTINGS).unwrap();
         cluster.launch_all().unwrap();
@@ -79,9 +79,9 @@ impl World {
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
         let broker_id = self.brokers()[0];
-        self.topic_id = eventually("the topic", PATIENCE, || {
+        self.topic_id = eventually("the topic", TIMEOUT, || {
             let node = self.cluster.node(broker_id);
-            let response = node.ask(7, &request).ok()?;
+            let response = node.send(7, &request).ok()?;
             let created = &response.topics[0];
             match ErrorCode::from(created.error_code) {
                 ErrorCode::None => Some(created.topic_id),
@@ -113,13 +113,13 @@ impl World {
             coordinator_keys: vec!["drivers".into()],
             ..FindCoordinatorRequest::default()
         };
-        let response = self.cluster.node(broker_id).ask(4, &request).ok()?;
+        let response = self.cluster.node(broker_id).send(4, &request).ok()?;
         let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
         Some(found.node_id).filter(|id| *id != excluded)
     }
 
     fn await_isr(&self, size: usize) {
-        eventually(&format!("{size} replicas in sync"), PATIENCE, || {
+        eventually(&format!("{size} replicas in sync"), TIMEOUT, || {
             let partition = self.partition(-1)?;
             (partition.isr_nodes.len() == size && partition.leader_id >= 0).then_some(())
         });
@@ -137,7 +137,7 @@ impl World {
         };
         batch.push(record);
         let records = batch.build().into_bytes();
-        eventually("an acknowledgement", PATIENCE, || {
+        eventually("an acknowledgement", TIMEOUT, || {
             let leader = self.leader(excluded)?;
             let partition = PartitionProduceData { index: 0, records: Some(Records::Bytes(records.clone())) };
             let topic = TopicProduceData {
@@ -147,7 +147,7 @@ impl World {
             };
             let request =
                 ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data: vec![topic], ..Default::default() };
-            let response = self.cluster.node(leader).ask(9, &request).ok()?;
+            let response = self.cluster.node(leader).send(9, &request).ok()?;
             (response.responses[0].partition_responses[0].error_code == 0).then_some(())
         });
         self.acknowledged.insert(value);
@@ -188,7 +188,7 @@ impl World {
 
     /// Returns the bytes of the log on a node, without preallocated space.
     fn log_bytes(&self, id: i32) -> Vec<u8> {
-        let dir = self.cluster.node(id).folder().join("data").join(format!("{TOPIC}-0"));
+        let dir = self.cluster.node(id).dir().join("data").join(format!("{TOPIC}-0"));
         let mut segments: Vec<PathBuf> =
             fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
         segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
@@ -199,16 +199,16 @@ impl World {
     }
 
     /// Asserts that every replica has all acknowledged records and that all logs are identical.
-    fn assert_whole(&self) {
+    fn assert_replicated(&self) {
         self.await_isr(3);
-        let brokers = eventually("the replicas", PATIENCE, || self.partition(-1)).replica_nodes;
+        let brokers = eventually("the replicas", TIMEOUT, || self.partition(-1)).replica_nodes;
         for id in &brokers {
-            eventually(&format!("all records at broker {id}"), PATIENCE, || {
+            eventually(&format!("all records at broker {id}"), TIMEOUT, || {
                 let values: BTreeSet<String> = self.read_all(*id).ok()?.into_iter().collect();
                 self.acknowledged.is_subset(&values).then_some(())
             });
         }
-        eventually("logs of the same bytes", PATIENCE, || {
+        eventually("logs of the same bytes", TIMEOUT, || {
             let logs: Vec<_> = brokers.iter().map(|id| self.log_bytes(*id)).collect();
             (!logs[0].is_empty() && logs.windows(2).all(|pair| pair[0] == pair[1])).then_some(())
         });
@@ -219,22 +219,22 @@ const OURS: (Role, Flavor) = (Role::Combined, Flavor::Milena);
 
 #[test]
 fn acknowledged_records_survive_the_leader_that_is_killed() {
-    let mut fixture = World::new(&[OURS; 3]);
+    let mut fixture = Fixture::new(&[OURS; 3]);
     fixture.await_isr(3);
     fixture.produce_many(50, -1);
     for _ in 0..3 {
-        let leader = eventually("a leader", PATIENCE, || fixture.leader(-1));
+        let leader = eventually("a leader", TIMEOUT, || fixture.leader(-1));
         fixture.cluster.kill(leader);
         fixture.produce_many(30, leader);
         fixture.cluster.restart(leader).unwrap();
         fixture.produce_many(10, -1);
-        fixture.assert_whole();
+        fixture.assert_replicated();
     }
 }
 
 #[test]
-fn orderly_stop_moves_the_leader_and_loses_nothing() {
-    let mut fixture = World::new(&[OURS; 3]);
+fn clean_shutdown_moves_the_leader_and_loses_nothing() {
+    let mut fixture = Fixture::new(&[OURS; 3]);
     fixture.await_isr(3);
     for id in [1, 2, 3] {
         fixture.produce_many(10, -1);
@@ -243,19 +243,19 @@ fn orderly_stop_moves_the_leader_and_loses_nothing() {
         fixture.cluster.restart(id).unwrap();
         fixture.await_isr(3);
     }
-    fixture.assert_whole();
+    fixture.assert_replicated();
 }
 
 #[test]
 fn deleted_records_are_deleted_on_every_replica() {
-    let mut fixture = World::new(&[OURS; 3]);
+    let mut fixture = Fixture::new(&[OURS; 3]);
     fixture.await_isr(3);
     fixture.produce_many(10, -1);
     let leader = fixture.leader(-1).unwrap();
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 6 }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-    let response = fixture.cluster.node(leader).ask(2, &request).unwrap();
+    let response = fixture.cluster.node(leader).send(2, &request).unwrap();
     let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.low_watermark), (0, 6));
     fixture.acknowledged = (6..10).map(|number| format!("position {number:05}")).collect();
@@ -268,14 +268,14 @@ fn deleted_records_are_deleted_on_every_replica() {
 
 #[test]
 fn reassignment_moves_a_replica_under_a_throttle() {
-    let mut fixture = World::new(&[OURS; 4]);
+    let mut fixture = Fixture::new(&[OURS; 4]);
     fixture.await_isr(3);
     fixture.padding = 20_000;
     fixture.produce_many(50, -1);
     let mut replicas = fixture.partition(-1).unwrap().replica_nodes;
     replicas[2] = (1..=4).find(|id| !replicas.contains(id)).unwrap();
     let partition = format!(r#"{{"topic": "{TOPIC}", "partition": 0, "replicas": {replicas:?}}}"#);
-    let file = fixture.cluster.node(1).folder().join("reassignment.json");
+    let file = fixture.cluster.node(1).dir().join("reassignment.json");
     fs::write(&file, format!(r#"{{"version": 1, "partitions": [{partition}]}}"#)).unwrap();
     let (bootstrap, file) = (fixture.cluster.bootstrap(), file.to_string_lossy().into_owned());
     let reassign = |arguments: &[&str]| {
@@ -287,20 +287,20 @@ fn reassignment_moves_a_replica_under_a_throttle() {
     };
     let output = reassign(&["--execute", "--throttle", "1000000"]).unwrap();
     assert!(output.contains("Successfully started"), "{output}");
-    eventually("the end of the reassignment", PATIENCE, || {
+    eventually("the end of the reassignment", TIMEOUT, || {
         let output = reassign(&["--verify"]).unwrap();
         output.contains("is completed").then_some(())
     });
     let moved = fixture.partition(-1).unwrap().replica_nodes;
     assert_eq!(moved.iter().collect::<BTreeSet<_>>(), replicas.iter().collect());
-    fixture.assert_whole();
+    fixture.assert_replicated();
 }
 
 #[test]
 fn committed_offsets_survive_their_coordinator_that_is_killed() {
-    let mut fixture = World::new(&[OURS; 3]);
+    let mut fixture = Fixture::new(&[OURS; 3]);
     fixture.await_isr(3);
-    let offset = |fixture: &World, excluded: i32| {
+    let offset = |fixture: &Fixture, excluded: i32| {
         let group = OffsetFetchRequestGroup {
             group_id: "drivers".into(),
             topics: Some(vec![OffsetFetchRequestTopics {
@@ -311,7 +311,7 @@ fn committed_offsets_survive_their_coordinator_that_is_killed() {
             ..Default::default()
         };
         let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-        let response = fixture.cluster.node(fixture.coordinator(excluded)?).ask(8, &request).ok()?;
+        let response = fixture.cluster.node(fixture.coordinator(excluded)?).send(8, &request).ok()?;
         let group = response.groups.first().filter(|group| group.error_code == 0)?;
         Some(group.topics[0].partitions[0].committed_offset)
     };
@@ -331,20 +331,21 @@ fn committed_offsets_survive_their_coordinator_that_is_killed() {
             topics: vec![topic],
             ..Default::default()
         };
-        eventually("a commit", PATIENCE, || {
-            let response = fixture.cluster.node(fixture.coordinator(-1)?).ask(8, &request).ok()?;
+        eventually("a commit", TIMEOUT, || {
+            let response = fixture.cluster.node(fixture.coordinator(-1)?).send(8, &request).ok()?;
             (response.topics[0].partitions[0].error_code == 0).then_some(())
         });
         // The offsets topic needs only one in-sync replica. Wait for all, or killing the coordinator could lose the commit.
-        eventually("offsets on every broker", PATIENCE, || {
+        eventually("offsets on every broker", TIMEOUT, || {
             let mut metadata =
                 fixture.cluster.node(fixture.brokers()[0]).metadata(&["__consumer_offsets"]).ok()?;
             let partitions = metadata.topics.pop()?.partitions;
             partitions.iter().all(|partition| partition.isr_nodes.len() == 3).then_some(())
         });
-        let coordinator = eventually("a coordinator", PATIENCE, || fixture.coordinator(-1));
+        let coordinator = eventually("a coordinator", TIMEOUT, || fixture.coordinator(-1));
         fixture.cluster.kill(coordinator);
-        let found = eventually("the offset at the new coordinator", PATIENCE, || offset(&fixture, coordinator));
+        let found =
+            eventually("the offset at the new coordinator", TIMEOUT, || offset(&fixture, coordinator));
         assert_eq!(found, round);
         fixture.cluster.restart(coordinator).unwrap();
     }
@@ -352,34 +353,34 @@ fn committed_offsets_survive_their_coordinator_that_is_killed() {
 
 #[test]
 fn silent_follower_leaves_the_isr_and_comes_back() {
-    let mut fixture = World::new(&[OURS; 3]);
+    let mut fixture = Fixture::new(&[OURS; 3]);
     fixture.await_isr(3);
     fixture.produce_many(5, -1);
     let leader = fixture.leader(-1).unwrap();
     let silent = (1..=3).find(|id| *id != leader).unwrap();
     fixture.cluster.node(silent).process().unwrap().signal("STOP");
     fixture.produce_many(5, silent);
-    let leader = eventually("a leader", PATIENCE, || fixture.leader(silent));
+    let leader = eventually("a leader", TIMEOUT, || fixture.leader(silent));
     let page = fixture.cluster.node(leader).page("/metrics").unwrap().1;
     let is_out = page.lines().any(|line| line == "milena_under_replicated_partitions 1");
     assert!(is_out, "records must not be acknowledged before the follower leaves the ISR:\n{page}");
     // The leader has the new ISR before the other brokers do.
-    eventually("in-sync replicas without the silent one", PATIENCE, || {
+    eventually("in-sync replicas without the silent one", TIMEOUT, || {
         (!fixture.partition(silent)?.isr_nodes.contains(&silent)).then_some(())
     });
     fixture.cluster.node(silent).process().unwrap().signal("CONT");
-    fixture.assert_whole();
+    fixture.assert_replicated();
 }
 
 #[test]
 fn consumer_is_sent_to_the_replica_in_its_rack() {
-    let mut fixture = World::new(&[OURS; 3]);
+    let mut fixture = Fixture::new(&[OURS; 3]);
     fixture.await_isr(3);
     fixture.produce_many(5, -1);
     for id in 1..=3 {
-        let rack = fixture.cluster.node(id).folder().display().to_string();
+        let rack = fixture.cluster.node(id).dir().display().to_string();
         // The leader suggests only in-sync replicas, and leadership may have moved in the meantime.
-        eventually(&format!("a redirect to broker {id}"), PATIENCE, || {
+        eventually(&format!("a redirect to broker {id}"), TIMEOUT, || {
             let leader = fixture.leader(-1)?;
             let partition =
                 FetchPartition { fetch_offset: 0, partition_max_bytes: 1 << 20, ..Default::default() };
@@ -391,13 +392,13 @@ fn consumer_is_sent_to_the_replica_in_its_rack() {
                 topics: vec![topic],
                 ..Default::default()
             };
-            let response = fixture.cluster.node(leader).ask(12, &request).ok()?;
+            let response = fixture.cluster.node(leader).send(12, &request).ok()?;
             let data = response.responses[0].partitions.first().filter(|data| data.error_code == 0)?;
             let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
             assert_eq!(has_records, data.preferred_read_replica == -1);
             (data.preferred_read_replica == if id == leader { -1 } else { id }).then_some(())
         });
-        eventually("the records at the replica", PATIENCE, || {
+        eventually("the records at the replica", TIMEOUT, || {
             (fixture.read_all(id).ok()?.len() >= 5).then_some(())
         });
     }
@@ -406,18 +407,18 @@ fn consumer_is_sent_to_the_replica_in_its_rack() {
 /// Apache Kafka and Milena replicate from each other with either as leader, and vote in the same quorum.
 #[test]
 fn replicas_of_both_kinds_are_one_partition() {
-    let mut fixture = World::new(&[OURS, (Role::Combined, Flavor::Kafka), OURS]);
+    let mut fixture = Fixture::new(&[OURS, (Role::Combined, Flavor::Kafka), OURS]);
     fixture.await_isr(3);
     let mut led = BTreeSet::new();
     for _ in 0..12 {
         fixture.produce_many(20, -1);
-        let leader = eventually("a leader", PATIENCE, || fixture.leader(-1));
+        let leader = eventually("a leader", TIMEOUT, || fixture.leader(-1));
         led.insert(fixture.cluster.node(leader).flavor());
         fixture.cluster.kill(leader);
         fixture.produce_many(20, leader);
         fixture.cluster.restart(leader).unwrap();
         fixture.produce_many(5, -1);
-        fixture.assert_whole();
+        fixture.assert_replicated();
         if led.len() == 2 {
             return;
         }

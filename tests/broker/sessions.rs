@@ -41,15 +41,15 @@ impl Client {
         let response = frame::exchange(&mut self.stream, 7, &request).unwrap();
         assert_eq!(response.topics[0].error_code, 0);
         self.topic_id = response.topics[0].topic_id;
-        self.wait_until_it_leads();
+        self.await_leaders();
     }
 
     /// Kafka responds to CreateTopics before the partitions have a leader.
-    fn wait_until_it_leads(&mut self) {
+    fn await_leaders(&mut self) {
         let all: Vec<_> = (0..PARTITIONS).map(|index| (index, 0)).collect();
         let started = Instant::now();
-        while told(&self.fetch(BY_ID, (0, -1), &all)).iter().any(|(_, code, _)| *code != OK) {
-            assert!(started.elapsed() < super::PATIENCE, "the topic has no leader");
+        while summarize(&self.fetch(BY_ID, (0, -1), &all)).iter().any(|(_, code, _)| *code != OK) {
+            assert!(started.elapsed() < super::TIMEOUT, "the topic has no leader");
         }
     }
 
@@ -101,7 +101,7 @@ impl Client {
 }
 
 /// Returns the index and error of each partition, and whether it has records.
-fn told(response: &FetchResponse) -> Vec<(i32, ErrorCode, bool)> {
+fn summarize(response: &FetchResponse) -> Vec<(i32, ErrorCode, bool)> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions
         .map(|data| {
@@ -111,7 +111,7 @@ fn told(response: &FetchResponse) -> Vec<(i32, ErrorCode, bool)> {
         .collect()
 }
 
-fn refused(response: &FetchResponse) -> ErrorCode {
+fn session_error(response: &FetchResponse) -> ErrorCode {
     assert!(response.responses.is_empty() && response.session_id == 0, "{response:?}");
     ErrorCode::from(response.error_code)
 }
@@ -119,45 +119,49 @@ fn refused(response: &FetchResponse) -> ErrorCode {
 const OK: ErrorCode = ErrorCode::None;
 
 #[test]
-fn session_is_opened_goes_on_forgets_and_closes() {
+fn session_opens_continues_removes_partitions_and_closes() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     for version in [7, BY_NAME, 13, BY_ID] {
         let open = client.fetch(version, (0, 0), &[(0, 0), (1, 0), (2, 0)]);
         let id = open.session_id;
-        assert!(id > 0 && told(&open).len() == 3, "version {version}: {open:?}");
+        assert!(id > 0 && summarize(&open).len() == 3, "version {version}: {open:?}");
         let mut epochs = 1..;
         let mut session = || (id, epochs.next().unwrap());
         let start = open.responses.iter().flat_map(|topic| &topic.partitions).map(|data| data.high_watermark);
         let all: Vec<_> = (0..PARTITIONS).zip(start).collect();
         let at_end = client.fetch(version, session(), &all);
-        assert_eq!((at_end.session_id, told(&at_end)), (id, vec![]), "version {version}");
+        assert_eq!((at_end.session_id, summarize(&at_end)), (id, vec![]), "version {version}");
         client.produce(1);
-        assert_eq!(told(&client.fetch(version, session(), &[])), [(1, OK, true)]);
+        assert_eq!(summarize(&client.fetch(version, session(), &[])), [(1, OK, true)]);
         let caught_up = [(1, all[1].1 + 1)];
-        assert_eq!(told(&client.fetch(version, session(), &caught_up)), []);
+        assert_eq!(summarize(&client.fetch(version, session(), &caught_up)), []);
         let mut forget = client.request(session(), &[]);
         let (topic, topic_id) = (TOPIC.into(), client.topic_id);
         forget.forgotten_topics_data = vec![ForgottenTopic { topic, topic_id, partitions: vec![1, 0] }];
-        assert_eq!(told(&client.send(version, &forget)), []);
+        assert_eq!(summarize(&client.send(version, &forget)), []);
         client.produce(1);
         client.produce(2);
-        assert_eq!(told(&client.fetch(version, session(), &[])), [(2, OK, true)], "partition 1 was removed");
+        assert_eq!(
+            summarize(&client.fetch(version, session(), &[])),
+            [(2, OK, true)],
+            "partition 1 was removed"
+        );
         let close = client.fetch(version, (id, -1), &[(2, 0)]);
-        assert_eq!((close.session_id, told(&close)), (0, vec![(2, OK, true)]));
+        assert_eq!((close.session_id, summarize(&close)), (0, vec![(2, OK, true)]));
         let closed = client.fetch(version, session(), &[]);
-        assert_eq!(refused(&closed), ErrorCode::FetchSessionIdNotFound);
+        assert_eq!(session_error(&closed), ErrorCode::FetchSessionIdNotFound);
     }
 }
 
 /// Pitfall 14.
 #[test]
-fn wrong_session_requests_are_refused_and_change_nothing() {
+fn invalid_session_requests_are_rejected_and_change_nothing() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let by_name = client.fetch(BY_NAME, (0, 0), &[(0, 0)]).session_id;
     let by_id = client.fetch(BY_ID, (0, 0), &[(0, 0), (7, 0)]);
-    assert_eq!(told(&by_id)[1].1, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(summarize(&by_id)[1].1, ErrorCode::UnknownTopicOrPartition);
     let by_id = by_id.session_id;
     assert_ne!(by_name, by_id);
     for (version, session, code) in [
@@ -166,20 +170,20 @@ fn wrong_session_requests_are_refused_and_change_nothing() {
         (BY_ID, (by_name, 1), ErrorCode::FetchSessionTopicIdError),
         (BY_ID, (0, 1), ErrorCode::FetchSessionIdNotFound),
     ] {
-        assert_eq!(refused(&client.fetch(version, session, &[])), code, "{version} {session:?}");
+        assert_eq!(session_error(&client.fetch(version, session, &[])), code, "{version} {session:?}");
     }
     let unknown = (7, ErrorCode::UnknownTopicOrPartition, false);
     for epoch in 1..3 {
-        assert_eq!(told(&client.fetch(BY_NAME, (by_name, epoch), &[])), []);
-        assert_eq!(told(&client.fetch(BY_ID, (by_id, epoch), &[])), [unknown], "errors are repeated");
+        assert_eq!(summarize(&client.fetch(BY_NAME, (by_name, epoch), &[])), []);
+        assert_eq!(summarize(&client.fetch(BY_ID, (by_id, epoch), &[])), [unknown], "errors are repeated");
     }
     let reopened = client.fetch(BY_ID, (by_id, 0), &[(0, 0)]);
     assert!(reopened.session_id > 0 && reopened.session_id != by_id);
-    assert_eq!(refused(&client.fetch(BY_ID, (by_id, 3), &[])), ErrorCode::FetchSessionIdNotFound);
+    assert_eq!(session_error(&client.fetch(BY_ID, (by_id, 3), &[])), ErrorCode::FetchSessionIdNotFound);
 }
 
 #[test]
-fn parked_request_of_a_session_wakes_on_records_and_fails_when_overtaken() {
+fn pending_session_fetch_wakes_on_records_and_fails_when_superseded() {
     let broker = TestBroker::start().unwrap();
     let mut reader = Client::new(&broker);
     let mut other = frame::connect(&broker.bootstrap()).unwrap();
@@ -191,7 +195,7 @@ fn parked_request_of_a_session_wakes_on_records_and_fails_when_overtaken() {
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| reader.send(BY_ID, &pending));
         writer.produce(1);
-        assert_eq!(told(&waiting.join().unwrap()), [(1, OK, true)]);
+        assert_eq!(summarize(&waiting.join().unwrap()), [(1, OK, true)]);
     });
     let pending = FetchRequest { max_wait_ms: 20_000, ..reader.request((id, 2), &[(1, 1)]) };
     let next = reader.request((id, 3), &[]);
@@ -203,20 +207,20 @@ fn parked_request_of_a_session_wakes_on_records_and_fails_when_overtaken() {
             if ErrorCode::from(response.error_code) != ErrorCode::InvalidFetchSessionEpoch {
                 break response;
             }
-            assert!(started.elapsed() < super::PATIENCE);
+            assert!(started.elapsed() < super::TIMEOUT);
         };
-        assert_eq!((response.session_id, told(&response)), (id, vec![]));
+        assert_eq!((response.session_id, summarize(&response)), (id, vec![]));
         writer.produce(0);
         let overtaken = waiting.join().unwrap();
         assert_eq!(ErrorCode::from(overtaken.error_code), ErrorCode::InvalidFetchSessionEpoch);
-        assert_eq!((overtaken.session_id, told(&overtaken)), (id, vec![]));
+        assert_eq!((overtaken.session_id, summarize(&overtaken)), (id, vec![]));
     });
-    assert_eq!(told(&reader.fetch(BY_ID, (id, 4), &[])), [(0, OK, true)], "nothing was lost");
+    assert_eq!(summarize(&reader.fetch(BY_ID, (id, 4), &[])), [(0, OK, true)], "nothing was lost");
     assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
 }
 
 #[test]
-fn every_partition_gets_its_turn_in_small_answers() {
+fn small_responses_rotate_through_all_partitions() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let all = [(0, 0), (1, 0), (2, 0)];
@@ -228,7 +232,7 @@ fn every_partition_gets_its_turn_in_small_answers() {
     for epoch in 1..=6 {
         let request = FetchRequest { max_bytes: 1, ..client.request((id, epoch), &[]) };
         let response = client.send(BY_ID, &request);
-        let full = told(&response).into_iter().filter(|(_, _, has_records)| *has_records);
+        let full = summarize(&response).into_iter().filter(|(_, _, has_records)| *has_records);
         turns.extend(full.map(|(partition, _, _)| partition));
     }
     assert_eq!(turns, [0, 1, 2, 0, 1, 2]);
@@ -236,7 +240,7 @@ fn every_partition_gets_its_turn_in_small_answers() {
 
 /// Pitfall 7.
 #[test]
-fn topic_that_was_made_again_is_inconsistent_in_a_session() {
+fn recreated_topic_is_inconsistent_in_a_session() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let (first, beyond) = ((0, 0), (PARTITIONS, 0));
@@ -244,8 +248,8 @@ fn topic_that_was_made_again_is_inconsistent_in_a_session() {
     client.delete_topic();
     let gone = client.fetch(BY_ID, (id, 1), &[]);
     let unknown = |index| (index, ErrorCode::UnknownTopicOrPartition, false);
-    assert_eq!(told(&gone), [unknown(0), unknown(PARTITIONS)]);
+    assert_eq!(summarize(&gone), [unknown(0), unknown(PARTITIONS)]);
     client.create_topic();
     let again = client.fetch(BY_ID, (id, 2), &[]);
-    assert_eq!(told(&again), [(0, ErrorCode::InconsistentTopicId, false), unknown(PARTITIONS)]);
+    assert_eq!(summarize(&again), [(0, ErrorCode::InconsistentTopicId, false), unknown(PARTITIONS)]);
 }

@@ -17,7 +17,7 @@ use milena_protocol::{ErrorCode, Records, Request, Timestamp};
 use milena_tests::{Flavor, SmallDisk, TestBroker, eventually, frame};
 use tempfile::TempDir;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 mod recovery;
 
@@ -29,7 +29,7 @@ const TOPIC_RESOURCE: i8 = 2;
 /// The environment variable that sets the size, in MiB, of the segment to clean.
 const SEGMENT_MIB: &str = "CLEANED_SEGMENT_MIB";
 
-fn ask<R: Request>(broker: &TestBroker, version: i16, request: &R) -> R::Response {
+fn call<R: Request>(broker: &TestBroker, version: i16, request: &R) -> R::Response {
     frame::exchange(&mut frame::connect(&broker.bootstrap()).unwrap(), version, request).unwrap()
 }
 
@@ -46,7 +46,7 @@ fn create_topic(broker: &TestBroker, name: &'static str, configs: &[(&'static st
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-    let response = ask(broker, 7, &request);
+    let response = call(broker, 7, &request);
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     fetch(broker, name, 0);
 }
@@ -68,7 +68,7 @@ fn produce(broker: &TestBroker, topic: &'static str, batch: &Bytes) -> Result<i6
         vec![PartitionProduceData { index: 0, records: Some(Records::Bytes(batch.clone())) }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
-    let response = ask(broker, 9, &request).responses.remove(0).partition_responses.remove(0);
+    let response = call(broker, 9, &request).responses.remove(0).partition_responses.remove(0);
     if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code.into()) }
 }
 
@@ -79,8 +79,8 @@ fn fetch(broker: &TestBroker, topic: &'static str, fetch_offset: i64) -> Partiti
     let topics =
         vec![FetchTopic { topic: topic.into(), partitions: vec![partition], ..FetchTopic::default() }];
     let request = FetchRequest { max_bytes: 4 << 20, topics, ..Default::default() };
-    eventually(&format!("a fetch of {topic} at offset {fetch_offset}"), PATIENCE, || {
-        let data = ask(broker, 12, &request).responses.remove(0).partitions.remove(0);
+    eventually(&format!("a fetch of {topic} at offset {fetch_offset}"), TIMEOUT, || {
+        let data = call(broker, 12, &request).responses.remove(0).partitions.remove(0);
         (data.error_code == 0).then_some(data)
     })
 }
@@ -122,7 +122,7 @@ fn set_retention_ms(broker: &TestBroker, value: &str) {
         configs: vec![config],
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    assert_eq!(ask(broker, 1, &request).responses[0].error_code, 0);
+    assert_eq!(call(broker, 1, &request).responses[0].error_code, 0);
 }
 
 /// Returns the peak resident memory of a process since the last reset.
@@ -160,7 +160,7 @@ fn sole_replica_on_a_full_disk_serves_reads_and_retention_frees_space() {
     assert_eq!(offsets(&broker, TOPIC, 0), acknowledged);
 
     set_retention_ms(&broker, "3600000");
-    let offset = eventually("an accepted append", PATIENCE, || produce(&broker, TOPIC, &large).ok());
+    let offset = eventually("an accepted append", TIMEOUT, || produce(&broker, TOPIC, &large).ok());
     assert_eq!(offset, acknowledged.len() as i64);
     assert!(fetch(&broker, TOPIC, offset + 1).log_start_offset > 0);
     assert!(was_named, "the metrics lacked {sample}");
@@ -186,9 +186,10 @@ fn memory_of_the_cleaner_does_not_grow_with_the_segment() {
     fs::write(format!("/proc/{process_id}/clear_refs"), "5").unwrap();
     let before = broker.process().resident_bytes();
     // A record beyond `segment.ms` rolls the segment, which the cleaner may then compact.
-    retained.push(produce(&broker, TOPIC, &batch(Timestamp(TIMESTAMP.0 + 7_200_000), "later", b"kept")).unwrap());
+    retained
+        .push(produce(&broker, TOPIC, &batch(Timestamp(TIMESTAMP.0 + 7_200_000), "later", b"kept")).unwrap());
     let segment = segment_file(&broker, "log");
-    eventually("a compacted segment", PATIENCE * segment_mib.div_ceil(128), || {
+    eventually("a compacted segment", TIMEOUT * segment_mib.div_ceil(128), || {
         (fs::metadata(&segment).ok()?.len() < MIB).then_some(())
     });
     let growth = peak_resident_bytes(process_id).saturating_sub(before);

@@ -8,22 +8,22 @@ use std::path::Path;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Connection, Options, Security};
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest};
-use milena_tests::ca::{Authority, Format, Issued, PASSWORD};
+use milena_tests::ca::{Format, IssuedCert, PASSWORD, TestCa};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 use tempfile::TempDir;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 
 /// A broker with a TLS listener in addition to its plaintext listener.
-struct Secured {
+struct TlsBroker {
     broker: TestBroker,
     address: String,
 }
 
-impl Secured {
+impl TlsBroker {
     fn start(settings: &[(&str, &str)]) -> Self {
         let address = format!("127.0.0.1:{}", free_port().unwrap());
         let listeners = format!("PLAINTEXT://{{client}},SSL://{address},CONTROLLER://{{controller}}");
@@ -42,7 +42,7 @@ impl Secured {
 }
 
 /// Connects with these `ssl.*` settings and sends a Metadata request. Returns the connection or the error text.
-async fn ask(address: &str, keys: &[(&str, &str)]) -> Result<Connection, String> {
+async fn connect(address: &str, keys: &[(&str, &str)]) -> Result<Connection, String> {
     let keys: BTreeMap<_, _> = keys.iter().copied().collect();
     let settings = TlsSettings::read(&|key| keys.get(key).map(|value| (*value).to_owned()));
     let tls = Tls::new(&settings.map_err(|error| error.to_string())?).map_err(|error| error.to_string())?;
@@ -64,14 +64,13 @@ fn path(path: &Path) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_of_every_format_are_read_by_both_sides() {
-    let (ca, dir) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
+    let (ca, dir) = (TestCa::new("ours").unwrap(), TempDir::new().unwrap());
     let issued = ca.issue("broker", HOSTS).unwrap();
     let stores = [Format::Jks, Format::Pkcs12, Format::OpenSsl, Format::Pem].map(|format| {
         let keys = issued.key_store(dir.path(), &format!("keys.{format:?}"), format).unwrap();
         (format, keys, ca.trust_store(dir.path(), format).unwrap())
     });
-    let inline =
-        [on_one_line(&issued.key), on_one_line(&issued.certificate), on_one_line(&ca.certificate)];
+    let inline = [on_one_line(&issued.key), on_one_line(&issued.certificate), on_one_line(&ca.certificate)];
     for (format, keys, trust) in &stores {
         let mut settings = vec![
             ("ssl.keystore.location", path(keys)),
@@ -86,36 +85,36 @@ async fn stores_of_every_format_are_read_by_both_sides() {
             // Java can also read the certificates of a JKS store without a password.
             client.extend((*format != Format::Jks).then_some(("ssl.truststore.password", PASSWORD)));
         }
-        let tls_broker = Secured::start(&settings);
-        let result = ask(&tls_broker.address, &client).await;
+        let tls_broker = TlsBroker::start(&settings);
+        let result = connect(&tls_broker.address, &client).await;
         result.unwrap_or_else(|error| panic!("{format:?}: {error}"));
         let written = [
             ("ssl.keystore.key", &*inline[0]),
             ("ssl.keystore.certificate.chain", &*inline[1]),
             ("ssl.truststore.certificates", &*inline[2]),
         ];
-        ask(&tls_broker.address, &written).await.unwrap();
+        connect(&tls_broker.address, &written).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mistakes_on_either_side_are_named_soon() {
-    let (ca, dir) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
+async fn misconfiguration_on_either_side_is_reported_quickly() {
+    let (ca, dir) = (TestCa::new("ours").unwrap(), TempDir::new().unwrap());
     let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
     let trusts = ("ssl.truststore.location", path(&trust));
-    let store = |issued: Issued, name: &str| issued.key_store(dir.path(), name, Format::Pem).unwrap();
+    let store = |issued: IssuedCert, name: &str| issued.key_store(dir.path(), name, Format::Pem).unwrap();
     let elsewhere = store(ca.issue("broker", &["elsewhere"]).unwrap(), "elsewhere");
-    let mut tls_broker = Secured::start(&[
+    let mut tls_broker = TlsBroker::start(&[
         ("ssl.keystore.location", path(&elsewhere)),
         trusts,
         ("ssl.client.auth", "required"),
     ]);
     let expired = store(ca.issue_until("late", &[], 2020).unwrap(), "expired");
-    let foreign = store(Authority::new("others").unwrap().issue("foreign", &[]).unwrap(), "foreign");
+    let foreign = store(TestCa::new("others").unwrap().issue("foreign", &[]).unwrap(), "foreign");
     let valid = store(ca.issue("client", &[]).unwrap(), "valid");
     let any_name = ("ssl.endpoint.identification.algorithm", "");
     let key = |store| ("ssl.keystore.location", path(store));
-    ask(&tls_broker.address, &[trusts, any_name, key(&valid)]).await.unwrap();
+    connect(&tls_broker.address, &[trusts, any_name, key(&valid)]).await.unwrap();
     for (keys, expected) in [
         (vec![trusts, key(&valid)], "NotValidForName"),
         (vec![any_name, key(&valid)], "UnknownIssuer"),
@@ -123,7 +122,7 @@ async fn mistakes_on_either_side_are_named_soon() {
         (vec![trusts, any_name, key(&expired)], "CertificateExpired"),
         (vec![trusts, any_name, key(&foreign)], "UnknownCA"),
     ] {
-        let error = ask(&tls_broker.address, &keys).await.expect_err(expected);
+        let error = connect(&tls_broker.address, &keys).await.expect_err(expected);
         assert!(error.replace([' ', '_'], "").to_lowercase().contains(&expected.to_lowercase()), "{error}");
     }
     // The broker sends no TLS alert, because a Java client would read it as the size of a response.
@@ -134,39 +133,39 @@ async fn mistakes_on_either_side_are_named_soon() {
     let read = plain.read_to_end(&mut response);
     assert!(read.is_ok() || read.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset));
     assert_eq!(response, b"");
-    let error = ask(&tls_broker.broker.bootstrap(), &[trusts]).await.expect_err("plain text");
+    let error = connect(&tls_broker.broker.bootstrap(), &[trusts]).await.expect_err("plain text");
     assert!(!error.is_empty());
     for line in ["the client speaks plain text", "the client speaks TLS"] {
-        tls_broker.broker.process().line_with(line, PATIENCE);
+        tls_broker.broker.process().line_with(line, TIMEOUT);
     }
     drop(frame::connect(&tls_broker.address).unwrap());
     assert!(tls_broker.metric("milena_connections_unauthenticated_total{listener=\"SSL\"}") >= 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changed_keys_hold_for_new_connections_and_bad_ones_change_nothing() {
+async fn new_keys_apply_to_new_connections_and_invalid_keys_are_ignored() {
     const EXPIRY: &str = "milena_certificate_expiry_timestamp_seconds{listener=\"SSL\"}";
     const STALE: &str = "milena_certificate_stale{listener=\"SSL\"}";
-    let (ca, dir) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
+    let (ca, dir) = (TestCa::new("ours").unwrap(), TempDir::new().unwrap());
     let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
     let trusts = ("ssl.truststore.location", path(&trust));
     let issue = |year| ca.issue_until("broker", HOSTS, year).unwrap();
     let store = issue(2050).key_store(dir.path(), "keys", Format::Pem).unwrap();
-    let tls_broker = Secured::start(&[("ssl.keystore.location", path(&store))]);
+    let tls_broker = TlsBroker::start(&[("ssl.keystore.location", path(&store))]);
     let before = tls_broker.metric(EXPIRY);
-    let connection = ask(&tls_broker.address, &[trusts]).await.unwrap();
+    let connection = connect(&tls_broker.address, &[trusts]).await.unwrap();
 
     issue(2060).key_store(dir.path(), "keys", Format::Pem).unwrap();
-    eventually("the new certificate", PATIENCE, || (tls_broker.metric(EXPIRY) > before).then_some(()));
-    ask(&tls_broker.address, &[trusts]).await.unwrap();
+    eventually("the new certificate", TIMEOUT, || (tls_broker.metric(EXPIRY) > before).then_some(()));
+    connect(&tls_broker.address, &[trusts]).await.unwrap();
     connection.send(&MetadataRequest::default()).await.expect("an existing connection stays usable");
 
     let after = tls_broker.metric(EXPIRY);
     fs::write(&store, "no certificate").unwrap();
-    eventually("a warning", PATIENCE, || (tls_broker.metric(STALE) == 1).then_some(()));
-    ask(&tls_broker.address, &[trusts]).await.expect("the former certificate");
+    eventually("a warning", TIMEOUT, || (tls_broker.metric(STALE) == 1).then_some(()));
+    connect(&tls_broker.address, &[trusts]).await.expect("the former certificate");
     issue(2070).key_store(dir.path(), "keys", Format::Pem).unwrap();
-    eventually("a good certificate", PATIENCE, || (tls_broker.metric(STALE) == 0).then_some(()));
+    eventually("a good certificate", TIMEOUT, || (tls_broker.metric(STALE) == 0).then_some(()));
     assert!(tls_broker.metric(EXPIRY) > after);
 }
 
@@ -183,33 +182,35 @@ fn mount(dir: &Path, version: &str, files: &[(&str, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mounted_secret_is_a_store_and_is_followed() {
+async fn a_mounted_secret_works_as_a_store_and_is_reloaded() {
     let (first, second, dir) =
-        (Authority::new("first").unwrap(), Authority::new("second").unwrap(), TempDir::new().unwrap());
-    let secret = |version: &str, ca: &Authority, trusted: &str| {
+        (TestCa::new("first").unwrap(), TestCa::new("second").unwrap(), TempDir::new().unwrap());
+    let secret = |version: &str, ca: &TestCa, trusted: &str| {
         let issued = ca.issue("broker", HOSTS).unwrap();
         let files = [("tls.key", &*issued.key), ("tls.crt", &issued.certificate), ("ca.crt", trusted)];
         mount(dir.path(), version, &files);
     };
     secret("..1", &first, &first.certificate);
     let location = path(dir.path());
-    let tls_broker = Secured::start(&[
+    let tls_broker = TlsBroker::start(&[
         ("ssl.keystore.location", location),
         ("ssl.truststore.location", location),
         ("ssl.client.auth", "required"),
         ("ssl.allow.san.changes", "true"),
     ]);
-    let client_certificate = |ca: &Authority| ca.issue("client", &[]).unwrap();
-    let connect_as = async |client: &Issued, trusted: &str| {
+    let client_certificate = |ca: &TestCa| ca.issue("client", &[]).unwrap();
+    let connect_as = async |client: &IssuedCert, trusted: &str| {
         let keys = [
             ("ssl.keystore.key", &*client.key),
             ("ssl.keystore.certificate.chain", &client.certificate),
             ("ssl.truststore.certificates", trusted),
         ];
-        ask(&tls_broker.address, &keys).await.map(drop)
+        connect(&tls_broker.address, &keys).await.map(drop)
     };
     connect_as(&client_certificate(&first), &first.certificate).await.unwrap();
-    connect_as(&client_certificate(&second), &first.certificate).await.expect_err("the second CA is not trusted");
+    connect_as(&client_certificate(&second), &first.certificate)
+        .await
+        .expect_err("the second CA is not trusted");
 
     let metric_lines = |name: &str| {
         let page = tls_broker.broker.metrics().unwrap();
@@ -218,7 +219,7 @@ async fn a_mounted_secret_is_a_store_and_is_followed() {
     let before = metric_lines("milena_certificate_info{");
     let both = format!("{}{}", first.certificate, second.certificate);
     secret("..2", &second, &both);
-    eventually("both are trusted", PATIENCE, || {
+    eventually("both are trusted", TIMEOUT, || {
         (metric_lines("milena_trusted_certificate_expiry_timestamp_seconds{").len() == 2).then_some(())
     });
     assert_ne!(metric_lines("milena_certificate_info{"), before);
@@ -229,19 +230,19 @@ async fn a_mounted_secret_is_a_store_and_is_followed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listener_can_take_tls_and_plain_text_alike() {
-    let (ca, dir) = (Authority::new("ours").unwrap(), TempDir::new().unwrap());
+    let (ca, dir) = (TestCa::new("ours").unwrap(), TempDir::new().unwrap());
     let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
     let keys = ca.issue("broker", HOSTS).unwrap().key_store(dir.path(), "keys", Format::Pem);
     let trusts = ("ssl.truststore.location", path(&trust));
     let keys = keys.unwrap();
     // Covers both cases: a TLS listener that also accepts plaintext, and a plaintext listener that also accepts TLS.
-    let tls_broker = Secured::start(&[
+    let tls_broker = TlsBroker::start(&[
         ("ssl.keystore.location", path(&keys)),
         trusts,
         ("tls.optional.listeners", "ssl, PLAINTEXT"),
     ]);
     for address in [&tls_broker.address, &tls_broker.broker.bootstrap()] {
-        ask(address, &[trusts]).await.unwrap_or_else(|error| panic!("{address}: {error}"));
+        connect(address, &[trusts]).await.unwrap_or_else(|error| panic!("{address}: {error}"));
         let connection = Connection::dial(address, Options::default()).await.unwrap();
         connection.send(&MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
     }

@@ -11,7 +11,7 @@ use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Request, Timestamp};
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "transfers";
 const ID: &str = "transfer";
@@ -32,51 +32,52 @@ impl Client {
             replication_factor: 1,
             ..Default::default()
         };
-        client.ask(7, &CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false });
+        client
+            .call(7, &CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false });
         client.await_coordinator();
         client
     }
 
     fn await_coordinator(&mut self) {
         let find = FindCoordinatorRequest { key: ID.into(), key_type: 1, ..Default::default() };
-        eventually("a coordinator", PATIENCE, || (self.ask(3, &find).error_code == 0).then_some(()));
+        eventually("a coordinator", TIMEOUT, || (self.call(3, &find).error_code == 0).then_some(()));
     }
 
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         frame::exchange(&mut self.0, version, request).unwrap()
     }
 
     fn init(&mut self, id: &'static str, transaction_timeout_ms: i32) -> Result<Producer, ErrorCode> {
-        let response = self.ask(4, &transactional::init(id, transaction_timeout_ms));
+        let response = self.call(4, &transactional::init(id, transaction_timeout_ms));
         let producer = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
         if response.error_code == 0 { Ok(producer) } else { Err(response.error_code.into()) }
     }
 
     /// Retries InitProducerId while a transaction is completing, as real clients do.
     fn producer(&mut self, id: &'static str) -> Producer {
-        eventually("a producer", PATIENCE, || self.init(id, TIMEOUT_MS).ok())
+        eventually("a producer", TIMEOUT, || self.init(id, TIMEOUT_MS).ok())
     }
 
     /// Produces one record and returns its offset.
     fn produce(&mut self, version: i16, producer: Producer, sequence: i32) -> Result<i64, ErrorCode> {
         let request = transactional::produce(ID, TOPIC, producer, sequence);
-        let response = self.ask(version, &request).responses.remove(0).partition_responses.remove(0);
+        let response = self.call(version, &request).responses.remove(0).partition_responses.remove(0);
         if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code.into()) }
     }
 
     fn end(&mut self, version: i16, producer: Producer, committed: bool) -> Result<Producer, ErrorCode> {
-        let response = self.ask(version, &transactional::end(ID, producer, committed));
+        let response = self.call(version, &transactional::end(ID, producer, committed));
         let next = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
         if response.error_code == 0 { Ok(next) } else { Err(response.error_code.into()) }
     }
 
     fn read(&mut self) -> PartitionData {
-        self.ask(12, &transactional::read_committed(TOPIC)).responses.remove(0).partitions.remove(0)
+        self.call(12, &transactional::read_committed(TOPIC)).responses.remove(0).partitions.remove(0)
     }
 
     /// Waits until no transaction is open. Returns the first offsets of the aborted transactions.
     fn aborted(&mut self) -> Vec<i64> {
-        let read = eventually("the end of every transaction", PATIENCE, || {
+        let read = eventually("the end of every transaction", TIMEOUT, || {
             let read = self.read();
             (read.error_code == 0 && read.last_stable_offset == read.high_watermark).then_some(read)
         });
@@ -85,7 +86,7 @@ impl Client {
 
     fn state(&mut self, id: &'static str) -> (ErrorCode, String) {
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
-        let state = self.ask(0, &request).transaction_states.remove(0);
+        let state = self.call(0, &request).transaction_states.remove(0);
         (state.error_code.into(), state.transaction_state.to_string())
     }
 }
@@ -106,13 +107,13 @@ fn new_producer_aborts_what_the_old_one_left() {
 
 /// Pitfalls 24 and 26: after an abort, the same sequence is a new record. Late writes for the old transaction are rejected.
 #[test]
-fn sequences_begin_anew_after_an_abort() {
+fn sequences_restart_after_an_abort() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let first = client.producer(ID);
     let aborted = client.produce(NEW, first, 0).unwrap();
     let second = client.end(5, first, false).unwrap();
-    let committed = eventually("the next transaction", PATIENCE, || client.produce(NEW, second, 0).ok());
+    let committed = eventually("the next transaction", TIMEOUT, || client.produce(NEW, second, 0).ok());
     assert!(committed > aborted);
     assert_eq!(client.produce(NEW, first, 1), Err(ErrorCode::InvalidProducerEpoch));
     client.end(5, second, true).unwrap();
@@ -140,13 +141,13 @@ fn only_idle_ids_expire() {
         ("transactional.id.expiration.ms", "1000"),
         ("transaction.remove.expired.transaction.cleanup.interval.ms", "200"),
     ];
-    let broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
     let mut client = Client::new(&broker);
     assert_eq!(client.init(ID, 900_001), Err(ErrorCode::InvalidTransactionTimeout));
     let producer = client.producer(ID);
     client.produce(NEW, producer, 0).unwrap();
     client.producer("idle");
-    eventually("expiry of the idle id", PATIENCE, || {
+    eventually("expiry of the idle id", TIMEOUT, || {
         (client.state("idle").0 == ErrorCode::TransactionalIdNotFound).then_some(())
     });
     assert_eq!(client.state(ID), (ErrorCode::None, "Ongoing".to_owned()));
@@ -156,9 +157,9 @@ fn only_idle_ids_expire() {
 #[test]
 fn late_transaction_is_aborted() {
     let settings = [("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100")];
-    let broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
     let mut client = Client::new(&broker);
-    let producer = eventually("a producer", PATIENCE, || client.init(ID, 500).ok());
+    let producer = eventually("a producer", TIMEOUT, || client.init(ID, 500).ok());
     let open = client.produce(NEW, producer, 0).unwrap();
     assert_eq!(client.aborted(), [open]);
     assert_eq!(client.end(5, producer, true), Err(ErrorCode::InvalidTxnState));
@@ -185,7 +186,7 @@ fn decision_outlives_a_killed_broker() {
     let mut aborted = Vec::new();
     for round in 0..6 {
         let is_commit = round % 2 == 0;
-        let offset = eventually("the next transaction", PATIENCE, || client.produce(NEW, producer, 0).ok());
+        let offset = eventually("the next transaction", TIMEOUT, || client.produce(NEW, producer, 0).ok());
         producer = client.end(5, producer, is_commit).unwrap();
         broker.kill();
         broker.restart().unwrap();
@@ -212,7 +213,7 @@ fn partitions_with_late_transactions_are_counted() {
     client.produce(NEW, producer, 0).unwrap();
     assert_eq!(counted(), "0");
     let long_ago = transactional::produce_at(Timestamp(1), ID, TOPIC, (producer, 1));
-    assert_eq!(client.ask(NEW, &long_ago).responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(client.call(NEW, &long_ago).responses[0].partition_responses[0].error_code, 0);
     assert_eq!(counted(), "1");
     client.end(5, producer, true).unwrap();
     client.aborted();

@@ -14,7 +14,7 @@ use milena_protocol::records::{BatchBuilder, Compression, NewRecord, Record, Rec
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Timestamp};
 use milena_tests::{TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const CODECS: [(&str, Compression); 5] = [
     ("uncompressed", Compression::None),
@@ -58,7 +58,7 @@ impl Client {
         let request =
             ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
         // Apache Kafka responds to CreateTopics before the partition leader is ready.
-        eventually("a leader", PATIENCE, || {
+        eventually("a leader", TIMEOUT, || {
             let mut response = frame::exchange(&mut self.0, version, &request).unwrap();
             let response = response.responses.remove(0).partition_responses.remove(0);
             let is_known = ![ErrorCode::UnknownTopicOrPartition, ErrorCode::NotLeaderOrFollower]
@@ -115,7 +115,11 @@ fn batches_are_stored_in_the_codec_of_the_topic() {
             // Sequences continue from batch to batch.
             let batch = with_sequence(&mk_batch(source, now_ms), 5 + offset);
             let response = client.produce(9, name, batch.clone());
-            assert_eq!((code(&response), response.base_offset), (ErrorCode::None, i64::from(offset)), "{name}");
+            assert_eq!(
+                (code(&response), response.base_offset),
+                (ErrorCode::None, i64::from(offset)),
+                "{name}"
+            );
             assert_eq!(response.log_append_time_ms, -1);
             let stored = client.stored(name);
             stored.check_crc().unwrap();
@@ -172,7 +176,7 @@ fn append_time_replaces_the_producers() {
 }
 
 #[test]
-fn records_out_of_time_are_named() {
+fn records_with_timestamps_out_of_range_are_reported() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let limits = [("message.timestamp.before.max.ms", "600000"), ("message.timestamp.after.max.ms", "60000")];
@@ -218,7 +222,7 @@ fn records_without_key_are_named_where_the_topic_is_compacted() {
 }
 
 #[test]
-fn size_counts_as_it_came_and_as_it_is_stored() {
+fn size_limit_applies_before_and_after_recompression() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let limit = ("max.message.bytes", "5000");
@@ -243,7 +247,7 @@ fn size_counts_as_it_came_and_as_it_is_stored() {
 
 /// A rejection includes the log start offset only if the error was found while checking the records.
 #[test]
-fn refusals_say_what_kafka_knows_by_then() {
+fn rejections_have_the_same_fields_as_in_kafka() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     client.create("t", &[("max.message.bytes", "5000"), ("cleanup.policy", "compact")]);
@@ -277,7 +281,7 @@ fn refusals_say_what_kafka_knows_by_then() {
 /// A request with invalid `acks` still gets specific errors for unknown partitions and for partitions without a complete batch.
 /// Data that is not a batch at all fails the whole request.
 #[test]
-fn impossible_requests_are_told_of_partitions_as_kafka_does() {
+fn invalid_requests_get_the_same_partition_errors_as_in_kafka() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     client.create("t", &[]);
@@ -309,7 +313,7 @@ fn impossible_requests_are_told_of_partitions_as_kafka_does() {
 
 /// The order of the checks determines the error code.
 #[test]
-fn damaged_batches_are_refused_as_kafka_does() {
+fn damaged_batches_are_rejected_as_in_kafka() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     client.create("t", &[]);

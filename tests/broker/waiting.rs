@@ -11,7 +11,7 @@ use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{ErrorCode, Records, Timestamp, frames};
 use milena_tests::{Flavor, TestBroker, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "t";
 const VERSION: i16 = 11;
@@ -34,7 +34,7 @@ impl Client {
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
         assert_eq!(frame::exchange(&mut client.0, 7, &request).unwrap().topics[0].error_code, 0);
-        eventually("leaders", PATIENCE, || {
+        eventually("leaders", TIMEOUT, || {
             let response = client.fetch(&mk_fetch(&[0, 1, 2], 0));
             response.responses[0].partitions.iter().all(|partition| partition.error_code == 0).then_some(())
         });
@@ -57,9 +57,9 @@ impl Client {
 }
 
 /// A fetch that was sent on a separate connection and has no response yet.
-struct Parked(TcpStream);
+struct PendingFetch(TcpStream);
 
-impl Parked {
+impl PendingFetch {
     fn new(broker: &TestBroker, request: &FetchRequest) -> Self {
         let mut stream = frame::connect(&broker.bootstrap()).unwrap();
         stream.write_all(&frame::request_bytes(1, VERSION, request)).unwrap();
@@ -73,8 +73,8 @@ impl Parked {
         assert!(matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut));
     }
 
-    fn answer(&mut self) -> FetchResponse {
-        self.0.set_read_timeout(Some(PATIENCE)).unwrap();
+    fn response(&mut self) -> FetchResponse {
+        self.0.set_read_timeout(Some(TIMEOUT)).unwrap();
         frames::decode_response::<FetchRequest>(frame::read_frame(&mut self.0).unwrap(), VERSION).unwrap()
     }
 }
@@ -112,7 +112,7 @@ fn mk_batch(value_bytes: usize) -> RecordBatch {
 }
 
 /// Returns the index, error and record bytes of each partition, sorted by index.
-fn told(response: &FetchResponse) -> Vec<(i32, ErrorCode, usize)> {
+fn summarize(response: &FetchResponse) -> Vec<(i32, ErrorCode, usize)> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let mut summary: Vec<_> = partitions
         .map(|partition| {
@@ -133,34 +133,34 @@ fn fetch_waits_for_its_bytes_over_all_partitions() {
     let batch = mk_batch(1_000);
     let size = batch.size_bytes();
     let min_bytes = i32::try_from(2 * size).unwrap();
-    let mut pending = Parked::new(&broker, &FetchRequest { min_bytes, ..mk_fetch(&[0, 1, 2], 60_000) });
+    let mut pending = PendingFetch::new(&broker, &FetchRequest { min_bytes, ..mk_fetch(&[0, 1, 2], 60_000) });
     client.produce(0, &batch);
     pending.assert_waits();
     client.produce(2, &batch);
-    assert_eq!(told(&pending.answer()), [(0, NONE, size), (1, NONE, 0), (2, NONE, size)]);
+    assert_eq!(summarize(&pending.response()), [(0, NONE, size), (1, NONE, 0), (2, NONE, size)]);
 
     let mut pending =
-        Parked::new(&broker, &FetchRequest { min_bytes: min_bytes + 1, ..mk_fetch(&[0, 2], 10_000) });
+        PendingFetch::new(&broker, &FetchRequest { min_bytes: min_bytes + 1, ..mk_fetch(&[0, 2], 10_000) });
     pending.assert_waits();
     assert_eq!(
-        told(&pending.answer()),
+        summarize(&pending.response()),
         [(0, NONE, size), (2, NONE, size)],
         "the available records are returned at the timeout"
     );
     let bytes = i32::try_from(size).unwrap();
     let request = FetchRequest { min_bytes: i32::MAX, max_bytes: bytes, ..mk_fetch(&[0, 2], 60_000) };
-    assert_eq!(told(&client.fetch(&request)), [(0, NONE, size), (2, NONE, 0)], "min_bytes is capped");
+    assert_eq!(summarize(&client.fetch(&request)), [(0, NONE, size), (2, NONE, 0)], "min_bytes is capped");
 }
 
 #[test]
-fn error_is_told_at_once_unless_nobody_knows_the_partition() {
+fn errors_complete_a_fetch_at_once_except_for_unknown_partitions() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     let at_once = |client: &mut Client, request: &FetchRequest| {
         let started = Instant::now();
         let response = client.fetch(request);
         assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
-        told(&response)
+        summarize(&response)
     };
     let unknown = (UNKNOWN, ErrorCode::UnknownTopicOrPartition, 0);
     assert_eq!(at_once(&mut client, &mk_fetch(&[UNKNOWN], 30_000)), [unknown]);
@@ -174,16 +174,16 @@ fn error_is_told_at_once_unless_nobody_knows_the_partition() {
     assert_eq!(at_once(&mut client, &request), [(0, NONE, 0), ahead]);
     assert_eq!(at_once(&mut client, &mk_fetch(&[0, UNKNOWN], 0)), [(0, NONE, 0), unknown]);
 
-    let mut pending = Parked::new(&broker, &mk_fetch(&[0, UNKNOWN], 60_000));
+    let mut pending = PendingFetch::new(&broker, &mk_fetch(&[0, UNKNOWN], 60_000));
     pending.assert_waits();
     let batch = mk_batch(10);
     client.produce(0, &batch);
-    assert_eq!(told(&pending.answer()), [(0, NONE, batch.size_bytes()), unknown]);
+    assert_eq!(summarize(&pending.response()), [(0, NONE, batch.size_bytes()), unknown]);
 }
 
 #[test]
 fn sizes_are_bounded_but_for_the_first_batch() {
-    let broker = TestBroker::start_with(Flavor::wanted(), &[("fetch.max.bytes", "5000")]).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), &[("fetch.max.bytes", "5000")]).unwrap();
     let mut client = Client::new(&broker);
     let batch = mk_batch(2_000);
     let size = batch.size_bytes();
@@ -193,7 +193,7 @@ fn sizes_are_bounded_but_for_the_first_batch() {
     let whole = |bytes: usize| bytes / size * size;
     let mut bytes_of = |request: &FetchRequest| -> Vec<usize> {
         // Apache Kafka may truncate the last batch, and readers ignore a partial batch.
-        told(&client.fetch(request)).into_iter().map(|(_, _, bytes)| whole(bytes)).collect()
+        summarize(&client.fetch(request)).into_iter().map(|(_, _, bytes)| whole(bytes)).collect()
     };
     assert_eq!(bytes_of(&mk_fetch(&[0, 1, 2], 0)), [whole(5_000), 0, 0], "fetch.max.bytes applies");
     let mut request = mk_fetch(&[0, 1, 2], 0);

@@ -12,11 +12,11 @@ use milena_protocol::messages::alter_partition_reassignments::{ReassignableParti
 use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_protocol::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use milena_protocol::messages::{AlterPartitionReassignmentsRequest, ElectLeadersRequest};
-use milena_tests::{Dice, Network, Node, Process, SmallDisk, TestCluster, eventually, within};
+use milena_tests::{Network, Node, Process, Random, SmallDisk, TestCluster, eventually, within};
 
-use crate::clients::Told;
-use crate::network_partitions::{Cable, Cut, cables};
-use crate::{PATIENCE, TOPIC};
+use crate::clients::QuorumView;
+use crate::network_partitions::{Cut, Link, links_to_cut};
+use crate::{TIMEOUT, TOPIC};
 
 mod race;
 mod undecided;
@@ -81,7 +81,7 @@ const FAULTS: [(usize, Fault); 20] = [
 ];
 
 /// Every run injects each of these at least once, however short the run is.
-const CERTAIN: [Fault; 4] = [Fault::MoveLeaders, Fault::Kill, Fault::Pause, Fault::Cut(Cut::Isolate)];
+const REQUIRED: [Fault; 4] = [Fault::MoveLeaders, Fault::Kill, Fault::Pause, Fault::Cut(Cut::Isolate)];
 
 /// A cluster under faults.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ pub(crate) struct Chaos {
     /// The topics whose leaders and replicas are moved.
     topics: Vec<&'static str>,
     /// The quorum leaders as observed by the watcher program.
-    told: Told,
+    quorum_view: QuorumView,
     down: BTreeSet<i32>,
     paused: BTreeSet<i32>,
     /// Brokers with at least one cut link.
@@ -100,7 +100,7 @@ pub(crate) struct Chaos {
     is_disk_full: bool,
     /// If set, the only node fault that is injected.
     only: Option<Fault>,
-    done: BTreeMap<Fault, usize>,
+    counts: BTreeMap<Fault, usize>,
 }
 
 impl Chaos {
@@ -109,43 +109,54 @@ impl Chaos {
         cluster: TestCluster,
         disk: Option<SmallDisk>,
         topics: Vec<&'static str>,
-        quorum_view: Told,
+        quorum_view: QuorumView,
         only: &str,
     ) -> Self {
         let (down, paused, cut, done) = Default::default();
         let mut faults = FAULTS.into_iter().map(|(_, fault)| fault);
         let only = faults.find(|fault| format!("{fault:?}") == only);
-        Self { cluster, topics, told: quorum_view, down, paused, cut, disk, is_disk_full: false, only, done }
+        Self {
+            cluster,
+            topics,
+            quorum_view,
+            down,
+            paused,
+            cut,
+            disk,
+            is_disk_full: false,
+            only,
+            counts: done,
+        }
     }
 
     /// Returns how often each fault was injected.
-    pub(crate) fn done(&self) -> &BTreeMap<Fault, usize> {
-        &self.done
+    pub(crate) fn counts(&self) -> &BTreeMap<Fault, usize> {
+        &self.counts
     }
 
     /// Returns true if all required faults were injected.
-    pub(crate) fn is_varied(&self) -> bool {
-        self.owed().next().is_none()
+    pub(crate) fn has_required_faults(&self) -> bool {
+        self.missing_faults().next().is_none()
     }
 
     /// Returns the required faults that were not injected yet.
-    fn owed(&self) -> impl Iterator<Item = Fault> {
-        let is_done = |fault: &Fault| self.done.get(fault).is_some_and(|count| *count > 0);
-        CERTAIN.into_iter().filter(move |fault| self.only.is_none() && !is_done(fault))
+    fn missing_faults(&self) -> impl Iterator<Item = Fault> {
+        let is_done = |fault: &Fault| self.counts.get(fault).is_some_and(|count| *count > 0);
+        REQUIRED.into_iter().filter(move |fault| self.only.is_none() && !is_done(fault))
     }
 
     /// Runs one round: injects missing required faults first, then random faults, and then heals the cluster.
-    pub(crate) fn round(&mut self, random: &mut Dice) {
+    pub(crate) fn round(&mut self, random: &mut Random) {
         let moves = [Fault::MoveLeaders, Fault::Reassign];
-        let missing_move = self.owed().find(|fault| moves.contains(fault));
+        let missing_move = self.missing_faults().find(|fault| moves.contains(fault));
         if missing_move.is_some() || random.percent(40) {
-            let fault = missing_move.unwrap_or_else(|| random.of(&moves));
+            let fault = missing_move.unwrap_or_else(|| random.choose(&moves));
             let is_done = self.reassign(fault, random);
             self.count(fault, is_done);
         }
         for _ in 0..=random.below(3) {
-            let missing = self.owed().find(|fault| !moves.contains(fault));
-            let fault = self.only.or(missing).unwrap_or_else(|| weighed(random));
+            let missing = self.missing_faults().find(|fault| !moves.contains(fault));
+            let fault = self.only.or(missing).unwrap_or_else(|| weighted_fault(random));
             let hit = match fault {
                 Fault::Cut(cut) => self.cut(cut, random),
                 Fault::FillDisk => self.fill_disk(),
@@ -161,7 +172,7 @@ impl Chaos {
     }
 
     fn count(&mut self, fault: Fault, is_done: bool) {
-        *self.done.entry(fault).or_default() += usize::from(is_done);
+        *self.counts.entry(fault).or_default() += usize::from(is_done);
     }
 
     /// Returns the nodes that are neither down nor paused.
@@ -171,12 +182,12 @@ impl Chaos {
     }
 
     /// Injects a fault into one or more processes and returns their node ids.
-    fn hit(&mut self, fault: Fault, random: &mut Dice) -> Vec<i32> {
+    fn hit(&mut self, fault: Fault, random: &mut Random) -> Vec<i32> {
         let up = self.up();
         if up.is_empty() {
             return Vec::new();
         }
-        let one = vec![random.of(&up)];
+        let one = vec![random.choose(&up)];
         let nodes = match fault {
             Fault::KillAll | Fault::StopAll => up,
             Fault::KillAllButOne => up.into_iter().filter(|id| !one.contains(id)).collect(),
@@ -185,7 +196,7 @@ impl Chaos {
         };
         match fault {
             // A controlled shutdown would wait for the unavailable nodes.
-            Fault::Stop | Fault::StopAll if !self.is_whole() => return Vec::new(),
+            Fault::Stop | Fault::StopAll if !self.is_healthy() => return Vec::new(),
             Fault::Stop => nodes.iter().for_each(|id| self.cluster.stop(*id)),
             Fault::StopAll => self.cluster.stop_all(),
             Fault::Pause | Fault::PauseActiveController => {
@@ -199,22 +210,22 @@ impl Chaos {
         nodes
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.down.is_empty() && self.paused.is_empty() && self.cut.is_empty() && !self.is_disk_full
     }
 
     /// Cuts network links of a random running broker.
-    fn cut(&mut self, cut: Cut, random: &mut Dice) -> Vec<i32> {
+    fn cut(&mut self, cut: Cut, random: &mut Random) -> Vec<i32> {
         let (up, brokers) = (self.up(), self.cluster.nodes().len());
         let Some(network) = self.cluster.network().filter(|_| !up.is_empty()) else { return Vec::new() };
         let hosts = network.hosts();
-        let at = random.of(&up) - 1;
-        let links = cables(cut, at as usize, (brokers, hosts.len() - brokers), random);
-        self.cut_cables(&links);
+        let at = random.choose(&up) - 1;
+        let links = links_to_cut(cut, at as usize, (brokers, hosts.len() - brokers), random);
+        self.cut_links(&links);
         vec![at + 1]
     }
 
-    fn cut_cables(&mut self, links: &[Cable]) {
+    fn cut_links(&mut self, links: &[Link]) {
         let brokers = self.cluster.nodes().len();
         let Some(network) = self.cluster.network() else { return };
         links.iter().for_each(|(from, to)| network.cut(&network.hosts()[*from], &network.hosts()[*to]));
@@ -246,7 +257,7 @@ impl Chaos {
         let last = self.last();
         let lines = self.cluster.node(last).process().map(Process::lines).unwrap_or_default();
         if lines.iter().any(|line| line.contains(DISK_FAILED)) {
-            eventually("the node with the full disk to exit", PATIENCE, || {
+            eventually("the node with the full disk to exit", TIMEOUT, || {
                 self.cluster.has_ended(last).then_some(())
             });
             eprintln!("node {last} exited because its metadata disk is full");
@@ -269,7 +280,7 @@ impl Chaos {
     }
 
     /// Restores all nodes in random order and waits until every node lists all brokers.
-    pub(crate) fn heal(&mut self, random: &mut Dice) {
+    pub(crate) fn heal(&mut self, random: &mut Random) {
         self.cut.clear();
         self.cluster.network().into_iter().for_each(Network::heal);
         self.free_disk();
@@ -289,9 +300,9 @@ impl Chaos {
     }
 
     /// Assigns new replicas to every partition, or reorders its replicas. Returns false if the cluster rejected the request.
-    fn reassign(&self, fault: Fault, random: &mut Dice) -> bool {
+    fn reassign(&self, fault: Fault, random: &mut Random) -> bool {
         let up = self.up();
-        let node = self.cluster.node(random.of(&up));
+        let node = self.cluster.node(random.choose(&up));
         let choose = |mut replicas: Vec<i32>| {
             if fault == Fault::Reassign {
                 replicas.clone_from(&up);
@@ -309,7 +320,7 @@ impl Chaos {
     /// false if its replicas do not become leaders in time.
     pub(crate) fn lead(&self, id: i32) -> bool {
         let node = self.cluster.node(id);
-        eventually("the end of all reassignments", PATIENCE, || {
+        eventually("the end of all reassignments", TIMEOUT, || {
             self.assign(node, |replicas| first(id, replicas))
         });
         let is_led = |partition: &MetadataResponsePartition| {
@@ -320,7 +331,7 @@ impl Chaos {
             let topics = self.described(node)?;
             topics.iter().flat_map(|topic| &topic.partitions).all(is_led).then_some(())
         };
-        within(PATIENCE, leads).is_some()
+        within(TIMEOUT, leads).is_some()
     }
 
     fn described(&self, node: &Node) -> Option<Vec<MetadataResponseTopic>> {
@@ -341,7 +352,7 @@ impl Chaos {
         let topics = topics.collect();
         let request =
             AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics, ..Default::default() };
-        let response = node.ask(0, &request).ok()?;
+        let response = node.send(0, &request).ok()?;
         let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
         (response.error_code == 0 && results.all(|partition| partition.error_code == 0)).then_some(())
     }
@@ -357,7 +368,7 @@ impl Chaos {
             topic_partitions: Some(self.topics.iter().map(partitions).collect()),
             timeout_ms: TIMEOUT_MS,
         };
-        node.ask(2, &request).is_ok_and(|response| response.error_code == 0)
+        node.send(2, &request).is_ok_and(|response| response.error_code == 0)
     }
 }
 
@@ -367,7 +378,7 @@ fn first(id: i32, mut replicas: Vec<i32>) -> Vec<i32> {
     replicas
 }
 
-fn weighed(random: &mut Dice) -> Fault {
+fn weighted_fault(random: &mut Random) -> Fault {
     let mut left = random.below(FAULTS.iter().map(|(weight, _)| weight).sum());
     for (weight, fault) in FAULTS {
         match left.checked_sub(weight) {
@@ -378,14 +389,14 @@ fn weighed(random: &mut Dice) -> Fault {
     unreachable!("less than the sum of the weights")
 }
 
-fn shuffle(nodes: &mut [i32], random: &mut Dice) {
+fn shuffle(nodes: &mut [i32], random: &mut Random) {
     for last in (1..nodes.len()).rev() {
         nodes.swap(last, random.below(last + 1));
     }
 }
 
 /// Sleeps for a random time. The delay is part of the fault, so there is no condition to wait for.
-fn dwell(random: &mut Dice) {
-    let longest = random.of(&DWELL_MS_MAX);
+fn dwell(random: &mut Random) {
+    let longest = random.choose(&DWELL_MS_MAX);
     thread::sleep(Duration::from_millis(random.below(longest) as u64));
 }

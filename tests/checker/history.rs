@@ -29,7 +29,7 @@ pub(crate) struct Record {
 
 /// A partition and an offset in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     pub(crate) partition: u32,
     pub(crate) offset: i64,
 }
@@ -50,34 +50,34 @@ pub(crate) enum Event {
     },
     Acknowledged {
         record: Record,
-        place: Place,
+        place: Position,
     },
     Failed {
         record: Record,
     },
     Began {
         reader: u32,
-        place: Place,
+        place: Position,
     },
     Polled {
         reader: u32,
-        place: Place,
+        place: Position,
         record: Record,
         session: Option<i64>,
     },
-    Told {
+    LeaderReported {
         broker: u32,
         term: Term,
         leader: i64,
     },
-    Leads {
+    QuorumLeader {
         epoch: i64,
         leader: i64,
     },
     /// Added by the harness: all faults were healed, but the consumer never received the records from this position on.
-    Stood {
+    Stalled {
         reader: u32,
-        place: Place,
+        place: Position,
     },
     /// Added by the harness: all faults were healed, but this node's replicas did not get in sync to become leaders.
     Lagged {
@@ -93,7 +93,7 @@ impl Event {
         let record = |writer: i64, number: i64| {
             Some(Record { writer: writer.try_into().ok()?, number: number.try_into().ok()? })
         };
-        let place = |partition: i64, offset| Some(Place { partition: partition.try_into().ok()?, offset });
+        let place = |partition: i64, offset| Some(Position { partition: partition.try_into().ok()?, offset });
         Some(match (kind, numbers?.as_slice()) {
             ("S", &[writer, number, partition]) => {
                 Self::Sent { record: record(writer, number)?, partition: partition.try_into().ok()? }
@@ -113,8 +113,8 @@ impl Event {
                     session: session.first().copied(),
                 }
             }
-            ("Q", &[_, epoch, leader]) => Self::Leads { epoch, leader },
-            ("T", &[broker, partition, epoch, leader]) => Self::Told {
+            ("Q", &[_, epoch, leader]) => Self::QuorumLeader { epoch, leader },
+            ("T", &[broker, partition, epoch, leader]) => Self::LeaderReported {
                 broker: broker.try_into().ok()?,
                 term: Term { partition: partition.try_into().ok()?, epoch },
                 leader,
@@ -130,7 +130,7 @@ impl Display for Record {
     }
 }
 
-impl Display for Place {
+impl Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "offset {} of partition {}", self.offset, self.partition)
     }
@@ -138,7 +138,7 @@ impl Display for Place {
 
 #[test]
 fn lines_of_clients_are_events() {
-    let (record, place) = (Record { writer: 3, number: 17 }, Place { partition: 2, offset: 40 });
+    let (record, place) = (Record { writer: 3, number: 17 }, Position { partition: 2, offset: 40 });
     assert_eq!(Event::parse("S 3 17 2"), Some(Event::Sent { record, partition: 2 }));
     assert_eq!(Event::parse("A 3 17 2 40"), Some(Event::Acknowledged { record, place }));
     assert_eq!(Event::parse("F 3 17 2"), Some(Event::Failed { record }));
@@ -147,8 +147,8 @@ fn lines_of_clients_are_events() {
     assert_eq!(Event::parse("R 9 2 40 3 17"), polled(None));
     assert_eq!(Event::parse("R 9 2 40 3 17 65537"), polled(Some(65_537)));
     let term = Term { partition: 2, epoch: 5 };
-    assert_eq!(Event::parse("T 1 2 5 3"), Some(Event::Told { broker: 1, term, leader: 3 }));
-    assert_eq!(Event::parse("Q 3 9 3"), Some(Event::Leads { epoch: 9, leader: 3 }));
+    assert_eq!(Event::parse("T 1 2 5 3"), Some(Event::LeaderReported { broker: 1, term, leader: 3 }));
+    assert_eq!(Event::parse("Q 3 9 3"), Some(Event::QuorumLeader { epoch: 9, leader: 3 }));
     for invalid in
         ["", "S", "S 3 17", "R 9 2 40 3 x", "R 9 2 40 3 1 1 1", "S -3 17 2", "Z 1 2 3", "S 3 17 2 "]
     {

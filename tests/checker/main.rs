@@ -15,13 +15,13 @@ use std::str::FromStr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clients::{Clients, Ends, PROGRAMS, Scene};
+use clients::{Clients, EndOffsets, PROGRAMS, Workload};
 use faults::{Chaos, REPLICAS};
 use history::Event;
 use milena_protocol::messages::CreateTopicsRequest;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-use milena_tests::{Dice, Flavor, Network, Node, Role, SmallDisk, TestCluster, within};
-use statistics::Figures;
+use milena_tests::{Flavor, Network, Node, Random, Role, SmallDisk, TestCluster, within};
+use statistics::Statistics;
 use transactions::Transactors;
 
 mod clients;
@@ -34,7 +34,7 @@ mod transactions;
 mod verdict;
 
 /// Timeout for each step, long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const TOPIC: (&str, u32) = ("checked", 6);
 const CONFIGS: [(&str, &str); 3] =
     [("min.insync.replicas", "2"), ("segment.bytes", "1048576"), ("retention.ms", "-1")];
@@ -43,7 +43,7 @@ const PROGRESS: u64 = 50;
 /// Disk size of the last node, large enough for a long run.
 const DISK_BYTES: u64 = 4 << 30;
 /// Maximum number of anomalies to print.
-const SHOWN_MAX: usize = 30;
+const PRINTED_MAX: usize = 30;
 
 /// The parameters of a run. They are printed on failure so that the run can be repeated.
 #[derive(Debug)]
@@ -75,34 +75,34 @@ fn acknowledged_records_outlive_every_fault() {
     let topics: Vec<_> = [TOPIC.0].into_iter().chain(transactions::topics()).collect();
     create(&cluster, &topics);
     let bootstrap = cluster.bootstrap();
-    let dir = cluster.node(1).folder().parent().unwrap().to_owned();
+    let dir = cluster.node(1).dir().parent().unwrap().to_owned();
     let (topic, partitions) = TOPIC;
     let hosts = cluster.network().unwrap().hosts()[plan.brokers..].to_vec();
     let workload =
-        Scene { bootstrap: &bootstrap, topic, partitions, rate: plan.rate, folder: &dir, hosts: &hosts };
+        Workload { bootstrap: &bootstrap, topic, partitions, rate: plan.rate, dir: &dir, hosts: &hosts };
     let mut clients = Clients::start_all(workload);
     let controllers: Vec<_> = cluster.nodes().iter().map(Node::controller_address).collect();
     let watch = Clients::watch(workload, &controllers.join(","));
     let mut transactors = Transactors::start(workload);
-    let mut chaos = Chaos::new(cluster, disk, topics, watch.told(), &setting("FAULTS", String::new()));
+    let mut chaos = Chaos::new(cluster, disk, topics, watch.quorum_view(), &setting("FAULTS", String::new()));
     let started = Instant::now();
     let mut stalled = Vec::new();
     let mut is_live = true;
     for step in 0.. {
         is_live = makes_progress(&mut clients) && transactors.make_progress();
-        stalled = standing(&clients);
-        let is_over = chaos.is_varied() && started.elapsed() >= Duration::from_secs(plan.seconds);
+        stalled = stalled_consumers(&clients);
+        let is_over = chaos.has_required_faults() && started.elapsed() >= Duration::from_secs(plan.seconds);
         if !is_live || !stalled.is_empty() || is_over {
             break;
         }
         eprintln!("round {step} at {:?}", started.elapsed());
-        let mut random = Dice::new(plan.seed, step);
+        let mut random = Random::new(plan.seed, step);
         transactors.disturb(&mut random);
         chaos.round(&mut random);
         transactors.wake_zombies();
     }
-    clients.iter().for_each(Clients::ask_to_end);
-    watch.ask_to_end();
+    clients.iter().for_each(Clients::request_stop);
+    watch.request_stop();
     let mut history: Vec<Event> = clients.into_iter().chain([watch]).flat_map(Clients::history).collect();
     history.extend(stalled);
     let mut histories = transactors.end();
@@ -114,19 +114,25 @@ fn acknowledged_records_outlive_every_fault() {
         histories.audit(node as u32 - 1);
     }
     let anomalies = verdict::judge(&history);
-    let statistics = Figures::of(&history);
+    let statistics = Statistics::from_history(&history);
     eprintln!("seed {}, {} brokers, {:?}", plan.seed, plan.brokers, started.elapsed());
-    statistics.print(chaos.done(), &anomalies);
-    anomalies.iter().take(SHOWN_MAX).for_each(|anomaly| eprintln!("{anomaly:?}"));
+    statistics.print(chaos.counts(), &anomalies);
+    anomalies.iter().take(PRINTED_MAX).for_each(|anomaly| eprintln!("{anomaly:?}"));
     let (transaction_anomalies, version_1_anomalies) = histories.judge();
     eprintln!("{:>9}  anomalies of transactions", transaction_anomalies.len());
-    transaction_anomalies.iter().take(SHOWN_MAX).for_each(|anomaly| eprintln!("{}: {anomaly:?}", anomaly.kind()));
+    transaction_anomalies
+        .iter()
+        .take(PRINTED_MAX)
+        .for_each(|anomaly| eprintln!("{}: {anomaly:?}", anomaly.kind()));
     eprintln!("{:>9}  anomalies of transactions, version 1 of the protocol", version_1_anomalies.len());
-    version_1_anomalies.iter().take(SHOWN_MAX).for_each(|anomaly| eprintln!("{}: {anomaly:?}", anomaly.kind()));
+    version_1_anomalies
+        .iter()
+        .take(PRINTED_MAX)
+        .for_each(|anomaly| eprintln!("{}: {anomaly:?}", anomaly.kind()));
     assert!(anomalies.is_empty(), "{} anomalies", anomalies.len());
     assert!(transaction_anomalies.is_empty(), "{} anomalies of transactions", transaction_anomalies.len());
     assert!(is_live, "a program no longer gets acknowledgements");
-    assert_eq!(statistics.unanswered(), 0, "records without a response");
+    assert_eq!(statistics.without_response(), 0, "records without a response");
     assert_eq!(statistics.failed(), 0, "failed records");
 }
 
@@ -134,24 +140,24 @@ fn acknowledged_records_outlive_every_fault() {
 fn makes_progress(clients: &mut [Clients]) -> bool {
     clients.iter_mut().all(|clients| {
         let before = clients.acknowledged();
-        within(PATIENCE, || (clients.acknowledged() >= before + PROGRESS).then_some(())).is_some()
+        within(TIMEOUT, || (clients.acknowledged() >= before + PROGRESS).then_some(())).is_some()
     })
 }
 
 /// Returns the consumers that do not receive all acknowledged records after all faults are healed.
-fn standing(clients: &[Clients]) -> Vec<Event> {
-    let mut ends = Ends::new();
+fn stalled_consumers(clients: &[Clients]) -> Vec<Event> {
+    let mut ends = EndOffsets::new();
     for (partition, end) in clients.iter().flat_map(Clients::ends) {
         let max_end = ends.entry(partition).or_default();
         *max_end = end.max(*max_end);
     }
     let behind = || clients.iter().flat_map(|clients| clients.behind(&ends)).collect::<Vec<_>>();
-    within(PATIENCE, || behind().is_empty().then(Vec::new)).unwrap_or_else(behind)
+    within(TIMEOUT, || behind().is_empty().then(Vec::new)).unwrap_or_else(behind)
 }
 
 /// Starts the brokers, each on a separate host, with one extra host per client program. Also returns the last broker's disk.
 fn start(brokers: usize) -> (TestCluster, Option<SmallDisk>) {
-    let flavor = Flavor::wanted();
+    let flavor = Flavor::from_env();
     let network = Network::start(brokers + PROGRAMS);
     let nodes = vec![(Role::Combined, flavor); brokers];
     let session = setting("SESSION_MS", "9000".to_owned());
@@ -159,7 +165,7 @@ fn start(brokers: usize) -> (TestCluster, Option<SmallDisk>) {
     let mut cluster = TestCluster::prepare_on(network, &nodes, &settings).unwrap();
     // Not for Kafka: the mount would hide its formatted directory, and a full disk stops it permanently.
     let disk = (flavor == Flavor::Milena).then(|| {
-        let data = cluster.node(brokers as i32).folder().join("data");
+        let data = cluster.node(brokers as i32).dir().join("data");
         fs::create_dir(&data).unwrap();
         SmallDisk::mount(&data, DISK_BYTES)
     });
@@ -182,7 +188,7 @@ fn create(cluster: &TestCluster, topics: &[&str]) {
     };
     let topics = topics.iter().map(topic).collect();
     let request = CreateTopicsRequest { topics, timeout_ms: 60_000, validate_only: false };
-    let response = cluster.node(1).ask(7, &request).unwrap();
+    let response = cluster.node(1).send(7, &request).unwrap();
     assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
 }
 

@@ -2,10 +2,10 @@
 //!
 //! The first hosts are the brokers, ordered by id starting at 1. They are followed by one host per client program.
 
-use milena_tests::Dice;
+use milena_tests::Random;
 
 /// A one-way link, from the first host to the second.
-pub(crate) type Cable = (usize, usize);
+pub(crate) type Link = (usize, usize);
 
 /// A kind of network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,11 +31,16 @@ pub(crate) enum Cut {
 }
 
 /// Returns the links to cut for a partition around the broker host `at`. Other choices are random.
-pub(crate) fn cables(cut: Cut, at: usize, (brokers, clients): (usize, usize), random: &mut Dice) -> Vec<Cable> {
+pub(crate) fn links_to_cut(
+    cut: Cut,
+    at: usize,
+    (brokers, clients): (usize, usize),
+    random: &mut Random,
+) -> Vec<Link> {
     let others = |end: usize| (0..end).filter(move |host| *host != at);
     let to = |hosts: Vec<usize>| hosts.into_iter().map(move |host| (at, host));
     let from = |hosts: Vec<usize>| hosts.into_iter().map(move |host| (host, at));
-    let one_way = |host: usize, random: &mut Dice| random.of(&[(at, host), (host, at)]);
+    let one_way = |host: usize, random: &mut Random| random.choose(&[(at, host), (host, at)]);
     let both = |hosts: Vec<usize>| to(hosts.clone()).chain(from(hosts)).collect();
     let brokers_left: Vec<_> = others(brokers).collect();
     match cut {
@@ -43,8 +48,8 @@ pub(crate) fn cables(cut: Cut, at: usize, (brokers, clients): (usize, usize), ra
         Cut::Deafen => from(brokers_left).collect(),
         Cut::Silence => to(brokers_left).collect(),
         Cut::Split => split(at, brokers, random),
-        Cut::Pair => both(vec![random.of(&brokers_left)]),
-        Cut::PairOneWay => vec![one_way(random.of(&brokers_left), random)],
+        Cut::Pair => both(vec![random.choose(&brokers_left)]),
+        Cut::PairOneWay => vec![one_way(random.choose(&brokers_left), random)],
         Cut::Client => both(vec![brokers + random.below(clients)]),
         Cut::ClientOneWay => vec![one_way(brokers + random.below(clients), random)],
         Cut::Unplug => both(others(brokers + clients).collect()),
@@ -52,7 +57,7 @@ pub(crate) fn cables(cut: Cut, at: usize, (brokers, clients): (usize, usize), ra
 }
 
 /// Splits the brokers so that the smaller group contains `at`.
-fn split(at: usize, brokers: usize, random: &mut Dice) -> Vec<Cable> {
+fn split(at: usize, brokers: usize, random: &mut Random) -> Vec<Link> {
     let size = 1 + random.below(brokers / 2);
     let is_here = |host: usize| (host + brokers - at) % brokers < size;
     let pairs = (0..brokers).flat_map(|one| (0..brokers).map(move |two| (one, two)));
@@ -62,7 +67,7 @@ fn split(at: usize, brokers: usize, random: &mut Dice) -> Vec<Cable> {
 #[test]
 fn cuts_are_of_their_kind() {
     let links_for = |cut| {
-        let mut links = cables(cut, 1, (3, 2), &mut Dice::new(1, 1));
+        let mut links = links_to_cut(cut, 1, (3, 2), &mut Random::new(1, 1));
         links.sort_unstable();
         links
     };

@@ -9,28 +9,28 @@ use std::thread::{self, JoinHandle};
 
 use milena_tests::within;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// A running summary of a program's events.
-pub(crate) trait Seen: Default + Send + 'static {
+pub(crate) trait Summary: Default + Send + 'static {
     type Event: Send + 'static;
 
     /// Parses a line. Returns `None` if it is not a valid event.
     fn parse(line: &str) -> Option<Self::Event>;
 
-    fn note(&mut self, event: &Self::Event);
+    fn update(&mut self, event: &Self::Event);
 }
 
 /// A running client program and the summary of its output.
 #[derive(Debug)]
-pub(crate) struct Program<S: Seen> {
+pub(crate) struct Program<S: Summary> {
     name: String,
     child: Child,
     reader: Option<JoinHandle<Vec<S::Event>>>,
-    seen: Arc<Mutex<S>>,
+    summary: Arc<Mutex<S>>,
 }
 
-impl<S: Seen> Program<S> {
+impl<S: Summary> Program<S> {
     /// Starts the program and saves its output in `dir`.
     pub(crate) fn start(name: &str, mut command: Command, dir: &Path) -> Self {
         let errors = File::create(dir.join(format!("{name}.errors"))).unwrap();
@@ -40,20 +40,20 @@ impl<S: Seen> Program<S> {
         let summary = Arc::new(Mutex::new(S::default()));
         let shared = summary.clone();
         let reader = thread::spawn(move || collect(output, history, &shared));
-        Self { name: name.to_owned(), child, reader: Some(reader), seen: summary }
+        Self { name: name.to_owned(), child, reader: Some(reader), summary }
     }
 
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    pub(crate) fn seen(&self) -> MutexGuard<'_, S> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn summary(&self) -> MutexGuard<'_, S> {
+        self.summary.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a shared handle to the live summary.
     pub(crate) fn shared(&self) -> Arc<Mutex<S>> {
-        self.seen.clone()
+        self.summary.clone()
     }
 
     /// Returns the exit status if the program has exited.
@@ -76,7 +76,7 @@ impl<S: Seen> Program<S> {
     /// Waits for the program to exit and returns its events. A program that does not exit in time is killed, and its output so
     /// far is still checked.
     pub(crate) fn history(mut self) -> Vec<S::Event> {
-        match within(PATIENCE * 2, || self.child.try_wait().unwrap()) {
+        match within(TIMEOUT * 2, || self.child.try_wait().unwrap()) {
             Some(status) => assert!(status.success(), "{} ended with {status}", self.name),
             None => self.child.kill().unwrap(),
         }
@@ -88,14 +88,14 @@ impl<S: Seen> Program<S> {
     }
 }
 
-impl<S: Seen> Drop for Program<S> {
+impl<S: Summary> Drop for Program<S> {
     fn drop(&mut self) {
         self.child.kill().ok();
         self.child.wait().ok();
     }
 }
 
-fn collect<S: Seen>(output: ChildStdout, history: File, summary: &Mutex<S>) -> Vec<S::Event> {
+fn collect<S: Summary>(output: ChildStdout, history: File, summary: &Mutex<S>) -> Vec<S::Event> {
     let (mut output, mut history) = (BufReader::new(output), BufWriter::new(history));
     let mut events = Vec::new();
     let mut line = String::new();
@@ -104,7 +104,7 @@ fn collect<S: Seen>(output: ChildStdout, history: File, summary: &Mutex<S>) -> V
         let Some(whole) = line.strip_suffix('\n') else { break };
         writeln!(history, "{whole}").unwrap();
         let event = S::parse(whole).unwrap_or_else(|| panic!("invalid event: {whole}"));
-        summary.lock().unwrap_or_else(PoisonError::into_inner).note(&event);
+        summary.lock().unwrap_or_else(PoisonError::into_inner).update(&event);
         events.push(event);
         line.clear();
     }

@@ -3,26 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use crate::faults::Fault;
-use crate::history::{AUDITORS, Event, Place, Record};
+use crate::history::{AUDITORS, Event, Position, Record};
 use crate::verdict::Anomaly;
 
 /// Event counts of a history.
 #[derive(Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct Statistics {
     sent: usize,
     acknowledged: usize,
     failed: usize,
     polled: usize,
     audited: usize,
     resent: usize,
-    told: usize,
+    leader_changes: usize,
     controllers: usize,
     producers: usize,
     consumers: usize,
 }
 
-impl Figures {
-    pub(crate) fn of(history: &[Event]) -> Self {
+impl Statistics {
+    pub(crate) fn from_history(history: &[Event]) -> Self {
         let mut statistics = Self::default();
         let (mut producers, mut consumers) = (HashSet::new(), HashSet::new());
         for event in history {
@@ -38,9 +38,9 @@ impl Figures {
                 Event::Began { reader, .. } => {
                     consumers.insert(reader);
                 }
-                Event::Told { .. } => statistics.told += 1,
-                Event::Leads { .. } => statistics.controllers += 1,
-                Event::Stood { .. } | Event::Lagged { .. } => {}
+                Event::LeaderReported { .. } => statistics.leader_changes += 1,
+                Event::QuorumLeader { .. } => statistics.controllers += 1,
+                Event::Stalled { .. } | Event::Lagged { .. } => {}
             }
         }
         (statistics.producers, statistics.consumers) = (producers.len(), consumers.len());
@@ -54,7 +54,7 @@ impl Figures {
     }
 
     /// Returns the number of records for which the producer got no result.
-    pub(crate) fn unanswered(&self) -> usize {
+    pub(crate) fn without_response(&self) -> usize {
         self.sent - self.acknowledged - self.failed
     }
 
@@ -71,11 +71,11 @@ impl Figures {
             ("records sent", self.sent),
             ("acknowledged", self.acknowledged),
             ("failed", self.failed),
-            ("without a response", self.unanswered()),
+            ("without a response", self.without_response()),
             ("sent again by their client in a new session", self.resent),
             ("records polled", self.polled),
             ("records audited", self.audited),
-            ("leader changes observed", self.told),
+            ("leader changes observed", self.leader_changes),
             ("controller changes observed", self.controllers),
             ("operations", self.sent + self.polled + self.audited),
             ("anomalies", anomalies.len()),
@@ -88,7 +88,7 @@ impl Figures {
 
 /// Counts the duplicate copies of records.
 fn resent(history: &[Event]) -> usize {
-    let mut places: HashMap<Record, HashSet<Place>> = HashMap::new();
+    let mut places: HashMap<Record, HashSet<Position>> = HashMap::new();
     for event in history {
         if let Event::Polled { reader: 0, place, record, .. } = *event {
             places.entry(record).or_default().insert(place);

@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use milena_tests::{Dice, Host, within};
+use milena_tests::{Host, Random, within};
 
-use crate::PATIENCE;
-use crate::clients::{Scene, franz};
+use crate::TIMEOUT;
+use crate::clients::{Workload, franz};
 use crate::program::{self, Program};
 use history::Step;
 use verdict::Anomaly;
@@ -24,7 +24,7 @@ pub(crate) const TOPIC: &str = "transacted";
 const FAMILIES: [(&str, u32, &str); 2] =
     [("franz-go", 300, "copies-300"), ("librdkafka", verdict::VERSION_1_FROM, "copies-400")];
 /// Number of producers, and of copiers, per program.
-const EACH: u32 = 2;
+const CLIENTS_PER_PROGRAM: u32 = 2;
 /// The number of session ids that are reserved for each process.
 const SESSIONS_EACH: u32 = 50;
 /// Number of commits and copies that every program needs after a round before the next round starts.
@@ -37,19 +37,19 @@ pub(crate) fn topics() -> impl Iterator<Item = &'static str> {
 
 /// The commit counts of a program so far.
 #[derive(Debug, Default)]
-struct Seen {
+struct Progress {
     committed: u64,
     copied: u64,
 }
 
-impl program::Seen for Seen {
+impl program::Summary for Progress {
     type Event = Step;
 
     fn parse(line: &str) -> Option<Step> {
         Step::parse(line)
     }
 
-    fn note(&mut self, step: &Step) {
+    fn update(&mut self, step: &Step) {
         match step {
             Step::Committed { .. } => self.committed += 1,
             Step::Copied { records, .. } => self.copied += records,
@@ -62,28 +62,32 @@ impl program::Seen for Seen {
 struct Family {
     number: usize,
     processes: u32,
-    program: Program<Seen>,
-    zombie: Option<Program<Seen>>,
+    program: Program<Progress>,
+    zombie: Option<Program<Progress>>,
 }
 
 /// All programs with transactions.
 pub(crate) struct Transactors<'a> {
-    scene: Scene<'a>,
+    workload: Workload<'a>,
     families: Vec<Family>,
     histories: Vec<Vec<Step>>,
 }
 
 impl<'a> Transactors<'a> {
-    pub(crate) fn start(workload: Scene<'a>) -> Self {
+    pub(crate) fn start(workload: Workload<'a>) -> Self {
         let family = |number| {
             let program = start(workload, number, 0);
             Family { number, processes: 1, program, zombie: None }
         };
-        Self { scene: workload, families: (0..FAMILIES.len()).map(family).collect(), histories: Vec::new() }
+        Self {
+            workload: workload,
+            families: (0..FAMILIES.len()).map(family).collect(),
+            histories: Vec::new(),
+        }
     }
 
     /// Randomly kills each program or pauses it as a zombie, and starts its successor.
-    pub(crate) fn disturb(&mut self, random: &mut Dice) {
+    pub(crate) fn disturb(&mut self, random: &mut Random) {
         for family in &mut self.families {
             // The zombie was fenced during the last round, or never will be.
             self.histories.extend(family.zombie.take().map(Program::kill));
@@ -94,7 +98,7 @@ impl<'a> Transactors<'a> {
                 (_, true) => family.program.signal("STOP"),
                 _ => {}
             }
-            let next = start(self.scene, family.number, family.processes);
+            let next = start(self.workload, family.number, family.processes);
             let last = std::mem::replace(&mut family.program, next);
             family.processes += 1;
             eprintln!("{}: {}", last.name(), if is_replaced { "replaced" } else { "killed" });
@@ -120,7 +124,7 @@ impl<'a> Transactors<'a> {
                 panic!("{} ended with {status}", family.program.name());
             }
             let done = || {
-                let summary = family.program.seen();
+                let summary = family.program.summary();
                 (summary.committed, summary.copied)
             };
             let (committed, copied) = done();
@@ -128,43 +132,45 @@ impl<'a> Transactors<'a> {
                 let (now_committed, now_copied) = done();
                 (now_committed >= committed + PROGRESS && now_copied >= copied + PROGRESS).then_some(())
             };
-            within(PATIENCE, has_progressed).is_some()
+            within(TIMEOUT, has_progressed).is_some()
         })
     }
 
     /// Stops the programs and copies the remaining records. Only the audits are left to run after this.
-    pub(crate) fn end(mut self) -> Case<'a> {
+    pub(crate) fn end(mut self) -> Histories<'a> {
         for family in self.families {
             family.program.signal("TERM");
             self.histories.extend(family.zombie.map(Program::kill));
             self.histories.push(family.program.history());
         }
-        let mut histories = Case { scene: self.scene, histories: self.histories };
-        histories.ask("settle", 0);
+        let mut histories = Histories { workload: self.workload, histories: self.histories };
+        histories.run("settle", 0);
         histories
     }
 }
 
 /// The output of all transactional programs.
-pub(crate) struct Case<'a> {
-    scene: Scene<'a>,
+pub(crate) struct Histories<'a> {
+    workload: Workload<'a>,
     histories: Vec<Vec<Step>>,
 }
 
-impl Case<'_> {
+impl Histories<'_> {
     /// Reads everything committed as `reader`.
     pub(crate) fn audit(&mut self, reader: u32) {
-        self.ask("audit-transactions", reader);
+        self.run("audit-transactions", reader);
     }
 
     /// Runs a program for each family, on a host that no fault affects.
-    fn ask(&mut self, mode: &str, reader: u32) {
+    fn run(&mut self, mode: &str, reader: u32) {
         for (_, first, copies) in FAMILIES {
             let mut program = franz();
-            let target = format!("{TOPIC}:{}", self.scene.partitions);
-            program.args([self.scene.bootstrap, &target, mode, copies]);
-            program.args([first, reader, 0, EACH, self.scene.rate].map(|number| number.to_string()));
-            self.histories.push(Program::<Seen>::start(mode, program, self.scene.folder).history());
+            let target = format!("{TOPIC}:{}", self.workload.partitions);
+            program.args([self.workload.bootstrap, &target, mode, copies]);
+            program.args(
+                [first, reader, 0, CLIENTS_PER_PROGRAM, self.workload.rate].map(|number| number.to_string()),
+            );
+            self.histories.push(Program::<Progress>::start(mode, program, self.workload.dir).history());
         }
     }
 
@@ -180,13 +186,14 @@ impl Case<'_> {
             ("copies found", count(|step| matches!(step, Step::FoundCopy { .. }))),
         ];
         rows.iter().for_each(|(what, count)| eprintln!("{count:>9}  {what}"));
-        verdict::judge(&self.histories).into_iter().partition(|anomaly| !anomaly.is_of_version_1())
+        verdict::judge(&self.histories).into_iter().partition(|anomaly| !anomaly.is_from_version_1())
     }
 }
 
-fn start(workload: Scene<'_>, number: usize, process: u32) -> Program<Seen> {
+fn start(workload: Workload<'_>, number: usize, process: u32) -> Program<Progress> {
     let (family, first, copies) = FAMILIES[number];
-    let numbers = [first, process * SESSIONS_EACH, EACH, EACH, workload.rate].map(|number| number.to_string());
+    let numbers = [first, process * SESSIONS_EACH, CLIENTS_PER_PROGRAM, CLIENTS_PER_PROGRAM, workload.rate]
+        .map(|number| number.to_string());
     let partitions = workload.partitions.to_string();
     let mut program;
     if family == "franz-go" {
@@ -199,5 +206,5 @@ fn start(workload: Scene<'_>, number: usize, process: u32) -> Program<Seen> {
     }
     program.args(numbers);
     let host: &Host = &workload.hosts[number];
-    Program::start(&format!("{family}-{process}-transactions"), host.enter(&program), workload.folder)
+    Program::start(&format!("{family}-{process}-transactions"), host.enter(&program), workload.dir)
 }

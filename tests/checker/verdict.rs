@@ -12,27 +12,27 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use crate::history::{AUDITORS, Event, Place, Record, Term};
+use crate::history::{AUDITORS, Event, Position, Record, Term};
 
 /// A violation of Kafka's guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Anomaly {
     /// An acknowledged record is missing at the end.
-    LostWrite { record: Record, place: Option<Place> },
+    LostWrite { record: Record, place: Option<Position> },
     /// A record that a consumer received is missing at the end.
-    LostRead { record: Record, place: Place },
+    LostRead { record: Record, place: Position },
     /// A record was stored twice within one session of its producer.
-    Duplicate { record: Record, places: [Place; 2] },
+    Duplicate { record: Record, places: [Position; 2] },
     /// A consumer received a record that was never sent to this partition.
-    Phantom { record: Record, place: Place },
+    Phantom { record: Record, place: Position },
     /// One offset has two different records, in two reads or in an acknowledgement and a read.
-    InconsistentOffset { place: Place, records: [Record; 2] },
+    InconsistentOffset { place: Position, records: [Record; 2] },
     /// A consumer received an offset that is not higher than the previous one.
-    NonMonotonicPoll { reader: u32, place: Place, expected: i64 },
+    NonMonotonicPoll { reader: u32, place: Position, expected: i64 },
     /// A consumer skipped existing offsets.
-    SkippedPoll { reader: u32, place: Place, expected: i64 },
+    SkippedPoll { reader: u32, place: Position, expected: i64 },
     /// Records of one producer are not in the order in which it sent them.
-    NonMonotonicSend { place: Place, records: [Record; 2] },
+    NonMonotonicSend { place: Position, records: [Record; 2] },
     /// A broker reported an older leader epoch after a newer one.
     StaleMetadata { broker: u32, term: Term, newer: i64 },
     /// Brokers reported two different leaders for one epoch.
@@ -40,9 +40,9 @@ pub(crate) enum Anomaly {
     /// Two controllers led the metadata quorum in one epoch.
     TwoControllers { epoch: i64, leaders: [i64; 2] },
     /// A consumer did not receive existing records, long after the last fault was healed.
-    StandingConsumer { reader: u32, place: Place },
+    StalledConsumer { reader: u32, place: Position },
     /// A node's replicas did not get in sync, long after the last fault was healed.
-    StandingReplicas { node: i32 },
+    StalledReplicas { node: i32 },
 }
 
 impl Anomaly {
@@ -60,28 +60,28 @@ impl Anomaly {
             Self::StaleMetadata { .. } => "stale metadata",
             Self::TwoLeaders { .. } => "two leaders",
             Self::TwoControllers { .. } => "two controllers",
-            Self::StandingConsumer { .. } => "stalled consumer",
-            Self::StandingReplicas { .. } => "stalled replicas",
+            Self::StalledConsumer { .. } => "stalled consumer",
+            Self::StalledReplicas { .. } => "stalled replicas",
         }
     }
 }
 
 /// Returns each anomaly once, in a stable order.
 pub(crate) fn judge(history: &[Event]) -> BTreeSet<Anomaly> {
-    let mut anomalies = of_places(history);
-    anomalies.extend(of_readers(history));
-    anomalies.extend(of_metadata(history));
-    anomalies.extend(of_quorum(history));
+    let mut anomalies = check_positions(history);
+    anomalies.extend(check_readers(history));
+    anomalies.extend(check_metadata(history));
+    anomalies.extend(check_quorum(history));
     let sessions = sessions(history);
     for log in audited(history).values() {
-        anomalies.extend(of_losses(history, log));
-        anomalies.extend(of_order(log, &sessions));
+        anomalies.extend(check_losses(history, log));
+        anomalies.extend(check_order(log, &sessions));
     }
     anomalies
 }
 
 /// The records that an audit read.
-type Log = BTreeMap<Place, Record>;
+type Log = BTreeMap<Position, Record>;
 
 /// Returns the log that each auditor read. Auditor 0 is always included, so all records count as lost if there was no audit.
 fn audited(history: &[Event]) -> BTreeMap<u32, Log> {
@@ -101,7 +101,7 @@ fn audited(history: &[Event]) -> BTreeMap<u32, Log> {
 }
 
 /// Checks that each record has one offset, is in the partition that it was sent to, and is alone at that offset.
-fn of_places(history: &[Event]) -> BTreeSet<Anomaly> {
+fn check_positions(history: &[Event]) -> BTreeSet<Anomaly> {
     let sent: HashMap<Record, u32> = history.iter().filter_map(sending).collect();
     let sessions = sessions(history);
     let (mut records, mut places) = (HashMap::new(), HashMap::new());
@@ -134,7 +134,7 @@ fn of_places(history: &[Event]) -> BTreeSet<Anomaly> {
 }
 
 /// Returns the producer session of each record, where a client reported it.
-pub(crate) fn sessions(history: &[Event]) -> HashMap<Place, i64> {
+pub(crate) fn sessions(history: &[Event]) -> HashMap<Position, i64> {
     let reported = history.iter().filter_map(|event| match *event {
         Event::Polled { place, session, .. } => Some((place, session?)),
         _ => None,
@@ -150,7 +150,7 @@ fn sending(event: &Event) -> Option<(Record, u32)> {
 }
 
 /// Checks that each consumer received consecutive offsets.
-fn of_readers(history: &[Event]) -> Vec<Anomaly> {
+fn check_readers(history: &[Event]) -> Vec<Anomaly> {
     let mut expected = HashMap::new();
     let mut anomalies = Vec::new();
     for event in history {
@@ -167,8 +167,8 @@ fn of_readers(history: &[Event]) -> Vec<Anomaly> {
                     anomalies.push(Anomaly::SkippedPoll { reader, place, expected });
                 }
             }
-            Event::Stood { reader, place } => anomalies.push(Anomaly::StandingConsumer { reader, place }),
-            Event::Lagged { node } => anomalies.push(Anomaly::StandingReplicas { node }),
+            Event::Stalled { reader, place } => anomalies.push(Anomaly::StalledConsumer { reader, place }),
+            Event::Lagged { node } => anomalies.push(Anomaly::StalledReplicas { node }),
             _ => {}
         }
     }
@@ -176,11 +176,11 @@ fn of_readers(history: &[Event]) -> Vec<Anomaly> {
 }
 
 /// Checks that leader epochs never decrease on a broker, even across restarts, and that all brokers agree on each epoch's leader.
-fn of_metadata(history: &[Event]) -> Vec<Anomaly> {
+fn check_metadata(history: &[Event]) -> Vec<Anomaly> {
     let (mut epochs, mut leaders) = (HashMap::new(), HashMap::new());
     let mut anomalies = Vec::new();
     for event in history {
-        let Event::Told { broker, term, leader } = *event else { continue };
+        let Event::LeaderReported { broker, term, leader } = *event else { continue };
         let newer = epochs.entry((broker, term.partition)).or_insert(term.epoch);
         if *newer > term.epoch {
             anomalies.push(Anomaly::StaleMetadata { broker, term, newer: *newer });
@@ -197,11 +197,11 @@ fn of_metadata(history: &[Event]) -> Vec<Anomaly> {
 }
 
 /// Checks that each epoch of the metadata quorum has only one leader.
-fn of_quorum(history: &[Event]) -> Vec<Anomaly> {
+fn check_quorum(history: &[Event]) -> Vec<Anomaly> {
     let mut leaders = HashMap::new();
     let mut anomalies = Vec::new();
     for event in history {
-        let Event::Leads { epoch, leader } = *event else { continue };
+        let Event::QuorumLeader { epoch, leader } = *event else { continue };
         let first_leader = *leaders.entry(epoch).or_insert(leader);
         if first_leader != leader {
             anomalies.push(Anomaly::TwoControllers { epoch, leaders: [first_leader, leader] });
@@ -211,7 +211,7 @@ fn of_quorum(history: &[Event]) -> Vec<Anomaly> {
 }
 
 /// Checks that every acknowledged or consumed record exists at the end.
-fn of_losses(history: &[Event], log: &Log) -> Vec<Anomaly> {
+fn check_losses(history: &[Event], log: &Log) -> Vec<Anomaly> {
     let stored: HashSet<Record> = log.values().copied().collect();
     let losses = history.iter().filter_map(|event| match *event {
         Event::Acknowledged { record, place } if !stored.contains(&record) => {
@@ -226,7 +226,7 @@ fn of_losses(history: &[Event], log: &Log) -> Vec<Anomaly> {
 }
 
 /// Checks that the records of a session are ordered by number in each partition.
-fn of_order(log: &Log, sessions: &HashMap<Place, i64>) -> Vec<Anomaly> {
+fn check_order(log: &Log, sessions: &HashMap<Position, i64>) -> Vec<Anomaly> {
     let mut last = HashMap::new();
     let mut anomalies = Vec::new();
     for (place, record) in log {
@@ -268,8 +268,8 @@ mod tests {
         Record { writer, number }
     }
 
-    const fn place(partition: u32, offset: i64) -> Place {
-        Place { partition, offset }
+    const fn place(partition: u32, offset: i64) -> Position {
+        Position { partition, offset }
     }
 
     #[test]
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn record_that_its_client_sent_again_in_a_new_session_is_none() {
+    fn record_resent_in_a_new_session_is_not_a_duplicate() {
         let audit = |sessions: [&str; 2]| {
             let [first, second] = sessions;
             [format!("0 0 1 1 {first}"), format!("0 1 1 2 {first}"), format!("0 2 1 1 {second}")]
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn record_that_nobody_sent_there_is_a_phantom() {
+    fn record_not_sent_to_the_partition_is_a_phantom() {
         for (line, writer) in [("0 0 9 9", 9), ("1 0 1 9", 1), ("0 0 0 0", 0)] {
             let found = judged(&SENT, &[line]);
             assert!(
@@ -352,7 +352,10 @@ mod tests {
         assert_eq!(kinds(&read), ["duplicate", "inconsistent offset"]);
         let acknowledged = judged(&with(&["A 1 2 0 0"]), &["0 0 1 1"]);
         let records = [record(1, 2), record(1, 1)];
-        assert!(acknowledged.contains(&Anomaly::InconsistentOffset { place: place(0, 0), records }), "{acknowledged:?}");
+        assert!(
+            acknowledged.contains(&Anomaly::InconsistentOffset { place: place(0, 0), records }),
+            "{acknowledged:?}"
+        );
     }
 
     #[test]
@@ -380,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn broker_that_tells_of_an_older_epoch_is_stale() {
+    fn broker_that_reports_an_older_epoch_is_stale() {
         let term = Term { partition: 0, epoch: 4 };
         let found = judged(&["T 1 0 4 2", "T 1 0 5 2", "T 1 0 4 2", "T 2 0 4 2"], &[]);
         assert_eq!(found, [Anomaly::StaleMetadata { broker: 1, term, newer: 5 }]);
@@ -402,10 +405,10 @@ mod tests {
     }
 
     #[test]
-    fn consumers_and_replicas_that_stand_are_anomalies() {
-        let stalled = Event::Stood { reader: 70, place: place(0, 3) };
+    fn stalled_consumers_and_replicas_are_anomalies() {
+        let stalled = Event::Stalled { reader: 70, place: place(0, 3) };
         let found: Vec<_> = judge(&[stalled, Event::Lagged { node: 2 }]).into_iter().collect();
-        let consumer = Anomaly::StandingConsumer { reader: 70, place: place(0, 3) };
-        assert_eq!(found, [consumer, Anomaly::StandingReplicas { node: 2 }]);
+        let consumer = Anomaly::StalledConsumer { reader: 70, place: place(0, 3) };
+        assert_eq!(found, [consumer, Anomaly::StalledReplicas { node: 2 }]);
     }
 }

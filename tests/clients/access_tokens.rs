@@ -16,13 +16,13 @@ use crate::python;
 const TOPIC: &str = "tokens";
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
-struct Stage {
-    folder: TempDir,
+struct Fixture {
+    dir: TempDir,
     broker: TestBroker,
     address: String,
 }
 
-impl Stage {
+impl Fixture {
     fn start(provider: &IdentityProvider) -> Self {
         let address = format!("127.0.0.1:{}", free_port().unwrap());
         let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
@@ -30,7 +30,7 @@ impl Stage {
         let handler = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
         let jaas = format!("{PACKAGE}.OAuthBearerLoginModule required;");
         let broker = TestBroker::start_with(
-            Flavor::wanted(),
+            Flavor::from_env(),
             &[
                 ("listeners", &listeners),
                 ("advertised.listeners", &advertised),
@@ -50,11 +50,11 @@ impl Stage {
         let bootstrap = broker.bootstrap();
         let create = ["--bootstrap-server", &bootstrap, "--create", "--topic", TOPIC, "--partitions", "1"];
         java::tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();
-        Self { folder: TempDir::new().unwrap(), broker, address }
+        Self { dir: TempDir::new().unwrap(), broker, address }
     }
 
     fn file(&self, name: &str, contents: &str) -> PathBuf {
-        let path = self.folder.path().join(name);
+        let path = self.dir.path().join(name);
         fs::write(&path, contents).unwrap();
         path
     }
@@ -141,9 +141,9 @@ impl Stage {
 }
 
 #[test]
-fn every_family_gets_in_by_a_token_and_not_by_one_of_a_stranger() {
+fn every_family_authenticates_only_with_a_token_of_the_trusted_provider() {
     let provider = IdentityProvider::start().unwrap();
-    let fixture = Stage::start(&provider);
+    let fixture = Fixture::start(&provider);
     let untrusted = IdentityProvider::start().unwrap();
     for (family, expected, error) in [
         ("java", "read ", r#"SaslAuthenticationException: {"status":"invalid_token"}"#),
@@ -156,7 +156,8 @@ fn every_family_gets_in_by_a_token_and_not_by_one_of_a_stranger() {
     ] {
         let printed = fixture.run(family, &provider).unwrap_or_else(|error| panic!("{family}: {error:#}"));
         assert!(printed.contains(expected), "{family}: {printed}");
-        let error_text = fixture.run(family, &untrusted).expect_err("a token from an untrusted provider").to_string();
+        let error_text =
+            fixture.run(family, &untrusted).expect_err("a token from an untrusted provider").to_string();
         assert!(error_text.contains(error), "{family}: {error_text}");
     }
     drop(fixture.broker);
@@ -164,17 +165,24 @@ fn every_family_gets_in_by_a_token_and_not_by_one_of_a_stranger() {
 
 /// Checks the Java client's error for tokens that are invalid in exactly one way.
 #[test]
-fn java_clients_learn_that_their_token_is_refused() {
+fn java_clients_report_that_their_token_is_rejected() {
     let provider = IdentityProvider::start().unwrap();
-    let fixture = Stage::start(&provider);
+    let fixture = Fixture::start(&provider);
     for changes in
         [json!({"aud": "others"}), json!({"iss": "https://others"}), json!({"exp": 1_000_000_000, "iat": 1})]
     {
         let token = fixture.file("token", &provider.token(&changes).unwrap());
         let url = format!("file://{}", token.display());
         let mut command = java::java_with(&paths::cache().join("clients/java"));
-        command.arg(format!("-D{ALLOWED_URLS}={url}")).arg("Secured").arg(fixture.properties(&url)).arg(TOPIC);
+        command
+            .arg(format!("-D{ALLOWED_URLS}={url}"))
+            .arg("Secured")
+            .arg(fixture.properties(&url))
+            .arg(TOPIC);
         let error_text = java::run(command, "").expect_err("an invalid token").to_string();
-        assert!(error_text.contains(r#"SaslAuthenticationException: {"status":"invalid_token"}"#), "{error_text}");
+        assert!(
+            error_text.contains(r#"SaslAuthenticationException: {"status":"invalid_token"}"#),
+            "{error_text}"
+        );
     }
 }

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::python;
 
 /// Timeout for each step, long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Number of programs that run concurrently.
 const WORKERS: usize = 3;
 const FAMILIES: [&str; 6] = ["kcat", "confluent", "kafka-python", "franz-go", "kafkajs", "java"];
@@ -66,7 +66,7 @@ struct Record {
 
 /// A record that a client read. A long value is replaced by its length and checksum.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
-struct Shown {
+struct ConsumedRecord {
     topic: String,
     offset: i64,
     timestamp: i64,
@@ -119,11 +119,11 @@ fn plan(family: &str) -> Vec<Batch> {
 }
 
 /// Returns the records that every client must read from a topic. Timestamps that the broker or kcat chose will differ.
-fn expected(family: &str, topic: &str) -> Vec<Shown> {
+fn expected(family: &str, topic: &str) -> Vec<ConsumedRecord> {
     let topic = format!("{topic}-{family}");
     let batches = plan(family).into_iter().filter(|batch| batch.topic == topic);
     let records = batches.flat_map(|batch| batch.records);
-    let to_consumed = |(offset, record): (i64, Record)| Shown {
+    let to_consumed = |(offset, record): (i64, Record)| ConsumedRecord {
         topic: topic.clone(),
         offset,
         timestamp: record.timestamp,
@@ -206,7 +206,7 @@ fn write(family: &str, bootstrap: &str) {
     java::run(program(family, bootstrap, "write", &[]), &spec).unwrap_or_else(|e| panic!("{family}: {e:#}"));
 }
 
-fn read(family: &str, bootstrap: &str, topics: &[String]) -> Vec<Shown> {
+fn read(family: &str, bootstrap: &str, topics: &[String]) -> Vec<ConsumedRecord> {
     if family == "kcat" {
         return topics.iter().flat_map(|topic| kcat_reads(bootstrap, topic)).collect();
     }
@@ -235,7 +235,7 @@ fn kcat_writes(bootstrap: &str, batch: &Batch) {
     }
 }
 
-fn kcat_reads(bootstrap: &str, topic: &str) -> Vec<Shown> {
+fn kcat_reads(bootstrap: &str, topic: &str) -> Vec<ConsumedRecord> {
     let (topic, count) = topic.split_once(':').unwrap();
     let kcat = kcat(bootstrap, &["-C", "-q", "-J", "-t", topic, "-o", "beginning", "-c", count]);
     let printed = java::run(kcat, "").unwrap();
@@ -244,7 +244,7 @@ fn kcat_reads(bootstrap: &str, topic: &str) -> Vec<Shown> {
         .map(|line: serde_json::Value| {
             let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
             let headers = line["headers"].as_array().cloned().unwrap_or_default();
-            Shown {
+            ConsumedRecord {
                 topic: topic.to_owned(),
                 offset: line["offset"].as_i64().unwrap(),
                 timestamp: line["ts"].as_i64().unwrap(),
@@ -290,7 +290,7 @@ fn create(broker: &TestBroker, topics: &[(String, &[(&str, &str)])]) {
         let partition = ListOffsetsPartition { timestamp: -1, ..ListOffsetsPartition::default() };
         let topics = vec![ListOffsetsTopic { name, partitions: vec![partition] }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        eventually("a leader", PATIENCE, || {
+        eventually("a leader", TIMEOUT, || {
             let response = frame::exchange(&mut stream, 4, &request).unwrap();
             (response.topics[0].partitions[0].error_code == 0).then_some(())
         });
@@ -315,7 +315,7 @@ fn stored_codecs(broker: &TestBroker, topic: &str) -> BTreeSet<&'static str> {
 
 /// Creates a topic that is compacted to one empty batch, one batch that lost a record, and one complete batch. Returns the
 /// records that clients must read from it.
-fn compact(broker: &TestBroker) -> Vec<Shown> {
+fn compact(broker: &TestBroker) -> Vec<ConsumedRecord> {
     let configs =
         [("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
     create(broker, &[(COMPACTED.to_owned(), &configs)]);
@@ -335,10 +335,10 @@ fn compact(broker: &TestBroker) -> Vec<Shown> {
         let response = frame::exchange(&mut stream, 9, &request).unwrap();
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
-    eventually("a batch without records", PATIENCE, || {
+    eventually("a batch without records", TIMEOUT, || {
         stored(broker, COMPACTED).iter().any(|batch| batch.header().count == 0).then_some(())
     });
-    let to_consumed = |(offset, value): (i64, &str)| Shown {
+    let to_consumed = |(offset, value): (i64, &str)| ConsumedRecord {
         topic: COMPACTED.to_owned(),
         offset,
         timestamp: START_MS + offset / 2 * 60_000,
@@ -352,7 +352,7 @@ fn compact(broker: &TestBroker) -> Vec<Shown> {
 /// Pitfalls 15 and 42.
 #[test]
 fn what_one_family_writes_all_of_them_read() {
-    let broker = TestBroker::start_with(Flavor::wanted(), &SETTINGS).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), &SETTINGS).unwrap();
     let bootstrap = broker.bootstrap();
     let topics: Vec<_> = FAMILIES
         .iter()
@@ -369,10 +369,11 @@ fn what_one_family_writes_all_of_them_read() {
             expected_records.insert(format!("{topic}-{family}"), expected(family, topic));
         }
     }
-    let counts: Vec<_> = expected_records.iter().map(|(topic, records)| format!("{topic}:{}", records.len())).collect();
+    let counts: Vec<_> =
+        expected_records.iter().map(|(topic, records)| format!("{topic}:{}", records.len())).collect();
     let all = for_each(&FAMILIES, |family| read(family, &bootstrap, &counts));
     for (reader, read) in FAMILIES.iter().zip(all) {
-        let mut by_topic: BTreeMap<String, Vec<Shown>> = BTreeMap::new();
+        let mut by_topic: BTreeMap<String, Vec<ConsumedRecord>> = BTreeMap::new();
         for mut record in read {
             let chosen = record.topic.starts_with("stamped") || record.topic.ends_with("kcat");
             if chosen {
@@ -413,7 +414,7 @@ fn idempotent_producers_lose_and_repeat_nothing_over_kills() {
     // record.
     let mut writers = families.map(|family| {
         let mut writer = Process::start_held(streaming(family, &broker.bootstrap(), RECORDS)).unwrap();
-        eventually("enough acknowledged records", PATIENCE, || {
+        eventually("enough acknowledged records", TIMEOUT, || {
             (writer.lines().len() >= KILLED_AT).then_some(())
         });
         assert!(writer.ended().is_none(), "{family} must still be running");
@@ -423,7 +424,7 @@ fn idempotent_producers_lose_and_repeat_nothing_over_kills() {
     });
     for (family, writer) in families.iter().zip(&mut writers) {
         writer.release();
-        let status = eventually("the writer to exit", PATIENCE, || writer.ended());
+        let status = eventually("the writer to exit", TIMEOUT, || writer.ended());
         assert!(status.success(), "{family}: {:?}", writer.lines().last());
         let mut franz = Command::new(paths::cache().join("clients/franz"));
         franz.args([&broker.bootstrap(), &format!("stream-{family}"), "read"]);

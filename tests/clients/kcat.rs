@@ -10,7 +10,7 @@ const GROUP: &str = "kcat-readers";
 
 #[test]
 fn kcat_resumes_after_a_killed_broker() {
-    let mut broker = TestBroker::start_with(Flavor::wanted(), &[("num.partitions", "3")]).unwrap();
+    let mut broker = TestBroker::start_with(Flavor::from_env(), &[("num.partitions", "3")]).unwrap();
     let bootstrap = broker.bootstrap();
     produce(&bootstrap, 0..100);
     let listed = kcat(&bootstrap, &["-L", "-t", TOPIC], "");

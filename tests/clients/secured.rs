@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use milena_tests::ca::{Authority, Format, PASSWORD};
+use milena_tests::ca::{Format, PASSWORD, TestCa};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, java, paths};
 use serde_json::json;
@@ -19,7 +19,7 @@ const FAMILIES: [&str; 5] = ["java", "confluent", "kafka-python", "franz-go", "k
 
 /// The connection settings of a client.
 #[derive(Clone, Copy)]
-struct Way<'a> {
+struct ClientSettings<'a> {
     address: &'a str,
     has_tls: bool,
     /// The name of the client's key files.
@@ -28,17 +28,17 @@ struct Way<'a> {
     password: &'a str,
 }
 
-struct Stage {
-    folder: TempDir,
+struct Fixture {
+    dir: TempDir,
     broker: TestBroker,
     /// The listeners for TLS, mutual TLS, SASL over plaintext, and SASL over TLS.
     addresses: [String; 4],
 }
 
-impl Stage {
+impl Fixture {
     fn start() -> Self {
         let dir = TempDir::new().unwrap();
-        let ca = Authority::new("ours").unwrap();
+        let ca = TestCa::new("ours").unwrap();
         let issued = ca.issue("broker", &["localhost"]).unwrap();
         let keys = issued.key_store(dir.path(), "broker.p12", Format::Pkcs12).unwrap();
         ca.trust_store(dir.path(), Format::Pem).unwrap();
@@ -59,7 +59,7 @@ impl Stage {
             "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"{PASSWORD}\";"
         );
         let broker = TestBroker::start_with(
-            Flavor::wanted(),
+            Flavor::from_env(),
             &[
                 ("listeners", &listeners),
                 ("advertised.listeners", &advertised),
@@ -90,21 +90,21 @@ impl Stage {
         }
         let create = ["--bootstrap-server", &bootstrap, "--create", "--topic", TOPIC, "--partitions", "1"];
         java::tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();
-        Self { folder: dir, broker, addresses }
+        Self { dir, broker, addresses }
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).to_string_lossy().into_owned()
+        self.dir.path().join(name).to_string_lossy().into_owned()
     }
 
     fn file(&self, name: &str, contents: &str) -> PathBuf {
-        let path = self.folder.path().join(format!("{}-{name}", uuid::Uuid::new_v4()));
+        let path = self.dir.path().join(format!("{}-{name}", uuid::Uuid::new_v4()));
         fs::write(&path, contents).unwrap();
         path
     }
 
     /// Runs a client of `family` and returns its output.
-    fn run(&self, family: &str, setup: Way<'_>) -> anyhow::Result<String> {
+    fn run(&self, family: &str, setup: ClientSettings<'_>) -> anyhow::Result<String> {
         let mut command = match family {
             "java" => self.java(setup),
             "franz-go" => self.franz(setup),
@@ -120,7 +120,7 @@ impl Stage {
         java::run(limited, "")
     }
 
-    fn java(&self, setup: Way<'_>) -> Command {
+    fn java(&self, setup: ClientSettings<'_>) -> Command {
         let mut text = format!("bootstrap.servers={}\n", setup.address);
         let protocol = match (setup.has_tls, setup.mechanism.is_some()) {
             (true, true) => "SASL_SSL",
@@ -149,7 +149,7 @@ impl Stage {
         command
     }
 
-    fn python(&self, family: &str, setup: Way<'_>) -> Command {
+    fn python(&self, family: &str, setup: ClientSettings<'_>) -> Command {
         let protocol = match (setup.has_tls, setup.mechanism.is_some()) {
             (true, true) => "SASL_SSL",
             (true, false) => "SSL",
@@ -188,7 +188,7 @@ impl Stage {
         command
     }
 
-    fn franz(&self, setup: Way<'_>) -> Command {
+    fn franz(&self, setup: ClientSettings<'_>) -> Command {
         let settings = json!({
             "Authority": setup.has_tls.then(|| self.path("authority.pem")),
             "Certificate": setup.certificate.map(|name| self.path(&format!("{name}.pem"))),
@@ -202,7 +202,7 @@ impl Stage {
         command
     }
 
-    fn kafkajs(&self, setup: Way<'_>) -> Command {
+    fn kafkajs(&self, setup: ClientSettings<'_>) -> Command {
         let mut settings = json!({"brokers": [setup.address]});
         if setup.has_tls {
             settings["ssl"] = json!({"ca": self.path("authority.pem")});
@@ -212,8 +212,7 @@ impl Stage {
             settings["ssl"]["key"] = self.path(&format!("{name}.key")).into();
         }
         if let Some(mechanism) = setup.mechanism {
-            settings["sasl"] =
-                json!({"mechanism": mechanism.to_lowercase(), "username": "alice", "password": setup.password});
+            settings["sasl"] = json!({"mechanism": mechanism.to_lowercase(), "username": "alice", "password": setup.password});
         }
         let script: &Path = &paths::repository().join("tests/clients/node/secured.js");
         let mut command = Command::new("node");
@@ -224,13 +223,21 @@ impl Stage {
 }
 
 #[test]
-fn every_family_gets_in_by_every_way_and_not_by_a_mistake() {
-    let mut fixture = Stage::start();
+fn every_family_connects_with_correct_settings_only() {
+    let mut fixture = Fixture::start();
     let [tls, certified, login, both] = &fixture.addresses;
     let password = PASSWORD;
-    let setup = |address, has_tls, mechanism| Way { address, has_tls, certificate: None, mechanism, password };
-    let mut setups =
-        vec![setup(tls, true, None), Way { certificate: Some("client"), ..setup(certified, true, None) }];
+    let setup = |address, has_tls, mechanism| ClientSettings {
+        address,
+        has_tls,
+        certificate: None,
+        mechanism,
+        password,
+    };
+    let mut setups = vec![
+        setup(tls, true, None),
+        ClientSettings { certificate: Some("client"), ..setup(certified, true, None) },
+    ];
     for mechanism in MECHANISMS {
         setups.push(setup(login, false, Some(mechanism)));
     }
@@ -239,14 +246,15 @@ fn every_family_gets_in_by_every_way_and_not_by_a_mistake() {
         for setup in &setups {
             // The tool that sets SCRAM passwords does not accept commas.
             let scram = PASSWORD.replace(", ", "+");
-            let password = if setup.mechanism.is_some_and(|name| name != "PLAIN") { &scram } else { PASSWORD };
-            let printed = fixture.run(family, Way { password, ..*setup });
+            let password =
+                if setup.mechanism.is_some_and(|name| name != "PLAIN") { &scram } else { PASSWORD };
+            let printed = fixture.run(family, ClientSettings { password, ..*setup });
             let printed = printed.unwrap_or_else(|error| panic!("{family} {:?}: {error:#}", setup.mechanism));
             assert!(printed.contains("read "), "{family}: {printed}");
         }
     }
     let (unnamed, plain) = (tls.replace("localhost", "127.0.0.1"), fixture.broker.bootstrap());
-    let wrong = |mechanism| Way { password: "wrong", ..setup(login, false, Some(mechanism)) };
+    let wrong = |mechanism| ClientSettings { password: "wrong", ..setup(login, false, Some(mechanism)) };
     // Expected text in each family's error. kafka-python retries until its timeout and reports only that. librdkafka has two
     // messages for a connection that the broker closes, and both include the connection state.
     let auth_errors =
@@ -255,7 +263,7 @@ fn every_family_gets_in_by_every_way_and_not_by_a_mistake() {
         (wrong("PLAIN"), auth_errors),
         (wrong("SCRAM-SHA-256"), auth_errors),
         (
-            Way { certificate: Some("expired"), ..setup(certified, true, None) },
+            ClientSettings { certificate: Some("expired"), ..setup(certified, true, None) },
             ["certificate_expired", "KafkaError", "Timeout", "expired certificate", "certificate expired"],
         ),
         (
@@ -290,8 +298,10 @@ fn every_family_gets_in_by_every_way_and_not_by_a_mistake() {
         });
     }
     assert!(unexpected.is_empty(), "{}", unexpected.join("\n"));
-    let written =
-        format!("milena_topic_received_records_total{{topic=\"{TOPIC}\"}} {}\n", FAMILIES.len() * setups.len());
+    let written = format!(
+        "milena_topic_received_records_total{{topic=\"{TOPIC}\"}} {}\n",
+        FAMILIES.len() * setups.len()
+    );
     assert!(fixture.broker.metrics().unwrap().contains(&written));
     for line in ["the client speaks plain text", "the client speaks TLS", "expired"] {
         fixture.broker.process().line_with(line, std::time::Duration::from_secs(60));

@@ -18,7 +18,7 @@ use milena_protocol::messages::{
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::requests::create;
 
 const TOPIC: &str = "replicated";
@@ -26,14 +26,14 @@ const USER: &str = "node";
 const PASSWORD: &str = "secret";
 
 /// A cluster whose clients are anonymous and whose nodes authenticate with each other.
-struct Closed {
+struct SaslCluster {
     cluster: TestCluster,
     /// The addresses of the inter-broker listeners.
     addresses: Vec<String>,
     mechanism: Mechanism,
 }
 
-impl Closed {
+impl SaslCluster {
     fn prepare(nodes: &[(Role, Flavor)], mechanism: Mechanism) -> Self {
         let name = mechanism.name();
         let mut cluster = TestCluster::prepare(
@@ -143,8 +143,8 @@ impl Closed {
                 coordinator_keys: vec!["shop".into()],
                 ..Default::default()
             };
-            eventually(&format!("a coordinator of type {key_type}"), PATIENCE, || {
-                (broker.ask(4, &request).ok()?.coordinators[0].error_code == 0).then_some(())
+            eventually(&format!("a coordinator of type {key_type}"), TIMEOUT, || {
+                (broker.send(4, &request).ok()?.coordinators[0].error_code == 0).then_some(())
             });
         }
     }
@@ -161,17 +161,18 @@ fn entry(mechanism: Mechanism, password: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_log_in_from_the_first_start() {
-    let mut fixture = Closed::prepare(&[(Role::Combined, Flavor::Milena); 3], Mechanism::Scram(Hash::Sha512));
+async fn nodes_authenticate_from_the_first_start() {
+    let mut fixture =
+        SaslCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], Mechanism::Scram(Hash::Sha512));
     fixture.launch(&[PASSWORD; 3]);
     fixture.check(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_log_in_at_those_of_apache_kafka() {
+async fn nodes_authenticate_with_apache_kafka_nodes() {
     for [controller, broker] in [[Flavor::Kafka, Flavor::Milena], [Flavor::Milena, Flavor::Kafka]] {
         let nodes = [(Role::Controller, controller), (Role::Broker, broker), (Role::Broker, Flavor::Milena)];
-        let mut fixture = Closed::prepare(&nodes, Mechanism::Plain);
+        let mut fixture = SaslCluster::prepare(&nodes, Mechanism::Plain);
         fixture.launch(&[PASSWORD; 3]);
         fixture.check(2).await;
     }
@@ -179,12 +180,12 @@ async fn nodes_log_in_at_those_of_apache_kafka() {
 
 /// One broker forwards the token creation to the controller, and the other broker also accepts the token.
 #[tokio::test(flavor = "multi_thread")]
-async fn delegation_tokens_are_those_of_the_whole_cluster() {
+async fn delegation_tokens_work_on_all_brokers() {
     for [controller, broker] in
         [[Flavor::Milena; 2], [Flavor::Kafka, Flavor::Milena], [Flavor::Milena, Flavor::Kafka]]
     {
         let nodes = [(Role::Controller, controller), (Role::Broker, broker), (Role::Broker, Flavor::Milena)];
-        let mut fixture = Closed::prepare(&nodes, Mechanism::Plain);
+        let mut fixture = SaslCluster::prepare(&nodes, Mechanism::Plain);
         let scram = format!("{} required;", Mechanism::Scram(Hash::Sha256).login_module());
         for id in 1..=3 {
             let settings = [
@@ -215,7 +216,9 @@ async fn delegation_tokens_are_those_of_the_whole_cluster() {
         let runtime = tokio::runtime::Handle::current();
         for at in [0, 1] {
             let connection = tokio::task::block_in_place(|| {
-                eventually("authentication with the token", PATIENCE, || runtime.block_on(connect(at, by_token())).ok())
+                eventually("authentication with the token", TIMEOUT, || {
+                    runtime.block_on(connect(at, by_token())).ok()
+                })
             });
             let error_code = connection.send(&request).await.unwrap().error_code;
             assert_eq!(error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
@@ -223,19 +226,21 @@ async fn delegation_tokens_are_those_of_the_whole_cluster() {
         let expire = ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms: -1 };
         assert_eq!(connect(1, node()).await.unwrap().send(&expire).await.unwrap().error_code, 0);
         tokio::task::block_in_place(|| {
-            eventually("an authentication failure", PATIENCE, || runtime.block_on(connect(0, by_token())).err())
+            eventually("an authentication failure", TIMEOUT, || {
+                runtime.block_on(connect(0, by_token())).err()
+            })
         });
     }
 }
 
 #[test]
-fn a_node_with_a_wrong_password_stays_outside() {
+fn a_node_with_a_wrong_password_cannot_join() {
     let nodes =
         [(Role::Controller, Flavor::Milena), (Role::Broker, Flavor::Milena), (Role::Broker, Flavor::Milena)];
-    let mut fixture = Closed::prepare(&nodes, Mechanism::Plain);
+    let mut fixture = SaslCluster::prepare(&nodes, Mechanism::Plain);
     fixture.launch(&[PASSWORD, PASSWORD, "wrong"]);
     fixture.cluster.await_brokers(2, &[2]);
-    eventually("the reason in its log", PATIENCE, || {
+    eventually("the reason in its log", TIMEOUT, || {
         let lines = fixture.cluster.node(3).lines();
         lines.iter().any(|line| line.contains("Authentication failed")).then_some(())
     });
@@ -243,9 +248,9 @@ fn a_node_with_a_wrong_password_stays_outside() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_may_stand_in_a_file_of_java() {
-    let mut fixture = Closed::prepare(&[(Role::Combined, Flavor::Milena)], Mechanism::Plain);
-    let file = fixture.cluster.node(1).folder().join("jaas.conf");
+async fn jaas_entries_can_come_from_a_jaas_file() {
+    let mut fixture = SaslCluster::prepare(&[(Role::Combined, Flavor::Milena)], Mechanism::Plain);
+    let file = fixture.cluster.node(1).dir().join("jaas.conf");
     let text =
         format!("// Of both listeners.\nKafkaServer {{\n  {}\n}};\n", entry(Mechanism::Plain, PASSWORD));
     fs::write(&file, text).unwrap();

@@ -8,7 +8,7 @@ use milena_protocol::messages::create_topics::{
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{Flavor, Role, SmallDisk, TestCluster, eventually};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "transfers";
 const ID: &str = "transfer";
@@ -29,8 +29,8 @@ fn prepare(flavor: Flavor) -> TestCluster {
 
 fn await_coordinator(cluster: &TestCluster) {
     let find = FindCoordinatorRequest { key: ID.into(), key_type: 1, ..Default::default() };
-    eventually("the coordinator", PATIENCE, || {
-        let found = cluster.node(COORDINATOR).ask(3, &find).ok()?;
+    eventually("the coordinator", TIMEOUT, || {
+        let found = cluster.node(COORDINATOR).send(3, &find).ok()?;
         (found.error_code == 0 && found.node_id == COORDINATOR).then_some(())
     });
 }
@@ -45,20 +45,20 @@ fn create_topic(cluster: &TestCluster) {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-    assert_eq!(cluster.node(LEADER).ask(7, &request).unwrap().topics[0].error_code, 0);
+    assert_eq!(cluster.node(LEADER).send(7, &request).unwrap().topics[0].error_code, 0);
 }
 
 fn init(cluster: &TestCluster) -> Producer {
-    eventually("a producer", PATIENCE, || {
-        let response = cluster.node(COORDINATOR).ask(4, &transactional::init(ID, TIMEOUT_MS)).ok()?;
+    eventually("a producer", TIMEOUT, || {
+        let response = cluster.node(COORDINATOR).send(4, &transactional::init(ID, TIMEOUT_MS)).ok()?;
         (response.error_code == 0).then_some((response.producer_id.into(), response.producer_epoch.into()))
     })
 }
 
 fn produce(cluster: &TestCluster, producer: Producer) {
-    eventually("a record in the transaction", PATIENCE, || {
+    eventually("a record in the transaction", TIMEOUT, || {
         let request = transactional::produce(ID, TOPIC, producer, 0);
-        let response = cluster.node(LEADER).ask(12, &request).ok()?;
+        let response = cluster.node(LEADER).send(12, &request).ok()?;
         (response.responses[0].partition_responses[0].error_code == 0).then_some(())
     });
 }
@@ -76,13 +76,13 @@ fn begin(cluster: &mut TestCluster) -> Producer {
 }
 
 fn commit(cluster: &TestCluster, producer: Producer) {
-    let ended = cluster.node(COORDINATOR).ask(5, &transactional::end(ID, producer, true)).unwrap();
+    let ended = cluster.node(COORDINATOR).send(5, &transactional::end(ID, producer, true)).unwrap();
     assert_eq!(ErrorCode::from(ended.error_code), ErrorCode::None);
 }
 
 fn await_commit(cluster: &TestCluster) {
-    eventually("the committed record", PATIENCE, || {
-        let read = cluster.node(LEADER).ask(12, &transactional::read_committed(TOPIC)).ok()?;
+    eventually("the committed record", TIMEOUT, || {
+        let read = cluster.node(LEADER).send(12, &transactional::read_committed(TOPIC)).ok()?;
         let partition = &read.responses.first()?.partitions[0];
         let is_committed = partition.error_code == 0
             && partition.last_stable_offset == 2
@@ -93,14 +93,14 @@ fn await_commit(cluster: &TestCluster) {
 
 /// After its brokers restart, Apache Kafka leaves such a transaction open for minutes, even with its own data directories.
 #[test]
-fn decisions_of_apache_kafka_are_carried_out() {
+fn transactions_decided_by_apache_kafka_are_completed() {
     let mut cluster = prepare(Flavor::Kafka);
     let producer = begin(&mut cluster);
     cluster.kill(LEADER);
     commit(&cluster, producer);
     cluster.kill(COORDINATOR);
     for id in [COORDINATOR, LEADER] {
-        cluster.turn(id, Flavor::Milena);
+        cluster.set_flavor(id, Flavor::Milena);
         cluster.restart(id).unwrap();
     }
     await_commit(&cluster);
@@ -128,7 +128,7 @@ fn decision_outlives_a_broker_with_many_coordinators() {
 #[test]
 fn transaction_ends_once_the_coordinator_has_room() {
     let mut cluster = prepare(Flavor::Milena);
-    let dir = cluster.node(COORDINATOR).folder().join("data");
+    let dir = cluster.node(COORDINATOR).dir().join("data");
     std::fs::create_dir(&dir).unwrap();
     let disk = SmallDisk::mount(&dir, 64 << 20);
     let producer = begin(&mut cluster);
@@ -137,8 +137,8 @@ fn transaction_ends_once_the_coordinator_has_room() {
     commit(&cluster, producer);
     signal(1, "STOP");
     disk.fill();
-    eventually("a full log", PATIENCE, || {
-        let another = cluster.node(COORDINATOR).ask(4, &transactional::init("another", TIMEOUT_MS)).unwrap();
+    eventually("a full log", TIMEOUT, || {
+        let another = cluster.node(COORDINATOR).send(4, &transactional::init("another", TIMEOUT_MS)).unwrap();
         (another.error_code != 0).then_some(())
     });
     let rejections = || {
@@ -148,7 +148,9 @@ fn transaction_ends_once_the_coordinator_has_room() {
     let before = rejections();
     signal(LEADER, "CONT");
     await_commit(&cluster);
-    eventually("a rejected write of the transaction's completion", PATIENCE, || (rejections() > before).then_some(()));
+    eventually("a rejected write of the transaction's completion", TIMEOUT, || {
+        (rejections() > before).then_some(())
+    });
     disk.free();
     signal(1, "CONT");
     let next = init(&cluster);

@@ -12,7 +12,7 @@ use milena_protocol::{ErrorCode, Records, Timestamp};
 use milena_tests::{Flavor, Node, Role, TestBroker, TestCluster, eventually, frame, java};
 use serde_json::Value;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 pub(crate) const TOPIC: &str = "spread";
 pub(crate) const PARTITIONS: i32 = 6;
@@ -49,7 +49,7 @@ pub(crate) fn produce_sized(bootstraps: &[String], index: i32, value_bytes: usiz
     let topic = TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() };
     let request =
         ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: vec![topic], ..Default::default() };
-    eventually(&format!("a leader of partition {index}"), PATIENCE, || {
+    eventually(&format!("a leader of partition {index}"), TIMEOUT, || {
         bootstraps.iter().find_map(|bootstrap| {
             let response = frame::exchange(&mut frame::connect(bootstrap).ok()?, 9, &request).ok()?;
             let partition = &response.responses[0].partition_responses[0];
@@ -146,12 +146,12 @@ fn several_directories_go_both_ways_between_kafka_and_us() {
 }
 
 #[test]
-fn a_failed_directory_costs_its_replicas_until_it_is_repaired() {
+fn replicas_of_a_failed_directory_are_offline_until_it_is_repaired() {
     let nodes = [(Role::Combined, Flavor::Milena); 3];
     let settings = [("log.dirs", "{directory}/data,{directory}/b"), ("min.insync.replicas", "2")];
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
-    let dir = cluster.node(1).folder().join("b");
-    let image = cluster.node(1).folder().join("image");
+    let dir = cluster.node(1).dir().join("b");
+    let image = cluster.node(1).dir().join("image");
     let disk = FailingDisk::mount(&image, &dir);
     cluster.launch_all().unwrap();
     cluster.await_all();
@@ -184,7 +184,7 @@ fn a_failed_directory_costs_its_replicas_until_it_is_repaired() {
 
 /// Waits until the `named` partitions have the ISR `expected` and all others have all three brokers.
 pub(crate) fn await_isr(cluster: &TestCluster, named: &[String], expected: &[i32]) {
-    eventually(&format!("an ISR of {expected:?} in {named:?}"), PATIENCE, || {
+    eventually(&format!("an ISR of {expected:?} in {named:?}"), TIMEOUT, || {
         let response = cluster.node(2).metadata(&[TOPIC]).ok()?;
         let topic = response.topics.iter().find(|topic| topic.error_code == ErrorCode::None.code())?;
         let is_expected = topic.partitions.iter().all(|partition| {

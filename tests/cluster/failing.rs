@@ -7,7 +7,7 @@ use std::thread;
 
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::dirs::{FailingDisk, PARTITIONS, TOPIC, await_isr, create};
 
 /// Number of records per partition before the disk fails, and again afterwards.
@@ -18,8 +18,8 @@ fn records_written_while_a_directory_fails_stay_readable() {
     let nodes = [(Role::Combined, Flavor::Milena); 3];
     let settings = [("log.dirs", "{directory}/data,{directory}/b"), ("min.insync.replicas", "2")];
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
-    let dir = cluster.node(1).folder().join("b");
-    let disk = FailingDisk::mount(&cluster.node(1).folder().join("image"), &dir);
+    let dir = cluster.node(1).dir().join("b");
+    let disk = FailingDisk::mount(&cluster.node(1).dir().join("image"), &dir);
     cluster.launch_all().unwrap();
     cluster.await_all();
     create(&cluster.node(1).bootstrap(), 3);
@@ -43,7 +43,7 @@ fn records_written_while_a_directory_fails_stay_readable() {
         let writers: Vec<_> = (0..PARTITIONS).map(|index| scope.spawn(move || write(index))).collect();
         let await_rounds = || {
             let enough = rounds.load(Ordering::Relaxed) + ROUNDS * PARTITIONS as usize;
-            eventually("records", PATIENCE, || (rounds.load(Ordering::Relaxed) >= enough).then_some(()));
+            eventually("records", TIMEOUT, || (rounds.load(Ordering::Relaxed) >= enough).then_some(()));
         };
         await_rounds();
         disk.fail();

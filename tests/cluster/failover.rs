@@ -7,14 +7,14 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::MetadataRequest;
 use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::requests::create;
 
 /// Sessions never expire, so the cluster must detect a dead process in another way.
 const ENDLESS_SESSIONS: &[(&str, &str)] = &[("broker.session.timeout.ms", "600000")];
 
 /// Returns the leader and ISR of each partition of a topic, as reported by broker `at`.
-fn led(cluster: &TestCluster, at: i32, topic: &str) -> BTreeMap<i32, (i32, Vec<i32>)> {
+fn leaders(cluster: &TestCluster, at: i32, topic: &str) -> BTreeMap<i32, (i32, Vec<i32>)> {
     let metadata = cluster.node(at).metadata(&[topic]).unwrap();
     let partitions = metadata.topics.into_iter().flat_map(|topic| topic.partitions);
     partitions.map(|one| (one.partition_index, (one.leader_id, one.isr_nodes))).collect()
@@ -22,15 +22,15 @@ fn led(cluster: &TestCluster, at: i32, topic: &str) -> BTreeMap<i32, (i32, Vec<i
 
 /// Waits until broker `at` reports that all replicas of the topic `led` are in sync.
 fn await_in_sync(cluster: &TestCluster, at: i32) {
-    eventually("all replicas in sync", PATIENCE, || {
-        let led = led(cluster, at, "led");
+    eventually("all replicas in sync", TIMEOUT, || {
+        let led = leaders(cluster, at, "led");
         let is_in_sync = led.values().all(|(leader, isr)| *leader > 0 && isr.len() == 3);
         (led.len() == 9 && is_in_sync).then_some(())
     });
 }
 
 fn await_gone(cluster: &TestCluster, at: i32, gone: i32) {
-    eventually(&format!("broker {at} to stop listing broker {gone}"), PATIENCE, || {
+    eventually(&format!("broker {at} to stop listing broker {gone}"), TIMEOUT, || {
         let brokers = cluster.node(at).brokers().ok()?;
         (!brokers.contains(&gone)).then_some(())
     });
@@ -47,7 +47,7 @@ fn three_processes_form_a_cluster_whatever_their_order() {
     let active = cluster.controller(&[]);
     assert!((1..=3).contains(&active));
     for node in cluster.nodes() {
-        eventually("readiness", PATIENCE, || (node.page("/readyz").ok()?.0 == 200).then_some(()));
+        eventually("readiness", TIMEOUT, || (node.page("/readyz").ok()?.0 == 200).then_some(()));
     }
 }
 
@@ -59,7 +59,7 @@ fn voters_may_be_kept_in_the_log_of_the_quorum() {
     let active = cluster.controller(&[]);
     cluster.kill(active);
     let other = active % 3 + 1;
-    eventually("another active controller", PATIENCE, || {
+    eventually("another active controller", TIMEOUT, || {
         let code = create(cluster.node(other), "after", 1, 2);
         matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
     });
@@ -68,7 +68,7 @@ fn voters_may_be_kept_in_the_log_of_the_quorum() {
 }
 
 #[test]
-fn whoever_answers_names_brokers_while_all_stop() {
+fn metadata_always_lists_brokers_while_all_nodes_stop() {
     let mut cluster = TestCluster::start(3, &[]).unwrap();
     assert_eq!(create(cluster.node(1), "led", 9, 3), ErrorCode::None);
     await_in_sync(&cluster, 2);
@@ -81,7 +81,10 @@ fn whoever_answers_names_brokers_while_all_stop() {
         streams.retain_mut(|stream| {
             let Ok(response) = frame::exchange(stream, 12, &MetadataRequest::default()) else { return false };
             responses += 1;
-            assert!(!response.brokers.is_empty(), "response {responses} has no brokers, so clients would lose all addresses");
+            assert!(
+                !response.brokers.is_empty(),
+                "response {responses} has no brokers, so clients would lose all addresses"
+            );
             true
         });
     }
@@ -101,7 +104,7 @@ fn a_broker_leaves_without_waiting_for_the_heartbeats_of_others() {
 }
 
 #[test]
-fn a_node_that_stops_hands_over_what_it_led_before_it_ends() {
+fn a_node_transfers_its_leaderships_before_it_stops() {
     let mut cluster = TestCluster::start(3, &[]).unwrap();
     assert_eq!(create(cluster.node(1), "led", 9, 3), ErrorCode::None);
     for gone in 1..=3 {
@@ -109,7 +112,7 @@ fn a_node_that_stops_hands_over_what_it_led_before_it_ends() {
         await_in_sync(&cluster, other);
         cluster.stop(gone);
         // Leadership has already moved, without any failure detection.
-        let led = led(&cluster, other, "led");
+        let led = leaders(&cluster, other, "led");
         assert!(
             led.values().all(|(leader, isr)| *leader > 0 && *leader != gone && !isr.contains(&gone)),
             "{led:?}"
@@ -135,13 +138,13 @@ fn a_node_that_is_killed_is_replaced_and_comes_back() {
         assert_ne!(cluster.controller(&[gone]), gone);
         let name = format!("made-without-{gone}-{round}");
         for other in &others {
-            eventually("topic creation by the other nodes", PATIENCE, || {
+            eventually("topic creation by the other nodes", TIMEOUT, || {
                 let code = create(cluster.node(*other), &name, 1, 2);
                 matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
             });
         }
-        eventually("leaders among the others", PATIENCE, || {
-            let led = led(&cluster, others[0], "led");
+        eventually("leaders among the others", TIMEOUT, || {
+            let led = leaders(&cluster, others[0], "led");
             led.values().all(|(leader, _)| *leader > 0 && *leader != gone).then_some(())
         });
         cluster.restart(gone).unwrap();
@@ -150,7 +153,7 @@ fn a_node_that_is_killed_is_replaced_and_comes_back() {
 }
 
 #[test]
-fn nodes_that_are_killed_one_right_after_the_other_are_missed() {
+fn nodes_killed_in_quick_succession_are_both_detected() {
     let mut cluster = TestCluster::start(5, ENDLESS_SESSIONS).unwrap();
     let first = cluster.controller(&[]);
     cluster.kill(first);
@@ -173,14 +176,14 @@ fn all_nodes_may_end_and_start_at_once() {
     cluster.launch_all().unwrap();
     cluster.await_all();
     for id in 1..=3 {
-        assert_eq!(led(&cluster, id, "kept").len(), 3);
+        assert_eq!(leaders(&cluster, id, "kept").len(), 3);
     }
     // Shut all nodes down cleanly at once. The last ones have no broker to transfer leadership to, and no controller.
     cluster.stop_all();
     cluster.launch_all().unwrap();
     cluster.await_all();
     for id in 1..=3 {
-        assert_eq!(led(&cluster, id, "kept").len(), 3);
+        assert_eq!(leaders(&cluster, id, "kept").len(), 3);
     }
 }
 
@@ -200,20 +203,20 @@ fn dedicated_controllers_and_brokers_are_processes_of_one_role() {
     let active = cluster.controller(&[]);
     assert!((1..=3).contains(&active));
     for node in cluster.nodes() {
-        eventually("readiness", PATIENCE, || (node.page("/readyz").ok()?.0 == 200).then_some(()));
+        eventually("readiness", TIMEOUT, || (node.page("/readyz").ok()?.0 == 200).then_some(()));
     }
     cluster.kill(active);
-    eventually("another active controller", PATIENCE, || {
+    eventually("another active controller", TIMEOUT, || {
         let code = create(cluster.node(5), "after", 1, 2);
         matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
     });
     cluster.stop(4);
-    let led = led(&cluster, 5, "led");
+    let led = leaders(&cluster, 5, "led");
     assert!(led.values().all(|(leader, _)| *leader == 5), "{led:?}");
 }
 
 #[test]
-fn broker_that_lingers_is_not_ready_leads_nothing_and_still_answers() {
+fn lingering_broker_is_not_ready_leads_nothing_and_still_responds() {
     let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], &[]).unwrap();
     for id in 1..=3 {
         cluster.launch_with(id, &[("MILENA_LINGER_MS", "3600000")]).unwrap();
@@ -223,11 +226,11 @@ fn broker_that_lingers_is_not_ready_leads_nothing_and_still_answers() {
     await_in_sync(&cluster, 3);
     cluster.node(2).process().unwrap().signal("TERM");
     await_gone(&cluster, 1, 2);
-    eventually("/readyz to report not ready", PATIENCE, || {
+    eventually("/readyz to report not ready", TIMEOUT, || {
         (cluster.node(2).page("/readyz").ok()?.0 == 503).then_some(())
     });
-    eventually("the broker to report other leaders", PATIENCE, || {
-        let led = led(&cluster, 2, "led");
+    eventually("the broker to report other leaders", TIMEOUT, || {
+        let led = leaders(&cluster, 2, "led");
         led.values().all(|(leader, _)| [1, 3].contains(leader)).then_some(())
     });
     // A second signal ends the linger period.

@@ -9,10 +9,10 @@ use milena_protocol::messages::describe_topic_partitions::{DescribeTopicPartitio
 use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use milena_tests::{Flavor, Node, Role, TestCluster, eventually, java};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// The leader, replicas, ISR and eligible leader replicas of a partition. The last two are sorted.
-type Standing = (i32, Vec<i32>, Vec<i32>, Vec<i32>);
+type PartitionState = (i32, Vec<i32>, Vec<i32>, Vec<i32>);
 
 fn create(node: &Node, name: &str, assignments: &[&[i32]], min_isr: &str) {
     let assignment = |(partition_index, brokers): (i32, &&[i32])| CreatableReplicaAssignment {
@@ -28,14 +28,14 @@ fn create(node: &Node, name: &str, assignments: &[&[i32]], min_isr: &str) {
         configs: vec![config],
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-    let response = node.ask(7, &request).unwrap();
+    let response = node.send(7, &request).unwrap();
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-fn standings(node: &Node, name: &str) -> Option<Vec<Standing>> {
+fn partition_states(node: &Node, name: &str) -> Option<Vec<PartitionState>> {
     let topics = vec![TopicRequest { name: name.into() }];
     let request = DescribeTopicPartitionsRequest { topics, response_partition_limit: 100, cursor: None };
-    let mut response = node.ask(0, &request).ok()?;
+    let mut response = node.send(0, &request).ok()?;
     let sorted = |mut nodes: Vec<i32>| {
         nodes.sort_unstable();
         nodes
@@ -47,9 +47,9 @@ fn standings(node: &Node, name: &str) -> Option<Vec<Standing>> {
     Some(partitions.collect())
 }
 
-fn await_standings(node: &Node, name: &str, expected: &[Standing]) {
-    eventually(&format!("{expected:?} at broker {}", node.id()), PATIENCE, || {
-        (standings(node, name)? == expected).then_some(())
+fn await_states(node: &Node, name: &str, expected: &[PartitionState]) {
+    eventually(&format!("{expected:?} at broker {}", node.id()), TIMEOUT, || {
+        (partition_states(node, name)? == expected).then_some(())
     });
 }
 
@@ -60,7 +60,7 @@ fn kafkas_tools_move_replicas_and_leaders() {
     let bootstrap = cluster.bootstrap();
     let plan = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[3,2,1]},
         {"topic":"t","partition":1,"replicas":[1]}]}"#;
-    let file = cluster.node(1).folder().join("plan.json");
+    let file = cluster.node(1).dir().join("plan.json");
     std::fs::write(&file, plan).unwrap();
     let reassign = |action: &str| {
         let file = file.to_string_lossy();
@@ -70,7 +70,7 @@ fn kafkas_tools_move_replicas_and_leaders() {
     let begun = reassign("--execute");
     assert!(begun.contains("Successfully started partition reassignments for t-0,t-1"), "{begun}");
     let moved = [(1, vec![3, 2, 1], vec![1, 2, 3], vec![]), (1, vec![1], vec![1], vec![])];
-    await_standings(cluster.node(2), "t", &moved);
+    await_states(cluster.node(2), "t", &moved);
     let verified = reassign("--verify");
     assert_eq!(verified.matches("is completed").count(), 2, "{verified}");
     let arguments =
@@ -81,31 +81,31 @@ fn kafkas_tools_move_replicas_and_leaders() {
         "{elected}"
     );
     let led = [(3, vec![3, 2, 1], vec![1, 2, 3], vec![]), (1, vec![1], vec![1], vec![])];
-    await_standings(cluster.node(2), "t", &led);
+    await_states(cluster.node(2), "t", &led);
 }
 
 #[test]
-fn whoever_names_the_next_leader_still_names_the_broker_that_is_gone() {
+fn metadata_with_the_new_leader_still_lists_the_failed_broker() {
     let mut cluster = TestCluster::start(3, &[]).unwrap();
     create(cluster.node(1), "t", &[&[2, 1, 3]], "1");
-    await_standings(cluster.node(1), "t", &[(2, vec![2, 1, 3], vec![1, 2, 3], vec![])]);
+    await_states(cluster.node(1), "t", &[(2, vec![2, 1, 3], vec![1, 2, 3], vec![])]);
     cluster.kill(2);
     let named = MetadataRequestTopic { name: Some("t".into()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };
-    let metadata = eventually("another leader", PATIENCE, || {
-        let response = cluster.node(1).ask(12, &request).ok()?;
+    let metadata = eventually("another leader", TIMEOUT, || {
+        let response = cluster.node(1).send(12, &request).ok()?;
         (response.topics[0].partitions[0].leader_id != 2).then_some(response)
     });
     assert_eq!(metadata.topics[0].partitions[0].leader_id, 1);
     assert_eq!(metadata.brokers.len(), 3, "{metadata:?}");
     assert_ne!(metadata.controller_id, 2);
-    eventually("the broker to leave the metadata", PATIENCE, || {
-        (cluster.node(1).ask(12, &request).ok()?.brokers.len() == 2).then_some(())
+    eventually("the broker to leave the metadata", TIMEOUT, || {
+        (cluster.node(1).send(12, &request).ok()?.brokers.len() == 2).then_some(())
     });
 }
 
 #[test]
-fn replica_that_stopped_with_everything_leads_when_the_isr_is_gone() {
+fn replica_with_a_complete_log_leads_when_the_isr_is_empty() {
     let nodes = [(Role::Controller, Flavor::Milena), (Role::Broker, Flavor::Milena)];
     let nodes = [nodes[0], nodes[1], nodes[1], nodes[1]];
     let mut cluster = TestCluster::prepare(&nodes, &[("offsets.topic.replication.factor", "1")]).unwrap();
@@ -115,18 +115,18 @@ fn replica_that_stopped_with_everything_leads_when_the_isr_is_gone() {
     let state =
         |leader, isr: &[i32], eligible: &[i32]| [(leader, vec![2, 3], isr.to_vec(), eligible.to_vec())];
     cluster.stop(2);
-    await_standings(cluster.node(4), "t", &state(3, &[3], &[2]));
+    await_states(cluster.node(4), "t", &state(3, &[3], &[2]));
     cluster.kill(3);
-    await_standings(cluster.node(4), "t", &state(-1, &[], &[2, 3]));
+    await_states(cluster.node(4), "t", &state(-1, &[], &[2, 3]));
     // The machine did not reboot, so all data that the process wrote still exists.
     cluster.restart(3).unwrap();
-    await_standings(cluster.node(4), "t", &state(3, &[3], &[2]));
+    await_states(cluster.node(4), "t", &state(3, &[3], &[2]));
     cluster.kill(3);
-    await_standings(cluster.node(4), "t", &state(-1, &[], &[2, 3]));
+    await_states(cluster.node(4), "t", &state(-1, &[], &[2, 3]));
     // Without the run marker, the broker must assume that the machine crashed.
-    fs::remove_file(cluster.node(3).folder().join("data/.milena_run")).unwrap();
+    fs::remove_file(cluster.node(3).dir().join("data/.milena_run")).unwrap();
     cluster.restart(3).unwrap();
-    await_standings(cluster.node(4), "t", &state(-1, &[], &[2]));
+    await_states(cluster.node(4), "t", &state(-1, &[], &[2]));
     cluster.restart(2).unwrap();
-    await_standings(cluster.node(4), "t", &state(2, &[2, 3], &[]));
+    await_states(cluster.node(4), "t", &state(2, &[2, 3], &[]));
 }

@@ -10,7 +10,7 @@ use milena_protocol::messages::create_topics::{
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// Starts controller 1 and brokers with ids from 2. Slow followers stay in the ISR.
 fn start(brokers: usize, settings: &[(&str, &str)]) -> TestCluster {
@@ -34,11 +34,11 @@ fn create_topic(cluster: &TestCluster, name: &str, replicas: &[i32]) {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-    assert_eq!(cluster.node(replicas[0]).ask(7, &request).unwrap().topics[0].error_code, 0);
+    assert_eq!(cluster.node(replicas[0]).send(7, &request).unwrap().topics[0].error_code, 0);
 }
 
 fn await_log_end(cluster: &TestCluster, node: i32, topic: &str, offset: i64) {
-    eventually(&format!("log end offset {offset} of {topic} on broker {node}"), PATIENCE, || {
+    eventually(&format!("log end offset {offset} of {topic} on broker {node}"), TIMEOUT, || {
         (cluster.node(node).log_end((topic, 0)).ok()? == Ok(offset)).then_some(())
     });
 }
@@ -70,7 +70,7 @@ fn broker_fetches_a_metadata_batch_above_its_own_size_limits() {
     };
     // One batch of 4 MB.
     let request = AlterClientQuotasRequest { entries: (0..1_000).map(quota).collect(), validate_only: false };
-    assert_eq!(cluster.node(2).ask(1, &request).unwrap().entries[0].error_code, 0);
+    assert_eq!(cluster.node(2).send(1, &request).unwrap().entries[0].error_code, 0);
     create_topic(&cluster, "later", &[2]);
     await_log_end(&cluster, 2, "later", 0);
 }
@@ -78,9 +78,9 @@ fn broker_fetches_a_metadata_batch_above_its_own_size_limits() {
 /// Returns the coordinator of a transactional id, and a new producer for it.
 fn init_producer(cluster: &TestCluster, id: &'static str) -> (i32, Producer) {
     let find = FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
-    eventually("a transactional producer", PATIENCE, || {
-        let found = cluster.node(2).ask(3, &find).ok().filter(|found| found.error_code == 0)?;
-        let response = cluster.node(found.node_id).ask(4, &transactional::init(id, 600_000)).ok()?;
+    eventually("a transactional producer", TIMEOUT, || {
+        let found = cluster.node(2).send(3, &find).ok().filter(|found| found.error_code == 0)?;
+        let response = cluster.node(found.node_id).send(4, &transactional::init(id, 600_000)).ok()?;
         let producer: Producer = (response.producer_id.into(), response.producer_epoch.into());
         (response.error_code == 0).then_some((found.node_id, producer))
     })
@@ -88,8 +88,8 @@ fn init_producer(cluster: &TestCluster, id: &'static str) -> (i32, Producer) {
 
 /// Writes the first record of a transaction to the topic that has the same name as its transactional id.
 fn begin_transaction(cluster: &TestCluster, leader: i32, id: &'static str, producer: Producer) {
-    eventually("the first record of a transaction", PATIENCE, || {
-        let response = cluster.node(leader).ask(12, &transactional::produce(id, id, producer, 0)).ok()?;
+    eventually("the first record of a transaction", TIMEOUT, || {
+        let response = cluster.node(leader).send(12, &transactional::produce(id, id, producer, 0)).ok()?;
         (response.responses[0].partition_responses[0].error_code == 0).then_some(())
     });
 }
@@ -111,7 +111,7 @@ fn transaction_begins_while_a_marker_waits_for_replication() {
     create_topic(&cluster, "b", &[sender]);
     begin_transaction(&cluster, receiver, "a", producer_a);
     cluster.node(follower).process().unwrap().signal("STOP");
-    let ended = cluster.node(sender).ask(5, &transactional::end("a", producer_a, true)).unwrap();
+    let ended = cluster.node(sender).send(5, &transactional::end("a", producer_a, true)).unwrap();
     assert_eq!(ended.error_code, 0);
     await_log_end(&cluster, receiver, "a", 2);
     begin_transaction(&cluster, sender, "b", producer_b);

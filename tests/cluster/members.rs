@@ -18,7 +18,7 @@ use milena_client::{Admin, Options};
 use milena_tests::{Process, TestCluster, eventually, java, paths};
 use tokio::runtime::Runtime;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// The name of both the topic and the group.
 const NAME: &str = "work";
@@ -51,7 +51,7 @@ impl Member {
     }
 
     /// Returns each partition that the member has owned, with the start and end time of the ownership.
-    fn tenures(&self) -> Vec<(i32, i64, i64)> {
+    fn ownerships(&self) -> Vec<(i32, i64, i64)> {
         let (gains, losses) = (self.events("gets"), self.events("loses"));
         let end = |partition, since| {
             losses.iter().find(|(lost, at)| *lost == partition && *at > since).map(|(_, at)| *at)
@@ -63,7 +63,7 @@ impl Member {
     }
 }
 
-struct Scene {
+struct Fixture {
     cluster: TestCluster,
     runtime: Runtime,
     admin: Admin,
@@ -73,7 +73,7 @@ struct Scene {
     written: BTreeMap<(i32, i64), bool>,
 }
 
-impl Scene {
+impl Fixture {
     fn start(partitions: i32) -> Self {
         let (cluster, runtime) = (TestCluster::start(3, &SETTINGS).unwrap(), Runtime::new().unwrap());
         let admin = Admin::new(cluster.bootstrap().split(',').map(Into::into), Options::default());
@@ -115,7 +115,7 @@ impl Scene {
         let process = &mut self.members[member].process;
         process.release();
         assert!(
-            eventually("a member to exit", PATIENCE, || process.ended()).success(),
+            eventually("a member to exit", TIMEOUT, || process.ended()).success(),
             "{:?}",
             process.lines()
         );
@@ -125,7 +125,7 @@ impl Scene {
     fn crash(&mut self, node: i32) {
         self.cluster.kill(node);
         self.cluster.restart(node).unwrap();
-        eventually("replicas in sync", PATIENCE, || {
+        eventually("replicas in sync", TIMEOUT, || {
             let topics = self.runtime.block_on(self.admin.list_topics()).ok()?.into_values().flatten();
             topics.flat_map(|topic| topic.partitions).all(|partition| partition.isr.len() == 3).then_some(())
         });
@@ -150,7 +150,7 @@ impl Scene {
 
     /// Waits until the group consists of the running members and each has a partition.
     fn await_members(&mut self) -> GroupDescription {
-        eventually("a stable group", PATIENCE, || {
+        eventually("a stable group", TIMEOUT, || {
             let mut running = 0;
             for member in self.members.iter_mut().filter(|member| member.ended_at.is_none()) {
                 assert_eq!(
@@ -179,7 +179,7 @@ impl Scene {
     fn await_offsets(&self) {
         let ends =
             BTreeMap::from_iter(self.written.keys().map(|(partition, offset)| (*partition, offset + 1)));
-        eventually("offsets at the ends of the partitions, and every record read", PATIENCE, || {
+        eventually("offsets at the ends of the partitions, and every record read", TIMEOUT, || {
             let offsets = self.runtime.block_on(self.admin.any_group_offsets(NAME)).ok()?;
             let read = BTreeSet::from_iter(self.events("reads"));
             let is_done = offsets.iter().map(|((_, index), at)| (index.0, at.offset.0)).eq(ends.clone());
@@ -190,7 +190,7 @@ impl Scene {
 
 #[test]
 fn partition_has_one_owner_through_an_upgrade_kills_and_a_downgrade() {
-    let (mut fixture, families) = (Scene::start(12), ["java", "librdkafka", "franz-go"]);
+    let (mut fixture, families) = (Fixture::start(12), ["java", "librdkafka", "franz-go"]);
     let old = families.map(|family| fixture.join(family, "classic"));
     assert_eq!(fixture.settle().epochs, None);
     let new = families.map(|family| fixture.join(family, "consumer"));
@@ -213,11 +213,13 @@ fn partition_has_one_owner_through_an_upgrade_kills_and_a_downgrade() {
     assert_eq!(fixture.settle().epochs, None);
 
     let members = fixture.members.iter().enumerate();
-    let mut ownerships =
-        Vec::from_iter(members.flat_map(|(at, it)| it.tenures().into_iter().map(move |ownership| (ownership, at))));
+    let mut ownerships = Vec::from_iter(
+        members.flat_map(|(at, it)| it.ownerships().into_iter().map(move |ownership| (ownership, at))),
+    );
     ownerships.sort_unstable();
     assert_eq!(BTreeSet::from_iter(ownerships.iter().map(|(_, member)| member)).len(), fixture.members.len());
-    for (((partition, _, end), first), ((next, since, _), second)) in ownerships.iter().zip(&ownerships[1..]) {
+    for (((partition, _, end), first), ((next, since, _), second)) in ownerships.iter().zip(&ownerships[1..])
+    {
         assert!(
             partition != next || first == second || end <= since,
             "members {first} and {second} own {partition}: {ownerships:?}"
@@ -227,12 +229,12 @@ fn partition_has_one_owner_through_an_upgrade_kills_and_a_downgrade() {
 
 #[test]
 fn shared_record_is_delivered_until_it_is_accepted_or_given_up() {
-    let mut fixture = Scene::start(3);
+    let mut fixture = Fixture::start(3);
     let families = ["java", "franz-go", "franz-go", "java", "franz-go", "franz-go"];
     let members = families.map(|family| fixture.join(family, "share"));
     fixture.settle();
     let count = |events: &[(i32, i64)], record| events.iter().filter(|it| **it == record).count();
-    eventually("every delivery of the poison", PATIENCE, || {
+    eventually("every delivery of the poison", TIMEOUT, || {
         let reads = fixture.events("reads");
         fixture
             .written
@@ -243,8 +245,9 @@ fn shared_record_is_delivered_until_it_is_accepted_or_given_up() {
     // Each broker leads a partition or is a coordinator. The members are slow, so they hold acquired records when it is killed.
     for (node, victim) in (1..=3).zip(members) {
         let finished = BTreeSet::from_iter(fixture.written.keys().copied());
-        let deliveries =
-            |fixture: &Scene| fixture.events("reads").iter().filter(|record| finished.contains(record)).count();
+        let deliveries = |fixture: &Fixture| {
+            fixture.events("reads").iter().filter(|record| finished.contains(record)).count()
+        };
         let before = deliveries(&fixture);
         fixture.write(15);
         fixture.kill(victim);

@@ -3,7 +3,7 @@
 use milena_protocol::ErrorCode;
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::requests::create;
 
 const SETTINGS: &[(&str, &str)] = &[("offsets.topic.replication.factor", "1")];
@@ -19,7 +19,7 @@ fn brokers_live_with_a_controller_of_apache_kafka() {
     assert_eq!(cluster.node(2).metadata(&["forwarded"]).unwrap().topics[0].partitions.len(), 4);
     assert_eq!(create(cluster.node(3), "forwarded", 4, 2), ErrorCode::TopicAlreadyExists);
     cluster.stop(2);
-    eventually("the other broker to lead alone", PATIENCE, || {
+    eventually("the other broker to lead alone", TIMEOUT, || {
         let metadata = cluster.node(3).metadata(&["forwarded"]).ok()?;
         metadata.topics[0].partitions.iter().all(|one| one.leader_id == 3).then_some(())
     });

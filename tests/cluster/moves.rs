@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use milena_protocol::messages::describe_log_dirs::{DescribeLogDirsPartition, DescribeLogDirsRequest};
 use milena_tests::{Node, TestCluster, eventually, java};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::dirs::{PARTITIONS, TOPIC, create, produce_sized};
 
 const RECORDS: i64 = 20;
 const RECORD_BYTES: usize = 10_000;
 /// The broker whose replicas move, and its directories.
 const BROKER: i32 = 1;
-const FOLDERS: [&str; 2] = ["data", "b"];
+const LOG_DIRS: [&str; 2] = ["data", "b"];
 
 /// Returns the directory name and log of each partition of the topic on a node, including future logs.
 fn logs(node: &Node) -> Vec<(String, DescribeLogDirsPartition)> {
-    let response = node.ask(4, &DescribeLogDirsRequest { topics: None }).unwrap();
+    let response = node.send(4, &DescribeLogDirsRequest { topics: None }).unwrap();
     let topic_logs = response.results.into_iter().flat_map(|dir| {
         let dir_name = dir.log_dir.rsplit('/').next().unwrap_or_default().to_owned();
         let topics = dir.topics.into_iter().filter(|topic| *topic.name == *TOPIC);
@@ -26,7 +26,7 @@ fn logs(node: &Node) -> Vec<(String, DescribeLogDirsPartition)> {
 }
 
 /// Returns the directory name of each partition's current log.
-fn places(node: &Node) -> BTreeMap<i32, String> {
+fn log_dirs(node: &Node) -> BTreeMap<i32, String> {
     let logs = logs(node).into_iter().filter(|(_, log)| !log.is_future_key);
     logs.map(|(dir, log)| (log.partition_index, dir)).collect()
 }
@@ -36,7 +36,7 @@ fn plan(cluster: &TestCluster, places: &BTreeMap<i32, String>) -> String {
     let metadata = cluster.node(BROKER).metadata(&[TOPIC]).unwrap();
     let partitions = metadata.topics[0].partitions.iter().map(|partition| {
         let index = partition.partition_index;
-        let dir = cluster.node(BROKER).folder().join(&places[&index]);
+        let dir = cluster.node(BROKER).dir().join(&places[&index]);
         let dirs = partition.replica_nodes.iter().map(|node| match *node {
             BROKER => format!("{:?}", dir.display().to_string()),
             _ => "\"any\"".to_owned(),
@@ -59,11 +59,11 @@ fn replicas_move_between_directories_throttled_and_over_a_kill() {
         let index = i32::try_from(number).unwrap() % PARTITIONS;
         produce_sized(&bootstraps, index, RECORD_BYTES);
     }
-    let other = |dir: &String| FOLDERS[usize::from(dir == FOLDERS[0])].to_owned();
+    let other = |dir: &String| LOG_DIRS[usize::from(dir == LOG_DIRS[0])].to_owned();
     let targets: BTreeMap<_, _> =
-        places(cluster.node(BROKER)).iter().map(|(index, dir)| (*index, other(dir))).collect();
+        log_dirs(cluster.node(BROKER)).iter().map(|(index, dir)| (*index, other(dir))).collect();
     assert_eq!(targets.len(), PARTITIONS as usize);
-    let file = cluster.node(BROKER).folder().join("plan.json").to_string_lossy().into_owned();
+    let file = cluster.node(BROKER).dir().join("plan.json").to_string_lossy().into_owned();
     std::fs::write(&file, plan(&cluster, &targets)).unwrap();
     let bootstrap = cluster.bootstrap();
     let reassign = |extra: &[&str]| {
@@ -83,9 +83,10 @@ fn replicas_move_between_directories_throttled_and_over_a_kill() {
     assert!(lagging(cluster.node(BROKER)), "{:?}", logs(cluster.node(BROKER)));
 
     reassign(&["--execute", "--additional", "--replica-alter-log-dirs-throttle", "100000000"]);
-    eventually("all replicas in their target directories", PATIENCE, || {
+    eventually("all replicas in their target directories", TIMEOUT, || {
         let all = logs(cluster.node(BROKER));
-        let is_done = places(cluster.node(BROKER)) == targets && !all.iter().any(|(_, log)| log.is_future_key);
+        let is_done =
+            log_dirs(cluster.node(BROKER)) == targets && !all.iter().any(|(_, log)| log.is_future_key);
         is_done.then_some(())
     });
     let verified = reassign(&["--verify"]);
@@ -93,5 +94,5 @@ fn replicas_move_between_directories_throttled_and_over_a_kill() {
     (0..PARTITIONS).for_each(|index| assert!(produce_sized(&bootstraps, index, 1) >= RECORDS));
     cluster.stop(BROKER);
     cluster.restart(BROKER).unwrap();
-    assert_eq!(places(cluster.node(BROKER)), targets);
+    assert_eq!(log_dirs(cluster.node(BROKER)), targets);
 }

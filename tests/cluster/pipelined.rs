@@ -11,7 +11,7 @@ use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Timestamp, frames};
 use milena_tests::{Flavor, Role, TestCluster, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const VERSION: i16 = 9;
 /// Timeouts long enough that a paused broker stays in the ISR.
@@ -19,7 +19,7 @@ const SETTINGS: [(&str, &str); 2] =
     [("broker.session.timeout.ms", "600000"), ("replica.lag.time.max.ms", "600000")];
 /// Two topics with the same leader and different followers.
 const WAITING: (&str, [i32; 2]) = ("waiting", [LEADER, SLOW]);
-const REFUSED: (&str, [i32; 2]) = ("refused", [LEADER, AWAY]);
+const REJECTED: (&str, [i32; 2]) = ("refused", [LEADER, AWAY]);
 const LEADER: i32 = 2;
 const SLOW: i32 = 3;
 const AWAY: i32 = 4;
@@ -35,7 +35,7 @@ fn create(cluster: &TestCluster, (name, broker_ids): (&str, [i32; 2])) {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-    let response = cluster.node(LEADER).ask(7, &request).unwrap();
+    let response = cluster.node(LEADER).send(7, &request).unwrap();
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
@@ -56,7 +56,7 @@ fn send(stream: &mut TcpStream, topic: &str, sequence: i32) {
 }
 
 /// Reads the next response and returns its error and offset.
-fn answer(stream: &mut TcpStream) -> (ErrorCode, i64) {
+fn receive(stream: &mut TcpStream) -> (ErrorCode, i64) {
     let response = frame::read_frame(stream).unwrap();
     let response = frames::decode_response::<ProduceRequest>(response, VERSION).unwrap();
     let partition = &response.responses[0].partition_responses[0];
@@ -67,15 +67,15 @@ fn answer(stream: &mut TcpStream) -> (ErrorCode, i64) {
 fn set_min_isr(cluster: &TestCluster, value: &str, expected: ErrorCode) -> i64 {
     let name = "min.insync.replicas".into();
     let config = AlterableConfig { name, config_operation: 0, value: Some(value.into()) };
-    let (resource_type, resource_name, configs) = (2, REFUSED.0.into(), vec![config]);
+    let (resource_type, resource_name, configs) = (2, REJECTED.0.into(), vec![config]);
     let resource = AlterConfigsResource { resource_type, resource_name, configs };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let altered = cluster.node(LEADER).ask(1, &request).unwrap();
+    let altered = cluster.node(LEADER).send(1, &request).unwrap();
     assert_eq!(altered.responses[0].error_code, 0, "{altered:?}");
     let mut stream = frame::connect(&cluster.node(LEADER).bootstrap()).unwrap();
-    eventually("the new minimum to take effect", PATIENCE, || {
-        send(&mut stream, REFUSED.0, -1);
-        let (error, offset) = answer(&mut stream);
+    eventually("the new minimum to take effect", TIMEOUT, || {
+        send(&mut stream, REJECTED.0, -1);
+        let (error, offset) = receive(&mut stream);
         (error == expected).then_some(offset)
     })
 }
@@ -83,14 +83,14 @@ fn set_min_isr(cluster: &TestCluster, value: &str, expected: ErrorCode) -> i64 {
 /// Otherwise a producer with several requests in flight learns late that the first one was rejected, while the following ones are
 /// accepted without it or are out of order.
 #[test]
-fn a_request_is_refused_only_when_those_before_it_are_answered() {
-    let flavor = Flavor::wanted();
+fn a_request_is_rejected_only_after_earlier_requests_complete() {
+    let flavor = Flavor::from_env();
     let nodes = [Role::Controller, Role::Broker, Role::Broker, Role::Broker].map(|role| (role, flavor));
     let mut cluster = TestCluster::prepare(&nodes, &SETTINGS).unwrap();
     cluster.launch_all().unwrap();
     cluster.await_all();
     create(&cluster, WAITING);
-    create(&cluster, REFUSED);
+    create(&cluster, REJECTED);
     cluster.stop(AWAY);
     set_min_isr(&cluster, "2", ErrorCode::NotEnoughReplicas);
     let slow = cluster.node(SLOW).process().unwrap();
@@ -98,16 +98,16 @@ fn a_request_is_refused_only_when_those_before_it_are_answered() {
     let mut stream = frame::connect(&cluster.node(LEADER).bootstrap()).unwrap();
     send(&mut stream, WAITING.0, 0);
     // The ISR is too small now, but one replica will be enough when this request is processed.
-    send(&mut stream, REFUSED.0, 0);
+    send(&mut stream, REJECTED.0, 0);
     let end = 1 + set_min_isr(&cluster, "1", ErrorCode::None);
-    send(&mut stream, REFUSED.0, 1);
+    send(&mut stream, REJECTED.0, 1);
     slow.signal("CONT");
-    let responses = [(); 3].map(|()| answer(&mut stream));
+    let responses = [(); 3].map(|()| receive(&mut stream));
     assert_eq!(responses, [(ErrorCode::None, 0), (ErrorCode::None, end), (ErrorCode::None, end + 1)]);
     // A request is rejected if the ISR is still too small when it is processed.
     set_min_isr(&cluster, "2", ErrorCode::NotEnoughReplicas);
     send(&mut stream, WAITING.0, 1);
-    (2..4).for_each(|sequence| send(&mut stream, REFUSED.0, sequence));
-    assert_eq!(answer(&mut stream), (ErrorCode::None, 1));
-    assert_eq!([(); 2].map(|()| answer(&mut stream)), [(ErrorCode::NotEnoughReplicas, -1); 2]);
+    (2..4).for_each(|sequence| send(&mut stream, REJECTED.0, sequence));
+    assert_eq!(receive(&mut stream), (ErrorCode::None, 1));
+    assert_eq!([(); 2].map(|()| receive(&mut stream)), [(ErrorCode::NotEnoughReplicas, -1); 2]);
 }

@@ -11,7 +11,7 @@ use milena_protocol::messages::offset_fetch::OffsetFetchRequest;
 use milena_tests::cluster::ReadRecord;
 use milena_tests::{Flavor, Role, TestCluster, eventually, paths, transactional};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const CLUSTER_ID: (&str, &str) = ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
 /// The data is older than the default retention of records and offsets.
@@ -34,11 +34,11 @@ fn open(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
     let settings = [&SETTINGS[..], settings].concat();
     let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], &settings).unwrap();
     let archive = paths::repository().join("tests/released").join(archive);
-    let all = cluster.node(1).folder().parent().unwrap().to_owned();
+    let all = cluster.node(1).dir().parent().unwrap().to_owned();
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).args([&archive, &all]).status();
     assert!(unpacked.unwrap().success(), "{}", archive.display());
     for id in 1..=3 {
-        fs::rename(all.join(format!("d{id}")), cluster.node(id).folder().join("data")).unwrap();
+        fs::rename(all.join(format!("d{id}")), cluster.node(id).dir().join("data")).unwrap();
         cluster.launch_with(id, &[CLUSTER_ID]).unwrap();
     }
     cluster.await_all();
@@ -47,7 +47,7 @@ fn open(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
 
 /// Reads all records of a partition, waiting until it has a leader.
 fn read(cluster: &TestCluster, partition: (&str, i32)) -> Vec<ReadRecord> {
-    eventually(&format!("a leader of {partition:?}"), PATIENCE, || {
+    eventually(&format!("a leader of {partition:?}"), TIMEOUT, || {
         cluster.nodes().iter().find_map(|node| node.read(partition).ok()?.ok())
     })
 }
@@ -89,8 +89,8 @@ fn newest(records: Vec<ReadRecord>) -> Vec<ReadRecord> {
 /// Returns a group's committed offsets for a topic, by partition.
 fn committed(cluster: &TestCluster, group: &str, topic: &str) -> BTreeMap<i32, i64> {
     let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
-    eventually("the coordinator of the group", PATIENCE, || {
-        let responses = cluster.nodes().iter().filter_map(|node| node.ask(7, &request).ok());
+    eventually("the coordinator of the group", TIMEOUT, || {
+        let responses = cluster.nodes().iter().filter_map(|node| node.send(7, &request).ok());
         let response = responses.into_iter().find(|response| response.error_code == 0)?;
         let topics = response.topics.into_iter().filter(|found| *found.name == *topic);
         let partitions = topics.flat_map(|topic| topic.partitions);
@@ -134,7 +134,7 @@ fn check_ledger(cluster: &TestCluster) {
             all.extend(["open".to_owned(), "later".to_owned()]);
             stable.push("later".to_owned());
         }
-        let mut found = eventually("the last stable offset at the log end", PATIENCE, || {
+        let mut found = eventually("the last stable offset at the log end", TIMEOUT, || {
             let records = cluster.read_committed(("_ledger", index)).ok()?;
             let values = records.into_iter().filter_map(|record| record.value);
             let values: Vec<_> = values.map(|value| String::from_utf8_lossy(&value).into_owned()).collect();
@@ -180,9 +180,9 @@ fn data_of_3d21a66_opens_whole() {
 fn data_of_279c010_opens_whole() {
     let cluster = open("279c010.tar.xz", &SETTINGS_279C010);
     // This aborts the open transaction, unless its timeout has done that already.
-    let producer = eventually("the coordinator of `open`", PATIENCE, || {
+    let producer = eventually("the coordinator of `open`", TIMEOUT, || {
         let request = transactional::init("open", 60_000);
-        let mut responses = cluster.nodes().iter().filter_map(|node| node.ask(4, &request).ok());
+        let mut responses = cluster.nodes().iter().filter_map(|node| node.send(4, &request).ok());
         responses.find(|response| response.error_code == 0)
     });
     assert_eq!(producer.producer_id, 3, "the producer id that the archive has for `open`");

@@ -22,7 +22,7 @@ use milena_protocol::messages::{
 use milena_tests::cluster::Node;
 use milena_tests::{TestCluster, eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -35,7 +35,7 @@ pub(crate) fn create(node: &Node, name: &str, partitions: i32, replicas: i16) ->
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-    node.ask(7, &request).unwrap().topics[0].error_code.into()
+    node.send(7, &request).unwrap().topics[0].error_code.into()
 }
 
 fn partitions(node: &Node, name: &str) -> usize {
@@ -47,14 +47,14 @@ fn set(node: &Node, resource_type: i8, name: &str, key: &str, value: &str) -> Er
     let config = AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) };
     let resource = AlterConfigsResource { resource_type, resource_name: name.into(), configs: vec![config] };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    node.ask(1, &request).unwrap().responses[0].error_code.into()
+    node.send(1, &request).unwrap().responses[0].error_code.into()
 }
 
 fn value(node: &Node, resource_type: i8, name: &str, key: &str) -> Option<String> {
     let configuration_keys = Some(vec![key.into()]);
     let resource = DescribeConfigsResource { resource_type, resource_name: name.into(), configuration_keys };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let response = node.ask(4, &request).unwrap();
+    let response = node.send(4, &request).unwrap();
     response.results[0].configs[0].value.as_ref().map(ToString::to_string)
 }
 
@@ -70,7 +70,7 @@ fn every_broker_takes_changes_and_shows_them_at_once() {
         let grown = CreatePartitionsTopic { name: topic.as_str().into(), count: 5, assignments: None };
         let request =
             CreatePartitionsRequest { topics: vec![grown], timeout_ms: 30_000, validate_only: false };
-        assert_eq!(node.ask(3, &request).unwrap().results[0].error_code, 0);
+        assert_eq!(node.send(3, &request).unwrap().results[0].error_code, 0);
         assert_eq!(partitions(node, &topic), 5);
 
         assert_eq!(set(node, TOPIC, &topic, "retention.ms", "12345"), ErrorCode::None);
@@ -83,14 +83,14 @@ fn every_broker_takes_changes_and_shows_them_at_once() {
 
         let gone = DeleteTopicState { name: Some(topic.as_str().into()), ..Default::default() };
         let request = DeleteTopicsRequest { topics: vec![gone], timeout_ms: 30_000, ..Default::default() };
-        assert_eq!(node.ask(6, &request).unwrap().responses[0].error_code, 0);
+        assert_eq!(node.send(6, &request).unwrap().responses[0].error_code, 0);
         let metadata = node.metadata(&[&topic]).unwrap();
         assert_eq!(ErrorCode::from(metadata.topics[0].error_code), ErrorCode::UnknownTopicOrPartition);
     }
 }
 
 #[test]
-fn every_broker_takes_rules_of_access_control_and_shows_them_at_once() {
+fn every_broker_accepts_acl_changes_and_shows_them_at_once() {
     const ANY: i8 = 1;
     let settings = [
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
@@ -125,12 +125,12 @@ fn every_broker_takes_rules_of_access_control_and_shows_them_at_once() {
         permission_type: ANY,
     };
     for node in cluster.nodes() {
-        let created = node.ask(3, &CreateAclsRequest { creations: vec![acl.clone()] }).unwrap();
+        let created = node.send(3, &CreateAclsRequest { creations: vec![acl.clone()] }).unwrap();
         assert_eq!(ErrorCode::from(created.results[0].error_code), ErrorCode::None, "broker {}", node.id());
-        assert_eq!(node.ask(3, &all).unwrap().resources.len(), 1);
-        let deleted = node.ask(3, &DeleteAclsRequest { filters: vec![every.clone()] }).unwrap();
+        assert_eq!(node.send(3, &all).unwrap().resources.len(), 1);
+        let deleted = node.send(3, &DeleteAclsRequest { filters: vec![every.clone()] }).unwrap();
         assert_eq!(deleted.filter_results[0].matching_acls.len(), 1, "{deleted:?}");
-        assert_eq!(node.ask(3, &all).unwrap().resources, []);
+        assert_eq!(node.send(3, &all).unwrap().resources, []);
     }
 }
 
@@ -146,24 +146,24 @@ fn every_broker_creates_topics_by_itself_and_hands_out_producer_ids() {
             allow_auto_topic_creation: true,
             ..Default::default()
         };
-        let metadata = node.ask(12, &request).unwrap();
+        let metadata = node.send(12, &request).unwrap();
         assert_eq!((metadata.topics[0].error_code, metadata.topics[0].partitions.len()), (0, 1));
 
-        let producer = eventually("a producer id", PATIENCE, || {
+        let producer = eventually("a producer id", TIMEOUT, || {
             let request = InitProducerIdRequest {
                 producer_id: -1,
                 producer_epoch: -1,
                 transactional_id: None,
                 ..Default::default()
             };
-            node.ask(4, &request).ok().filter(|response| response.error_code == 0)
+            node.send(4, &request).ok().filter(|response| response.error_code == 0)
         });
         ids.push(producer.producer_id);
 
-        let coordinator = eventually("a coordinator", PATIENCE, || {
+        let coordinator = eventually("a coordinator", TIMEOUT, || {
             let request =
                 FindCoordinatorRequest { coordinator_keys: vec!["readers".into()], ..Default::default() };
-            let response = node.ask(4, &request).ok()?;
+            let response = node.send(4, &request).ok()?;
             response.coordinators.into_iter().find(|found| found.error_code == 0)
         });
         assert!((1..=3).contains(&coordinator.node_id), "{coordinator:?}");
@@ -174,11 +174,11 @@ fn every_broker_creates_topics_by_itself_and_hands_out_producer_ids() {
 }
 
 #[test]
-fn brokers_and_controllers_tell_of_each_other() {
+fn describe_cluster_lists_all_brokers_and_controllers() {
     let cluster = TestCluster::start(3, &[]).unwrap();
     for node in cluster.nodes() {
         let describe_brokers = DescribeClusterRequest { endpoint_type: 1, ..Default::default() };
-        let response = node.ask(1, &describe_brokers).unwrap();
+        let response = node.send(1, &describe_brokers).unwrap();
         let mut listed: Vec<_> =
             response.brokers.iter().map(|one| format!("{}:{}", one.host, one.port)).collect();
         listed.sort_unstable();
@@ -188,7 +188,7 @@ fn brokers_and_controllers_tell_of_each_other() {
         assert!((1..=3).contains(&response.controller_id));
 
         let describe_controllers = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-        eventually("all controllers at each controller listener", PATIENCE, || {
+        eventually("all controllers at each controller listener", TIMEOUT, || {
             let mut stream = frame::connect(&node.controller_address()).ok()?;
             let response = frame::exchange(&mut stream, 1, &describe_controllers).ok()?;
             (response.brokers.len() == 3 && response.controller_id == cluster.controller(&[])).then_some(())
@@ -197,7 +197,7 @@ fn brokers_and_controllers_tell_of_each_other() {
 }
 
 #[test]
-fn a_controller_that_is_not_the_active_one_says_so() {
+fn an_inactive_controller_returns_not_controller() {
     let cluster = TestCluster::start(3, &[]).unwrap();
     let topic =
         CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
@@ -207,7 +207,7 @@ fn a_controller_that_is_not_the_active_one_says_so() {
         let response = frame::exchange(&mut stream, 7, &request).unwrap();
         ErrorCode::from(response.topics[0].error_code)
     };
-    let responses = eventually("a controller that stays the active one", PATIENCE, || {
+    let responses = eventually("a controller that stays the active one", TIMEOUT, || {
         let active = cluster.controller(&[]);
         let others = cluster.nodes().iter().filter(|node| node.id() != active);
         let responses: Vec<_> = others.map(create_on).collect();
@@ -217,7 +217,7 @@ fn a_controller_that_is_not_the_active_one_says_so() {
 }
 
 #[test]
-fn a_broker_that_says_that_nothing_moves_shows_where_everything_went() {
+fn metadata_is_current_once_no_reassignment_is_listed() {
     const PARTITIONS: i32 = 10;
     let cluster = TestCluster::start(3, &[]).unwrap();
     let active = cluster.controller(&[]);
@@ -233,7 +233,7 @@ fn a_broker_that_says_that_nothing_moves_shows_where_everything_went() {
         let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
         assert_eq!(frame::exchange(&mut stream, 0, &request).unwrap().error_code, 0);
         let moving = ListPartitionReassignmentsRequest { timeout_ms: 30_000, topics: None };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         // Poll without sleeping, because the response may be ahead of the metadata for less than a millisecond.
         while !frame::exchange(&mut stream, 0, &moving).unwrap().topics.is_empty() {
             assert!(Instant::now() < deadline, "the reassignment of round {round} does not finish");

@@ -9,21 +9,21 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use milena_client::admin::NewTopic;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, Security};
-use milena_tests::ca::{Authority, Format};
+use milena_tests::ca::{Format, TestCa};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, Role, TestCluster, eventually};
 use tempfile::TempDir;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "secured";
 /// Default number of key and CA rotations. `MILENA_ROTATIONS` overrides it.
 const ROTATIONS: usize = 2;
 /// The log line that a node writes for each listener after its keys or trusted certificates change.
-const TAKEN_OVER: &str = "new connections use the changed keys and certificates";
+const RELOAD_LOG_LINE: &str = "new connections use the changed keys and certificates";
 
 /// Three nodes that use TLS on all listeners except the one for the test's own requests.
-struct Secured {
+struct TlsCluster {
     cluster: TestCluster,
     addresses: Vec<String>,
     keys: TempDir,
@@ -31,8 +31,8 @@ struct Secured {
     tls: Tls,
 }
 
-impl Secured {
-    fn start(ca: &Authority) -> Self {
+impl TlsCluster {
+    fn start(ca: &TestCa) -> Self {
         let keys = TempDir::new().unwrap();
         let at = |name: &str| keys.path().join(name).to_string_lossy().into_owned();
         trust(keys.path(), &[ca]);
@@ -65,7 +65,7 @@ impl Secured {
         renew(ca, keys.path(), "client");
         cluster.launch_all().unwrap();
         cluster.await_all();
-        let tls = Tls::new(&of_clients(keys.path())).unwrap();
+        let tls = Tls::new(&client_tls_settings(keys.path())).unwrap();
         Self { cluster, addresses, keys, tls }
     }
 
@@ -77,18 +77,19 @@ impl Secured {
 
     /// Runs `act` to change files, and waits until every node has reloaded them for both of its TLS listeners.
     fn change(&self, act: impl FnOnce(&Path)) {
-        let reloads =
-            |id: i32| self.cluster.node(id).lines().iter().filter(|line| line.contains(TAKEN_OVER)).count();
+        let reloads = |id: i32| {
+            self.cluster.node(id).lines().iter().filter(|line| line.contains(RELOAD_LOG_LINE)).count()
+        };
         let before: Vec<_> = (1..=3).map(reloads).collect();
         act(self.keys.path());
-        eventually("nodes that use the changed files", PATIENCE, || {
+        eventually("nodes that use the changed files", TIMEOUT, || {
             (1..=3).zip(&before).all(|(id, before)| reloads(id) >= before + 2).then_some(())
         });
-        self.tls.replace(&of_clients(self.keys.path())).unwrap();
+        self.tls.replace(&client_tls_settings(self.keys.path())).unwrap();
     }
 }
 
-fn of_clients(dir: &Path) -> TlsSettings {
+fn client_tls_settings(dir: &Path) -> TlsSettings {
     let path = |name: &str| Some(dir.join(name).to_string_lossy().into_owned());
     let location = |key: &str| match key {
         "ssl.keystore.location" => path("client"),
@@ -99,14 +100,13 @@ fn of_clients(dir: &Path) -> TlsSettings {
 }
 
 /// Replaces the shared trust store with the certificates of these CAs.
-fn trust(dir: &Path, cas: &[&Authority]) {
-    let certificates: Vec<&str> =
-        cas.iter().map(|ca| ca.certificate.as_str()).collect();
+fn trust(dir: &Path, cas: &[&TestCa]) {
+    let certificates: Vec<&str> = cas.iter().map(|ca| ca.certificate.as_str()).collect();
     fs::write(dir.join("trust.next"), certificates.concat()).unwrap();
     fs::rename(dir.join("trust.next"), dir.join("trust")).unwrap();
 }
 
-fn renew(ca: &Authority, dir: &Path, name: &str) {
+fn renew(ca: &TestCa, dir: &Path, name: &str) {
     let issued = ca.issue(name, &["localhost", "127.0.0.1"]).unwrap();
     issued.key_store(dir, name, Format::Pem).unwrap();
 }
@@ -116,10 +116,10 @@ fn record(number: usize) -> ProducerRecord {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_and_authorities_change_under_load_without_a_failed_send() {
+async fn keys_and_cas_change_under_load_without_a_failed_send() {
     let rotations = std::env::var("MILENA_ROTATIONS").ok().and_then(|count| count.parse().ok());
-    let mut ca = Authority::new("first").unwrap();
-    let fixture = Secured::start(&ca);
+    let mut ca = TestCa::new("first").unwrap();
+    let fixture = TlsCluster::start(&ca);
     let topic = NewTopic {
         name: TOPIC.to_owned(),
         partitions: Some(3),
@@ -139,7 +139,7 @@ async fn keys_and_authorities_change_under_load_without_a_failed_send() {
         }
     });
     for rotation in 0..rotations.unwrap_or(ROTATIONS) {
-        let next = Authority::new(&format!("authority {rotation}")).unwrap();
+        let next = TestCa::new(&format!("authority {rotation}")).unwrap();
         tokio::task::block_in_place(|| {
             fixture.change(|dir| trust(dir, &[&ca, &next]));
             fixture.change(|dir| {
@@ -158,12 +158,12 @@ async fn keys_and_authorities_change_under_load_without_a_failed_send() {
 }
 
 #[test]
-fn a_node_that_the_others_would_refuse_does_not_start() {
-    let (ours, others) = (Authority::new("ours").unwrap(), Authority::new("others").unwrap());
-    let mut fixture = Secured::start(&ours);
+fn a_node_with_an_untrusted_certificate_does_not_start() {
+    let (ours, others) = (TestCa::new("ours").unwrap(), TestCa::new("others").unwrap());
+    let mut fixture = TlsCluster::start(&ours);
     renew(&others, fixture.keys.path(), "node-3");
     fixture.cluster.launch(3).unwrap();
-    eventually("the node to exit", PATIENCE, || fixture.cluster.has_ended(3).then_some(()));
+    eventually("the node to exit", TIMEOUT, || fixture.cluster.has_ended(3).then_some(()));
     let output = fixture.cluster.node(3).lines().join("\n");
     assert!(output.contains("other nodes would not trust the certificate of this one"), "{output}");
 }

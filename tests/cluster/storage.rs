@@ -13,7 +13,7 @@ use milena_protocol::messages::create_topics::{
 };
 use milena_tests::{Flavor, Role, SmallDisk, TestCluster, eventually};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const TOPIC: &str = "orders";
 const PARTITION: (&str, i32) = (TOPIC, 0);
@@ -44,13 +44,13 @@ fn create_topic(cluster: &TestCluster, min_isr: &'static str) {
         configs: vec![config(("min.insync.replicas", min_isr)), config(("retention.ms", "-1"))],
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-    let response = cluster.node(1).ask(7, &request).unwrap();
+    let response = cluster.node(1).send(7, &request).unwrap();
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
 /// Returns the path of a file or directory in the log directory of broker 2.
 fn path(cluster: &TestCluster, name: &str) -> PathBuf {
-    cluster.node(2).folder().join("data").join(name)
+    cluster.node(2).dir().join("data").join(name)
 }
 
 /// Returns the leader and the sorted ISR.
@@ -61,11 +61,11 @@ fn state(cluster: &TestCluster) -> Option<(i32, Vec<i32>)> {
 }
 
 fn await_leader(cluster: &TestCluster, leader: i32) {
-    eventually(&format!("leader {leader}"), PATIENCE, || (state(cluster)?.0 == leader).then_some(()));
+    eventually(&format!("leader {leader}"), TIMEOUT, || (state(cluster)?.0 == leader).then_some(()));
 }
 
 fn await_isr(cluster: &TestCluster, isr: &[i32]) {
-    eventually(&format!("ISR {isr:?}"), PATIENCE, || (state(cluster)?.1 == isr).then_some(()));
+    eventually(&format!("ISR {isr:?}"), TIMEOUT, || (state(cluster)?.1 == isr).then_some(()));
 }
 
 /// Waits until the metrics of broker 2 name the partition with `reason`, or name no partition.
@@ -76,7 +76,7 @@ fn await_metric(cluster: &TestCluster, reason: Option<&str>) {
         }
         None => "milena_unavailable_replicas 0".to_owned(),
     };
-    eventually(&expected, PATIENCE, || {
+    eventually(&expected, TIMEOUT, || {
         let (_, page) = cluster.node(2).page("/metrics").ok()?;
         page.lines().any(|line| line == expected).then_some(())
     });
@@ -97,7 +97,7 @@ fn assert_recovered(cluster: &TestCluster, mut values: Vec<String>) {
     let last = "after the recovery".to_owned();
     cluster.append(PARTITION, std::slice::from_ref(&last));
     values.push(last);
-    let records = eventually("a read", PATIENCE, || cluster.leader(PARTITION)?.read(PARTITION).ok()?.ok());
+    let records = eventually("a read", TIMEOUT, || cluster.leader(PARTITION)?.read(PARTITION).ok()?.ok());
     let read: Vec<_> = records.into_iter().map(|record| record.value.unwrap()).collect();
     assert_eq!(read, values);
     for id in [2, 3] {
@@ -135,7 +135,7 @@ fn last_leader_that_cannot_open_its_log_gives_up_leadership_and_returns() {
     await_leader(&cluster, NO_LEADER);
     // A link to itself cannot be opened, even by root, and one rename repairs it while the broker retries.
     let (file, original) =
-        (path(&cluster, "orders-0/partition.metadata"), cluster.node(2).folder().join("original"));
+        (path(&cluster, "orders-0/partition.metadata"), cluster.node(2).dir().join("original"));
     fs::rename(&file, &original).unwrap();
     symlink(&file, &file).unwrap();
     cluster.restart(2).unwrap();
@@ -155,7 +155,7 @@ fn last_leader_that_cannot_open_its_log_gives_up_leadership_and_returns() {
 #[test]
 fn leader_on_a_full_disk_gives_up_leadership_and_returns() {
     let mut cluster = prepare();
-    let mount_point = cluster.node(2).folder().join("disk");
+    let mount_point = cluster.node(2).dir().join("disk");
     fs::create_dir(&mount_point).unwrap();
     let disk = SmallDisk::mount(&mount_point, 16 << 20);
     let settings = [("log.dirs", "{directory}/disk/data"), ("metadata.log.dir", "{directory}/metadata")];
@@ -184,7 +184,7 @@ fn replica_that_lost_committed_records_does_not_truncate_the_intact_one() {
     create_topic(&cluster, "2");
     let values = append_records(&cluster);
     let expected = format!("{TOPIC} 0 {}", values.len());
-    eventually("the high watermark in the checkpoint file", PATIENCE, || {
+    eventually("the high watermark in the checkpoint file", TIMEOUT, || {
         let checkpoint = fs::read_to_string(path(&cluster, "replication-offset-checkpoint")).ok()?;
         checkpoint.lines().any(|line| line == expected).then_some(())
     });

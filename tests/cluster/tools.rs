@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use milena_tests::{Node, Process, TestCluster, eventually, java};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::dirs::{PARTITIONS, TOPIC, create, produce};
 
 /// Returns the newest metadata snapshot of a node.
 fn snapshot(node: &Node) -> Option<PathBuf> {
-    let dir = node.folder().join("data/__cluster_metadata-0");
+    let dir = node.dir().join("data/__cluster_metadata-0");
     let files = std::fs::read_dir(dir).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
     let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "checkpoint");
     files.filter(is_snapshot).max()
@@ -42,11 +42,11 @@ fn kafkas_tools_read_replicas_and_metadata() {
     verify_replicas(&cluster.bootstrap());
 
     let node = cluster.node(1);
-    let ids: Vec<_> = ["data", "b"].map(|name| directory_id(&node.folder().join(name))).into();
+    let ids: Vec<_> = ["data", "b"].map(|name| directory_id(&node.dir().join(name))).into();
     // Kafka's shell can run its command before it has published the snapshot that it read, and then finds no file. Each command
     // is therefore retried separately.
     let await_output = |command: &str, path: &str, is_right: &dyn Fn(&str) -> bool| {
-        eventually(&format!("the shell's output for {command} {path}"), PATIENCE, || {
+        eventually(&format!("the shell's output for {command} {path}"), TIMEOUT, || {
             is_right(&shell(&snapshot(node)?, &[command, path])).then_some(())
         });
     };
@@ -65,7 +65,7 @@ fn verify_replicas(bootstrap: &str) {
     command.args(["--report-interval-ms", "1000"]);
     let mut tool = Process::start(command).unwrap();
     let verified = format!("max lag is 0 for partition {TOPIC}");
-    let line = tool.line_with(&verified, PATIENCE);
+    let line = tool.line_with(&verified, TIMEOUT);
     assert!(line.contains(&format!("among {PARTITIONS} partitions")), "{line}");
     let lines = tool.lines();
     assert!(!lines.iter().any(|line| line.contains("unmatched checksum")), "{lines:?}");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_tests::{Flavor, Role, TestCluster, eventually, java};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 const TOOL: &str = "org.apache.kafka.tools.MetadataQuorumCommand";
 
@@ -21,7 +21,7 @@ fn replicas(cluster: &TestCluster, broker: i32) -> Option<(BTreeSet<i32>, BTreeS
 }
 
 fn await_voters(cluster: &TestCluster, broker: i32, voters: &[i32]) {
-    eventually(&format!("voters {voters:?}"), PATIENCE, || {
+    eventually(&format!("voters {voters:?}"), TIMEOUT, || {
         let (found, _) = replicas(cluster, broker)?;
         found.iter().eq(voters).then_some(())
     });
@@ -29,7 +29,7 @@ fn await_voters(cluster: &TestCluster, broker: i32, voters: &[i32]) {
 
 /// Adds the node `id`, whose directory and listeners the tool reads from its properties.
 fn add(cluster: &TestCluster, id: i32) {
-    let properties = cluster.node(id).folder().join("server.properties");
+    let properties = cluster.node(id).dir().join("server.properties");
     let properties = properties.to_string_lossy();
     let bootstrap = cluster.node(1).bootstrap();
     let arguments = ["--bootstrap-server", &bootstrap, "--command-config", &properties, "add-controller"];
@@ -45,7 +45,7 @@ fn change(
     done: &str,
     is_expected: impl Fn(&BTreeSet<i32>) -> bool,
 ) {
-    eventually(done, PATIENCE, || match java::tool(TOOL, arguments) {
+    eventually(done, TIMEOUT, || match java::tool(TOOL, arguments) {
         Ok(output) => {
             assert!(output.contains(done), "{output}");
             Some(())
@@ -58,7 +58,7 @@ fn change(
 }
 
 fn directory_id(cluster: &TestCluster, id: i32) -> String {
-    let meta = cluster.node(id).folder().join("data").join("meta.properties");
+    let meta = cluster.node(id).dir().join("data").join("meta.properties");
     let meta = std::fs::read_to_string(meta).unwrap();
     meta.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap().to_owned()
 }
@@ -76,11 +76,11 @@ fn remove_directory(cluster: &TestCluster, (id, directory): (i32, &str), broker:
 }
 
 #[test]
-fn one_voter_becomes_three_and_the_first_one_may_go() {
+fn one_voter_becomes_three_and_the_first_one_is_removed() {
     let mut cluster = TestCluster::prepare_growing(1, &[Role::Combined; 3], &[]).unwrap();
     cluster.launch_all().unwrap();
     cluster.await_all();
-    let (voters, observers) = eventually("the quorum", PATIENCE, || replicas(&cluster, 2));
+    let (voters, observers) = eventually("the quorum", TIMEOUT, || replicas(&cluster, 2));
     assert_eq!((voters, observers), (BTreeSet::from([1]), BTreeSet::from([2, 3])));
     add(&cluster, 2);
     add(&cluster, 3);
@@ -96,13 +96,13 @@ fn one_voter_becomes_three_and_the_first_one_may_go() {
 }
 
 #[test]
-fn a_voter_that_lost_its_directory_is_another_one_until_it_is_added() {
+fn a_voter_that_lost_its_directory_is_an_observer_until_it_is_added() {
     let mut cluster = TestCluster::prepare_growing(3, &[Role::Combined; 3], &[]).unwrap();
     cluster.launch_all().unwrap();
     cluster.await_all();
     await_voters(&cluster, 2, &[1, 2, 3]);
     cluster.kill(1);
-    let (former, dir) = (directory_id(&cluster, 1), cluster.node(1).folder().to_owned());
+    let (former, dir) = (directory_id(&cluster, 1), cluster.node(1).dir().to_owned());
     std::fs::remove_dir_all(dir.join("data")).unwrap();
     let properties = std::fs::read_to_string(dir.join("server.properties")).unwrap();
     let properties: Vec<_> =
@@ -110,7 +110,7 @@ fn a_voter_that_lost_its_directory_is_another_one_until_it_is_added() {
     std::fs::write(dir.join("server.properties"), properties.join("\n")).unwrap();
     cluster.restart(1).unwrap();
     let both = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1]));
-    eventually("node 1 as an observer", PATIENCE, || replicas(&cluster, 2).filter(|found| *found == both));
+    eventually("node 1 as an observer", TIMEOUT, || replicas(&cluster, 2).filter(|found| *found == both));
     remove_directory(&cluster, (1, &former), 2);
     add(&cluster, 1);
     await_voters(&cluster, 2, &[1, 2, 3]);
@@ -153,7 +153,7 @@ fn raise_kraft_version(leading: Flavor) {
     }
     assert_eq!(cluster.node(cluster.controller(&[])).flavor(), leading);
     // The voters send their details to the leader only after a while.
-    eventually("kraft.version 1", PATIENCE, || {
+    eventually("kraft.version 1", TIMEOUT, || {
         features(&["upgrade", "--feature", "kraft.version=1"])
             .ok()
             .filter(|output| output.contains("was upgraded"))
@@ -163,7 +163,7 @@ fn raise_kraft_version(leading: Flavor) {
         level.is_some_and(|line| line.contains("FinalizedVersionLevel: 1"))
     };
     for node in cluster.nodes() {
-        eventually("the level at every broker", PATIENCE, || {
+        eventually("the level at every broker", TIMEOUT, || {
             let to = ["--bootstrap-server", &node.bootstrap(), "describe"];
             java::tool("org.apache.kafka.tools.FeatureCommand", &to).ok().filter(|output| is_raised(output))
         });

@@ -8,7 +8,7 @@ use milena_protocol::{PartitionIndex, Timestamp};
 use milena_tests::ports::free_port;
 use milena_tests::{Process, paths};
 
-use crate::fixture::{Stage, record};
+use crate::fixture::{Fixture, record};
 
 /// Untrusted input that every page must display as plain text.
 const MARKUP: &str =
@@ -16,7 +16,7 @@ const MARKUP: &str =
 /// 2026-05-04 09:00 UTC.
 const MORNING_MS: i64 = 1_777_885_200_000;
 
-async fn fill(fixture: &Stage) {
+async fn fill(fixture: &Fixture) {
     for (topic, partitions) in [("orders", 2), ("encoded", 1), ("hostile", 1), ("payments", 1)] {
         fixture.topic(topic, partitions, 1).await;
     }
@@ -48,10 +48,10 @@ async fn fill(fixture: &Stage) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn people_find_their_way_in_a_browser() {
+async fn user_journeys_work_in_a_browser() {
     let registry_port = free_port().unwrap().to_string();
     let registry = format!("http://key:se%2Fcret@127.0.0.1:{registry_port}/api/");
-    let fixture = Stage::closed("SASL_PLAINTEXT", &[], &[("MILENA_CONSOLE_SCHEMA_REGISTRY", &registry)]);
+    let fixture = Fixture::secured("SASL_PLAINTEXT", &[], &[("MILENA_CONSOLE_SCHEMA_REGISTRY", &registry)]);
     fill(&fixture).await;
     let mut member = Command::new("kcat");
     member.args([
@@ -64,9 +64,9 @@ async fn people_find_their_way_in_a_browser() {
         "encoded",
     ]);
     let _member = Process::start(member).unwrap();
-    let root = fixture.visitor.logged_in("root:secret");
-    root.data_with("group?id=dashboards", |page| page["state"] == "Stable");
-    root.data_with("groups", |page| page["count"] == 3);
+    let root = fixture.console.logged_in("root:secret");
+    root.wait_for_data("group?id=dashboards", |page| page["state"] == "Stable");
+    root.wait_for_data("groups", |page| page["count"] == 3);
 
     let mut journeys = Command::new("node");
     journeys.arg(paths::repository().join("tests/console/journeys.mjs"));

@@ -4,33 +4,33 @@ use milena_protocol::records::Compression;
 use milena_protocol::{NodeId, PartitionIndex};
 use serde_json::json;
 
-use crate::fixture::{Stage, WRITES, column, record};
+use crate::fixture::{Fixture, WRITES, column, record};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn figures_moves_and_failures_of_other_brokers_are_shown() {
-    let mut fixture = Stage::open(3, &[WRITES]);
+async fn statistics_reassignments_and_failures_of_other_brokers_are_shown() {
+    let mut fixture = Fixture::open(3, &[WRITES]);
     for (topic, replicas) in [("away", 1), ("orders", 3), ("moving", 1)] {
         fixture.topic(topic, 1, replicas).await;
     }
-    let (admin, console) = (fixture.admin.clone(), &fixture.visitor);
+    let (admin, console) = (fixture.admin.clone(), &fixture.console);
     let move_to = async |topic: &str, broker| {
         let assignments = [((topic.to_owned(), PartitionIndex(0)), vec![NodeId(broker)])].into();
         assert!(admin.alter_reassignments(&assignments).await.unwrap().values().all(Result::is_ok));
     };
     move_to("away", 3).await;
     move_to("moving", 2).await;
-    console.data_with("moves", |page| page["count"] == 0);
+    console.wait_for_data("moves", |page| page["count"] == 0);
     fixture.write(Compression::None, (0..100).map(|_| record("away", "k", "x".repeat(100)))).await;
     for (group, offset) in [("a", 90), ("b", 10), ("c", 50)] {
         fixture.commit(group, "away", offset).await;
     }
     console.change("configuration", &json!({"topic": "orders", "key": "min.insync.replicas", "value": 3}));
-    console.data_with("groups?sort=lag", |page| column(&page["groups"], "/lag") == [90, 50, 10]);
+    console.wait_for_data("groups?sort=lag", |page| column(&page["groups"], "/lag") == [90, 50, 10]);
     let largest = &console.data("topics?sort=size")["topics"][0];
     assert!(largest["name"] == "away" && largest["size_bytes"].as_u64() > Some(10_000), "{largest}");
     assert_eq!(console.data("group?id=b")["charts"][0]["points"][0][1], 90.0);
     assert_eq!(column(&console.data("")["quorum"], "/id").len(), 3);
-    console.data_with("topics?sort=rate", |page| {
+    console.wait_for_data("topics?sort=rate", |page| {
         console.change("produce", &json!({"topic": "orders"}));
         page["topics"][0]["name"] == "orders" && page["topics"][0]["records_per_second"].as_f64() > Some(0.0)
     });
@@ -44,15 +44,15 @@ async fn figures_moves_and_failures_of_other_brokers_are_shown() {
         "Broker 3 is down",
         "Broker 3 is out of sync",
     ];
-    console.data_with("", |page| expected.iter().all(|text| page["problems"].to_string().contains(text)));
+    console.wait_for_data("", |page| expected.iter().all(|text| page["problems"].to_string().contains(text)));
     assert_eq!(console.data("records?topic=away")["offline_partitions"], json!([0]));
     assert_eq!(console.get("export?topic=away").status, 503);
     move_to("moving", 3).await;
-    console.data_with("moves", |page| {
+    console.wait_for_data("moves", |page| {
         page["moves"][0]["adding"] == json!([3]) && page["moves"][0]["removing"] == json!([2])
     });
 
     fixture.cluster.kill(2);
-    console.data_with("", |page| page["problems"][0]["what"] == "No active controller answers.");
+    console.wait_for_data("", |page| page["problems"][0]["what"] == "No active controller answers.");
     assert_eq!(console.data("topics?search=ORD")["count"], 1);
 }

@@ -9,29 +9,29 @@ use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, p
 use milena_protocol::records::Compression;
 use milena_protocol::{Bytes, PartitionIndex, ProducerEpoch, ProducerId};
 use milena_tests::cluster::{Role, TestCluster};
-use milena_tests::http::{self, Answer};
+use milena_tests::http::{self, HttpResponse};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, eventually, transactional};
 use serde_json::Value;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 pub(crate) const WRITES: (&str, &str) = ("MILENA_CONSOLE_WRITES", "true");
 
-pub(crate) struct Stage {
+pub(crate) struct Fixture {
     pub(crate) cluster: TestCluster,
     /// An admin client with super user permissions.
     pub(crate) admin: Arc<Admin>,
     /// A console client without credentials.
-    pub(crate) visitor: Visitor,
+    pub(crate) console: ConsoleClient,
 }
 
-pub(crate) struct Visitor {
+pub(crate) struct ConsoleClient {
     pub(crate) address: String,
     headers: String,
 }
 
-impl Stage {
+impl Fixture {
     /// Starts brokers without authentication.
     pub(crate) fn open(brokers: usize, variables: &[(&str, &str)]) -> Self {
         Self::launch(prepare(brokers), variables)
@@ -46,7 +46,7 @@ impl Stage {
 
     /// Starts one broker that enforces ACLs, with a SASL listener for the user `alice` and the super user `root`. Both have the
     /// password `secret`.
-    pub(crate) fn closed(protocol: &str, settings: &[(&str, &str)], variables: &[(&str, &str)]) -> Self {
+    pub(crate) fn secured(protocol: &str, settings: &[(&str, &str)], variables: &[(&str, &str)]) -> Self {
         let mut cluster = prepare(1);
         let advertised =
             format!("PLAINTEXT://{},LOGIN://localhost:{}", cluster.bootstrap(), free_port().unwrap());
@@ -70,11 +70,11 @@ impl Stage {
         cluster.launch_with(1, &[&[("MILENA_CONSOLE_LISTEN", &*address)], variables].concat()).unwrap();
         (2..).take(cluster.nodes().len() - 1).for_each(|id| cluster.launch(id).unwrap());
         cluster.await_all();
-        eventually("a log line about the console", PATIENCE, || {
+        eventually("a log line about the console", TIMEOUT, || {
             cluster.node(1).lines().into_iter().find(|line| line.contains(" console"))
         });
         let admin = Arc::new(Admin::new([cluster.node(1).bootstrap()], Options::default()));
-        Self { cluster, admin, visitor: Visitor { address, headers: String::new() } }
+        Self { cluster, admin, console: ConsoleClient { address, headers: String::new() } }
     }
 
     pub(crate) async fn topic(&self, name: &str, partitions: i32, replicas: i16) {
@@ -116,7 +116,7 @@ impl Stage {
                 .into_values()
                 .try_for_each(|done| done)?)
         };
-        patiently(PATIENCE, commit).await.unwrap();
+        patiently(TIMEOUT, commit).await.unwrap();
     }
 
     /// Leaves a transaction open in partition 0.
@@ -127,13 +127,13 @@ impl Stage {
             key_type: 1,
             ..Default::default()
         };
-        let init_response = eventually("a producer id", PATIENCE, || {
-            node.ask(3, &find).unwrap();
-            Some(node.ask(5, &transactional::init(id, 900_000)).unwrap())
+        let init_response = eventually("a producer id", TIMEOUT, || {
+            node.send(3, &find).unwrap();
+            Some(node.send(5, &transactional::init(id, 900_000)).unwrap())
                 .filter(|response| response.error_code == 0)
         });
         let producer = (ProducerId(init_response.producer_id), ProducerEpoch(init_response.producer_epoch));
-        let written = node.ask(12, &transactional::produce(id, topic, producer, 0)).unwrap();
+        let written = node.send(12, &transactional::produce(id, topic, producer, 0)).unwrap();
         assert_eq!(written.responses[0].partition_responses[0].error_code, 0);
         producer
     }
@@ -152,7 +152,7 @@ fn prepare(brokers: usize) -> TestCluster {
     TestCluster::prepare(&vec![(Role::Combined, Flavor::Milena); brokers], &settings).unwrap()
 }
 
-impl Visitor {
+impl ConsoleClient {
     /// Returns a copy of this client that sends one more header.
     pub(crate) fn with(&self, header: &str) -> Self {
         Self { address: self.address.clone(), headers: format!("{header}\r\n{}", self.headers) }
@@ -163,16 +163,16 @@ impl Visitor {
         self.with(&format!("Authorization: Basic {}", BASE64_STANDARD.encode(credentials)))
     }
 
-    pub(crate) fn ask(&self, call: &str, body: impl AsRef<[u8]>) -> Answer {
-        http::ask(&self.address, call, &self.headers, body.as_ref()).unwrap()
+    pub(crate) fn request(&self, call: &str, body: impl AsRef<[u8]>) -> HttpResponse {
+        http::send_request(&self.address, call, &self.headers, body.as_ref()).unwrap()
     }
 
-    pub(crate) fn get(&self, path: &str) -> Answer {
-        self.with("Accept: application/json").ask(&format!("GET /{path}"), "")
+    pub(crate) fn get(&self, path: &str) -> HttpResponse {
+        self.with("Accept: application/json").request(&format!("GET /{path}"), "")
     }
 
-    pub(crate) fn post(&self, path: &str, fields: &Value) -> Answer {
-        self.with("Content-Type: application/json").ask(&format!("POST /{path}"), fields.to_string())
+    pub(crate) fn post(&self, path: &str, fields: &Value) -> HttpResponse {
+        self.with("Content-Type: application/json").request(&format!("POST /{path}"), fields.to_string())
     }
 
     pub(crate) fn data(&self, path: &str) -> Value {
@@ -185,15 +185,15 @@ impl Visitor {
     }
 
     /// Polls the page until `holds` is true, because statistics are collected in the background.
-    pub(crate) fn data_with(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let found = milena_tests::within(PATIENCE * 3, || {
+    pub(crate) fn wait_for_data(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
+        let found = milena_tests::within(TIMEOUT * 3, || {
             serde_json::from_str(&self.get(path).body).ok().filter(&holds)
         });
         found.unwrap_or_else(|| panic!("timed out waiting for {path}; last response: {:?}", self.get(path)))
     }
 }
 
-fn json_of(path: &str, response: &Answer) -> Value {
+fn json_of(path: &str, response: &HttpResponse) -> Value {
     assert_eq!(response.status, 200, "{path}: {response:?}");
     serde_json::from_str(&response.body).unwrap()
 }

@@ -7,11 +7,11 @@ use milena_protocol::records::Compression;
 use milena_protocol::{PartitionIndex, Uuid};
 use serde_json::json;
 
-use crate::fixture::{Stage, WRITES, column, record};
+use crate::fixture::{Fixture, WRITES, column, record};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_on_its_way_to_another_member_is_shown() {
-    let fixture = Stage::open(1, &[]);
+async fn partition_moving_to_another_member_is_shown() {
+    let fixture = Fixture::open(1, &[]);
     fixture.topic("orders", 2, 1).await;
     fixture.commit("readers", "orders", 0).await;
     let join = |member: &str| {
@@ -23,25 +23,27 @@ async fn partition_on_its_way_to_another_member_is_shown() {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        fixture.cluster.node(1).ask(1, &request).unwrap().error_code == 0
+        fixture.cluster.node(1).send(1, &request).unwrap().error_code == 0
     };
     assert!(join("a"));
-    let page =
-        fixture.visitor.data_with("group?id=readers", |page| join("<b>") && page["state"] == "Reconciling");
+    let page = fixture
+        .console
+        .wait_for_data("group?id=readers", |page| join("<b>") && page["state"] == "Reconciling");
     assert_eq!(
         (&page["kind"], column(&page["members"], "/epoch")),
         (&json!("consumer"), vec![json!(3), json!(2)])
     );
     assert_eq!(column(&page["partitions"], "/next_member"), [json!(null), json!("<b>")]);
-    let html =
-        milena_tests::http::ask(&fixture.visitor.address, "GET /group?id=readers", "", b"").unwrap().body;
+    let html = milena_tests::http::send_request(&fixture.console.address, "GET /group?id=readers", "", b"")
+        .unwrap()
+        .body;
     assert!(html.contains("moves to <code>&lt;b&gt;</code>"), "{html}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_a_share_group_are_counted_and_its_start_is_reset() {
     use AcknowledgeType::{Accept, Reject, Release};
-    let fixture = Stage::open(1, &[WRITES]);
+    let fixture = Fixture::open(1, &[WRITES]);
     fixture.topic("jobs", 1, 1).await;
     fixture.write(Compression::None, (0..10).map(|_| record("jobs", "k", "v"))).await;
     fixture
@@ -55,7 +57,7 @@ async fn records_of_a_share_group_are_counted_and_its_start_is_reset() {
         polled = member.poll(8).await.unwrap();
     }
     member.acknowledge(&polled[0], &[Accept, Release, Release, Reject]).await.unwrap();
-    let partition = &fixture.visitor.data("group?id=workers")["partitions"][0];
+    let partition = &fixture.console.data("group?id=workers")["partitions"][0];
     assert_eq!(
         ["committed", "lag", "held", "released", "given_up"].map(|field| partition[field].clone()),
         [1, 8, 4, 2, 1]
@@ -66,6 +68,6 @@ async fn records_of_a_share_group_are_counted_and_its_start_is_reset() {
         "{metrics}"
     );
     member.close().await.unwrap();
-    fixture.visitor.change("reset", &json!({"id": "workers", "offsets": "jobs:0:7"}));
-    fixture.visitor.data_with("groups", |page| column(&page["groups"], "/lag") == [3]);
+    fixture.console.change("reset", &json!({"id": "workers", "offsets": "jobs:0:7"}));
+    fixture.console.wait_for_data("groups", |page| column(&page["groups"], "/lag") == [3]);
 }

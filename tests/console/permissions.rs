@@ -2,12 +2,12 @@
 //! authentication.
 
 use milena_protocol::records::Compression;
-use milena_tests::ca::{Authority, Format};
+use milena_tests::ca::{Format, TestCa};
 use milena_tests::identity::IdentityProvider;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::fixture::{Stage, WRITES, column, record};
+use crate::fixture::{Fixture, WRITES, column, record};
 
 /// Returns every change request, with fields that succeed for a super user.
 fn changes() -> Vec<(&'static str, Value)> {
@@ -32,8 +32,8 @@ fn changes() -> Vec<(&'static str, Value)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_sees_and_changes_only_what_the_rules_allow() {
-    let fixture = Stage::closed("SASL_PLAINTEXT", &[], &[]);
+async fn user_sees_and_changes_only_what_the_acls_allow() {
+    let fixture = Fixture::secured("SASL_PLAINTEXT", &[], &[]);
     for topic in ["orders", "secrets"] {
         fixture.topic(topic, 1, 1).await;
         // The record is so large that pages read it from the local file, so no broker authorizes a fetch.
@@ -42,19 +42,19 @@ async fn a_user_sees_and_changes_only_what_the_rules_allow() {
         fixture.commit("secret-service", topic, 0).await;
     }
     fixture.begin("secret-payer", "secrets");
-    let (root, alice) = (fixture.visitor.logged_in("root:secret"), fixture.visitor.logged_in("alice:secret"));
+    let (root, alice) = (fixture.console.logged_in("root:secret"), fixture.console.logged_in("alice:secret"));
     for (operation, resource, name) in [("read", "topic", "orders"), ("describe", "group", "shop")] {
         root.change(
             "rules",
             &json!({"principal": "User:alice", "operation": operation, "resource": resource, "name": name}),
         );
     }
-    root.data_with("groups", |page| page["count"] == 2);
+    root.wait_for_data("groups", |page| page["count"] == 2);
 
     for page in ["topics", "groups", "group?id=shop", "reset?id=shop", "topic?name=orders", "transactions"] {
         assert!(root.data(page).to_string().contains("secret"), "{page}");
         assert!(!alice.data(page).to_string().contains("secret"), "{page}");
-        assert_eq!(fixture.visitor.get(page).status, 401, "{page}");
+        assert_eq!(fixture.console.get(page).status, 401, "{page}");
     }
     assert_eq!(column(&alice.data("groups")["groups"], "/lag"), [1]);
     assert_eq!((&alice.data("")["topics"], &alice.data("")["charts"]), (&json!(1), &json!([])));
@@ -68,7 +68,7 @@ async fn a_user_sees_and_changes_only_what_the_rules_allow() {
     }
     for (change, fields) in changes() {
         assert_eq!(
-            (fixture.visitor.post(change, &fields).status, alice.post(change, &fields).status),
+            (fixture.console.post(change, &fields).status, alice.post(change, &fields).status),
             (401, 403),
             "{change}"
         );
@@ -78,25 +78,28 @@ async fn a_user_sees_and_changes_only_what_the_rules_allow() {
 
 #[test]
 fn a_session_ends_with_its_logout_or_its_password() {
-    let fixture = Stage::closed("SASL_PLAINTEXT", &[], &[]);
-    assert_eq!(fixture.visitor.ask("POST /login", "user=alice&password=wrong").status, 401);
+    let fixture = Fixture::secured("SASL_PLAINTEXT", &[], &[]);
+    assert_eq!(fixture.console.request("POST /login", "user=alice&password=wrong").status, 401);
     let [leaving, staying] = [(); 2].map(|()| {
-        let head = fixture.visitor.ask("POST /login", "user=alice&password=secret").head;
-        fixture.visitor.with(&format!(
+        let head = fixture.console.request("POST /login", "user=alice&password=secret").head;
+        fixture.console.with(&format!(
             "Cookie: {}",
             head.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap()
         ))
     });
-    leaving.ask("POST /logout", "");
+    leaving.request("POST /logout", "");
     assert_eq!((leaving.get("topics").status, staying.get("topics").status), (401, 200));
-    fixture.visitor.logged_in("root:secret").change("users", &json!({"name": "alice", "password": "another"}));
+    fixture
+        .console
+        .logged_in("root:secret")
+        .change("users", &json!({"name": "alice", "password": "another"}));
     assert_eq!(staying.get("topics").status, 401);
 }
 
 #[test]
-fn passwords_and_access_tokens_work_over_tls_and_certificates_open_nothing() {
+fn passwords_and_tokens_work_over_tls_but_client_certificates_do_not() {
     let (dir, provider) = (TempDir::new().unwrap(), IdentityProvider::start().unwrap());
-    let issued = Authority::new("test").unwrap().issue("root", &["localhost"]).unwrap();
+    let issued = TestCa::new("test").unwrap().issue("root", &["localhost"]).unwrap();
     let store = issued.key_store(dir.path(), "broker", Format::Pem).unwrap();
     let keys = [("ssl.keystore.location", store.to_str().unwrap()), ("ssl.keystore.type", "PEM")];
     let url = provider.keys_url();
@@ -105,11 +108,11 @@ fn passwords_and_access_tokens_work_over_tls_and_certificates_open_nothing() {
         ("sasl.oauthbearer.jwks.endpoint.url", &*url),
         ("sasl.oauthbearer.expected.audience", milena_tests::identity::AUDIENCE),
     ];
-    let fixture = Stage::closed("SASL_SSL", &[&keys[..], &tokens].concat(), &[]);
-    assert_eq!(fixture.visitor.logged_in("root:secret").get("configuration").status, 200);
+    let fixture = Fixture::secured("SASL_SSL", &[&keys[..], &tokens].concat(), &[]);
+    assert_eq!(fixture.console.logged_in("root:secret").get("configuration").status, 200);
     let status = |claims: Value| {
         fixture
-            .visitor
+            .console
             .with(&format!("Authorization: Bearer {}", provider.token(&claims).unwrap()))
             .get("configuration")
             .status
@@ -119,7 +122,7 @@ fn passwords_and_access_tokens_work_over_tls_and_certificates_open_nothing() {
         [200, 403, 401]
     );
 
-    let fixture = Stage::closed("SSL", &[&keys[..], &[("ssl.client.auth", "required")]].concat(), &[]);
+    let fixture = Fixture::secured("SSL", &[&keys[..], &[("ssl.client.auth", "required")]].concat(), &[]);
     assert!(
         fixture
             .cluster
@@ -128,14 +131,14 @@ fn passwords_and_access_tokens_work_over_tls_and_certificates_open_nothing() {
             .iter()
             .any(|line| line.contains("no console: this broker asks for certificates"))
     );
-    assert!(std::net::TcpStream::connect(&fixture.visitor.address).is_err());
+    assert!(std::net::TcpStream::connect(&fixture.console.address).is_err());
 }
 
 #[test]
-fn without_logins_the_console_only_reads_unless_it_is_allowed_more() {
-    let fixture = Stage::open(1, &[]);
+fn console_without_authentication_is_read_only_by_default() {
+    let fixture = Fixture::open(1, &[]);
     for (change, fields) in changes() {
-        let response = fixture.visitor.post(change, &fields);
+        let response = fixture.console.post(change, &fields);
         assert!(
             response.status == 403 && response.body.contains("MILENA_CONSOLE_WRITES"),
             "{change}: {response:?}"
@@ -144,12 +147,12 @@ fn without_logins_the_console_only_reads_unless_it_is_allowed_more() {
 }
 
 #[test]
-fn each_guard_stops_a_foreign_request_by_itself() {
-    let fixture = Stage::open(1, &[WRITES, ("MILENA_CONSOLE_HOSTS", "kafka.example")]);
-    let console = &fixture.visitor;
+fn each_guard_alone_stops_a_cross_site_request() {
+    let fixture = Fixture::open(1, &[WRITES, ("MILENA_CONSOLE_HOSTS", "kafka.example")]);
+    let console = &fixture.console;
     assert_eq!(
         ["other", "kafka"]
-            .map(|name| console.with(&format!("Host: {name}.example")).ask("GET /topics", "").status),
+            .map(|name| console.with(&format!("Host: {name}.example")).request("GET /topics", "").status),
         [403, 200]
     );
     for header in [
@@ -168,7 +171,7 @@ fn each_guard_stops_a_foreign_request_by_itself() {
         assert_eq!(
             console
                 .with(&format!("Content-Type: {kind}"))
-                .ask("POST /create-topic", "name=new&token=")
+                .request("POST /create-topic", "name=new&token=")
                 .status,
             403
         );

@@ -6,10 +6,10 @@ use milena_protocol::records::Compression;
 use milena_tests::transactional;
 use serde_json::{Value, json};
 
-use crate::fixture::{Stage, Visitor, WRITES, column, record};
+use crate::fixture::{ConsoleClient, Fixture, WRITES, column, record};
 
 /// Returns the record values on all pages of a search, parsed as numbers.
-fn all_pages(console: &Visitor, search: &str) -> Vec<i64> {
+fn all_pages(console: &ConsoleClient, search: &str) -> Vec<i64> {
     let (mut found, mut at) = (Vec::new(), Value::from(""));
     while let Some(position) = at.as_str() {
         let page = console.data(&format!("records?{search}&at={position}"));
@@ -25,7 +25,7 @@ fn all_pages(console: &Visitor, search: &str) -> Vec<i64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pages_of_a_search_have_every_match_once() {
-    let fixture = Stage::open(3, &[]);
+    let fixture = Fixture::open(3, &[]);
     for (topic, compression, step) in
         [("ordered", Compression::None, 1), ("shuffled", Compression::Zstd, 389)]
     {
@@ -44,7 +44,7 @@ async fn the_pages_of_a_search_have_every_match_once() {
         ("header=third%3Db", matching(|number| number % 3 == 1)),
         ("text=69", matching(|number| number.to_string().contains("69"))),
     ] {
-        let search = |rest: &str| all_pages(&fixture.visitor, &format!("{filter}&{rest}"));
+        let search = |rest: &str| all_pages(&fixture.console, &format!("{filter}&{rest}"));
         assert_eq!(search("topic=ordered&from=oldest"), expected, "{filter}");
         assert!(search("topic=ordered").iter().rev().eq(&expected), "{filter}");
         for mut found in [search("topic=shuffled&from=oldest"), search("topic=shuffled")] {
@@ -52,7 +52,7 @@ async fn the_pages_of_a_search_have_every_match_once() {
             assert_eq!(found, expected, "{filter}");
         }
     }
-    let since = |time: &str| all_pages(&fixture.visitor, &format!("topic=ordered&from=time&start={time}"));
+    let since = |time: &str| all_pages(&fixture.console, &format!("topic=ordered&from=time&start={time}"));
     assert_eq!(
         (since("1970-01-01T00:10"), since("2100-01-01")),
         (matching(|number| *number >= 600), Vec::new())
@@ -61,7 +61,7 @@ async fn the_pages_of_a_search_have_every_match_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_of_60_mb_is_cut_on_pages_and_whole_in_its_download() {
-    let fixture = Stage::open(1, &[]);
+    let fixture = Fixture::open(1, &[]);
     fixture.topic("large", 1, 1).await;
     let value = "0123456789".repeat(6_000_000) + "needle";
     let large = ProducerRecord {
@@ -71,9 +71,9 @@ async fn a_record_of_60_mb_is_cut_on_pages_and_whole_in_its_download() {
     fixture
         .write(Compression::None, [record("large", "before", "1"), large, record("large", "after", "2")])
         .await;
-    let listed = fixture.visitor.data("records?topic=large");
+    let listed = fixture.console.data("records?topic=large");
     assert_eq!(column(&listed["records"], "/value/text"), ["2", &value[..2000], "1"]);
-    let record_page = fixture.visitor.data("record?topic=large&partition=0&offset=1");
+    let record_page = fixture.console.data("record?topic=large&partition=0&offset=1");
     assert_eq!(
         record_page["value"],
         json!({"text": value[..65_536], "format": "text", "size_bytes": value.len(), "is_cut": true})
@@ -83,25 +83,25 @@ async fn a_record_of_60_mb_is_cut_on_pages_and_whole_in_its_download() {
     let sent = metrics.lines().find_map(|line| line.strip_prefix("milena_sent_bytes_total ")).unwrap();
     assert!(sent.parse::<usize>().unwrap() < 1 << 20, "the pages fetched {sent} bytes");
 
-    assert_eq!(column(&fixture.visitor.data("records?topic=large&text=needle")["records"], "/offset"), [1]);
-    assert!(fixture.visitor.get("download?topic=large&partition=0&offset=1").body == value);
+    assert_eq!(column(&fixture.console.data("records?topic=large&text=needle")["records"], "/offset"), [1]);
+    assert!(fixture.console.get("download?topic=large&partition=0&offset=1").body == value);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_imports_to_the_same_bytes_however_it_was_saved() {
-    let fixture = Stage::open(1, &[WRITES]);
+    let fixture = Fixture::open(1, &[WRITES]);
     fixture.topic("source", 2, 1).await;
     let headers = vec![("h".to_owned(), None), ("h".to_owned(), Some(vec![0xff].into()))];
     let empty = ProducerRecord { key: None, value: None, headers, ..record("source", "", "") };
     let all_bytes = record("source", "", (0..=255).collect::<Vec<u8>>());
     fixture.write(Compression::Lz4, [record("source", "größe", "line\r\n\"two\""), all_bytes, empty]).await;
-    let file = fixture.visitor.get("export?topic=source").body;
+    let file = fixture.console.get("export?topic=source").body;
     assert!(
         file.lines().count() == 3 && file.contains(r#""key":"größe","value":"line\r\n\"two\"""#),
         "{file}"
     );
 
-    let form = fixture.visitor.ask("GET /produce?topic=source", "").body;
+    let form = fixture.console.request("GET /produce?topic=source", "").body;
     let token = &form.split("name=\"token\" value=\"").nth(1).unwrap()[..64];
     let windows_text = format!("\u{feff}{}\r\n", file.replace('\n', " \r\n"));
     let wide: Vec<u8> = windows_text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -111,60 +111,60 @@ async fn an_export_imports_to_the_same_bytes_however_it_was_saved() {
         fixture.topic(topic, 2, 1).await;
         let body = [b"--x\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n", saved, b"\r\n--x--\r\n"]
             .concat();
-        let uploader = fixture.visitor.with("Content-Type: multipart/form-data; boundary=x");
-        let response = uploader.ask(&format!("POST /import?topic={topic}&keep=on&token={token}"), body);
+        let uploader = fixture.console.with("Content-Type: multipart/form-data; boundary=x");
+        let response = uploader.request(&format!("POST /import?topic={topic}&keep=on&token={token}"), body);
         assert_eq!(response.status, 303, "{response:?}");
-        assert_eq!(fixture.visitor.get(&format!("export?topic={topic}")).body, file, "{topic}");
+        assert_eq!(fixture.console.get(&format!("export?topic={topic}")).body, file, "{topic}");
     }
     for bad in ["{\"value\":", "{\"value_base64\":\"!\"}", "{\"partition\":2}"] {
         let response = fixture
-            .visitor
+            .console
             .post("import", &json!({"topic": "source", "keep": true, "file": format!("{file}{bad}")}));
         assert!(response.status == 400 && response.body.contains("Nothing was written."), "{response:?}");
     }
-    assert_eq!(fixture.visitor.get("export?topic=source").body, file);
+    assert_eq!(fixture.console.get("export?topic=source").body, file);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_under_a_quota_is_whole() {
-    let fixture = Stage::open(1, &[WRITES]);
+    let fixture = Fixture::open(1, &[WRITES]);
     fixture.topic("orders", 1, 1).await;
     fixture.write(Compression::None, (0..1200).map(|_| record("orders", "k", "x".repeat(1000)))).await;
-    fixture.visitor.change(
+    fixture.console.change(
         "quotas",
         &json!({"client-id": "milena-console", "key": "consumer_byte_rate", "limit": 100_000}),
     );
-    assert_eq!(fixture.visitor.get("export?topic=orders").body.lines().count(), 1200);
+    assert_eq!(fixture.console.get("export?topic=orders").body.lines().count(), 1200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn open_and_aborted_transactions_show_only_on_request() {
-    let fixture = Stage::open(1, &[]);
+    let fixture = Fixture::open(1, &[]);
     fixture.topic("orders", 1, 1).await;
     let producer = fixture.begin("payer", "orders");
     fixture.write(Compression::None, [record("orders", "k", "plain")]).await;
-    let running = fixture.visitor.data("transactions")["transactions"][0].clone();
+    let running = fixture.console.data("transactions")["transactions"][0].clone();
     assert_eq!((&running["id"], &running["partitions"]), (&json!("payer"), &json!({"orders": [0]})));
-    assert_eq!(fixture.visitor.data("records?topic=orders")["records"], json!([]));
+    assert_eq!(fixture.console.data("records?topic=orders")["records"], json!([]));
 
     assert_eq!(
-        fixture.cluster.node(1).ask(5, &transactional::end("payer", producer, false)).unwrap().error_code,
+        fixture.cluster.node(1).send(5, &transactional::end("payer", producer, false)).unwrap().error_code,
         0
     );
-    fixture.visitor.data_with("transactions", |page| page["count"] == 0);
-    assert_eq!(column(&fixture.visitor.data("records?topic=orders")["records"], "/value/text"), ["plain"]);
+    fixture.console.wait_for_data("transactions", |page| page["count"] == 0);
+    assert_eq!(column(&fixture.console.data("records?topic=orders")["records"], "/value/text"), ["plain"]);
     assert_eq!(
-        fixture.visitor.data("records?topic=orders&uncommitted=on&from=oldest")["records"][0]["offset"],
+        fixture.console.data("records?topic=orders&uncommitted=on&from=oldest")["records"][0]["offset"],
         0
     );
     let state =
-        fixture.visitor.data("records?topic=__transaction_state")["records"][0]["value"]["text"].to_string();
+        fixture.console.data("records?topic=__transaction_state")["records"][0]["value"]["text"].to_string();
     assert!(state.contains("CompleteAbort"), "{state}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_requests_name_their_cause_and_create_nothing() {
-    let fixture = Stage::open(1, &[]);
+    let fixture = Fixture::open(1, &[]);
     fixture.topic("orders", 1, 1).await;
     for (path, status, cause) in [
         ("record?topic=other&partition=0&offset=0", 404, "no topic other"),
@@ -183,8 +183,8 @@ async fn bad_requests_name_their_cause_and_create_nothing() {
         ("configuration?broker=9", 404, "no broker 9"),
         ("nothing", 404, "no such page"),
     ] {
-        let response = fixture.visitor.get(path);
+        let response = fixture.console.get(path);
         assert!(response.status == status && response.body.contains(cause), "{path:.100}: {response:?}");
     }
-    assert_eq!(column(&fixture.visitor.data("topics")["topics"], "/name"), ["orders"]);
+    assert_eq!(column(&fixture.console.data("topics")["topics"], "/name"), ["orders"]);
 }

@@ -7,41 +7,41 @@ use milena_tests::SmallDisk;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::fixture::{Stage, Visitor};
+use crate::fixture::{ConsoleClient, Fixture};
 
-fn await_problem(console: &Visitor, text: &str, is_shown: bool) {
-    console.data_with("", |page| page["problems"].to_string().contains(text) == is_shown);
+fn await_problem(console: &ConsoleClient, text: &str, is_shown: bool) {
+    console.wait_for_data("", |page| page["problems"].to_string().contains(text) == is_shown);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_that_another_broker_cannot_open_is_named() {
-    let fixture = Stage::open(2, &[]);
-    let obstacle = fixture.cluster.node(2).folder().join("data/orders-0");
+    let fixture = Fixture::open(2, &[]);
+    let obstacle = fixture.cluster.node(2).dir().join("data/orders-0");
     fs::write(&obstacle, "not a directory").unwrap();
     fixture.topic("orders", 2, 2).await;
     let text = "Broker 2 cannot open or write the log of orders-0.";
-    await_problem(&fixture.visitor, text, true);
-    let partitions = &fixture.visitor.data("topic?name=orders")["partitions"];
+    await_problem(&fixture.console, text, true);
+    let partitions = &fixture.console.data("topic?name=orders")["partitions"];
     assert_eq!(partitions[0]["unavailable"], json!([{"broker": 2, "reason": "closed"}]));
     assert_eq!(partitions[1]["unavailable"], json!([]));
-    assert!(fixture.visitor.ask("GET /topic?name=orders", "").body.contains(text));
+    assert!(fixture.console.request("GET /topic?name=orders", "").body.contains(text));
 
     fs::remove_file(&obstacle).unwrap();
-    await_problem(&fixture.visitor, text, false);
+    await_problem(&fixture.console, text, false);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sole_replica_that_cannot_create_its_log_is_named() {
-    let fixture = Stage::open(1, &[]);
-    let obstacle = fixture.cluster.node(1).folder().join("data/orders-0");
+    let fixture = Fixture::open(1, &[]);
+    let obstacle = fixture.cluster.node(1).dir().join("data/orders-0");
     fs::write(&obstacle, "not a directory").unwrap();
     fixture.topic("orders", 2, 1).await;
     let text = "Broker 1 cannot open or write the log of orders-0.";
-    await_problem(&fixture.visitor, text, true);
-    assert_eq!(fixture.visitor.data("topic?name=orders")["partitions"][1]["unavailable"], json!([]));
+    await_problem(&fixture.console, text, true);
+    assert_eq!(fixture.console.data("topic?name=orders")["partitions"][1]["unavailable"], json!([]));
 
     fs::remove_file(&obstacle).unwrap();
-    await_problem(&fixture.visitor, text, false);
+    await_problem(&fixture.console, text, false);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,7 +50,7 @@ async fn sole_replica_on_a_full_disk_is_named() {
     let disk = SmallDisk::mount(mount_point.path(), 16 << 20);
     let log_dirs = mount_point.path().join("data").display().to_string();
     let fixture =
-        Stage::configured(&[("log.dirs", log_dirs.as_str()), ("metadata.log.dir", "{directory}/metadata")]);
+        Fixture::configured(&[("log.dirs", log_dirs.as_str()), ("metadata.log.dir", "{directory}/metadata")]);
     fixture.topic("orders", 1, 1).await;
     let values = ["x".repeat(100_000)];
     fixture.cluster.append(("orders", 0), &values);
@@ -58,10 +58,10 @@ async fn sole_replica_on_a_full_disk_is_named() {
     let rejected = fixture.cluster.node(1).append(("orders", 0), &values).unwrap();
     assert_eq!(rejected, Err(ErrorCode::KafkaStorageError));
     let text = "Broker 1 cannot append to orders-0: its disk is full.";
-    await_problem(&fixture.visitor, text, true);
-    let partitions = &fixture.visitor.data("topic?name=orders")["partitions"];
+    await_problem(&fixture.console, text, true);
+    let partitions = &fixture.console.data("topic?name=orders")["partitions"];
     assert_eq!(partitions[0]["unavailable"], json!([{"broker": 1, "reason": "directory_full"}]));
 
     disk.free();
-    await_problem(&fixture.visitor, text, false);
+    await_problem(&fixture.console, text, false);
 }

@@ -6,7 +6,7 @@ use milena_protocol::messages::{
     ApiVersionsRequest, DescribeClusterRequest, DescribeLogDirsRequest, FindCoordinatorRequest,
     UpdateFeaturesRequest,
 };
-use milena_tests::Dice;
+use milena_tests::Random;
 
 use crate::lockstep::{Effect, Lockstep};
 use crate::side::Side;
@@ -23,12 +23,12 @@ const FEATURES: &[&str] = &[
 ];
 
 /// Requests the supported API versions and features.
-pub(crate) fn api_versions(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| ApiVersionsRequest {
+pub(crate) fn api_versions(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| ApiVersionsRequest {
         client_software_name: random.mostly(&["harness", "a.b-c"], &["", "no name", "-x"]).into(),
         client_software_version: random.mostly(&["1", "4.3.1"], &["", "1 2", "."]).into(),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, response| {
+    lockstep.compare(random, Effect::Reads, make, |_, response| {
         response.finalized_features_epoch = response.finalized_features_epoch.min(0);
         response.api_keys.sort_by_key(|api| api.api_key);
         response.supported_features.sort_by(|a, b| a.name.cmp(&b.name));
@@ -37,9 +37,9 @@ pub(crate) fn api_versions(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Validates changes of feature levels without applying them.
-pub(crate) fn update_features(lockstep: &mut Lockstep, random: &mut Dice) {
-    let version = random.of(&[1, 2]);
-    let make = |random: &mut Dice, _: &Side| UpdateFeaturesRequest {
+pub(crate) fn update_features(lockstep: &mut Lockstep, random: &mut Random) {
+    let version = random.choose(&[1, 2]);
+    let make = |random: &mut Random, _: &Side| UpdateFeaturesRequest {
         timeout_ms: 30_000,
         feature_updates: random.several(2, |random| FeatureUpdateKey {
             feature: random.mostly(FEATURES, &["", "no.such.feature", "käse"]).into(),
@@ -49,24 +49,24 @@ pub(crate) fn update_features(lockstep: &mut Lockstep, random: &mut Dice) {
         }),
         validate_only: true,
     };
-    lockstep.ask_at((version, Effect::Reads), random, make, |_, response| {
+    lockstep.compare_at((version, Effect::Reads), random, make, |_, response| {
         response.results.sort_by(|a, b| a.feature.cmp(&b.feature));
     });
 }
 
 /// Describes the cluster.
-pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| DescribeClusterRequest {
+pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| DescribeClusterRequest {
         include_cluster_authorized_operations: random.percent(50),
         endpoint_type: random.mostly(&[1], &[0, 2, 3, -1]),
         include_fenced_brokers: random.percent(50),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, _| {});
+    lockstep.compare(random, Effect::Reads, make, |_, _| {});
 }
 
 /// Describes the directories of partitions.
-pub(crate) fn log_dirs(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| DescribeLogDirsRequest {
+pub(crate) fn log_dirs(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| DescribeLogDirsRequest {
         topics: random.percent(80).then(|| {
             random.several(3, |random| DescribableLogDirTopic {
                 topic: topics::name(random).into(),
@@ -74,7 +74,7 @@ pub(crate) fn log_dirs(lockstep: &mut Lockstep, random: &mut Dice) {
             })
         }),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, response| {
+    lockstep.compare(random, Effect::Reads, make, |_, response| {
         for result in &mut response.results {
             (result.total_bytes, result.usable_bytes) =
                 (result.total_bytes.min(1), result.usable_bytes.min(1));
@@ -88,11 +88,11 @@ pub(crate) fn log_dirs(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Looks up group coordinators.
-pub(crate) fn find_coordinator(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| FindCoordinatorRequest {
+pub(crate) fn find_coordinator(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| FindCoordinatorRequest {
         key: random.mostly(&["group-a", "group-b"], &[""]).into(),
         key_type: random.mostly(&[0], &[2, 3, -1]),
         coordinator_keys: random.several(3, |random| random.mostly(&["group-a", "group-b"], &[""]).into()),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, _| {});
+    lockstep.compare(random, Effect::Reads, make, |_, _| {});
 }

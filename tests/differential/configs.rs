@@ -12,7 +12,7 @@ use milena_protocol::messages::{
 use crate::lockstep::{Effect, Lockstep};
 use crate::side::Side;
 use crate::topics;
-use milena_tests::Dice;
+use milena_tests::Random;
 
 /// Topic config keys with valid values.
 const TOPIC_ENTRIES: &[(&str, &[&str])] = &[
@@ -94,25 +94,25 @@ const GROUP: i8 = 32;
 type Entry = (ByteString, Option<ByteString>);
 
 /// Returns a random topic config entry.
-pub(crate) fn topic_entry(random: &mut Dice) -> Entry {
+pub(crate) fn topic_entry(random: &mut Random) -> Entry {
     entry(random, TOPIC_ENTRIES, ODD_KEYS)
 }
 
 /// Returns a random key from `keys`, with its default or an arbitrary value.
-fn any_entry(random: &mut Dice, keys: &[&'static Key]) -> Entry {
-    let key = random.of(keys);
-    let value = key.default.filter(|_| random.percent(30)).unwrap_or_else(|| random.of(ANY_VALUES));
+fn any_entry(random: &mut Random, keys: &[&'static Key]) -> Entry {
+    let key = random.choose(keys);
+    let value = key.default.filter(|_| random.percent(30)).unwrap_or_else(|| random.choose(ANY_VALUES));
     (key.name.into(), Some(value.into()))
 }
 
-fn entry(random: &mut Dice, entries: &[(&str, &[&str])], odd: &[&str]) -> Entry {
-    let (key, values) = random.of(entries);
-    let key = if random.percent(8) { random.of(odd) } else { key };
+fn entry(random: &mut Random, entries: &[(&str, &[&str])], odd: &[&str]) -> Entry {
+    let (key, values) = random.choose(entries);
+    let key = if random.percent(8) { random.choose(odd) } else { key };
     (key.into(), (!random.percent(4)).then(|| random.mostly(values, ODD_VALUES).into()))
 }
 
 /// Returns a random resource type and name.
-fn resource(random: &mut Dice) -> (i8, ByteString) {
+fn resource(random: &mut Random) -> (i8, ByteString) {
     let kind = random.mostly(
         &[TOPIC, TOPIC, TOPIC, BROKER, CLIENT_METRICS, GROUP],
         &[UNKNOWN, 1, 3, 64, -1, BROKER_LOGGER],
@@ -128,7 +128,7 @@ fn resource(random: &mut Dice) -> (i8, ByteString) {
 
 /// Returns a random entry for a resource type. A validate-only request may use any key, but a real change must keep the broker
 /// usable.
-fn entry_of(random: &mut Dice, kind: i8, validate_only: bool) -> Entry {
+fn entry_for(random: &mut Random, kind: i8, validate_only: bool) -> Entry {
     let any = random.percent(30);
     match kind {
         TOPIC if any => any_entry(random, topic::KEYS),
@@ -142,19 +142,20 @@ fn entry_of(random: &mut Dice, kind: i8, validate_only: bool) -> Entry {
 }
 
 /// Describes configurations.
-pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| DescribeConfigsRequest {
+pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| DescribeConfigsRequest {
         // Milena describes a duplicate resource only once.
         resources: random.several(3, |random| {
             let (resource_type, resource_name) = resource(random);
-            let configuration_keys =
-                random.percent(40).then(|| random.several(4, |random| entry_of(random, resource_type, true).0));
+            let configuration_keys = random
+                .percent(40)
+                .then(|| random.several(4, |random| entry_for(random, resource_type, true).0));
             DescribeConfigsResource { resource_type, resource_name, configuration_keys }
         }),
         include_synonyms: random.percent(50),
         include_documentation: random.percent(30),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, response| {
+    lockstep.compare(random, Effect::Reads, make, |_, response| {
         response
             .results
             .sort_by(|a, b| (a.resource_type, &a.resource_name).cmp(&(b.resource_type, &b.resource_name)));
@@ -165,13 +166,13 @@ pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Changes single keys.
-pub(crate) fn alter(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| {
+pub(crate) fn alter(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| {
         let validate_only = random.percent(20);
         let resources = random.several(2, |random| {
             let (resource_type, resource_name) = resource(random);
             let configs = random.several(3, |random| {
-                let (name, value) = entry_of(random, resource_type, validate_only);
+                let (name, value) = entry_for(random, resource_type, validate_only);
                 // An unknown operation makes Apache Kafka drop the other changes too.
                 let odd: &[i8] = if validate_only { &[2, 3, 4, -1] } else { &[2, 3] };
                 // With several errors in one resource, the brokers may report different ones first.
@@ -183,7 +184,7 @@ pub(crate) fn alter(lockstep: &mut Lockstep, random: &mut Dice) {
         });
         IncrementalAlterConfigsRequest { resources, validate_only }
     };
-    lockstep.ask(random, Effect::ChangesMetadata, make, |_, response| {
+    lockstep.compare(random, Effect::ChangesMetadata, make, |_, response| {
         response
             .responses
             .sort_by(|a, b| (a.resource_type, &a.resource_name).cmp(&(b.resource_type, &b.resource_name)));
@@ -191,20 +192,20 @@ pub(crate) fn alter(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Replaces whole configurations.
-pub(crate) fn replace(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| {
+pub(crate) fn replace(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| {
         let validate_only = random.percent(20);
         let resources = random.several(2, |random| {
             let (resource_type, resource_name) = resource(random);
             let configs = random.several(3, |random| {
-                let (name, value) = entry_of(random, resource_type, validate_only);
+                let (name, value) = entry_for(random, resource_type, validate_only);
                 alter_configs::AlterableConfig { name, value }
             });
             alter_configs::AlterConfigsResource { resource_type, resource_name, configs }
         });
         AlterConfigsRequest { resources, validate_only }
     };
-    lockstep.ask(random, Effect::ChangesMetadata, make, |_, response| {
+    lockstep.compare(random, Effect::ChangesMetadata, make, |_, response| {
         response
             .responses
             .sort_by(|a, b| (a.resource_type, &a.resource_name).cmp(&(b.resource_type, &b.resource_name)));
@@ -212,13 +213,13 @@ pub(crate) fn replace(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Lists config resources.
-pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| ListConfigResourcesRequest {
+pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| ListConfigResourcesRequest {
         resource_types: random.several(3, |random| {
             random.mostly(&[TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP], &[UNKNOWN, 1, 64, -1])
         }),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, response| {
+    lockstep.compare(random, Effect::Reads, make, |_, response| {
         response
             .config_resources
             .sort_by(|a, b| (a.resource_type, &a.resource_name).cmp(&(b.resource_type, &b.resource_name)));

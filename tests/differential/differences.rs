@@ -10,16 +10,16 @@ pub(crate) struct Exchange {
     pub(crate) version: i16,
     pub(crate) request: String,
     /// Apache Kafka's response, then Milena's.
-    pub(crate) answers: (String, String),
+    pub(crate) responses: (String, String),
 }
 
 impl Exchange {
     pub(crate) fn theirs(&self) -> &str {
-        &self.answers.0
+        &self.responses.0
     }
 
     pub(crate) fn ours(&self) -> &str {
-        &self.answers.1
+        &self.responses.1
     }
 
     /// Returns true if the responses are equal.
@@ -29,17 +29,17 @@ impl Exchange {
 
     /// Returns true if the responses are equal or differ intentionally.
     pub(crate) fn agrees(&self) -> bool {
-        self.is_same() || self.excuse().is_some()
+        self.is_same() || self.known_difference().is_some()
     }
 
     /// Returns the description of the intentional difference that explains the responses.
-    pub(crate) fn excuse(&self) -> Option<&'static str> {
+    pub(crate) fn known_difference(&self) -> Option<&'static str> {
         DIFFERENCES.iter().find(|(_, covers)| covers(self)).map(|(name, _)| *name)
     }
 
     /// Returns true if the responses differ only in structs named `name`, and `may_differ` accepts each differing pair.
     fn differs_in(&self, name: &str, may_differ: impl Fn(&str, &str) -> bool) -> bool {
-        let (theirs, ours) = (Parts::of(self.theirs(), name), Parts::of(self.ours(), name));
+        let (theirs, ours) = (Parts::split(self.theirs(), name), Parts::split(self.ours(), name));
         let mut pairs = theirs.inside.iter().zip(&ours.inside);
         theirs.outside == ours.outside
             && theirs.inside.len() == ours.inside.len()
@@ -48,16 +48,19 @@ impl Exchange {
 
     /// Returns true if Milena's response equals Kafka's except for missing `name` structs that `may_lack` accepts.
     fn lacks(&self, name: &str, may_lack: impl Fn(&str) -> bool) -> bool {
-        let (theirs, ours) = (Parts::of(self.theirs(), name), Parts::of(self.ours(), name));
+        let (theirs, ours) = (Parts::split(self.theirs(), name), Parts::split(self.ours(), name));
         let mut remaining = ours.inside.iter().peekable();
-        let mut is_accounted_for = |theirs: &&str| remaining.next_if(|ours| *ours == theirs).is_some() || may_lack(theirs);
-        theirs.outside == ours.outside && theirs.inside.iter().all(&mut is_accounted_for) && remaining.next().is_none()
+        let mut is_accounted_for =
+            |theirs: &&str| remaining.next_if(|ours| *ours == theirs).is_some() || may_lack(theirs);
+        theirs.outside == ours.outside
+            && theirs.inside.iter().all(&mut is_accounted_for)
+            && remaining.next().is_none()
     }
 
     /// Returns true if the request has two structs named `name` that begin with the same two fields.
-    fn asks_twice(&self, name: &str) -> bool {
+    fn has_duplicate(&self, name: &str) -> bool {
         let key = |part: &&str| part.split(", ").take(2).collect::<Vec<_>>().join(", ");
-        let mut keys: Vec<String> = Parts::of(&self.request, name).inside.iter().map(key).collect();
+        let mut keys: Vec<String> = Parts::split(&self.request, name).inside.iter().map(key).collect();
         keys.sort_unstable();
         keys.windows(2).any(|pair| pair[0] == pair[1])
     }
@@ -70,7 +73,7 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    fn of(text: &'a str, name: &str) -> Self {
+    fn split(text: &'a str, name: &str) -> Self {
         let opening = format!("{name} {{");
         let mut parts = Self { outside: String::new(), inside: Vec::new() };
         let mut rest = text;
@@ -112,7 +115,7 @@ fn closing(text: &str) -> usize {
 /// An intentional difference: its description, and a predicate for the exchanges that it explains.
 type Difference = (&'static str, fn(&Exchange) -> bool);
 
-const UNBUILT_FEATURES: &[&str] = &[
+const UNSUPPORTED_FEATURES: &[&str] = &[
     "streams.version",
     // Milena supports only the level of Kafka 4.3.
     "metadata.version",
@@ -120,7 +123,7 @@ const UNBUILT_FEATURES: &[&str] = &[
 
 /// Inputs for which Apache Kafka returns UNKNOWN_SERVER_ERROR: the API, the response struct with the error, and text that
 /// identifies the request.
-const UNFORESEEN: &[(&str, &str, &[&str])] = &[
+const UNKNOWN_SERVER_ERROR_CASES: &[(&str, &str, &[&str])] = &[
     // Unknown isolation levels, and negative sizes.
     ("Fetch", "PartitionData", &["isolation_level: 2,", "isolation_level: -1,", "max_bytes: -"]),
     ("ListOffsets", "ListOffsetsPartitionResponse", &["isolation_level: 2,", "isolation_level: -1,"]),
@@ -154,8 +157,8 @@ const DIFFERENCES: &[Difference] = &[
             number.and_then(|key| key.parse().ok()).is_some_and(|key: i16| UNADVERTISED.contains(&key))
         };
         let built = |text: &str| {
-            let apis = Parts::of(text, "ApiVersion").without(is_unbuilt);
-            let features = Parts::of(&apis, "SupportedFeatureKey");
+            let apis = Parts::split(text, "ApiVersion").without(is_unbuilt);
+            let features = Parts::split(&apis, "SupportedFeatureKey");
             features.without(|feature| !feature.contains("\"kraft.version\""))
         };
         exchange.api == "ApiVersions" && built(exchange.theirs()) == built(exchange.ours())
@@ -164,7 +167,7 @@ const DIFFERENCES: &[Difference] = &[
         let is_unbuilt = |name: &&str| exchange.request.contains(&format!("feature: \"{name}\""));
         exchange.api == "UpdateFeatures"
             && exchange.ours().contains("error_code: 95,")
-            && UNBUILT_FEATURES.iter().any(is_unbuilt)
+            && UNSUPPORTED_FEATURES.iter().any(is_unbuilt)
     }),
     (
         "a string that is not UTF-8 closes the connection: Apache Kafka replaces the invalid characters",
@@ -207,7 +210,7 @@ const DIFFERENCES: &[Difference] = &[
         "after DeleteRecords, Apache Kafka does not find the remaining records of that segment by timestamp",
         |exchange| {
             let is_missed = |theirs: &str, ours: &str| {
-                [theirs, ours].iter().all(|answer| answer.contains("error_code: 0,"))
+                [theirs, ours].iter().all(|response| response.contains("error_code: 0,"))
                     && theirs.contains(" timestamp: -1, offset: -1,")
                     && !ours.contains(" timestamp: -1,")
             };
@@ -215,7 +218,7 @@ const DIFFERENCES: &[Difference] = &[
         },
     ),
     ("Apache Kafka exposes Java loggers as config resources: Milena has none", |exchange| {
-        let is_logger = |answer: &str| answer.contains("resource_type: 8,");
+        let is_logger = |response: &str| response.contains("resource_type: 8,");
         match exchange.api {
             "ListConfigResources" => {
                 exchange.lacks("ConfigResource", |theirs| theirs.contains("resource_type: 8"))
@@ -233,12 +236,12 @@ const DIFFERENCES: &[Difference] = &[
     (
         "Apache Kafka returns UNKNOWN_SERVER_ERROR for unexpected input: Milena returns a specific error",
         |exchange| {
-            let is_unforeseen = |answer: &str| answer.contains("error_code: -1,");
+            let is_unforeseen = |response: &str| response.contains("error_code: -1,");
             let fails = |theirs: &str, ours: &str| is_unforeseen(theirs) && !is_unforeseen(ours);
-            UNFORESEEN.iter().any(|(api, part, words)| {
+            UNKNOWN_SERVER_ERROR_CASES.iter().any(|(api, part, words)| {
                 let whole = format!("{api}Response {{ throttle_time_ms: 0, error_code: -1,");
                 let fails_whole = || {
-                    let parts = Parts::of(exchange.theirs(), part).inside;
+                    let parts = Parts::split(exchange.theirs(), part).inside;
                     exchange.theirs().starts_with(&whole) || parts.iter().all(|part| is_unforeseen(part))
                 };
                 exchange.api == *api
@@ -252,26 +255,29 @@ const DIFFERENCES: &[Difference] = &[
         |exchange| {
             exchange.api == "AlterConfigs"
                 && exchange.theirs() == "closed"
-                && exchange.asks_twice("AlterConfigsResource")
+                && exchange.has_duplicate("AlterConfigsResource")
         },
     ),
     (
         "the same resource twice in DescribeConfigs is returned twice: in Milena once, to limit the size",
         |exchange| {
             exchange.api == "DescribeConfigs"
-                && exchange.asks_twice("DescribeConfigsResource")
+                && exchange.has_duplicate("DescribeConfigsResource")
                 && exchange.lacks("DescribeConfigsResult", |_| true)
         },
     ),
-    ("the same group twice in OffsetFetch is returned twice: in Milena once, to limit the size", |exchange| {
-        exchange.api == "OffsetFetch"
-            && exchange.asks_twice("OffsetFetchRequestGroup")
-            && exchange.lacks("OffsetFetchResponseGroup", |_| true)
-    }),
+    (
+        "the same group twice in OffsetFetch is returned twice: in Milena once, to limit the size",
+        |exchange| {
+            exchange.api == "OffsetFetch"
+                && exchange.has_duplicate("OffsetFetchRequestGroup")
+                && exchange.lacks("OffsetFetchResponseGroup", |_| true)
+        },
+    ),
     (
         "the same partition twice in DescribeProducers is returned twice: in Milena once, to limit the size",
         |exchange| {
-            let theirs = Parts::of(exchange.theirs(), "PartitionResponse").inside;
+            let theirs = Parts::split(exchange.theirs(), "PartitionResponse").inside;
             let is_told_twice = |part: &str| theirs.iter().filter(|other| **other == part).count() > 1;
             exchange.api == "DescribeProducers" && exchange.lacks("PartitionResponse", is_told_twice)
         },
@@ -282,8 +288,8 @@ const DIFFERENCES: &[Difference] = &[
             && exchange.request.contains("records: None")
     }),
     ("Apache Kafka picks the group leader by hash order: Milena picks the smallest id", |exchange| {
-        let followed = |answer: &str| {
-            let (before, after) = answer.split_once(" leader: ").unwrap_or((answer, ""));
+        let followed = |response: &str| {
+            let (before, after) = response.split_once(" leader: ").unwrap_or((response, ""));
             let (_, after) = after.split_once(", ").unwrap_or_default();
             let (after, _) = after.split_once(" members: ").unwrap_or((after, ""));
             format!("{before}{after}")

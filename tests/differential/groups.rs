@@ -20,9 +20,9 @@ use milena_protocol::messages::{
 };
 
 use crate::lockstep::{Effect, Lockstep};
-use crate::side::{Answer, Side};
+use crate::side::{Reply, Side};
 use crate::topics;
-use milena_tests::Dice;
+use milena_tests::Random;
 
 /// The groups of a run. Some never have members.
 pub(crate) const GROUPS: &[&str] = &["group-a", "group-b", "group-c"];
@@ -36,7 +36,7 @@ const CLIENTS: usize = 2;
 /// Long enough that nothing expires during a run.
 const TIMEOUT_MS: i32 = 1_000_000;
 
-fn group(random: &mut Dice) -> &'static str {
+fn group(random: &mut Random) -> &'static str {
     random.mostly(GROUPS, ODD_GROUPS)
 }
 
@@ -48,30 +48,30 @@ struct Client {
 }
 
 impl Client {
-    fn any(random: &mut Dice) -> Self {
+    fn any(random: &mut Random) -> Self {
         let number = random.below(GROUPS.len());
         Self { group: GROUPS[number], slot: number * CLIENTS + random.below(CLIENTS) }
     }
 
-    fn member(self, random: &mut Dice, side: &Side) -> String {
-        if random.percent(90) { side.member(self.slot) } else { random.of(&["", "stranger"]).to_owned() }
+    fn member(self, random: &mut Random, side: &Side) -> String {
+        if random.percent(90) { side.member(self.slot) } else { random.choose(&["", "stranger"]).to_owned() }
     }
 
-    fn instance(self, random: &mut Dice) -> Option<bytestring::ByteString> {
+    fn instance(self, random: &mut Random) -> Option<bytestring::ByteString> {
         // Clients of the last group are static.
         let is_static = self.group == "group-c" && random.percent(90) || random.percent(3);
         is_static.then(|| format!("instance-{}", self.slot).into())
     }
 }
 
-fn generation(random: &mut Dice, side: &Side, client: Client) -> i32 {
+fn generation(random: &mut Random, side: &Side, client: Client) -> i32 {
     random.mostly(&[side.generation(client.group)], &[-1, 0, 1, 99])
 }
 
 /// A client joins or rejoins its group.
-pub(crate) fn join(lockstep: &mut Lockstep, random: &mut Dice) {
+pub(crate) fn join(lockstep: &mut Lockstep, random: &mut Random) {
     let client = Client::any(random);
-    let make = |random: &mut Dice, side: &Side| JoinGroupRequest {
+    let make = |random: &mut Random, side: &Side| JoinGroupRequest {
         group_id: random.mostly(&[client.group], &[""]).into(),
         session_timeout_ms: random.mostly(&[TIMEOUT_MS], &[0, 1, -1, i32::MAX]),
         rebalance_timeout_ms: TIMEOUT_MS,
@@ -85,15 +85,20 @@ pub(crate) fn join(lockstep: &mut Lockstep, random: &mut Dice) {
             .collect(),
         reason: None,
     };
-    lockstep.ask_client(client.slot, random, make, move |side: &mut Side, response: &mut JoinGroupResponse| {
-        if response.error_code == 0 || response.error_code == MEMBER_ID_REQUIRED {
-            side.learn_member(client.slot, &response.member_id);
-        }
-        if response.error_code == 0 {
-            side.learn_generation(client.group, response.generation_id);
-        }
-        response.members.sort_by_cached_key(|member| side.common_name(&member.member_id));
-    });
+    lockstep.send_as_client(
+        client.slot,
+        random,
+        make,
+        move |side: &mut Side, response: &mut JoinGroupResponse| {
+            if response.error_code == 0 || response.error_code == MEMBER_ID_REQUIRED {
+                side.learn_member(client.slot, &response.member_id);
+            }
+            if response.error_code == 0 {
+                side.learn_generation(client.group, response.generation_id);
+            }
+            response.members.sort_by_cached_key(|member| side.common_name(&member.member_id));
+        },
+    );
 }
 
 const MEMBER_ID_REQUIRED: i16 = 79;
@@ -103,9 +108,9 @@ fn protocol(name: &&str) -> JoinGroupRequestProtocol {
 }
 
 /// A client sends SyncGroup. The leader's request contains the assignments of all members.
-pub(crate) fn sync(lockstep: &mut Lockstep, random: &mut Dice) {
+pub(crate) fn sync(lockstep: &mut Lockstep, random: &mut Random) {
     let client = Client::any(random);
-    let make = |random: &mut Dice, side: &Side| SyncGroupRequest {
+    let make = |random: &mut Random, side: &Side| SyncGroupRequest {
         group_id: client.group.into(),
         generation_id: generation(random, side, client),
         member_id: client.member(random, side).into(),
@@ -119,25 +124,25 @@ pub(crate) fn sync(lockstep: &mut Lockstep, random: &mut Dice) {
             assignment: Bytes::from_static(b"\0\0\0\0\0\0\0\0\0\0"),
         }),
     };
-    lockstep.ask_client(client.slot, random, make, |_: &mut Side, _: &mut SyncGroupResponse| {});
+    lockstep.send_as_client(client.slot, random, make, |_: &mut Side, _: &mut SyncGroupResponse| {});
 }
 
 /// A client sends a heartbeat.
-pub(crate) fn heartbeat(lockstep: &mut Lockstep, random: &mut Dice) {
+pub(crate) fn heartbeat(lockstep: &mut Lockstep, random: &mut Random) {
     let client = Client::any(random);
-    let make = |random: &mut Dice, side: &Side| HeartbeatRequest {
+    let make = |random: &mut Random, side: &Side| HeartbeatRequest {
         group_id: random.mostly(&[client.group], &["", "nobody"]).into(),
         generation_id: generation(random, side, client),
         member_id: client.member(random, side).into(),
         group_instance_id: client.instance(random),
     };
-    lockstep.ask(random, Effect::Writes, make, |_, _| {});
+    lockstep.compare(random, Effect::Writes, make, |_, _| {});
 }
 
 /// Clients leave their group or are removed from it.
-pub(crate) fn leave(lockstep: &mut Lockstep, random: &mut Dice) {
+pub(crate) fn leave(lockstep: &mut Lockstep, random: &mut Random) {
     let client = Client::any(random);
-    let make = |random: &mut Dice, side: &Side| LeaveGroupRequest {
+    let make = |random: &mut Random, side: &Side| LeaveGroupRequest {
         group_id: random.mostly(&[client.group], &["", "nobody"]).into(),
         member_id: client.member(random, side).into(),
         members: random.several(2, |random| MemberIdentity {
@@ -146,17 +151,17 @@ pub(crate) fn leave(lockstep: &mut Lockstep, random: &mut Dice) {
             reason: None,
         }),
     };
-    lockstep.ask(random, Effect::Writes, make, |_, _| {});
-    lockstep.compare_answered();
+    lockstep.compare(random, Effect::Writes, make, |_, _| {});
+    lockstep.compare_arrived();
 }
 
 /// Describes groups.
-pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| DescribeGroupsRequest {
+pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| DescribeGroupsRequest {
         groups: random.several(3, |random| group(random).into()),
         include_authorized_operations: random.percent(30),
     };
-    lockstep.ask(random, Effect::Reads, make, |side, response| {
+    lockstep.compare(random, Effect::Reads, make, |side, response| {
         response.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
         // Milena returns a duplicate entry only once.
         response.groups.dedup_by(|later, group| later.group_id == group.group_id);
@@ -170,7 +175,7 @@ pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
 pub(crate) fn states(side: &mut Side) -> BTreeMap<String, (String, usize)> {
     let groups = GROUPS.iter().map(|group| (*group).into()).collect();
     let request = DescribeGroupsRequest { groups, include_authorized_operations: false };
-    let Answer::Response(response) = side.exchange(5, &request) else { return BTreeMap::new() };
+    let Reply::Response(response) = side.exchange(5, &request) else { return BTreeMap::new() };
     let with_members = response.groups.into_iter().filter(|group| !group.members.is_empty());
     with_members
         .map(|group| (group.group_id.to_string(), (group.group_state.to_string(), group.members.len())))
@@ -178,9 +183,9 @@ pub(crate) fn states(side: &mut Side) -> BTreeMap<String, (String, usize)> {
 }
 
 /// Lists groups.
-pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
+pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Random) {
     let states = ["Stable", "Empty", "PreparingRebalance", "stable", "Dead", "CompletingRebalance"];
-    let make = |random: &mut Dice, _: &Side| ListGroupsRequest {
+    let make = |random: &mut Random, _: &Side| ListGroupsRequest {
         states_filter: if random.percent(50) {
             Vec::new()
         } else {
@@ -189,28 +194,30 @@ pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
         types_filter: if random.percent(50) {
             Vec::new()
         } else {
-            random.several(2, |random| random.mostly(&["classic", "consumer", "Classic"], &["x", "share"]).into())
+            random.several(2, |random| {
+                random.mostly(&["classic", "consumer", "Classic"], &["x", "share"]).into()
+            })
         },
     };
-    lockstep.ask(random, Effect::Reads, make, |_, response| {
+    lockstep.compare(random, Effect::Reads, make, |_, response| {
         response.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     });
 }
 
 /// Deletes groups.
-pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| DeleteGroupsRequest {
+pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| DeleteGroupsRequest {
         groups_names: random.several(2, |random| group(random).into()),
     };
-    lockstep.ask(random, Effect::Writes, make, |_, response| {
+    lockstep.compare(random, Effect::Writes, make, |_, response| {
         response.results.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     });
 }
 
 /// Commits offsets, as a member or without membership.
-pub(crate) fn commit(lockstep: &mut Lockstep, random: &mut Dice) {
+pub(crate) fn commit(lockstep: &mut Lockstep, random: &mut Random) {
     let client = Client::any(random);
-    let make = |random: &mut Dice, side: &Side| {
+    let make = |random: &mut Random, side: &Side| {
         let is_member = random.percent(50);
         OffsetCommitRequest {
             group_id: if is_member { client.group } else { group(random) }.into(),
@@ -225,7 +232,7 @@ pub(crate) fn commit(lockstep: &mut Lockstep, random: &mut Dice) {
             }),
         }
     };
-    lockstep.ask(random, Effect::Writes, make, |side, response| {
+    lockstep.compare(random, Effect::Writes, make, |side, response| {
         response
             .topics
             .sort_by_cached_key(|topic| (topic.name.clone(), side.common_name(&topic.topic_id.to_string())));
@@ -243,7 +250,7 @@ pub(crate) fn commit(lockstep: &mut Lockstep, random: &mut Dice) {
     });
 }
 
-fn committed(random: &mut Dice) -> OffsetCommitRequestPartition {
+fn committed(random: &mut Random) -> OffsetCommitRequestPartition {
     OffsetCommitRequestPartition {
         partition_index: random.mostly(&[0, 1], &[-1, 9]),
         committed_offset: random.mostly(&[0, 5, 17], &[-1, -2, i64::MAX, i64::MIN]),
@@ -252,14 +259,14 @@ fn committed(random: &mut Dice) -> OffsetCommitRequestPartition {
             0 => None,
             1 => Some("m".repeat(4096).into()),
             2 => Some("m".repeat(4097).into()),
-            _ => Some(random.of(&["", "metadata"]).into()),
+            _ => Some(random.choose(&["", "metadata"]).into()),
         },
     }
 }
 
 /// Fetches committed offsets.
-pub(crate) fn offsets(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, side: &Side| OffsetFetchRequest {
+pub(crate) fn offsets(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, side: &Side| OffsetFetchRequest {
         group_id: group(random).into(),
         topics: random.percent(60).then(|| {
             random.several(2, |random| OffsetFetchRequestTopic {
@@ -285,7 +292,7 @@ pub(crate) fn offsets(lockstep: &mut Lockstep, random: &mut Dice) {
         }),
         require_stable: random.percent(30),
     };
-    lockstep.ask(random, Effect::Reads, make, |side, response| {
+    lockstep.compare(random, Effect::Reads, make, |side, response| {
         response.topics.sort_by(|a, b| a.name.cmp(&b.name));
         // Milena returns a duplicate entry only once.
         response.topics.dedup_by(|later, topic| {
@@ -320,8 +327,8 @@ pub(crate) fn offsets(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Deletes committed offsets.
-pub(crate) fn delete_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| OffsetDeleteRequest {
+pub(crate) fn delete_offsets(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| OffsetDeleteRequest {
         group_id: group(random).into(),
         topics: topics::names(random)
             .into_iter()
@@ -333,7 +340,7 @@ pub(crate) fn delete_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
             })
             .collect(),
     };
-    lockstep.ask(random, Effect::Writes, make, |_, response| {
+    lockstep.compare(random, Effect::Writes, make, |_, response| {
         response.topics.sort_by(|a, b| a.name.cmp(&b.name));
         for topic in &mut response.topics {
             topic.partitions.sort_by_key(|partition| partition.partition_index);

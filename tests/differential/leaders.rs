@@ -7,7 +7,7 @@ use milena_protocol::messages::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
     UnregisterBrokerRequest,
 };
-use milena_tests::Dice;
+use milena_tests::Random;
 
 use crate::lockstep::{Effect, Lockstep};
 use crate::side::Side;
@@ -17,8 +17,8 @@ const PARTITIONS: &[i32] = &[0, 0, 1, 2];
 const ODD_PARTITIONS: &[i32] = &[-1, 77, i32::MAX];
 
 /// Requests reassignments.
-pub(crate) fn reassign(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| AlterPartitionReassignmentsRequest {
+pub(crate) fn reassign(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| AlterPartitionReassignmentsRequest {
         timeout_ms: 30_000,
         allow_replication_factor_change: random.percent(80),
         topics: random.several(2, |random| ReassignableTopic {
@@ -29,12 +29,12 @@ pub(crate) fn reassign(lockstep: &mut Lockstep, random: &mut Dice) {
             }),
         }),
     };
-    lockstep.ask(random, Effect::ChangesMetadata, make, |_, _| {});
+    lockstep.compare(random, Effect::ChangesMetadata, make, |_, _| {});
 }
 
 /// Lists reassignments.
-pub(crate) fn list_reassignments(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| ListPartitionReassignmentsRequest {
+pub(crate) fn list_reassignments(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| ListPartitionReassignmentsRequest {
         timeout_ms: 30_000,
         topics: random.percent(60).then(|| {
             random.several(2, |random| ListPartitionReassignmentsTopics {
@@ -43,12 +43,12 @@ pub(crate) fn list_reassignments(lockstep: &mut Lockstep, random: &mut Dice) {
             })
         }),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, _| {});
+    lockstep.compare(random, Effect::Reads, make, |_, _| {});
 }
 
 /// Requests leader elections.
-pub(crate) fn elect(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| ElectLeadersRequest {
+pub(crate) fn elect(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| ElectLeadersRequest {
         election_type: random.mostly(&[0, 1], &[-1, 2]),
         topic_partitions: random.percent(70).then(|| {
             random.several(2, |random| TopicPartitions {
@@ -58,13 +58,15 @@ pub(crate) fn elect(lockstep: &mut Lockstep, random: &mut Dice) {
         }),
         timeout_ms: 30_000,
     };
-    lockstep.ask(random, Effect::ChangesMetadata, make, |_, response| {
+    lockstep.compare(random, Effect::ChangesMetadata, make, |_, response| {
         response.replica_election_results.sort_by(|a, b| a.topic.cmp(&b.topic));
     });
 }
 
 /// Unregisters unknown brokers.
-pub(crate) fn unregister(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| UnregisterBrokerRequest { broker_id: random.of(&[-1, 7, i32::MAX]) };
-    lockstep.ask(random, Effect::ChangesMetadata, make, |_, _| {});
+pub(crate) fn unregister(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| UnregisterBrokerRequest {
+        broker_id: random.choose(&[-1, 7, i32::MAX]),
+    };
+    lockstep.compare(random, Effect::ChangesMetadata, make, |_, _| {});
 }

@@ -16,16 +16,16 @@ use milena_protocol::messages::{
     ApiVersionsRequest, FindCoordinatorRequest, HeartbeatRequest, InitProducerIdRequest, MetadataRequest,
 };
 use milena_protocol::{ByteString, ErrorCode, Request, Uuid, frames};
-use milena_tests::{Dice, Flavor, eventually, frame};
+use milena_tests::{Flavor, Random, eventually, frame};
 
 use crate::differences::Exchange;
-use crate::pending::Parked;
-use crate::side::{Answer, Side};
+use crate::pending::PendingRequest;
+use crate::side::{Reply, Side};
 use crate::{groups, text};
 
 /// How long to retry until the responses agree, because Apache Kafka applies metadata with a short delay. Only a real mismatch
 /// takes this long.
-const SETTLES_WITHIN: Duration = Duration::from_secs(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Percentage of read-only requests that are sent with one corrupted byte.
 const DAMAGED_PERCENT: usize = 4;
 /// The earliest position of the request body: after the size, key, version, correlation id and client id.
@@ -36,7 +36,7 @@ const NEVER_DAMAGED: &[&str] = &["FetchRequest", "MetadataRequest", "FindCoordin
 const MISMATCHES_MAX: usize = 40;
 /// A topic whose config shows how much metadata a broker has applied.
 pub(crate) const SENTINEL: &str = "zz-sentinel";
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The side effect of a request, which affects how later requests are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,9 +50,9 @@ pub(crate) enum Effect {
 }
 
 /// A request whose request and response types implement `Debug`. This is true for all requests.
-pub(crate) trait Asked: Request<Response: Clone + Debug> + Debug {}
+pub(crate) trait DebugRequest: Request<Response: Clone + Debug> + Debug {}
 
-impl<R: Request<Response: Clone + Debug> + Debug> Asked for R {}
+impl<R: Request<Response: Clone + Debug> + Debug> DebugRequest for R {}
 
 /// Both brokers and the results of comparing them.
 pub(crate) struct Lockstep {
@@ -61,12 +61,12 @@ pub(crate) struct Lockstep {
     seed: u64,
     step: u64,
     versions: BTreeMap<i16, RangeInclusive<i16>>,
-    marks: u64,
-    pub(crate) parked: BTreeMap<usize, Parked>,
+    markers: u64,
+    pub(crate) pending: BTreeMap<usize, PendingRequest>,
     /// Requests sent, by API.
     pub(crate) sent: BTreeMap<&'static str, usize>,
     /// Number of responses that differed intentionally, by difference.
-    pub(crate) excused: BTreeMap<&'static str, usize>,
+    pub(crate) known_differences: BTreeMap<&'static str, usize>,
     /// Unexpected differences by kind: the report of the first one, and their count.
     pub(crate) mismatches: BTreeMap<String, (String, usize)>,
 }
@@ -77,11 +77,22 @@ impl Lockstep {
         let ours = Side::start(Flavor::Milena)?;
         let (sent, known_differences, mismatches, pending) = Default::default();
         let versions = BTreeMap::new();
-        let mut lockstep =
-            Self { ours, theirs, seed, step: 0, versions, marks: 0, sent, excused: known_differences, mismatches, parked: pending };
+        let mut lockstep = Self {
+            ours,
+            theirs,
+            seed,
+            step: 0,
+            versions,
+            markers: 0,
+            sent,
+            known_differences,
+            mismatches,
+            pending,
+        };
         let (ours, theirs) = (advertised(&mut lockstep.ours), advertised(&mut lockstep.theirs));
         for (key, versions) in ours {
-            let other = theirs.get(&key).unwrap_or_else(|| panic!("Apache Kafka does not support API key {key}"));
+            let other =
+                theirs.get(&key).unwrap_or_else(|| panic!("Apache Kafka does not support API key {key}"));
             let common = *versions.start().max(other.start())..=*versions.end().min(other.end());
             lockstep.versions.insert(key, common);
         }
@@ -94,9 +105,9 @@ impl Lockstep {
     }
 
     /// Returns the random generator for the next step.
-    pub(crate) fn next_step(&mut self) -> Dice {
+    pub(crate) fn next_step(&mut self) -> Random {
         self.step += 1;
-        Dice::new(self.seed, self.step)
+        Random::new(self.seed, self.step)
     }
 
     /// Returns true if the maximum number of mismatches is reached.
@@ -105,71 +116,74 @@ impl Lockstep {
     }
 
     /// Sends a request to both brokers and compares the responses, after `tidy` has removed the parts that may differ.
-    pub(crate) fn ask<R: Asked>(
+    pub(crate) fn compare<R: DebugRequest>(
         &mut self,
-        random: &mut Dice,
+        random: &mut Random,
         effect: Effect,
-        make: impl Fn(&mut Dice, &Side) -> R,
+        make: impl Fn(&mut Random, &Side) -> R,
         tidy: impl Fn(&Side, &mut R::Response),
     ) -> Option<(R::Response, R::Response)> {
         let version = self.version::<R>(random);
-        self.ask_at((version, effect), random, make, tidy)
+        self.compare_at((version, effect), random, make, tidy)
     }
 
     /// Returns a random version of `R` that both brokers advertise and that the message type supports.
-    pub(crate) fn version<R: Asked>(&self, random: &mut Dice) -> i16 {
+    pub(crate) fn version<R: DebugRequest>(&self, random: &mut Random) -> i16 {
         let versions = &self.versions[&R::KEY];
         let first = *versions.start().max(R::VERSIONS.start());
         random.between(first.into(), (*versions.end()).into()) as i16
     }
 
     /// Returns a random API key that both brokers serve, and its common versions.
-    pub(crate) fn served(&self, random: &mut Dice) -> (i16, RangeInclusive<i16>) {
+    pub(crate) fn served(&self, random: &mut Random) -> (i16, RangeInclusive<i16>) {
         let keys: Vec<i16> = self.versions.keys().copied().collect();
-        let key = random.of(&keys);
+        let key = random.choose(&keys);
         (key, self.versions[&key].clone())
     }
 
-    pub(crate) fn ask_at<R: Asked>(
+    pub(crate) fn compare_at<R: DebugRequest>(
         &mut self,
         (version, effect): (i16, Effect),
-        random: &mut Dice,
-        make: impl Fn(&mut Dice, &Side) -> R,
+        random: &mut Random,
+        make: impl Fn(&mut Random, &Side) -> R,
         tidy: impl Fn(&Side, &mut R::Response),
     ) -> Option<(R::Response, R::Response)> {
         *self.sent.entry(short_name::<R>()).or_default() += 1;
         let is_safe = effect == Effect::Reads && !NEVER_DAMAGED.contains(&R::NAME);
         let damage = (is_safe && random.percent(DAMAGED_PERCENT)).then(|| Damage::any(random));
-        let deadline = Instant::now() + SETTLES_WITHIN;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
-            let (request, theirs) = ask_one::<R>(&mut self.theirs, (version, damage), random, &make);
-            let (_, ours) = ask_one::<R>(&mut self.ours, (version, damage), random, &make);
-            let texts = (show::<R>(&self.theirs, &theirs, &tidy), show::<R>(&self.ours, &ours, &tidy));
+            let (request, theirs) = send_to::<R>(&mut self.theirs, (version, damage), random, &make);
+            let (_, ours) = send_to::<R>(&mut self.ours, (version, damage), random, &make);
+            let texts = (
+                normalized_text::<R>(&self.theirs, &theirs, &tidy),
+                normalized_text::<R>(&self.ours, &ours, &tidy),
+            );
             let request = self.theirs.common_text(&request);
-            let exchange = Exchange { api: short_name::<R>(), version, request, answers: texts };
+            let exchange = Exchange { api: short_name::<R>(), version, request, responses: texts };
             if !exchange.agrees() && effect == Effect::Reads && Instant::now() < deadline {
                 thread::sleep(Duration::from_millis(20));
                 continue;
             }
-            self.judge(&exchange);
+            self.record_difference(&exchange);
             // The leading space matches the error code of a topic or resource, but not `topic_config_error_code`.
             if effect == Effect::ChangesMetadata && exchange.theirs().contains(" error_code: 0,") {
                 self.settle();
             }
             return match (theirs, ours) {
-                (Answer::Response(theirs), Answer::Response(ours)) => Some((theirs, ours)),
+                (Reply::Response(theirs), Reply::Response(ours)) => Some((theirs, ours)),
                 _ => None,
             };
         }
     }
 
     /// Records a difference between the responses, either as intentional or as a mismatch.
-    pub(crate) fn judge(&mut self, exchange: &Exchange) {
+    pub(crate) fn record_difference(&mut self, exchange: &Exchange) {
         if exchange.is_same() {
             return;
         }
-        if let Some(difference) = exchange.excuse() {
-            *self.excused.entry(difference).or_default() += 1;
+        if let Some(difference) = exchange.known_difference() {
+            *self.known_differences.entry(difference).or_default() += 1;
             return;
         }
         let Exchange { api, version, request, .. } = exchange;
@@ -181,7 +195,7 @@ impl Lockstep {
 
     /// Waits until both brokers have the same topics and have applied them.
     pub(crate) fn await_same_topics(&mut self) {
-        eventually("the same topics", PATIENCE, || {
+        eventually("the same topics", TIMEOUT, || {
             (topic_names(&mut self.theirs) == topic_names(&mut self.ours)).then_some(())
         });
         self.settle();
@@ -191,9 +205,9 @@ impl Lockstep {
     pub(crate) fn settle(&mut self) {
         // The first marker may become visible in the same metadata update as earlier changes. The second follows that update.
         for _ in 0..2 {
-            self.marks += 1;
+            self.markers += 1;
             for side in [&mut self.theirs, &mut self.ours] {
-                mark(side, self.marks);
+                write_marker(side, self.markers);
             }
         }
         for side in [&mut self.theirs, &mut self.ours] {
@@ -203,7 +217,7 @@ impl Lockstep {
 }
 
 /// Returns the name of an API without the `Request` suffix.
-pub(crate) fn short_name<R: Asked>() -> &'static str {
+pub(crate) fn short_name<R: DebugRequest>() -> &'static str {
     R::NAME.trim_end_matches("Request")
 }
 
@@ -215,8 +229,8 @@ struct Damage {
 }
 
 impl Damage {
-    fn any(random: &mut Dice) -> Self {
-        Self { at: random.below(64), by: random.of(&[1, 2, 16, 127, 128, 255]) }
+    fn any(random: &mut Random) -> Self {
+        Self { at: random.below(64), by: random.choose(&[1, 2, 16, 127, 128, 255]) }
     }
 
     fn apply(self, request: &mut [u8]) {
@@ -226,12 +240,12 @@ impl Damage {
     }
 }
 
-fn ask_one<R: Asked>(
+fn send_to<R: DebugRequest>(
     side: &mut Side,
     (version, damage): (i16, Option<Damage>),
-    random: &Dice,
-    make: &impl Fn(&mut Dice, &Side) -> R,
-) -> (String, Answer<R::Response>) {
+    random: &Random,
+    make: &impl Fn(&mut Random, &Side) -> R,
+) -> (String, Reply<R::Response>) {
     let request = make(&mut random.clone(), side);
     let mut bytes = frame::request_bytes(7, version, &request).to_vec();
     let mut text = format!("{request:?}");
@@ -245,14 +259,14 @@ fn ask_one<R: Asked>(
     (text, side.exchange_bytes::<R>(&bytes, version))
 }
 
-pub(crate) fn show<R: Asked>(
+pub(crate) fn normalized_text<R: DebugRequest>(
     side: &Side,
-    reply: &Answer<R::Response>,
+    reply: &Reply<R::Response>,
     tidy: &impl Fn(&Side, &mut R::Response),
 ) -> String {
     match reply {
-        Answer::Closed => "closed".to_owned(),
-        Answer::Response(response) => {
+        Reply::Closed => "closed".to_owned(),
+        Reply::Response(response) => {
             let mut response = response.clone();
             tidy(side, &mut response);
             text::masked(&side.common_text(&format!("{response:?}")))
@@ -263,12 +277,12 @@ pub(crate) fn show<R: Asked>(
 fn advertised(side: &mut Side) -> BTreeMap<i16, RangeInclusive<i16>> {
     let request =
         ApiVersionsRequest { client_software_name: "harness".into(), client_software_version: "1".into() };
-    let Answer::Response(response) = side.exchange(4, &request) else { panic!("no ApiVersions") };
+    let Reply::Response(response) = side.exchange(4, &request) else { panic!("no ApiVersions") };
     response.api_keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect()
 }
 
 fn create_sentinel(side: &mut Side) {
-    let config = CreatableTopicConfig { name: MARK_KEY.into(), value: Some("1".into()) };
+    let config = CreatableTopicConfig { name: MARKER_KEY.into(), value: Some("1".into()) };
     let topic = CreatableTopic {
         name: SENTINEL.into(),
         num_partitions: 1,
@@ -277,56 +291,57 @@ fn create_sentinel(side: &mut Side) {
         configs: vec![config],
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-    let Answer::Response(response) = side.exchange(7, &request) else { panic!("no sentinel") };
+    let Reply::Response(response) = side.exchange(7, &request) else { panic!("no sentinel") };
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
 /// Triggers Apache Kafka's lazy setup: it fetches producer ids and creates its internal topics on first use.
 fn warm_up(side: &mut Side) {
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    eventually("a producer id", PATIENCE, || {
-        let Answer::Response(response) = side.exchange(4, &request) else { return None };
+    eventually("a producer id", TIMEOUT, || {
+        let Reply::Response(response) = side.exchange(4, &request) else { return None };
         (response.error_code == 0).then_some(())
     });
     let find = FindCoordinatorRequest { key: "transfer".into(), key_type: 1, ..Default::default() };
-    eventually("a coordinator of transactions", PATIENCE, || {
-        let Answer::Response(found) = side.exchange(2, &find) else { return None };
+    eventually("a coordinator of transactions", TIMEOUT, || {
+        let Reply::Response(found) = side.exchange(2, &find) else { return None };
         (found.error_code == 0).then_some(())
     });
     for group in groups::GROUPS.iter().chain(groups::ODD_GROUPS).filter(|group| !group.is_empty()) {
         let find = FindCoordinatorRequest { key: (*group).into(), ..Default::default() };
         let beat =
             HeartbeatRequest { group_id: (*group).into(), member_id: "none".into(), ..Default::default() };
-        eventually("a coordinator", PATIENCE, || {
-            let Answer::Response(found) = side.exchange(2, &find) else { return None };
-            let Answer::Response(heartbeat_response) = side.exchange(2, &beat) else { return None };
-            (found.error_code == 0 && heartbeat_response.error_code == ErrorCode::UnknownMemberId.code()).then_some(())
+        eventually("a coordinator", TIMEOUT, || {
+            let Reply::Response(found) = side.exchange(2, &find) else { return None };
+            let Reply::Response(heartbeat_response) = side.exchange(2, &beat) else { return None };
+            (found.error_code == 0 && heartbeat_response.error_code == ErrorCode::UnknownMemberId.code())
+                .then_some(())
         });
     }
 }
 
 /// The config key whose value is the marker number.
-const MARK_KEY: &str = "retention.bytes";
+const MARKER_KEY: &str = "retention.bytes";
 
-fn mark(side: &mut Side, number: u64) {
+fn write_marker(side: &mut Side, number: u64) {
     let config = AlterableConfig {
-        name: MARK_KEY.into(),
+        name: MARKER_KEY.into(),
         config_operation: 0,
         value: Some(number.to_string().into()),
     };
     let resource =
         AlterConfigsResource { resource_type: 2, resource_name: SENTINEL.into(), configs: vec![config] };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let Answer::Response(response) = side.exchange(1, &request) else { panic!("no response to the marker") };
+    let Reply::Response(response) = side.exchange(1, &request) else { panic!("no response to the marker") };
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     let resource = DescribeConfigsResource {
         resource_type: 2,
         resource_name: SENTINEL.into(),
-        configuration_keys: Some(vec![MARK_KEY.into()]),
+        configuration_keys: Some(vec![MARKER_KEY.into()]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    eventually("the marker", PATIENCE, || {
-        let Answer::Response(response) = side.exchange(4, &request) else { return None };
+    eventually("the marker", TIMEOUT, || {
+        let Reply::Response(response) = side.exchange(4, &request) else { return None };
         let value = response.results[0].configs.first().and_then(|config| config.value.clone());
         (value.as_deref() == Some(&number.to_string())).then_some(())
     });
@@ -334,7 +349,7 @@ fn mark(side: &mut Side, number: u64) {
 
 fn all_topics(side: &mut Side) -> Vec<(ByteString, Uuid)> {
     let request = MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
-    let Answer::Response(response) = side.exchange(12, &request) else { panic!("no metadata") };
+    let Reply::Response(response) = side.exchange(12, &request) else { panic!("no metadata") };
     response.topics.into_iter().filter_map(|topic| Some((topic.name?, topic.topic_id))).collect()
 }
 

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use lockstep::Lockstep;
-use milena_tests::Dice;
+use milena_tests::Random;
 
 mod cluster;
 mod configs;
@@ -38,12 +38,12 @@ pub(crate) const HOUR_MS: i64 = 3_600_000;
 const SEED: u64 = 1;
 const STEPS: u64 = 400;
 
-type Step = fn(&mut Lockstep, &mut Dice);
+type Step = fn(&mut Lockstep, &mut Random);
 
 /// The kinds of steps and their relative weights.
 const STEPS_BY_WEIGHT: &[(usize, Step)] = &[
     (6, topics::create),
-    (3, topics::grow),
+    (3, topics::add_partitions),
     (3, topics::delete),
     (8, topics::metadata),
     (2, topics::create_by_name),
@@ -53,7 +53,7 @@ const STEPS_BY_WEIGHT: &[(usize, Step)] = &[
     (4, configs::replace),
     (3, configs::list),
     (24, records::produce),
-    (4, records::produce_unanswered),
+    (4, records::produce_without_acks),
     (16, records::fetch),
     (12, sessions::fetch),
     (3, records::delete),
@@ -94,7 +94,7 @@ const STEPS_BY_WEIGHT: &[(usize, Step)] = &[
 ];
 
 #[test]
-fn answers_are_those_of_apache_kafka() {
+fn responses_match_apache_kafka() {
     let (seed, steps) = (setting("SEED", SEED), setting("STEPS", STEPS));
     let mut lockstep = Lockstep::start(seed).unwrap();
     let started = Instant::now();
@@ -106,13 +106,13 @@ fn answers_are_those_of_apache_kafka() {
         }
     }
     eprintln!("seed {seed}: {steps} steps in {:?}; sent {:?}", started.elapsed(), lockstep.sent);
-    eprintln!("intentional differences: {:?}", lockstep.excused);
+    eprintln!("intentional differences: {:?}", lockstep.known_differences);
     let report = |(report, count): &(String, usize)| format!("{report}\n  {count} of this kind\n");
     let mismatches: String = lockstep.mismatches.values().map(report).collect();
     assert!(mismatches.is_empty(), "responses differ:\n{mismatches}");
 }
 
-fn one_of(random: &mut Dice) -> Step {
+fn one_of(random: &mut Random) -> Step {
     let mut point = random.below(STEPS_BY_WEIGHT.iter().map(|(weight, _)| weight).sum());
     for (weight, step) in STEPS_BY_WEIGHT {
         match point.checked_sub(*weight) {

@@ -7,15 +7,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use milena_tests::{Dice, frame};
+use milena_tests::{Random, frame};
 
 use crate::differences::Exchange;
 use crate::groups;
-use crate::lockstep::{Asked, Lockstep, short_name, show};
-use crate::side::{Answer, Side, decode};
+use crate::lockstep::{DebugRequest, Lockstep, normalized_text, short_name};
+use crate::side::{Reply, Side, decode};
 
 /// How long to wait for a response after the other broker has responded.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// If neither broker responds within this time and both report the same group states, the request is waiting for another client.
 const WAITS_AFTER: Duration = Duration::from_millis(60);
 
@@ -23,26 +23,26 @@ const WAITS_AFTER: Duration = Duration::from_millis(60);
 type Arrived = Option<Bytes>;
 
 /// Compares the responses that have arrived from Apache Kafka and from Milena.
-type Judge = Box<dyn FnOnce(&mut Lockstep, [Option<Arrived>; 2])>;
+type Comparison = Box<dyn FnOnce(&mut Lockstep, [Option<Arrived>; 2])>;
 
 /// A request to which at most one broker has responded.
-pub(crate) struct Parked {
+pub(crate) struct PendingRequest {
     /// Apache Kafka's response, then Milena's.
     arrived: [Option<Arrived>; 2],
-    judge: Judge,
+    judge: Comparison,
 }
 
 impl Lockstep {
     /// Sends a request on the connection of the client in `slot`, unless that client already has a pending request.
-    pub(crate) fn ask_client<R: Asked>(
+    pub(crate) fn send_as_client<R: DebugRequest>(
         &mut self,
         slot: usize,
-        random: &mut Dice,
-        make: impl Fn(&mut Dice, &Side) -> R,
+        random: &mut Random,
+        make: impl Fn(&mut Random, &Side) -> R,
         learn: impl Fn(&mut Side, &mut R::Response) + 'static,
     ) {
-        self.compare_answered();
-        if self.parked.contains_key(&slot) {
+        self.compare_arrived();
+        if self.pending.contains_key(&slot) {
             return;
         }
         *self.sent.entry(short_name::<R>()).or_default() += 1;
@@ -58,19 +58,24 @@ impl Lockstep {
             let theirs = settled::<R>(&mut lockstep.theirs, version, theirs, &learn);
             let ours = settled::<R>(&mut lockstep.ours, version, ours, &learn);
             let responses = (theirs, ours);
-            lockstep.judge(&Exchange { api: short_name::<R>(), version, request: text, answers: responses });
+            lockstep.record_difference(&Exchange {
+                api: short_name::<R>(),
+                version,
+                request: text,
+                responses,
+            });
         };
-        self.parked.insert(slot, Parked { arrived: [None, None], judge: Box::new(judge) });
-        self.compare_answered();
+        self.pending.insert(slot, PendingRequest { arrived: [None, None], judge: Box::new(judge) });
+        self.compare_arrived();
     }
 
     /// Compares the responses that have arrived so far.
-    pub(crate) fn compare_answered(&mut self) {
+    pub(crate) fn compare_arrived(&mut self) {
         let started = Instant::now();
         loop {
             let is_uneven = self.compare_pairs();
             let waits = started.elapsed() >= WAITS_AFTER && !is_uneven && self.shows_same_groups();
-            if self.parked.is_empty() || waits || started.elapsed() >= ANSWERS_WITHIN {
+            if self.pending.is_empty() || waits || started.elapsed() >= RESPONSE_TIMEOUT {
                 return self.compare_uneven();
             }
             thread::sleep(Duration::from_millis(5));
@@ -86,9 +91,9 @@ impl Lockstep {
     /// Compares the requests to which both brokers have responded. Returns true if some request has only one response.
     fn compare_pairs(&mut self) -> bool {
         let mut is_uneven = false;
-        let slots: Vec<usize> = self.parked.keys().copied().collect();
+        let slots: Vec<usize> = self.pending.keys().copied().collect();
         for slot in slots {
-            let Some(mut pending) = self.parked.remove(&slot) else { continue };
+            let Some(mut pending) = self.pending.remove(&slot) else { continue };
             for (side, arrived) in [&mut self.theirs, &mut self.ours].into_iter().zip(&mut pending.arrived) {
                 if arrived.is_none() {
                     *arrived = side.arrived(slot);
@@ -98,7 +103,7 @@ impl Lockstep {
                 (pending.judge)(self, pending.arrived);
             } else {
                 is_uneven |= pending.arrived.iter().any(Option::is_some);
-                self.parked.insert(slot, pending);
+                self.pending.insert(slot, pending);
             }
         }
         is_uneven
@@ -106,20 +111,20 @@ impl Lockstep {
 
     /// Compares the requests to which only one broker has responded, and closes their connections to both brokers.
     fn compare_uneven(&mut self) {
-        let is_uneven = |pending: &Parked| pending.arrived.iter().any(Option::is_some);
+        let is_uneven = |pending: &PendingRequest| pending.arrived.iter().any(Option::is_some);
         let slots: Vec<usize> =
-            self.parked.iter().filter(|(_, pending)| is_uneven(pending)).map(|(slot, _)| *slot).collect();
+            self.pending.iter().filter(|(_, pending)| is_uneven(pending)).map(|(slot, _)| *slot).collect();
         for slot in slots {
-            if let Some(pending) = self.parked.remove(&slot) {
-                self.theirs.hang_up(slot);
-                self.ours.hang_up(slot);
+            if let Some(pending) = self.pending.remove(&slot) {
+                self.theirs.disconnect(slot);
+                self.ours.disconnect(slot);
                 (pending.judge)(self, pending.arrived);
             }
         }
     }
 }
 
-fn settled<R: Asked>(
+fn settled<R: DebugRequest>(
     side: &mut Side,
     version: i16,
     arrived: Option<Arrived>,
@@ -127,14 +132,14 @@ fn settled<R: Asked>(
 ) -> String {
     let reply = match arrived {
         None => return "waits".to_owned(),
-        Some(None) => Answer::Closed,
+        Some(None) => Reply::Closed,
         Some(Some(bytes)) => {
             let mut response = decode::<R>(bytes, version, side.flavor());
             learn(side, &mut response);
-            Answer::Response(response)
+            Reply::Response(response)
         }
     };
-    show::<R>(side, &reply, &|_, _| {})
+    normalized_text::<R>(side, &reply, &|_, _| {})
 }
 
 /// Reads a frame from `stream` if one has arrived, without waiting.

@@ -15,7 +15,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::records::{BatchBuilder, Compression, NewRecord, batches};
 use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
-use milena_tests::{Dice, frame};
+use milena_tests::{Random, frame};
 
 use crate::START_MS;
 use crate::lockstep::{Effect, Lockstep};
@@ -28,35 +28,35 @@ const PRODUCERS: &[i64] = &[0, 1, 2, 77_777];
 /// Positions of the batch bytes to corrupt: length, magic, crc, attributes, counts, timestamps and sequence.
 const BROKEN_BYTES: &[usize] = &[8, 11, 16, 17, 22, 23, 26, 27, 34, 42, 50, 52, 56, 60, 61, 63, 70];
 
-pub(crate) fn partition(random: &mut Dice) -> i32 {
+pub(crate) fn partition(random: &mut Random) -> i32 {
     random.mostly(&[0, 0, 0, 1, 2], &[-1, 9, i32::MAX, i32::MIN])
 }
 
 /// Returns one to three distinct partitions.
-fn partitions(random: &mut Dice) -> Vec<i32> {
-    let mut partitions: Vec<i32> = (0..random.of(&[1, 1, 2, 3])).map(|_| partition(random)).collect();
+fn partitions(random: &mut Random) -> Vec<i32> {
+    let mut partitions: Vec<i32> = (0..random.choose(&[1, 1, 2, 3])).map(|_| partition(random)).collect();
     partitions.sort_unstable();
     partitions.dedup();
     partitions
 }
 
-fn offset(random: &mut Dice) -> i64 {
+fn offset(random: &mut Random) -> i64 {
     match random.below(10) {
-        0 => random.of(&[-1, -2, -3, i64::MAX, i64::MIN]),
+        0 => random.choose(&[-1, -2, -3, i64::MAX, i64::MIN]),
         1..=4 => 0,
         _ => random.between(0, 60),
     }
 }
 
 /// Produces a record set.
-pub(crate) fn produce(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, side: &Side| ProduceRequest {
+pub(crate) fn produce(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, side: &Side| ProduceRequest {
         transactional_id: None,
         acks: random.mostly(&[-1, 1], &[2, -2]),
         timeout_ms: 30_000,
         topic_data: produced(random, side),
     };
-    lockstep.ask(random, Effect::Writes, make, tidy_produced);
+    lockstep.compare(random, Effect::Writes, make, tidy_produced);
 }
 
 pub(crate) fn tidy_produced(side: &Side, response: &mut ProduceResponse) {
@@ -73,7 +73,7 @@ pub(crate) fn tidy_produced(side: &Side, response: &mut ProduceResponse) {
 }
 
 /// Produces with `acks=0`. The next request on the connection shows the result: new offsets, or a closed connection.
-pub(crate) fn produce_unanswered(lockstep: &mut Lockstep, random: &mut Dice) {
+pub(crate) fn produce_without_acks(lockstep: &mut Lockstep, random: &mut Random) {
     let version = lockstep.version::<ProduceRequest>(random);
     for side in [&mut lockstep.theirs, &mut lockstep.ours] {
         let topic_data = produced(&mut random.clone(), side);
@@ -84,24 +84,24 @@ pub(crate) fn produce_unanswered(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Lists the end offsets of the partitions of all topics.
-fn list_latest(lockstep: &mut Lockstep, random: &mut Dice) {
+fn list_latest(lockstep: &mut Lockstep, random: &mut Random) {
     let partition =
         |partition_index| ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp: -1 };
     let topic =
         |name: &&str| ListOffsetsTopic { name: (*name).into(), partitions: (0..3).map(partition).collect() };
-    let make = |_: &mut Dice, _: &Side| ListOffsetsRequest {
+    let make = |_: &mut Random, _: &Side| ListOffsetsRequest {
         replica_id: -1,
         isolation_level: 0,
         topics: topics::NAMES.iter().map(topic).collect(),
         timeout_ms: 30_000,
     };
-    lockstep.ask(random, Effect::Writes, make, tidy_listed);
+    lockstep.compare(random, Effect::Writes, make, tidy_listed);
 }
 
 /// Returns data for one topic. If a partition is in a request twice, Apache Kafka drops its first records.
-fn produced(random: &mut Dice, side: &Side) -> Vec<TopicProduceData> {
+fn produced(random: &mut Random, side: &Side) -> Vec<TopicProduceData> {
     let name = topics::name(random);
-    let mut partition_data: Vec<_> = (0..random.of(&[1, 1, 2]))
+    let mut partition_data: Vec<_> = (0..random.choose(&[1, 1, 2]))
         .map(|_| PartitionProduceData {
             index: partition(random),
             records: record_set(random).map(Records::Bytes),
@@ -116,18 +116,18 @@ fn produced(random: &mut Dice, side: &Side) -> Vec<TopicProduceData> {
     vec![TopicProduceData { name: name.into(), topic_id: side.topic_id(name), partition_data }]
 }
 
-fn record_set(random: &mut Dice) -> Option<Bytes> {
+fn record_set(random: &mut Random) -> Option<Bytes> {
     match random.below(40) {
         0 => None,
         1 => Some(Bytes::new()),
         2 => Some([batch(random), batch(random)].concat().into()),
-        3 => Some(batch(random).slice(..random.of(&[1, 12, 17, 60, 61]))),
+        3 => Some(batch(random).slice(..random.choose(&[1, 12, 17, 60, 61]))),
         4..=8 => Some(broken(random)),
         _ => Some(batch(random)),
     }
 }
 
-fn batch(random: &mut Dice) -> Bytes {
+fn batch(random: &mut Random) -> Bytes {
     let compressions = [
         Compression::None,
         Compression::None,
@@ -136,9 +136,9 @@ fn batch(random: &mut Dice) -> Bytes {
         Compression::Lz4,
         Compression::Zstd,
     ];
-    let mut builder = BatchBuilder::default().compression(random.of(&compressions));
+    let mut builder = BatchBuilder::default().compression(random.choose(&compressions));
     if random.percent(30) {
-        let (id, epoch) = (random.of(PRODUCERS), random.mostly(&[0], &[1, 2, -1]));
+        let (id, epoch) = (random.choose(PRODUCERS), random.mostly(&[0], &[1, 2, -1]));
         let sequence = random.mostly(&[0, 1, 2, 3, 4, 5, 6], &[-1, i32::MAX]);
         builder = builder.producer(ProducerId(id), ProducerEpoch(epoch), sequence);
     }
@@ -147,7 +147,7 @@ fn batch(random: &mut Dice) -> Bytes {
         let timestamp =
             Timestamp(random.mostly(&[*START_MS + random.clone().between(0, SPAN_MS)], &[-1, -2, *START_MS]));
         let key = format!("key {}", random.below(4));
-        let value = format!("value {number}").repeat(random.of(&[0, 1, 20]));
+        let value = format!("value {number}").repeat(random.choose(&[0, 1, 20]));
         let header = ("header", random.percent(50).then_some(&b"h"[..]));
         builder.push(NewRecord {
             timestamp,
@@ -160,10 +160,10 @@ fn batch(random: &mut Dice) -> Bytes {
 }
 
 /// Returns a batch with one corrupted byte. The CRC is usually recomputed.
-fn broken(random: &mut Dice) -> Bytes {
+fn broken(random: &mut Random) -> Bytes {
     let mut bytes = batch(random).to_vec();
-    let at = random.of(BROKEN_BYTES).min(bytes.len() - 1);
-    bytes[at] = bytes[at].wrapping_add(random.of(&[1, 2, 4, 8, 16, 32, 128, 255]));
+    let at = random.choose(BROKEN_BYTES).min(bytes.len() - 1);
+    bytes[at] = bytes[at].wrapping_add(random.choose(&[1, 2, 4, 8, 16, 32, 128, 255]));
     if random.percent(70) {
         let crc = milena_protocol::records::crc_of(&bytes);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
@@ -172,8 +172,8 @@ fn broken(random: &mut Dice) -> Bytes {
 }
 
 /// Fetches once, without a session.
-pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, side: &Side| FetchRequest {
+pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, side: &Side| FetchRequest {
         max_wait_ms: 0,
         min_bytes: random.mostly(&[0, 1, 1000], &[-1, i32::MAX, i32::MIN]),
         max_bytes: random.mostly(&[i32::MAX, 1 << 20], &[0, 1, 200, -1, i32::MIN]),
@@ -187,7 +187,7 @@ pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Dice) {
         }),
         ..FetchRequest::default()
     };
-    lockstep.ask(random, Effect::Reads, make, tidy_fetched);
+    lockstep.compare(random, Effect::Reads, make, tidy_fetched);
 }
 
 /// Sorts a fetch response and converts its records to text.
@@ -223,7 +223,7 @@ pub(crate) fn tidy_fetched(side: &Side, response: &mut FetchResponse) {
     }
 }
 
-pub(crate) fn fetched(random: &mut Dice) -> FetchPartition {
+pub(crate) fn fetched(random: &mut Random) -> FetchPartition {
     FetchPartition {
         partition: partition(random),
         current_leader_epoch: random.mostly(&[-1, 0], &[1, i32::MAX, -2]),
@@ -249,8 +249,8 @@ fn described(records: Records) -> Bytes {
 }
 
 /// Deletes records at the start of partitions.
-pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Dice) {
-    let topic = |random: &mut Dice, name: &str| DeleteRecordsTopic {
+pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Random) {
+    let topic = |random: &mut Random, name: &str| DeleteRecordsTopic {
         name: name.into(),
         // If a partition is in the request twice, Apache Kafka uses only the last offset.
         partitions: partitions(random)
@@ -261,11 +261,11 @@ pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Dice) {
             })
             .collect(),
     };
-    let make = |random: &mut Dice, _: &Side| DeleteRecordsRequest {
+    let make = |random: &mut Random, _: &Side| DeleteRecordsRequest {
         topics: topics::names(random).into_iter().map(|name| topic(random, name)).collect(),
         timeout_ms: 30_000,
     };
-    lockstep.ask(random, Effect::Writes, make, |_, response| {
+    lockstep.compare(random, Effect::Writes, make, |_, response| {
         response.topics.sort_by(|a, b| a.name.cmp(&b.name));
         for topic in &mut response.topics {
             topic.partitions.sort_by_key(|partition| partition.partition_index);
@@ -274,14 +274,14 @@ pub(crate) fn delete(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Looks offsets up by time and by special timestamps.
-pub(crate) fn list_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| ListOffsetsRequest {
+pub(crate) fn list_offsets(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| ListOffsetsRequest {
         replica_id: -1,
         isolation_level: random.mostly(&[0, 1], &[2, -1]),
         topics: topics::names(random).into_iter().map(|name| listed(random, name)).collect(),
         timeout_ms: 30_000,
     };
-    lockstep.ask(random, Effect::Reads, make, tidy_listed);
+    lockstep.compare(random, Effect::Reads, make, tidy_listed);
 }
 
 fn tidy_listed(_: &Side, response: &mut ListOffsetsResponse) {
@@ -291,7 +291,7 @@ fn tidy_listed(_: &Side, response: &mut ListOffsetsResponse) {
     }
 }
 
-fn listed(random: &mut Dice, name: &str) -> ListOffsetsTopic {
+fn listed(random: &mut Random, name: &str) -> ListOffsetsTopic {
     let mut indexes = partitions(random);
     if random.percent(5) {
         indexes.push(indexes[0]);
@@ -308,8 +308,8 @@ fn listed(random: &mut Dice, name: &str) -> ListOffsetsTopic {
 }
 
 /// Looks up the end offsets of leader epochs.
-pub(crate) fn epochs(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| OffsetForLeaderEpochRequest {
+pub(crate) fn epochs(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| OffsetForLeaderEpochRequest {
         replica_id: random.mostly(&[-1], &[-2]),
         topics: random.several(2, |random| OffsetForLeaderTopic {
             topic: topics::name(random).into(),
@@ -320,7 +320,7 @@ pub(crate) fn epochs(lockstep: &mut Lockstep, random: &mut Dice) {
             }),
         }),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, response| {
+    lockstep.compare(random, Effect::Reads, make, |_, response| {
         response.topics.sort_by(|a, b| a.topic.cmp(&b.topic));
         for topic in &mut response.topics {
             topic.partitions.sort_by_key(|partition| (partition.partition, partition.error_code));
@@ -329,26 +329,26 @@ pub(crate) fn epochs(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Requests a producer id.
-pub(crate) fn init_producer(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| InitProducerIdRequest {
+pub(crate) fn init_producer(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| InitProducerIdRequest {
         transactional_id: random.percent(10).then(|| "".into()),
         transaction_timeout_ms: random.mostly(&[60_000], &[0, -1, i32::MAX, i32::MIN]),
         producer_id: random.mostly(&[-1], &[0, 5, -2, i64::MAX]),
         producer_epoch: random.mostly(&[-1], &[0, 3, -2, i16::MAX]),
         ..InitProducerIdRequest::default()
     };
-    lockstep.ask(random, Effect::Writes, make, |_, _| {});
+    lockstep.compare(random, Effect::Writes, make, |_, _| {});
 }
 
 /// Describes the producers of partitions.
-pub(crate) fn describe_producers(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| DescribeProducersRequest {
+pub(crate) fn describe_producers(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| DescribeProducersRequest {
         topics: random.several(2, |random| TopicRequest {
             name: topics::name(random).into(),
             partition_indexes: random.several(3, partition),
         }),
     };
-    lockstep.ask(random, Effect::Reads, make, tidy_producers);
+    lockstep.compare(random, Effect::Reads, make, tidy_producers);
 }
 
 pub(crate) fn tidy_producers(_: &Side, response: &mut DescribeProducersResponse) {

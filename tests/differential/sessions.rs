@@ -2,7 +2,7 @@
 
 use milena_protocol::messages::FetchRequest;
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
-use milena_tests::Dice;
+use milena_tests::Random;
 
 use crate::lockstep::{Effect, Lockstep};
 use crate::records;
@@ -26,23 +26,27 @@ pub(crate) struct Session {
 }
 
 /// Fetches in a session.
-pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Dice) {
+pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Random) {
     let Session { id, epoch, version } = lockstep.theirs.session;
     let epoch = match random.below(20) {
         _ if id == 0 => OPENS,
         0 => OPENS,
         1 => CLOSES,
-        2 => random.of(&[epoch - 1, epoch + 1, i32::MAX, i32::MIN, -2]),
+        2 => random.choose(&[epoch - 1, epoch + 1, i32::MAX, i32::MIN, -2]),
         _ => epoch,
     };
-    let opens = random.of(VERSIONS);
+    let opens = random.choose(VERSIONS);
     let version = if epoch == OPENS { opens } else { random.mostly(&[version; 8], VERSIONS) };
     let is_known = !random.percent(2);
-    let make = |random: &mut Dice, side: &Side| FetchRequest {
+    let make = |random: &mut Random, side: &Side| FetchRequest {
         max_bytes: i32::MAX,
         session_id: if is_known { side.session.id } else { NO_SESSION },
         session_epoch: epoch,
-        topics: if random.percent(60) { random.several(3, |random| asked(random, side)) } else { Vec::new() },
+        topics: if random.percent(60) {
+            random.several(3, |random| fetch_topic(random, side))
+        } else {
+            Vec::new()
+        },
         forgotten_topics_data: if random.percent(20) {
             random.several(2, |random| forgotten(random, side))
         } else {
@@ -51,7 +55,7 @@ pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Dice) {
         ..FetchRequest::default()
     };
     // The request advances the session epoch, so it cannot be repeated.
-    let responses = lockstep.ask_at((version, Effect::Writes), random, make, records::tidy_fetched);
+    let responses = lockstep.compare_at((version, Effect::Writes), random, make, records::tidy_fetched);
     let Some((theirs, ours)) = responses else { return };
     for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
         if response.error_code == 0 {
@@ -60,7 +64,7 @@ pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Dice) {
     }
 }
 
-fn asked(random: &mut Dice, side: &Side) -> FetchTopic {
+fn fetch_topic(random: &mut Random, side: &Side) -> FetchTopic {
     // Avoid overlong names: Milena closes the session for them, to limit the session's memory.
     let name = random.mostly(topics::NAMES, &["", "käse", "fleet_truck.gps", "eta.9"]);
     // The order of the partitions depends on the broker, so give each enough space.
@@ -69,7 +73,7 @@ fn asked(random: &mut Dice, side: &Side) -> FetchTopic {
     FetchTopic { topic: name.into(), topic_id: side.topic_id(name), partitions }
 }
 
-fn forgotten(random: &mut Dice, side: &Side) -> ForgottenTopic {
+fn forgotten(random: &mut Random, side: &Side) -> ForgottenTopic {
     let name = topics::name(random);
     let partitions = random.several(3, records::partition);
     ForgottenTopic { topic: name.into(), topic_id: side.topic_id(name), partitions }

@@ -24,14 +24,14 @@ const SETTINGS: &[(&str, &str)] = &[
 
 /// A broker's reaction to a request.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Answer<R> {
+pub(crate) enum Reply<R> {
     Response(R),
     Closed,
 }
 
 /// The current producer of a transactional id.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Speaker {
+pub(crate) struct TxnProducer {
     pub(crate) producer: i64,
     pub(crate) epoch: i16,
     /// The sequence of its next batch.
@@ -49,7 +49,7 @@ pub(crate) struct Side {
     members: BTreeMap<usize, String>,
     generations: BTreeMap<&'static str, i32>,
     clients: BTreeMap<usize, TcpStream>,
-    speakers: BTreeMap<&'static str, Speaker>,
+    producers: BTreeMap<&'static str, TxnProducer>,
     /// The fetch session of the only reader that uses one.
     pub(crate) session: Session,
 }
@@ -64,7 +64,7 @@ impl Side {
             words.insert(port.to_string(), "<port>".to_owned());
         }
         let (topic_ids, members, generations, clients, producers, session) = Default::default();
-        Ok(Self { broker, stream, topic_ids, words, members, generations, clients, speakers: producers, session })
+        Ok(Self { broker, stream, topic_ids, words, members, generations, clients, producers, session })
     }
 
     pub(crate) fn flavor(&self) -> Flavor {
@@ -72,17 +72,17 @@ impl Side {
     }
 
     /// Sends a request and waits for the response. Reconnects if the broker closes the connection.
-    pub(crate) fn exchange<R: Request>(&mut self, version: i16, request: &R) -> Answer<R::Response> {
+    pub(crate) fn exchange<R: Request>(&mut self, version: i16, request: &R) -> Reply<R::Response> {
         self.exchange_bytes::<R>(&frame::request_bytes(7, version, request), version)
     }
 
     /// Like `exchange`, for an encoded request.
-    pub(crate) fn exchange_bytes<R: Request>(&mut self, request: &[u8], version: i16) -> Answer<R::Response> {
+    pub(crate) fn exchange_bytes<R: Request>(&mut self, request: &[u8], version: i16) -> Reply<R::Response> {
         match self.round_trip(request) {
-            Ok(bytes) => Answer::Response(decode::<R>(bytes, version, self.flavor())),
+            Ok(bytes) => Reply::Response(decode::<R>(bytes, version, self.flavor())),
             Err(_) => {
                 self.reconnect();
-                Answer::Closed
+                Reply::Closed
             }
         }
     }
@@ -152,23 +152,24 @@ impl Side {
     }
 
     /// Returns the current producer of a transactional id.
-    pub(crate) fn speaker(&self, id: &str) -> Speaker {
-        self.speakers.get(id).copied().unwrap_or(transactions::NOBODY)
+    pub(crate) fn txn_producer(&self, id: &str) -> TxnProducer {
+        self.producers.get(id).copied().unwrap_or(transactions::NO_PRODUCER)
     }
 
     /// Records the producer of a transactional id. The sequence restarts in a new epoch.
-    pub(crate) fn learn_speaker(&mut self, id: &'static str, producer: i64, epoch: i16) {
-        let current = self.speaker(id);
+    pub(crate) fn learn_producer(&mut self, id: &'static str, producer: i64, epoch: i16) {
+        let current = self.txn_producer(id);
         if (current.producer, current.epoch) != (producer, epoch) {
-            self.speakers.insert(id, Speaker { producer, epoch, sequence: 0, ..current });
+            self.producers.insert(id, TxnProducer { producer, epoch, sequence: 0, ..current });
         }
     }
 
     /// Advances the sequence after a one-record batch was accepted, unless the batch was a duplicate.
-    pub(crate) fn advance_speaker(&mut self, id: &'static str, offset: i64) {
-        let current = self.speaker(id);
+    pub(crate) fn advance_sequence(&mut self, id: &'static str, offset: i64) {
+        let current = self.txn_producer(id);
         if offset > current.last_offset {
-            self.speakers.insert(id, Speaker { sequence: current.sequence + 1, last_offset: offset, ..current });
+            self.producers
+                .insert(id, TxnProducer { sequence: current.sequence + 1, last_offset: offset, ..current });
         }
     }
 
@@ -189,14 +190,14 @@ impl Side {
             Ok(None) => None,
             Ok(Some(frame)) => Some(Some(frame)),
             Err(_) => {
-                self.hang_up(slot);
+                self.disconnect(slot);
                 Some(None)
             }
         }
     }
 
     /// Closes the connection of the client in `slot`.
-    pub(crate) fn hang_up(&mut self, slot: usize) {
+    pub(crate) fn disconnect(&mut self, slot: usize) {
         self.clients.remove(&slot);
     }
 

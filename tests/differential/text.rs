@@ -1,14 +1,14 @@
 //! Helpers for responses as text: masking the parts that may differ, and locating a difference.
 
 /// Fields whose text is specific to each broker. Only their presence is compared.
-const OWN_WORDS: &[&str] = &["error_message: Some(", "documentation: Some("];
+const FREE_TEXT_FIELDS: &[&str] = &["error_message: Some(", "documentation: Some("];
 /// Bytes of context to print before and after the first difference, and bytes that identify the kind of difference.
-const SHOWN: (usize, usize, usize) = (400, 200, 24);
+const CONTEXT_BYTES: (usize, usize, usize) = (400, 200, 24);
 
 /// Returns `text` with error messages and broker timestamps masked.
 pub(crate) fn masked(text: &str) -> String {
     let mut masked = text.to_owned();
-    for field in OWN_WORDS {
+    for field in FREE_TEXT_FIELDS {
         masked = mask_strings(&masked, field);
     }
     mask_clock(&masked)
@@ -62,7 +62,8 @@ pub(crate) fn difference(theirs: &str, ours: &str) -> (String, String) {
         let (from, to) = (same.saturating_sub(before), (same + after).min(text.len()));
         String::from_utf8_lossy(&text.as_bytes()[from.min(to)..to]).into_owned()
     };
-    let kind = part(theirs, SHOWN.2, SHOWN.2) + &part(ours, 0, SHOWN.2);
-    let (theirs, ours) = (part(theirs, SHOWN.0, SHOWN.1), part(ours, SHOWN.0, SHOWN.1));
+    let kind = part(theirs, CONTEXT_BYTES.2, CONTEXT_BYTES.2) + &part(ours, 0, CONTEXT_BYTES.2);
+    let (theirs, ours) =
+        (part(theirs, CONTEXT_BYTES.0, CONTEXT_BYTES.1), part(ours, CONTEXT_BYTES.0, CONTEXT_BYTES.1));
     (kind, format!("  Apache Kafka: ..{theirs}\n  Milena:       ..{ours}"))
 }

@@ -19,10 +19,10 @@ use milena_protocol::messages::{
 };
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
-use milena_tests::{Dice, eventually};
+use milena_tests::{Random, eventually};
 
 use crate::lockstep::{Effect, Lockstep, SENTINEL};
-use crate::side::{Answer, Side, Speaker};
+use crate::side::{Reply, Side, TxnProducer};
 use crate::{START_MS, groups, records};
 
 /// The transactional ids of a run. The first uses version 2 of the transaction protocol, and the second uses version 1.
@@ -30,27 +30,27 @@ const IDS: &[&str] = &["transfer-a", "transfer-b"];
 const ODD_IDS: &[&str] = &["", "käse", "nobody"];
 /// Long enough that no transaction times out during a run.
 const TIMEOUT_MS: i32 = 800_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn is_newer(id: &str) -> bool {
+fn uses_version_2(id: &str) -> bool {
     id == IDS[0]
 }
 
 /// Returns the transactional id, producer id and epoch for a request. They are usually correct.
-fn speaker(id: &'static str, random: &mut Dice, side: &Side) -> (&'static str, i64, i16) {
-    let current = side.speaker(id);
+fn random_identity(id: &'static str, random: &mut Random, side: &Side) -> (&'static str, i64, i16) {
+    let current = side.txn_producer(id);
     let producer = if random.percent(96) { current.producer } else { 77_777 };
-    let epoch = if random.percent(92) { current.epoch } else { current.epoch + random.of(&[-1, 1]) };
-    (if random.percent(97) { id } else { random.of(ODD_IDS) }, producer, epoch)
+    let epoch = if random.percent(92) { current.epoch } else { current.epoch + random.choose(&[-1, 1]) };
+    (if random.percent(97) { id } else { random.choose(ODD_IDS) }, producer, epoch)
 }
 
 /// Sends InitProducerId for a transactional id.
-pub(crate) fn init(lockstep: &mut Lockstep, random: &mut Dice) {
-    let id = random.of(IDS);
-    let make = |random: &mut Dice, side: &Side| {
-        let (_, producer_id, named_epoch) = speaker(id, random, side);
+pub(crate) fn init(lockstep: &mut Lockstep, random: &mut Random) {
+    let id = random.choose(IDS);
+    let make = |random: &mut Random, side: &Side| {
+        let (_, producer_id, named_epoch) = random_identity(id, random, side);
         // With the previous epoch, Kafka would abort the transaction of the new producer.
-        let producer_epoch = named_epoch.max(side.speaker(id).epoch);
+        let producer_epoch = named_epoch.max(side.txn_producer(id).epoch);
         let is_named = random.percent(30);
         InitProducerIdRequest {
             transactional_id: Some(id.into()),
@@ -60,11 +60,11 @@ pub(crate) fn init(lockstep: &mut Lockstep, random: &mut Dice) {
             ..InitProducerIdRequest::default()
         }
     };
-    let responses = lockstep.ask(random, Effect::Writes, make, |_, _| {});
+    let responses = lockstep.compare(random, Effect::Writes, make, |_, _| {});
     if let Some((theirs, ours)) = responses {
         for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
             if response.error_code == 0 {
-                side.learn_speaker(id, response.producer_id, response.producer_epoch);
+                side.learn_producer(id, response.producer_id, response.producer_epoch);
             }
         }
     }
@@ -72,9 +72,9 @@ pub(crate) fn init(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Adds partitions, as producers of the older protocol do.
-pub(crate) fn add(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, side: &Side| {
-        let (id, producer, epoch) = speaker(IDS[1], random, side);
+pub(crate) fn add(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, side: &Side| {
+        let (id, producer, epoch) = random_identity(IDS[1], random, side);
         let topic = random.mostly(&[SENTINEL], &["missing", "__consumer_offsets"]);
         let partitions = random.mostly(&[&[0][..]], &[&[0, 5], &[-1]]).to_vec();
         AddPartitionsToTxnRequest {
@@ -86,7 +86,7 @@ pub(crate) fn add(lockstep: &mut Lockstep, random: &mut Dice) {
         }
     };
     let version = random.between(0, 3) as i16;
-    lockstep.ask_at((version, Effect::Writes), random, make, |_, response| {
+    lockstep.compare_at((version, Effect::Writes), random, make, |_, response| {
         for topic in &mut response.results_by_topic_v3_and_below {
             topic.results_by_partition.sort_by_key(|partition| partition.partition_index);
         }
@@ -94,24 +94,24 @@ pub(crate) fn add(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Adds the offsets of a group, as producers of the older protocol do.
-pub(crate) fn add_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, side: &Side| {
-        let (id, producer_id, producer_epoch) = speaker(IDS[1], random, side);
+pub(crate) fn add_offsets(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, side: &Side| {
+        let (id, producer_id, producer_epoch) = random_identity(IDS[1], random, side);
         AddOffsetsToTxnRequest {
             transactional_id: id.into(),
             producer_id,
             producer_epoch,
-            group_id: random.of(groups::GROUPS).into(),
+            group_id: random.choose(groups::GROUPS).into(),
         }
     };
-    lockstep.ask(random, Effect::Writes, make, |_, _| {});
+    lockstep.compare(random, Effect::Writes, make, |_, _| {});
 }
 
 /// Writes a transactional record, inside or outside of an open transaction.
-pub(crate) fn produce(lockstep: &mut Lockstep, random: &mut Dice) {
-    let id = random.of(IDS);
-    let make = |random: &mut Dice, side: &Side| {
-        let current = side.speaker(id);
+pub(crate) fn produce(lockstep: &mut Lockstep, random: &mut Random) {
+    let id = random.choose(IDS);
+    let make = |random: &mut Random, side: &Side| {
+        let current = side.txn_producer(id);
         // Never use a future epoch, because Kafka keeps more state for it than it should.
         let epoch = current.epoch - random.mostly(&[0], &[1]);
         // Never repeat an accepted sequence, because Kafka can reject the next one after that.
@@ -131,24 +131,24 @@ pub(crate) fn produce(lockstep: &mut Lockstep, random: &mut Dice) {
             }],
         }
     };
-    let version = if is_newer(id) { random.of(&[12, 13]) } else { random.of(&[9, 11]) };
-    let responses = lockstep.ask_at((version, Effect::Writes), random, make, records::tidy_produced);
+    let version = if uses_version_2(id) { random.choose(&[12, 13]) } else { random.choose(&[9, 11]) };
+    let responses = lockstep.compare_at((version, Effect::Writes), random, make, records::tidy_produced);
     if let Some((theirs, ours)) = responses {
         for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
             let partition = &response.responses[0].partition_responses[0];
             if partition.error_code == 0 && partition.base_offset >= 0 {
-                side.advance_speaker(id, partition.base_offset);
+                side.advance_sequence(id, partition.base_offset);
             }
         }
     }
 }
 
 /// Commits offsets of a group in a transaction.
-pub(crate) fn commit_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
-    let txn_id = random.of(IDS);
-    let make = |random: &mut Dice, side: &Side| {
-        let (id, producer_id, producer_epoch) = speaker(txn_id, random, side);
-        let partition = |random: &mut Dice| TxnOffsetCommitRequestPartition {
+pub(crate) fn commit_offsets(lockstep: &mut Lockstep, random: &mut Random) {
+    let txn_id = random.choose(IDS);
+    let make = |random: &mut Random, side: &Side| {
+        let (id, producer_id, producer_epoch) = random_identity(txn_id, random, side);
+        let partition = |random: &mut Random| TxnOffsetCommitRequestPartition {
             partition_index: random.mostly(&[0], &[5]),
             committed_offset: random.between(0, 9),
             committed_leader_epoch: -1,
@@ -156,7 +156,7 @@ pub(crate) fn commit_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
         };
         TxnOffsetCommitRequest {
             transactional_id: id.into(),
-            group_id: random.of(groups::GROUPS).into(),
+            group_id: random.choose(groups::GROUPS).into(),
             producer_id,
             producer_epoch,
             generation_id: random.mostly(&[-1], &[0, 3]),
@@ -168,28 +168,32 @@ pub(crate) fn commit_offsets(lockstep: &mut Lockstep, random: &mut Dice) {
             }],
         }
     };
-    let version = if is_newer(txn_id) { 5 } else { random.between(0, 4) as i16 };
-    lockstep.ask_at((version, Effect::Writes), random, make, |_, _| {});
+    let version = if uses_version_2(txn_id) { 5 } else { random.between(0, 4) as i16 };
+    lockstep.compare_at((version, Effect::Writes), random, make, |_, _| {});
 }
 
 /// Commits or aborts.
-pub(crate) fn end(lockstep: &mut Lockstep, random: &mut Dice) {
-    let id = random.of(IDS);
-    let make = |random: &mut Dice, side: &Side| {
-        let current = side.speaker(id);
+pub(crate) fn end(lockstep: &mut Lockstep, random: &mut Random) {
+    let id = random.choose(IDS);
+    let make = |random: &mut Random, side: &Side| {
+        let current = side.txn_producer(id);
         EndTxnRequest {
             transactional_id: id.into(),
             producer_id: if random.percent(97) { current.producer } else { 77_777 },
-            producer_epoch: if random.percent(92) { current.epoch } else { current.epoch + random.of(&[-1, 1]) },
+            producer_epoch: if random.percent(92) {
+                current.epoch
+            } else {
+                current.epoch + random.choose(&[-1, 1])
+            },
             committed: random.percent(60),
         }
     };
-    let version = if is_newer(id) { 5 } else { random.between(0, 4) as i16 };
-    let responses = lockstep.ask_at((version, Effect::Writes), random, make, |_, _| {});
+    let version = if uses_version_2(id) { 5 } else { random.between(0, 4) as i16 };
+    let responses = lockstep.compare_at((version, Effect::Writes), random, make, |_, _| {});
     if let Some((theirs, ours)) = responses {
         for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
             if response.error_code == 0 && version >= 5 {
-                side.learn_speaker(id, response.producer_id, response.producer_epoch);
+                side.learn_producer(id, response.producer_id, response.producer_epoch);
             }
         }
     }
@@ -197,11 +201,11 @@ pub(crate) fn end(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Describes transactional ids, including unknown ones.
-pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| DescribeTransactionsRequest {
+pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| DescribeTransactionsRequest {
         transactional_ids: vec![random.mostly(IDS, ODD_IDS).into()],
     };
-    lockstep.ask(random, Effect::Reads, make, |_, response| {
+    lockstep.compare(random, Effect::Reads, make, |_, response| {
         for state in &mut response.transaction_states {
             state.transaction_start_time_ms = state.transaction_start_time_ms.min(0);
             state.topics.sort_by(|a, b| a.topic.cmp(&b.topic));
@@ -211,10 +215,11 @@ pub(crate) fn describe(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Lists transactional ids.
-pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, _: &Side| ListTransactionsRequest {
+pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, _: &Side| ListTransactionsRequest {
         state_filters: random.several(2, |random| {
-            random.mostly(&["Ongoing", "Empty", "CompleteCommit"], &["Dead", "ongoing", "PrepareEpochFence"])
+            random
+                .mostly(&["Ongoing", "Empty", "CompleteCommit"], &["Dead", "ongoing", "PrepareEpochFence"])
                 .into()
         }),
         producer_id_filters: random.mostly(&[&[][..]], &[&[77_777]]).to_vec(),
@@ -223,7 +228,7 @@ pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
             .mostly(&[None], &[Some(""), Some("transfer"), Some(".*-a"), Some("(")])
             .map(Into::into),
     };
-    lockstep.ask(random, Effect::Reads, make, |_, response| {
+    lockstep.compare(random, Effect::Reads, make, |_, response| {
         response.transaction_states.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         response.unknown_state_filters.sort();
         response.unknown_state_filters.dedup();
@@ -231,8 +236,8 @@ pub(crate) fn list(lockstep: &mut Lockstep, random: &mut Dice) {
 }
 
 /// Fetches the committed records and the list of aborted transactions.
-pub(crate) fn read_committed(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |random: &mut Dice, side: &Side| FetchRequest {
+pub(crate) fn read_committed(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |random: &mut Random, side: &Side| FetchRequest {
         max_wait_ms: 0,
         min_bytes: 0,
         max_bytes: 1 << 20,
@@ -245,15 +250,15 @@ pub(crate) fn read_committed(lockstep: &mut Lockstep, random: &mut Dice) {
         }],
         ..FetchRequest::default()
     };
-    lockstep.ask(random, Effect::Reads, make, records::tidy_fetched);
+    lockstep.compare(random, Effect::Reads, make, records::tidy_fetched);
 }
 
 /// Describes the producers of the partition.
-pub(crate) fn describe_producers(lockstep: &mut Lockstep, random: &mut Dice) {
-    let make = |_: &mut Dice, _: &Side| DescribeProducersRequest {
+pub(crate) fn describe_producers(lockstep: &mut Lockstep, random: &mut Random) {
+    let make = |_: &mut Random, _: &Side| DescribeProducersRequest {
         topics: vec![TopicRequest { name: SENTINEL.into(), partition_indexes: vec![0] }],
     };
-    lockstep.ask(random, Effect::Reads, make, records::tidy_producers);
+    lockstep.compare(random, Effect::Reads, make, records::tidy_producers);
 }
 
 /// Waits until neither broker has a transaction that is decided and not complete.
@@ -261,8 +266,8 @@ fn await_markers(lockstep: &mut Lockstep) {
     let request =
         DescribeTransactionsRequest { transactional_ids: IDS.iter().map(|id| (*id).into()).collect() };
     for side in [&mut lockstep.theirs, &mut lockstep.ours] {
-        eventually("every marker", PATIENCE, || {
-            let Answer::Response(response) = side.exchange(0, &request) else { return None };
+        eventually("every marker", WAIT_TIMEOUT, || {
+            let Reply::Response(response) = side.exchange(0, &request) else { return None };
             let is_decided = |state: &str| state.starts_with("Prepare");
             (!response.transaction_states.iter().any(|state| is_decided(&state.transaction_state)))
                 .then_some(())
@@ -271,4 +276,5 @@ fn await_markers(lockstep: &mut Lockstep) {
 }
 
 /// The placeholder producer of a transactional id that has not been initialized.
-pub(crate) const NOBODY: Speaker = Speaker { producer: 77_777, epoch: 1, sequence: 0, last_offset: -1 };
+pub(crate) const NO_PRODUCER: TxnProducer =
+    TxnProducer { producer: 77_777, epoch: 1, sequence: 0, last_offset: -1 };

@@ -4,9 +4,9 @@ use std::fmt;
 
 /// How a directory in `log.dirs` is lost while its broker is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Loss {
     /// The directory is removed from `log.dirs`.
-    TakenOut,
+    Unconfigured,
     /// The disk is replaced by an empty one.
     Replaced,
     /// The volume is not mounted, so the mount point is empty. The volume is mounted again for the next start.
@@ -23,26 +23,26 @@ pub(crate) enum Way {
 
 /// One of the two log directories of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Folder {
+pub(crate) enum LogDir {
     /// The first directory, which also holds the metadata log.
     WithMetadata,
     /// The second directory, which holds only records.
-    OfRecords,
+    RecordsOnly,
 }
 
-impl Folder {
+impl LogDir {
     /// Returns the name of the directory within the node's directory.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::WithMetadata => "data",
-            Self::OfRecords => "b",
+            Self::RecordsOnly => "b",
         }
     }
 }
 
 /// How the brokers stopped before the loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum Shutdown {
     /// `kill -9`.
     Killed,
     /// Clean shutdown with SIGTERM.
@@ -64,33 +64,33 @@ pub(crate) enum Extent {
 /// A row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Case {
-    pub(crate) folder: Folder,
-    pub(crate) way: Way,
-    pub(crate) end: End,
+    pub(crate) dir: LogDir,
+    pub(crate) loss: Loss,
+    pub(crate) shutdown: Shutdown,
     pub(crate) extent: Extent,
 }
 
-const FOLDERS: [Folder; 2] = [Folder::OfRecords, Folder::WithMetadata];
-const WAYS: [Way; 7] = [
-    Way::TakenOut,
-    Way::Replaced,
-    Way::NotMounted,
-    Way::Emptied,
-    Way::WithoutLogs,
-    Way::Restored,
-    Way::RolledBack,
+const DIRS: [LogDir; 2] = [LogDir::RecordsOnly, LogDir::WithMetadata];
+const LOSSES: [Loss; 7] = [
+    Loss::Unconfigured,
+    Loss::Replaced,
+    Loss::NotMounted,
+    Loss::Emptied,
+    Loss::WithoutLogs,
+    Loss::Restored,
+    Loss::RolledBack,
 ];
-const ENDS: [End; 2] = [End::Killed, End::Stopped];
+const SHUTDOWNS: [Shutdown; 2] = [Shutdown::Killed, Shutdown::Stopped];
 const EXTENTS: [Extent; 3] = [Extent::Alone, Extent::All, Extent::One];
 
 impl Case {
     /// Returns all combinations.
     pub(crate) fn all() -> Vec<Self> {
         let mut all = Vec::new();
-        for dir in FOLDERS {
-            for loss in WAYS {
+        for dir in DIRS {
+            for loss in LOSSES {
                 for extent in EXTENTS {
-                    all.extend(ENDS.map(|end| Self { folder: dir, way: loss, end, extent }));
+                    all.extend(SHUTDOWNS.map(|end| Self { dir, loss, shutdown: end, extent }));
                 }
             }
         }
@@ -101,22 +101,22 @@ impl Case {
 impl fmt::Display for Case {
     /// Formats the case as table cells.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let dir = match self.folder {
-            Folder::WithMetadata => "metadata and records",
-            Folder::OfRecords => "records",
+        let dir = match self.dir {
+            LogDir::WithMetadata => "metadata and records",
+            LogDir::RecordsOnly => "records",
         };
-        let loss = match self.way {
-            Way::TakenOut => "taken out of `log.dirs`",
-            Way::Replaced => "replaced by an empty disk",
-            Way::NotMounted => "not mounted, then mounted again",
-            Way::Emptied => "emptied with `rm -rf *`",
-            Way::WithoutLogs => "without its partition directories",
-            Way::Restored => "restored from an older copy",
-            Way::RolledBack => "rolled back to a snapshot of its device",
+        let loss = match self.loss {
+            Loss::Unconfigured => "taken out of `log.dirs`",
+            Loss::Replaced => "replaced by an empty disk",
+            Loss::NotMounted => "not mounted, then mounted again",
+            Loss::Emptied => "emptied with `rm -rf *`",
+            Loss::WithoutLogs => "without its partition directories",
+            Loss::Restored => "restored from an older copy",
+            Loss::RolledBack => "rolled back to a snapshot of its device",
         };
-        let end = match self.end {
-            End::Killed => "`kill -9`",
-            End::Stopped => "clean shutdown",
+        let end = match self.shutdown {
+            Shutdown::Killed => "`kill -9`",
+            Shutdown::Stopped => "clean shutdown",
         };
         let extent = match self.extent {
             Extent::One => "one broker",

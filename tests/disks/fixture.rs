@@ -8,10 +8,10 @@ use milena_protocol::messages::CreateTopicsRequest;
 use milena_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, within};
 
-use crate::PATIENCE;
-use crate::cases::{Case, End, Extent, Folder, Way};
+use crate::TIMEOUT;
+use crate::cases::{Case, Extent, LogDir, Loss, Shutdown};
 use crate::damage::Damage;
-use crate::outcome::{Outcome, Watch};
+use crate::outcome::{Observer, Outcome};
 use crate::volume::Volume;
 
 /// The broker that loses a disk.
@@ -34,7 +34,7 @@ pub(crate) type Acknowledged = (String, i64, String);
 
 /// The cluster and the records that it has acknowledged.
 #[derive(Debug)]
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     // Must be dropped before the directory that it is mounted on.
     _volume: Option<Volume>,
     pub(crate) cluster: TestCluster,
@@ -43,29 +43,29 @@ pub(crate) struct Scene {
 
 /// Runs one case and returns its outcome.
 pub(crate) fn run(case: Case, flavor: Flavor) -> Outcome {
-    let mut fixture = Scene::start(flavor, case.extent == Extent::Alone, (case.folder, case.way));
-    let damage = Damage::new(&fixture.cluster, DAMAGED, (case.folder, case.way));
+    let mut fixture = Fixture::start(flavor, case.extent == Extent::Alone, (case.dir, case.loss));
+    let damage = Damage::new(&fixture.cluster, DAMAGED, (case.dir, case.loss));
     fixture.write();
     damage.prepare();
     fixture.write();
     fixture.await_in_sync();
-    let mut observer = Watch::default();
-    fixture.end(case);
+    let mut observer = Observer::default();
+    fixture.stop_nodes(case);
     damage.inflict(&mut fixture.cluster);
-    fixture.begin(case, &mut observer);
+    fixture.restart_nodes(case, &mut observer);
     if damage.is_temporary() {
         // Write more records, so that the disk's contents are stale when it returns.
         fixture.write();
-        fixture.end(case);
+        fixture.stop_nodes(case);
         damage.undo();
-        fixture.begin(case, &mut observer);
+        fixture.restart_nodes(case, &mut observer);
     }
-    observer.judge(fixture)
+    observer.finish(fixture)
 }
 
 /// Returns how long the started brokers get to take over all partitions before the next broker starts. Apache Kafka needs nine
 /// seconds to detect a broker that does not return.
-fn temptation(flavor: Flavor) -> Duration {
+fn takeover_window(flavor: Flavor) -> Duration {
     Duration::from_secs(if flavor == Flavor::Kafka { 12 } else { 3 })
 }
 
@@ -74,18 +74,18 @@ pub(crate) fn topics() -> Vec<String> {
     (0..TOPICS.len()).map(|number| format!("records-{number}")).collect()
 }
 
-impl Scene {
+impl Fixture {
     /// Starts the brokers. They are also voters, unless the controller is a separate node. Prepares the directory for the given
     /// loss.
-    pub(crate) fn start(flavor: Flavor, is_controller_apart: bool, (dir, loss): (Folder, Way)) -> Self {
+    pub(crate) fn start(flavor: Flavor, is_controller_apart: bool, (dir, loss): (LogDir, Loss)) -> Self {
         let mut nodes = vec![(Role::Combined, flavor); BROKERS];
         if is_controller_apart {
             nodes = vec![(Role::Broker, flavor); BROKERS];
             nodes.push((Role::Controller, flavor));
         }
         let mut cluster = TestCluster::prepare(&nodes, &SETTINGS).unwrap();
-        let path = cluster.node(DAMAGED).folder().join(dir.name());
-        let volume = (loss == Way::RolledBack).then(|| Volume::mount(&path));
+        let path = cluster.node(DAMAGED).dir().join(dir.name());
+        let volume = (loss == Loss::RolledBack).then(|| Volume::mount(&path));
         cluster.launch_all().unwrap();
         cluster.await_all();
         let fixture = Self { _volume: volume, cluster, acknowledged: Vec::new() };
@@ -112,7 +112,7 @@ impl Scene {
         };
         let topics = topics.into_iter().map(topic).collect();
         let request = CreateTopicsRequest { topics, timeout_ms: 60_000, validate_only: false };
-        let response = self.cluster.node(DAMAGED).ask(7, &request).unwrap();
+        let response = self.cluster.node(DAMAGED).send(7, &request).unwrap();
         assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
     }
 
@@ -133,7 +133,7 @@ impl Scene {
     /// Waits until all brokers report that every replica is in sync.
     pub(crate) fn await_in_sync(&self) {
         for node in self.brokers() {
-            eventually("replicas in sync", PATIENCE, || {
+            eventually("replicas in sync", TIMEOUT, || {
                 let metadata = partitions(node).ok()?;
                 let is_whole =
                     metadata.len() == TOPICS.len() && metadata.iter().all(|it| it.in_sync.len() == 3);
@@ -142,45 +142,45 @@ impl Scene {
         }
     }
 
-    fn end(&mut self, case: Case) {
-        match (case.extent, case.end) {
-            (Extent::One, end) => self.end_node(DAMAGED, end),
-            (Extent::All, End::Killed) => self.cluster.kill_all(),
-            (Extent::All, End::Stopped) => drop(self.cluster.stop_all_within(GRACE)),
-            (Extent::Alone, end) => self.end_one_by_one(end),
+    fn stop_nodes(&mut self, case: Case) {
+        match (case.extent, case.shutdown) {
+            (Extent::One, end) => self.stop_node(DAMAGED, end),
+            (Extent::All, Shutdown::Killed) => self.cluster.kill_all(),
+            (Extent::All, Shutdown::Stopped) => drop(self.cluster.stop_all_within(GRACE)),
+            (Extent::Alone, end) => self.stop_one_by_one(end),
         }
     }
 
-    fn end_node(&mut self, id: i32, end: End) {
+    fn stop_node(&mut self, id: i32, end: Shutdown) {
         let has_exited = self.cluster.has_ended(id);
         match end {
-            End::Stopped if !has_exited => self.cluster.stop(id),
+            Shutdown::Stopped if !has_exited => self.cluster.stop(id),
             _ => self.cluster.kill(id),
         }
     }
 
     /// Stops the damaged broker last, when it is the only in-sync replica, so that it is the first choice as leader.
-    fn end_one_by_one(&mut self, end: End) {
+    fn stop_one_by_one(&mut self, end: Shutdown) {
         if self.cluster.has_ended(DAMAGED) {
             self.cluster.kill(DAMAGED);
         }
         for id in [3, 2] {
-            self.end_node(id, end);
+            self.stop_node(id, end);
             let has_left_isr = |node: &Node| {
                 let states = partitions(node).unwrap_or_default();
                 states.len() == TOPICS.len() && states.iter().all(|it| !it.in_sync.contains(&id))
             };
-            eventually(&format!("broker {id} to leave the ISR"), PATIENCE, || {
+            eventually(&format!("broker {id} to leave the ISR"), TIMEOUT, || {
                 let mut running = self.brokers().iter().filter(|node| node.process().is_some());
                 running.all(has_left_isr).then_some(())
             });
         }
-        self.end_node(DAMAGED, end);
-        self.end_node(CONTROLLER, end);
+        self.stop_node(DAMAGED, end);
+        self.stop_node(CONTROLLER, end);
     }
 
     /// Restarts the stopped nodes and waits until the cluster is stable.
-    fn begin(&mut self, case: Case, observer: &mut Watch) {
+    fn restart_nodes(&mut self, case: Case, observer: &mut Observer) {
         self.cluster.format(DAMAGED).unwrap();
         let order: &[i32] = match case.extent {
             Extent::One => &[DAMAGED],
@@ -190,11 +190,11 @@ impl Scene {
         for id in order {
             self.cluster.launch(*id).unwrap();
             let is_last = order.last() == Some(id);
-            within(temptation(self.cluster.node(*id).flavor()), || {
+            within(takeover_window(self.cluster.node(*id).flavor()), || {
                 (is_last || self.is_up(*id) && self.is_led()).then_some(())
             });
         }
-        observer.until_at_rest(self);
+        observer.until_settled(self);
     }
 
     /// Returns true if a node accepts connections or has exited during startup.
@@ -220,22 +220,23 @@ impl Scene {
 
 /// The state of a topic's only partition, as reported by a broker.
 #[derive(Debug)]
-pub(crate) struct Standing {
+pub(crate) struct PartitionState {
     pub(crate) topic: String,
     pub(crate) leader: i32,
     pub(crate) in_sync: Vec<i32>,
 }
 
 /// Returns the state of all test partitions that a broker reports.
-pub(crate) fn partitions(node: &Node) -> io::Result<Vec<Standing>> {
+pub(crate) fn partitions(node: &Node) -> io::Result<Vec<PartitionState>> {
     let names = topics();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let topics_metadata = node.metadata(&names)?.topics.into_iter();
-    let topics_metadata = topics_metadata.filter(|topic| ErrorCode::from(topic.error_code) == ErrorCode::None);
+    let topics_metadata =
+        topics_metadata.filter(|topic| ErrorCode::from(topic.error_code) == ErrorCode::None);
     let state = topics_metadata.filter_map(|topic| {
         let partition = topic.partitions.into_iter().next()?;
         let topic = topic.name?.to_string();
-        Some(Standing { topic, leader: partition.leader_id, in_sync: partition.isr_nodes })
+        Some(PartitionState { topic, leader: partition.leader_id, in_sync: partition.isr_nodes })
     });
     Ok(state.collect())
 }

@@ -18,7 +18,7 @@ mod undecided;
 mod volume;
 
 /// Timeout for each step, long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
 fn acknowledged_records_outlive_a_lost_disk() {

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use milena_tests::{Node, ReadRecord, within};
 
-use crate::fixture::{Acknowledged, BROKERS, DAMAGED, Scene, partitions};
+use crate::fixture::{Acknowledged, BROKERS, DAMAGED, Fixture, partitions};
 
 /// How long partitions may take to get a leader and a full ISR. After that, their current state is evaluated.
-const REST: Duration = Duration::from_secs(45);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The result of one case.
 #[derive(Debug, Default)]
@@ -18,35 +18,36 @@ pub(crate) struct Outcome {
     pub(crate) readable: usize,
     pub(crate) acknowledged: usize,
     /// Replicas that were leader or in the ISR while their log lacked records.
-    pub(crate) hollow: BTreeSet<String>,
+    pub(crate) incomplete: BTreeSet<String>,
     /// Partitions whose ISR never included all running brokers.
-    pub(crate) restless: BTreeSet<String>,
+    pub(crate) unsettled: BTreeSet<String>,
     /// The last relevant log line of the damaged broker, if it failed to start.
-    pub(crate) refusal: Option<String>,
+    pub(crate) startup_error: Option<String>,
     /// The directory where the nodes' files are preserved if the case failed.
-    pub(crate) kept: Option<PathBuf>,
+    pub(crate) preserved_dir: Option<PathBuf>,
 }
 
 impl Outcome {
     /// Returns true if all guarantees held.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.readable == self.acknowledged && self.hollow.is_empty() && self.restless.is_empty()
+    pub(crate) fn is_ok(&self) -> bool {
+        self.readable == self.acknowledged && self.incomplete.is_empty() && self.unsettled.is_empty()
     }
 }
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} records", self.readable, self.acknowledged)?;
-        for (text, partitions) in [("in sync without records", &self.hollow), ("not settled", &self.restless)]
+        for (text, partitions) in
+            [("in sync without records", &self.incomplete), ("not settled", &self.unsettled)]
         {
             if !partitions.is_empty() {
                 write!(f, "; {text}: {}", partitions.iter().cloned().collect::<Vec<_>>().join(", "))?;
             }
         }
-        if let Some(startup_error) = &self.refusal {
+        if let Some(startup_error) = &self.startup_error {
             write!(f, "; broker {DAMAGED} failed to start: {startup_error}")?;
         }
-        match &self.kept {
+        match &self.preserved_dir {
             Some(path) => write!(f, " ({})", path.display()),
             None => Ok(()),
         }
@@ -55,33 +56,33 @@ impl fmt::Display for Outcome {
 
 /// Observes the replicas from the moment the damaged broker starts.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
-    hollow: BTreeSet<String>,
-    restless: BTreeSet<String>,
+pub(crate) struct Observer {
+    incomplete: BTreeSet<String>,
+    unsettled: BTreeSet<String>,
 }
 
-impl Watch {
+impl Observer {
     /// Polls until every partition has a leader and all running brokers are in its ISR.
-    pub(crate) fn until_at_rest(&mut self, fixture: &mut Scene) {
+    pub(crate) fn until_settled(&mut self, fixture: &mut Fixture) {
         let ends = ends(&fixture.acknowledged);
-        within(REST, || {
+        within(SETTLE_TIMEOUT, || {
             let is_gone = fixture.cluster.has_ended(DAMAGED);
             let nodes = &fixture.cluster.nodes()[..BROKERS];
             let running: Vec<_> = nodes.iter().filter(|node| !(is_gone && node.id() == DAMAGED)).collect();
             // Query the damaged broker itself, because the others may not have noticed yet that it was down.
             if !is_gone {
-                self.look(fixture.cluster.node(DAMAGED), &ends);
+                self.observe(fixture.cluster.node(DAMAGED), &ends);
             }
-            self.restless = ends.keys().map(|topic| (*topic).to_owned()).collect();
-            for topic in at_rest(&running) {
-                self.restless.remove(&topic);
+            self.unsettled = ends.keys().map(|topic| (*topic).to_owned()).collect();
+            for topic in settled_topics(&running) {
+                self.unsettled.remove(&topic);
             }
-            self.restless.is_empty().then_some(())
+            self.unsettled.is_empty().then_some(())
         });
     }
 
     /// Records each partition for which the broker reports itself as leader or in sync although it lacks acknowledged records.
-    fn look(&mut self, node: &Node, ends: &BTreeMap<&str, i64>) {
+    fn observe(&mut self, node: &Node, ends: &BTreeMap<&str, i64>) {
         for state in partitions(node).unwrap_or_default() {
             if !state.in_sync.contains(&node.id()) && state.leader != node.id() {
                 continue;
@@ -92,19 +93,20 @@ impl Watch {
             {
                 let role = if state.leader == node.id() { "leads" } else { "follows" };
                 let (id, topic) = (node.id(), state.topic);
-                self.hollow.insert(format!("broker {id} {role} {topic} with {end} of {expected}"));
+                self.incomplete.insert(format!("broker {id} {role} {topic} with {end} of {expected}"));
             }
         }
     }
 
     /// Reads all records, checks every replica once more, and returns the outcome.
-    pub(crate) fn judge(mut self, mut fixture: Scene) -> Outcome {
+    pub(crate) fn finish(mut self, mut fixture: Fixture) -> Outcome {
         let ends = ends(&fixture.acknowledged);
-        let startup_error = fixture.cluster.has_ended(DAMAGED).then(|| last_words(fixture.cluster.node(DAMAGED)));
-        fixture.brokers().iter().for_each(|node| self.look(node, &ends));
+        let startup_error =
+            fixture.cluster.has_ended(DAMAGED).then(|| startup_error_line(fixture.cluster.node(DAMAGED)));
+        fixture.brokers().iter().for_each(|node| self.observe(node, &ends));
         let mut readable = 0;
         for topic in ends.keys() {
-            let read = within(REST, || read(&fixture, (topic, 0)));
+            let read = within(SETTLE_TIMEOUT, || read(&fixture, (topic, 0)));
             let read: BTreeSet<_> =
                 read.into_iter().flatten().map(|record| (record.offset, record.value)).collect();
             let promised = fixture.acknowledged.iter().filter(|(name, ..)| name == topic);
@@ -115,13 +117,13 @@ impl Watch {
         let mut outcome = Outcome {
             readable,
             acknowledged,
-            hollow: self.hollow,
-            restless: self.restless,
-            refusal: startup_error,
-            kept: None,
+            incomplete: self.incomplete,
+            unsettled: self.unsettled,
+            startup_error,
+            preserved_dir: None,
         };
-        if !outcome.is_whole() {
-            outcome.kept = fixture.cluster.keep();
+        if !outcome.is_ok() {
+            outcome.preserved_dir = fixture.cluster.keep();
         }
         outcome
     }
@@ -129,7 +131,7 @@ impl Watch {
 
 /// Reads all records of the leader, or returns `None` until they are committed again. A new leader must first get fetches from
 /// its followers.
-fn read(fixture: &Scene, partition: (&str, i32)) -> Option<Vec<ReadRecord>> {
+fn read(fixture: &Fixture, partition: (&str, i32)) -> Option<Vec<ReadRecord>> {
     let leader = fixture.cluster.leader(partition)?;
     let end = leader.log_end(partition).ok()?.ok()?;
     let records = leader.read(partition).ok()?.ok()?;
@@ -147,7 +149,7 @@ fn ends(acknowledged: &[Acknowledged]) -> BTreeMap<&str, i64> {
 }
 
 /// Returns the topics for which every node reports a leader and all of `nodes` in the ISR.
-fn at_rest(nodes: &[&Node]) -> BTreeSet<String> {
+fn settled_topics(nodes: &[&Node]) -> BTreeSet<String> {
     let whole = |node: &&Node| {
         let states = partitions(node).unwrap_or_default().into_iter();
         let is_whole = |in_sync: &[i32]| nodes.iter().all(|node| in_sync.contains(&node.id()));
@@ -157,8 +159,8 @@ fn at_rest(nodes: &[&Node]) -> BTreeSet<String> {
     nodes.iter().map(whole).reduce(|all, one| &all & &one).unwrap_or_default()
 }
 
-fn last_words(node: &Node) -> String {
+fn startup_error_line(node: &Node) -> String {
     let lines = node.lines();
-    let words = lines.iter().rev().find(|line| line.contains(&*node.folder().to_string_lossy()));
+    let words = lines.iter().rev().find(|line| line.contains(&*node.dir().to_string_lossy()));
     words.or(lines.last()).cloned().unwrap_or_default()
 }

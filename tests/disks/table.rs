@@ -72,7 +72,8 @@ impl Table {
     /// Returns the Milena rows that failed in at least one try.
     pub(crate) fn broken(&self) -> Vec<String> {
         let rows = (0..self.cases.len()).filter(|_| self.flavors.contains(&Flavor::Milena));
-        let rows = rows.filter(|row| self.whole(*row, Flavor::Milena).0 < self.tries(*row, Flavor::Milena));
+        let rows =
+            rows.filter(|row| self.successes(*row, Flavor::Milena).0 < self.tries(*row, Flavor::Milena));
         rows.map(|row| format!("{} | {}", self.cases[row], self.cell(row, Flavor::Milena))).collect()
     }
 
@@ -82,10 +83,10 @@ impl Table {
     }
 
     /// Returns the number of successful tries, and the lowest number of readable records in any try.
-    fn whole(&self, row: usize, flavor: Flavor) -> (usize, String) {
+    fn successes(&self, row: usize, flavor: Flavor) -> (usize, String) {
         let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
         let outcomes = outcomes.get(&(row, flavor)).map(Vec::as_slice).unwrap_or_default();
-        let whole = outcomes.iter().flatten().filter(|outcome| outcome.is_whole()).count();
+        let whole = outcomes.iter().flatten().filter(|outcome| outcome.is_ok()).count();
         let worst = outcomes.iter().flatten().min_by_key(|outcome| outcome.readable);
         let worst = worst.map(|worst| format!("{} of {}", worst.readable, worst.acknowledged));
         let is_stuck = outcomes.iter().any(Option::is_none);
@@ -93,7 +94,7 @@ impl Table {
     }
 
     fn cell(&self, row: usize, flavor: Flavor) -> String {
-        let (whole, worst) = self.whole(row, flavor);
+        let (whole, worst) = self.successes(row, flavor);
         format!("{worst} | {whole} of {}", self.tries(row, flavor))
     }
 

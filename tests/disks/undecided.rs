@@ -9,21 +9,21 @@ use milena_protocol::messages::ElectLeadersRequest;
 use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_tests::{Flavor, Node, TestCluster, eventually, within};
 
-use crate::PATIENCE;
-use crate::cases::{Folder, Way};
+use crate::TIMEOUT;
+use crate::cases::{LogDir, Loss};
 use crate::damage::Damage;
-use crate::fixture::{Scene, partitions, topics};
+use crate::fixture::{Fixture, partitions, topics};
 
 /// The election type for an unclean election.
 const UNCLEAN: i8 = 1;
 /// The partition of a topic that is created while one of the three brokers is down.
 const LATE: (&str, i32) = ("late", 0);
 /// How long two voters get to hold an election that must not succeed.
-const TEMPTATION: Duration = Duration::from_secs(3);
+const ELECTION_WINDOW: Duration = Duration::from_secs(3);
 
 /// Returns the topics whose replica on this broker is in the records-only directory.
-fn in_folder_of_records(node: &Node) -> BTreeSet<String> {
-    let dir = node.folder().join(Folder::OfRecords.name());
+fn topics_in_records_dir(node: &Node) -> BTreeSet<String> {
+    let dir = node.dir().join(LogDir::RecordsOnly.name());
     topics().into_iter().filter(|topic| dir.join(format!("{topic}-0")).exists()).collect()
 }
 
@@ -34,22 +34,23 @@ fn leaderless(cluster: &TestCluster) -> BTreeSet<String> {
         let leaderless = states.filter(|state| state.leader < 0).map(|state| state.topic);
         Some(leaderless.collect::<BTreeSet<_>>())
     };
-    eventually("the same leaders at every broker", PATIENCE, || {
+    eventually("the same leaders at every broker", TIMEOUT, || {
         let first = leaderless_at(cluster.node(1))?;
         cluster.nodes().iter().all(|node| leaderless_at(node).as_ref() == Some(&first)).then_some(first)
     })
 }
 
 #[test]
-fn partition_without_a_replica_in_sync_is_offline_until_somebody_decides() {
-    let case = (Folder::OfRecords, Way::Replaced);
-    let mut fixture = Scene::start(Flavor::wanted(), false, case);
+fn partition_without_an_in_sync_replica_is_offline_until_an_unclean_election() {
+    let case = (LogDir::RecordsOnly, Loss::Replaced);
+    let mut fixture = Fixture::start(Flavor::from_env(), false, case);
     fixture.write();
     fixture.await_in_sync();
     let old = fixture.acknowledged.clone();
     fixture.cluster.stop(3);
     fixture.write();
-    let lost = &in_folder_of_records(fixture.cluster.node(1)) & &in_folder_of_records(fixture.cluster.node(2));
+    let lost =
+        &topics_in_records_dir(fixture.cluster.node(1)) & &topics_in_records_dir(fixture.cluster.node(2));
     assert!(!lost.is_empty() && lost.len() < topics().len(), "{lost:?}");
     fixture.cluster.kill_all();
     for node in [1, 2] {
@@ -57,7 +58,7 @@ fn partition_without_a_replica_in_sync_is_offline_until_somebody_decides() {
     }
     fixture.cluster.launch_all().unwrap();
     fixture.cluster.await_all();
-    eventually("a leader wherever a replica in sync is left", PATIENCE, || {
+    eventually("a leader wherever a replica in sync is left", TIMEOUT, || {
         (leaderless(&fixture.cluster) == lost).then_some(())
     });
     for topic in &lost {
@@ -69,7 +70,7 @@ fn partition_without_a_replica_in_sync_is_offline_until_somebody_decides() {
         lost.iter().map(|topic| TopicPartitions { topic: topic.as_str().into(), partitions: vec![0] });
     let topic_partitions = Some(topic_partitions.collect());
     let request = ElectLeadersRequest { election_type: UNCLEAN, topic_partitions, timeout_ms: 30_000 };
-    let response = fixture.cluster.node(1).ask(2, &request).unwrap();
+    let response = fixture.cluster.node(1).send(2, &request).unwrap();
     let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
     assert!(results.into_iter().all(|result| result.error_code == 0), "{response:?}");
     fixture.await_in_sync();
@@ -88,9 +89,9 @@ fn partition_without_a_replica_in_sync_is_offline_until_somebody_decides() {
 }
 
 /// Broker 1 loses its metadata log. It can then form a majority only with broker 2, which has missed a topic.
-fn lose_a_vote(kind: Way) {
-    let case = (Folder::WithMetadata, kind);
-    let mut fixture = Scene::start(Flavor::wanted(), false, case);
+fn lose_a_vote(kind: Loss) {
+    let case = (LogDir::WithMetadata, kind);
+    let mut fixture = Fixture::start(Flavor::from_env(), false, case);
     fixture.await_in_sync();
     let damage = Damage::new(&fixture.cluster, 1, case);
     damage.prepare();
@@ -114,20 +115,27 @@ fn lose_a_vote(kind: Way) {
     fixture.cluster.format(1).unwrap();
     fixture.cluster.launch(1).unwrap();
     fixture.cluster.launch(2).unwrap();
-    within(TEMPTATION, || fixture.cluster.nodes()[..2].iter().any(Node::is_active_controller).then_some(()));
+    within(ELECTION_WINDOW, || {
+        fixture.cluster.nodes()[..2].iter().any(Node::is_active_controller).then_some(())
+    });
     fixture.cluster.launch(3).unwrap();
-    let read = eventually(&format!("the topic that broker 2 has missed, {kind:?}"), PATIENCE, || {
+    let read = eventually(&format!("the topic that broker 2 has missed, {kind:?}"), TIMEOUT, || {
         fixture.cluster.leader(LATE)?.read(LATE).ok()?.ok()
     });
     assert_eq!(read.into_iter().filter_map(|record| record.value).collect::<Vec<_>>(), values, "{kind:?}");
 }
 
 #[test]
-fn voter_that_lost_its_log_helps_nobody_to_forget_metadata() {
+fn voter_that_lost_its_log_does_not_cause_metadata_loss() {
     thread::scope(|scope| {
-        for loss in
-            [Way::TakenOut, Way::Replaced, Way::NotMounted, Way::WithoutLogs, Way::Restored, Way::RolledBack]
-        {
+        for loss in [
+            Loss::Unconfigured,
+            Loss::Replaced,
+            Loss::NotMounted,
+            Loss::WithoutLogs,
+            Loss::Restored,
+            Loss::RolledBack,
+        ] {
             scope.spawn(move || lose_a_vote(loss));
         }
     });

@@ -36,7 +36,7 @@ fn a_user_of_the_cluster_reads_records_in_its_console() -> Result<()> {
         let port = free_port()?;
         let mut forward = Process::start(plugin(&format!("console --no-browser --port {port}")))?;
         forward.line_with(&format!("http://localhost:{port}/"), LIMIT);
-        let page = http::ask(&format!("localhost:{port}"), "GET /", &format!("{auth_header}\r\n"), b"")?;
+        let page = http::send_request(&format!("localhost:{port}"), "GET /", &format!("{auth_header}\r\n"), b"")?;
         ensure!(page.body.contains("Broker 2") && page.body.contains("active controller"), "{page:?}");
         forward.terminate(LIMIT);
         eventually(LIMIT, "the forwarding ends with the command", || Ok(std::net::TcpStream::connect(("localhost", port)).err().map(drop)))

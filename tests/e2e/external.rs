@@ -15,7 +15,7 @@ const TOPIC: &str = "orders";
 const ADDRESSES: &str = "10.99.1.10";
 
 #[test]
-fn clients_outside_the_pod_network_stay_through_a_roll() -> Result<()> {
+fn external_clients_keep_working_during_a_roll() -> Result<()> {
     Fixture::without_client("outside")?.check(|fixture| {
         fixture.start_client_on_node()?;
         let spec =

@@ -57,7 +57,7 @@ pub(crate) struct BrokerPod {
 /// A test's namespace and its exclusive use of the operator.
 pub(crate) struct Fixture {
     pub(crate) namespace: Namespace,
-    _turn: MutexGuard<'static, ()>,
+    _lock: MutexGuard<'static, ()>,
 }
 
 impl Fixture {
@@ -70,12 +70,12 @@ impl Fixture {
 
     /// Installs the operator and creates the namespace.
     pub(crate) fn without_client(name: &str) -> Result<Self> {
-        let lock = take_turn();
+        let lock = lock_tests();
         prepare()?;
         operator::install()?;
         let namespace = Namespace::new(format!("e2e-{name}"));
         namespace.create()?;
-        Ok(Self { namespace, _turn: lock })
+        Ok(Self { namespace, _lock: lock })
     }
 
     pub(crate) fn start_client(&self) -> Result<()> {
@@ -256,7 +256,7 @@ pub(crate) fn wait_for_earlier_tests(own: Option<&Namespace>) -> Result<()> {
 }
 
 /// Waits for the previous test. A poisoned lock is ignored, because each test recreates everything that it needs.
-pub(crate) fn take_turn() -> MutexGuard<'static, ()> {
+pub(crate) fn lock_tests() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 

@@ -18,8 +18,8 @@ use crate::kubernetes::eventually;
 /// The prefix of the record values.
 const NAME: &str = "load";
 /// Records per batch. With one batch every `SEND_INTERVAL`, the rate is 500 records per second.
-const TOGETHER: usize = 25;
-const PACE: Duration = Duration::from_millis(50);
+const BATCH_SIZE: usize = 25;
+const SEND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client process in the pod, which is killed on drop.
 struct Client(Child);
@@ -32,30 +32,30 @@ impl Drop for Client {
 }
 
 /// The records that the consumer has received.
-struct Seen {
+struct ConsumerProgress {
     records: BTreeSet<String>,
-    again: usize,
+    duplicates: usize,
     last: Instant,
     longest_pause: Duration,
 }
 
-impl Seen {
+impl ConsumerProgress {
     fn new() -> Self {
-        Self { records: BTreeSet::new(), again: 0, last: Instant::now(), longest_pause: Duration::ZERO }
+        Self { records: BTreeSet::new(), duplicates: 0, last: Instant::now(), longest_pause: Duration::ZERO }
     }
 
-    fn take(&mut self, record: String) {
+    fn record(&mut self, record: String) {
         if !self.records.is_empty() {
             self.longest_pause = self.longest_pause.max(self.last.elapsed());
         }
         self.last = Instant::now();
-        self.again += usize::from(!self.records.insert(record));
+        self.duplicates += usize::from(!self.records.insert(record));
     }
 }
 
 /// Runs `steps` while records flow through `topic`. Checks that every send succeeds and that the consumer gets all records.
 pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Result<()>) -> Result<()> {
-    let (done, progress) = (AtomicBool::new(false), Mutex::new(Seen::new()));
+    let (done, progress) = (AtomicBool::new(false), Mutex::new(ConsumerProgress::new()));
     // `-E`: do not exit when all connections are briefly down.
     let read = ["-E", "-G", "throughout", topic, "-q", "-u", "-X", "auto.offset.reset=earliest"];
     let mut consumer = Client(kafka.spawn(&read)?);
@@ -81,7 +81,7 @@ pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Res
             "the producer ended with {ended}: {errors}"
         );
         let sent = sent?;
-        let missed = all_seen(&progress, sent);
+        let missed = await_all_records(&progress, sent);
         let consumer_ended = consumer.0.try_wait()?;
         drop(consumer);
         missed.with_context(|| format!("the consumer's exit status: {consumer_ended:?}"))?;
@@ -92,30 +92,30 @@ pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Res
 fn send(mut input: ChildStdin, done: &AtomicBool) -> Result<usize> {
     let mut sent = 0;
     while !done.load(Ordering::Relaxed) {
-        for number in sent..sent + TOGETHER {
+        for number in sent..sent + BATCH_SIZE {
             writeln!(input, "{NAME}-{number:05}").context("write to the producer")?;
         }
-        sent += TOGETHER;
+        sent += BATCH_SIZE;
         // This sleep only sets the rate of the load; it does not wait for a condition.
-        thread::sleep(PACE);
+        thread::sleep(SEND_INTERVAL);
     }
     Ok(sent)
 }
 
-fn collect(output: impl Read, progress: &Mutex<Seen>) {
+fn collect(output: impl Read, progress: &Mutex<ConsumerProgress>) {
     for line in BufReader::new(output).lines().map_while(Result::ok) {
-        progress.lock().unwrap_or_else(PoisonError::into_inner).take(line);
+        progress.lock().unwrap_or_else(PoisonError::into_inner).record(line);
     }
 }
 
-fn until_flowing(progress: &Mutex<Seen>) -> Result<()> {
+fn until_flowing(progress: &Mutex<ConsumerProgress>) -> Result<()> {
     eventually(LIMIT, "records reach the consumer", || {
         let progress = progress.lock().unwrap_or_else(PoisonError::into_inner);
         Ok((!progress.records.is_empty()).then_some(()))
     })
 }
 
-fn all_seen(progress: &Mutex<Seen>, sent: usize) -> Result<()> {
+fn await_all_records(progress: &Mutex<ConsumerProgress>, sent: usize) -> Result<()> {
     eventually(LIMIT, "the consumer has all records", || {
         let progress = progress.lock().unwrap_or_else(PoisonError::into_inner);
         let missed: Vec<_> =
@@ -129,7 +129,7 @@ fn all_seen(progress: &Mutex<Seen>, sent: usize) -> Result<()> {
         let pause = progress.longest_pause.as_secs_f64();
         eprintln!(
             "{sent} records sent, none failed, none missed, {} read again, longest pause {pause:.1} s",
-            progress.again
+            progress.duplicates
         );
         Ok(Some(()))
     })

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use fixture::{CLUSTER, Fixture, LIMIT, prepare, take_turn, wait_for_earlier_tests};
+use fixture::{CLUSTER, Fixture, LIMIT, lock_tests, prepare, wait_for_earlier_tests};
 use kafka::records;
 use kubernetes::{objects, wait_for_objects};
 
@@ -39,7 +39,11 @@ fn a_cluster_is_ready_soon_after_it_is_applied() -> Result<()> {
         let brokers = metadata["brokers"].as_array().context("brokers")?;
         ensure!(brokers.len() == 1, "{metadata}");
         let own_service = format!("demo-broker-0.{}.svc", fixture.namespace.name);
-        ensure!(brokers[0]["name"].to_string().contains(&own_service), "the advertised broker is {}", brokers[0]);
+        ensure!(
+            brokers[0]["name"].to_string().contains(&own_service),
+            "the advertised broker is {}",
+            brokers[0]
+        );
         let topics = metadata["topics"].as_array().context("topics")?;
         let orders = topics.iter().find(|topic| topic["topic"] == TOPIC).context("the topic is not there")?;
         ensure!(orders["partitions"].as_array().is_some_and(|partitions| partitions.len() == 3), "{orders}");
@@ -50,7 +54,7 @@ fn a_cluster_is_ready_soon_after_it_is_applied() -> Result<()> {
 }
 
 #[test]
-fn a_broker_may_do_nothing_but_run() -> Result<()> {
+fn broker_pod_has_a_restricted_security_context() -> Result<()> {
     Fixture::without_client("hardened")?.check(|fixture| {
         fixture.apply_cluster(true)?;
         fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
@@ -130,9 +134,7 @@ fn clusters_outlive_upgrade_uninstallation_and_reinstallation_of_the_chart() -> 
         kafka.produce(TOPIC, "upgraded", 50)?;
 
         // The topic's deletion needs the operator, so the uninstall must fail and name the topic.
-        let Err(error) = operator::uninstall() else {
-            bail!("uninstalled although {TOPIC} has a finalizer")
-        };
+        let Err(error) = operator::uninstall() else { bail!("uninstalled although {TOPIC} has a finalizer") };
         let pods = operator::namespace().kubectl(&["get", "deployment/milena-operator", "--output=name"])?;
         ensure!(!pods.is_empty(), "the rejected uninstall removed the operator");
         ensure!(format!("{error:#}").contains(TOPIC), "the error does not name the topic: {error:#}");
@@ -169,7 +171,7 @@ fn clusters_outlive_upgrade_uninstallation_and_reinstallation_of_the_chart() -> 
 }
 
 #[test]
-fn a_cluster_made_anew_finds_its_volume_and_its_records() -> Result<()> {
+fn recreated_cluster_adopts_its_volume_and_records() -> Result<()> {
     Fixture::new("adopt")?.check(|fixture| {
         let kafka = fixture.cluster(false)?;
         fixture.topic(TOPIC, 3)?;
@@ -204,7 +206,7 @@ fn a_cluster_made_anew_finds_its_volume_and_its_records() -> Result<()> {
 #[test]
 fn deleting_everything_leaves_nothing_behind() -> Result<()> {
     {
-        let _lock = take_turn();
+        let _lock = lock_tests();
         prepare()?;
         operator::install()?;
         wait_for_earlier_tests(None)?;

@@ -13,7 +13,7 @@ const RELEASE: &str = "milena";
 const NAMESPACE: &str = "milena-system";
 const DEPLOYMENT: &str = "deployment/milena-operator";
 const PODS: &str = "--selector=app.kubernetes.io/component=operator";
-const SETTLED_WITHIN: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the operator's namespace.
 pub(crate) fn namespace() -> Namespace {
@@ -22,22 +22,22 @@ pub(crate) fn namespace() -> Namespace {
 
 /// Installs the chart if needed, and waits for its pods. The first call replaces older pods, so they run the current image.
 pub(crate) fn install() -> Result<()> {
-    static BEGIN: OnceLock<String> = OnceLock::new();
-    apply_chart(BEGIN.get_or_init(moment))
+    static FIRST_ANNOTATION: OnceLock<String> = OnceLock::new();
+    apply_chart(FIRST_ANNOTATION.get_or_init(timestamp_annotation))
 }
 
 /// Upgrades the chart with a change that replaces the operator's pods, and waits for the new ones.
 pub(crate) fn upgrade() -> Result<()> {
-    apply_chart(&moment())
+    apply_chart(&timestamp_annotation())
 }
 
-fn moment() -> String {
+fn timestamp_annotation() -> String {
     let moment = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
     format!("podAnnotations.e2e=at-{moment}")
 }
 
 fn apply_chart(annotation: &str) -> Result<()> {
-    take_back_uninstallation()?;
+    roll_back_failed_uninstall()?;
     let chart =
         ["upgrade", "--install", RELEASE, "charts/milena", "--namespace", NAMESPACE, "--create-namespace"];
     let options = ["--set", annotation, "--wait", "--timeout=90s", "--hide-notes"];
@@ -45,7 +45,7 @@ fn apply_chart(annotation: &str) -> Result<()> {
 }
 
 /// Rolls back a release whose uninstall was rejected. Helm keeps it in the state `uninstalling` and cannot upgrade it until then.
-fn take_back_uninstallation() -> Result<()> {
+fn roll_back_failed_uninstall() -> Result<()> {
     let status = run("helm", &["list", "--uninstalling", "--short", "--namespace", NAMESPACE])?;
     if status.trim() != RELEASE {
         return Ok(());
@@ -83,7 +83,7 @@ pub(crate) fn killed_after<T>(delay: Duration, step: impl FnOnce() -> Result<T>)
 
 /// Waits until no pod of the operator is left.
 pub(crate) fn wait_until_gone() -> Result<()> {
-    eventually(SETTLED_WITHIN, "the operator's pods are gone", || {
+    eventually(TIMEOUT, "the operator's pods are gone", || {
         let pods = namespace().kubectl(&["get", "pods", PODS, "--output=name"])?;
         ensure!(pods.is_empty(), "still there: {pods}");
         Ok(Some(()))

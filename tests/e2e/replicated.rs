@@ -19,7 +19,7 @@ const TOPIC: &str = "orders";
 const SPEC: &str = "brokers: 3, deleteClaims: true";
 
 /// Runs `step` and kills the operator at a random time before `latest`.
-fn unattended(what: &str, latest: Duration, step: impl FnOnce() -> Result<()>) -> Result<()> {
+fn with_operator_killed(what: &str, latest: Duration, step: impl FnOnce() -> Result<()>) -> Result<()> {
     let delay = latest.mul_f64(RandomState::new().hash_one(what) as f64 / u64::MAX as f64);
     let started_at = Instant::now();
     operator::killed_after(delay, step)
@@ -82,7 +82,7 @@ fn await_ready(fixture: &Fixture) -> Result<()> {
 #[test]
 fn three_brokers_serve_through_rolls_and_moves_and_a_killed_pod() -> Result<()> {
     Fixture::new("three")?.check(|fixture| {
-        unattended("three brokers applied", Duration::from_secs(3), || {
+        with_operator_killed("three brokers applied", Duration::from_secs(3), || {
             fixture.apply_cluster_with(SPEC)?;
             fixture.await_observed(CLUSTER)?;
             fixture.namespace.wait(CLUSTER, "Ready", LIMIT)
@@ -93,19 +93,23 @@ fn three_brokers_serve_through_rolls_and_moves_and_a_killed_pod() -> Result<()> 
         let kafka = fixture.kafka()?;
         under_load(&kafka, TOPIC, || {
             let config = format!("{SPEC}, config: {{num.partitions: 2}}");
-            unattended("configuration changed", Duration::from_secs(10), || roll(fixture, &config))?;
+            with_operator_killed("configuration changed", Duration::from_secs(10), || {
+                roll(fixture, &config)
+            })?;
             let image = format!("{config}, image: {NEXT_IMAGE}");
-            unattended("image changed", Duration::from_secs(10), || roll(fixture, &image))?;
-            unattended("pod killed", Duration::from_secs(3), || {
+            with_operator_killed("image changed", Duration::from_secs(10), || roll(fixture, &image))?;
+            with_operator_killed("pod killed", Duration::from_secs(3), || {
                 let killed = ["delete", "pod", "demo-broker-1", "--grace-period=0", "--force"];
                 fixture.namespace.kubectl(&killed)?;
                 await_brokers(fixture)
             })?;
             for replicas in [1, 3, 2] {
                 let spec = format!("partitions: 6, replicationFactor: {replicas}");
-                unattended(&format!("replicationFactor {replicas}"), Duration::from_secs(2), || {
-                    fixture.topic_with(TOPIC, &spec)
-                })?;
+                with_operator_killed(
+                    &format!("replicationFactor {replicas}"),
+                    Duration::from_secs(2),
+                    || fixture.topic_with(TOPIC, &spec),
+                )?;
             }
             Ok(())
         })
@@ -113,7 +117,7 @@ fn three_brokers_serve_through_rolls_and_moves_and_a_killed_pod() -> Result<()> 
 }
 
 #[test]
-fn one_broker_grows_to_three() -> Result<()> {
+fn one_broker_scales_up_to_three() -> Result<()> {
     Fixture::new("grow")?.check(|fixture| {
         let kafka = fixture.cluster(true)?;
         fixture.topic(TOPIC, 3)?;
@@ -128,7 +132,7 @@ fn one_broker_grows_to_three() -> Result<()> {
 }
 
 #[test]
-fn brokers_come_and_go_under_load() -> Result<()> {
+fn brokers_scale_up_and_down_under_load() -> Result<()> {
     Fixture::new("resize")?.check(|fixture| {
         fixture.apply_cluster_with(SPEC)?;
         fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
@@ -141,7 +145,7 @@ fn brokers_come_and_go_under_load() -> Result<()> {
                 }
                 let spec =
                     format!("brokers: {brokers}, rebalance: true, moveRate: 100Mi, deleteClaims: true");
-                unattended(&format!("{brokers} brokers"), Duration::from_secs(8), || {
+                with_operator_killed(&format!("{brokers} brokers"), Duration::from_secs(8), || {
                     become_ready(fixture, &spec, brokers)
                 })?;
             }
@@ -160,7 +164,7 @@ fn become_ready(fixture: &Fixture, spec: &str, brokers: usize) -> Result<()> {
 }
 
 #[test]
-fn controllers_move_to_pods_of_their_own_and_back_under_load() -> Result<()> {
+fn controllers_move_to_dedicated_pods_and_back_under_load() -> Result<()> {
     Fixture::new("roles")?.check(|fixture| {
         fixture.apply_cluster_with(SPEC)?;
         fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
@@ -171,7 +175,7 @@ fn controllers_move_to_pods_of_their_own_and_back_under_load() -> Result<()> {
                 let dedicated =
                     format!("{SPEC}, controllers: {{replicas: {controllers}, storage: {{size: 1Gi}}}}");
                 let spec = if controllers == 0 { SPEC } else { &dedicated };
-                unattended(&format!("{controllers} controllers"), Duration::from_secs(15), || {
+                with_operator_killed(&format!("{controllers} controllers"), Duration::from_secs(15), || {
                     become_ready(fixture, spec, 3)
                 })?;
                 let pods = ["get", "pods", "-l=app.kubernetes.io/component=controller", "--output=name"];
@@ -194,7 +198,7 @@ fn volumes_move_to_another_class_under_load() -> Result<()> {
         fixture.topic(TOPIC, 6)?;
         let kafka = fixture.kafka()?;
         under_load(&kafka, TOPIC, || {
-            unattended("another storage class", Duration::from_secs(15), || {
+            with_operator_killed("another storage class", Duration::from_secs(15), || {
                 let spec = format!("storage: {{size: 1Gi, storageClassName: spare, volumes: 2}}, {SPEC}");
                 fixture.apply_cluster_with(&spec)?;
                 fixture.await_observed(CLUSTER)?;
@@ -234,7 +238,7 @@ fn dedicated_controllers_and_brokers_roll_under_load() -> Result<()> {
 }
 
 #[test]
-fn a_drained_node_takes_one_broker_with_it_until_it_is_back() -> Result<()> {
+fn broker_of_a_drained_node_returns_after_uncordon() -> Result<()> {
     Fixture::new("drain")?.check(|fixture| {
         let started_at = Instant::now();
         fixture.apply_cluster_with(SPEC)?;
@@ -246,7 +250,9 @@ fn a_drained_node_takes_one_broker_with_it_until_it_is_back() -> Result<()> {
         let everywhere = zones.iter().all(|zones| zones.len() == 3);
         ensure!(fixture::nodes()? < 3 || (zones.len() == 6 && everywhere), "not in three zones: {zones:?}");
         under_load(&kafka, TOPIC, || {
-            unattended("node drained and back", Duration::from_secs(8), || drain_and_uncordon(fixture))
+            with_operator_killed("node drained and back", Duration::from_secs(8), || {
+                drain_and_uncordon(fixture)
+            })
         })
     })
 }
@@ -270,7 +276,7 @@ fn drain_and_uncordon(fixture: &Fixture) -> Result<()> {
 }
 
 #[test]
-fn brokers_restart_when_somebody_approves() -> Result<()> {
+fn brokers_restart_after_approval() -> Result<()> {
     Fixture::new("approval")?.check(|fixture| {
         let spec = "brokers: 3, deleteClaims: true, approval: Manual";
         fixture.apply_cluster_with(spec)?;
@@ -293,7 +299,7 @@ fn brokers_restart_when_somebody_approves() -> Result<()> {
 }
 
 #[test]
-fn brokers_without_claims_refill_each_other() -> Result<()> {
+fn brokers_with_ephemeral_storage_recover_from_each_other() -> Result<()> {
     Fixture::new("ephemeral")?.check(|fixture| {
         let spec = "storage: {size: 1Gi, ephemeral: true}, brokers: 3";
         fixture.apply_cluster_with(spec)?;

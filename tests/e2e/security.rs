@@ -1,7 +1,7 @@
 //! Tests certificates in real pods: mounted Secrets are replaced while clients keep working and no pod restarts.
 
 use anyhow::{Result, ensure};
-use milena_tests::ca::Authority;
+use milena_tests::ca::TestCa;
 
 use crate::fixture::{BROKERS, CLUSTER, Fixture, LIMIT};
 use crate::kafka::Kafka;
@@ -10,9 +10,9 @@ use crate::load::under_load;
 
 const TOPIC: &str = "orders";
 /// Number of CA rotations.
-const AUTHORITIES: usize = 20;
+const CA_ROTATIONS: usize = 20;
 /// A spec with TLS, client certificates and ACLs, in which `alice` is a super user.
-const CLOSED: &str = "brokers: 3, deleteClaims: true, \
+const SECURED: &str = "brokers: 3, deleteClaims: true, \
     listeners: [{name: tls, port: 9093, tls: true, authentication: {type: tls}}], \
     authorization: {type: simple, superUsers: ['CN=alice,O=Milena']}";
 
@@ -24,8 +24,7 @@ fn file(fixture: &Fixture, secret: &str, name: &str) -> Result<String> {
 
 /// Applies the Secret `alice` with a certificate signed by the cluster CA.
 fn alice(fixture: &Fixture) -> Result<()> {
-    let ca =
-        Authority::from_pem(&file(fixture, "demo-ca", "ca.crt")?, &file(fixture, "demo-ca", "ca.key")?)?;
+    let ca = TestCa::from_pem(&file(fixture, "demo-ca", "ca.crt")?, &file(fixture, "demo-ca", "ca.key")?)?;
     let issued = ca.issue("alice", &[])?;
     let files = serde_json::json!({"user.crt": issued.certificate, "user.key": issued.key});
     fixture
@@ -63,9 +62,9 @@ fn with_certificate(kafka: Kafka) -> Kafka {
 }
 
 #[test]
-fn keys_and_authorities_change_under_load_without_a_restart() -> Result<()> {
+fn keys_and_cas_rotate_under_load_without_a_restart() -> Result<()> {
     Fixture::without_client("closed")?.check(|fixture| {
-        fixture.apply_cluster_with(CLOSED)?;
+        fixture.apply_cluster_with(SECURED)?;
         await_ready(fixture)?;
         fixture.topic(TOPIC, 6)?;
         alice(fixture)?;
@@ -79,9 +78,9 @@ fn keys_and_authorities_change_under_load_without_a_restart() -> Result<()> {
 
         let before = fixture.ready_brokers()?;
         under_load(&with_certificate(fixture.kafka()?), TOPIC, || {
-            for generation in 1..=AUTHORITIES {
+            for generation in 1..=CA_ROTATIONS {
                 let ca = file(fixture, "demo-ca", "ca.crt")?;
-                fixture.apply_cluster_with(&format!("{CLOSED}, clusterCa: {{generation: {generation}}}"))?;
+                fixture.apply_cluster_with(&format!("{SECURED}, clusterCa: {{generation: {generation}}}"))?;
                 eventually(LIMIT * 2, &format!("CA {generation} is signing"), || {
                     Ok((file(fixture, "demo-ca", "ca.crt")? != ca).then_some(()))
                 })?;
@@ -92,7 +91,7 @@ fn keys_and_authorities_change_under_load_without_a_restart() -> Result<()> {
                 Ok((file(fixture, "demo-broker", "tls.crt")? != node).then_some(()))
             })?;
             // The final check of the records starts new clients, which need a current certificate.
-            renew_alice(fixture, AUTHORITIES)
+            renew_alice(fixture, CA_ROTATIONS)
         })?;
         ensure!(fixture.ready_brokers()? == before, "a pod has restarted");
         Ok(())

@@ -10,7 +10,7 @@ use milena_tests::{TestBroker, java};
 fn suite_of_franz_go_passes() {
     // Same setting as in franz-go's CI, because its share consumers release records more than five times.
     let broker =
-        TestBroker::start_with(Flavor::wanted(), &[("group.share.delivery.count.limit", "10")]).unwrap();
+        TestBroker::start_with(Flavor::from_env(), &[("group.share.delivery.count.limit", "10")]).unwrap();
     let mut suite = Command::new("go");
     suite.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/go"));
     suite.args(["test", "-v", "-count=1", "-timeout=20m", "-skip=SCRAM", "github.com/twmb/franz-go/pkg/kgo"]);

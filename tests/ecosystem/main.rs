@@ -22,7 +22,7 @@ mod franz_go;
 mod streams_kills;
 
 /// Connect takes half a minute to start on a small machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const LINES: &str = "one\ntwo\nthree\n";
 const CONVERTERS: &str = "key.converter=org.apache.kafka.connect.storage.StringConverter\n\
      value.converter=org.apache.kafka.connect.storage.StringConverter\n";
@@ -61,7 +61,7 @@ fn connector(kind: &str, topics: &str, file: &Path) -> BTreeMap<String, String> 
 }
 
 fn wait_for_lines(worker: &mut Process, file: &Path) {
-    eventually("lines that went through a topic", PATIENCE, || {
+    eventually("lines that went through a topic", TIMEOUT, || {
         if let Some(status) = worker.ended() {
             panic!("Connect ended with {status}:\n{}", worker.lines().join("\n"));
         }
@@ -121,19 +121,19 @@ fn connect_keeps_its_state_in_topics() {
     for (kind, topics, file) in [("Source", "topic", &from), ("Sink", "topics", &to)] {
         let body = serde_json::json!({"name": kind, "config": connector(kind, topics, file)}).to_string();
         let url = format!("{rest}/connectors");
-        eventually("a connector", PATIENCE, || {
+        eventually("a connector", TIMEOUT, || {
             let json = "Content-Type: application/json";
             let curl = Command::new("curl").args(["-sf", "-H", json, "-d", &body, &url]).output().unwrap();
             curl.status.success().then_some(())
         });
     }
     wait_for_lines(&mut worker, &to);
-    worker.terminate(PATIENCE);
+    worker.terminate(TIMEOUT);
     fs::remove_file(&to).unwrap();
     let more = "four\n";
     fs::write(&from, format!("{LINES}{more}")).unwrap();
     let _worker = start();
-    eventually("only the new line", PATIENCE, || (fs::read_to_string(&to).ok()? == more).then_some(()));
+    eventually("only the new line", TIMEOUT, || (fs::read_to_string(&to).ok()? == more).then_some(()));
 }
 
 fn record(topic: &str, value: &str) -> ProducerRecord {
@@ -153,7 +153,7 @@ async fn send(admin: &Arc<Admin>, topic: &str, values: &[&str]) {
 
 /// Reads partition 0 from its start until `is_enough` accepts the latest value of each key.
 async fn read(admin: &Arc<Admin>, topic: &str, is_enough: impl Fn(&BTreeMap<Vec<u8>, Vec<u8>>) -> bool) {
-    let end = tokio::time::Instant::now() + PATIENCE;
+    let end = tokio::time::Instant::now() + TIMEOUT;
     let mut consumer = Consumer::new(admin.clone(), ConsumerOptions::default());
     consumer.assign([((topic.to_owned(), PartitionIndex(0)), Position::Start)].into());
     let mut latest = BTreeMap::new();
@@ -200,15 +200,11 @@ fn mirror_maker_copies_topics_and_translates_offsets() {
         text += &format!("{key}.interval.seconds=1\n");
     }
     let mut command = java();
-    command.arg("org.apache.kafka.connect.mirror.MirrorMaker").arg(write(
-        &dir,
-        "mirror.properties",
-        &text,
-    ));
+    command.arg("org.apache.kafka.connect.mirror.MirrorMaker").arg(write(&dir, "mirror.properties", &text));
     let _mirror = Process::start(command).unwrap();
     runtime.block_on(read(&admins[1], "from.orders", |latest| latest.values().any(|value| value == b"d")));
     let partition = ("from.orders".to_owned(), PartitionIndex(0));
-    eventually("the group's offset at the other cluster", PATIENCE, || {
+    eventually("the group's offset at the other cluster", TIMEOUT, || {
         let offsets = runtime.block_on(admins[1].group_offsets("readers")).ok()?;
         (offsets.get(&partition)?.offset == Offset(2)).then_some(())
     });
@@ -259,7 +255,7 @@ fn count_words(guarantee: &str) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, committed).await }).expect("a committed offset");
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT, committed).await }).expect("a committed offset");
     streams.kill();
     let _streams = start();
     runtime.block_on(send(&admin, "text", &["a c"]));
@@ -268,7 +264,7 @@ fn count_words(guarantee: &str) {
 }
 
 #[test]
-fn pages_of_kafdrop_get_their_answers() {
+fn requests_of_kafdrop_succeed() {
     let broker = TestBroker::start().unwrap();
     let admin = Arc::new(Admin::new([broker.bootstrap()], Options::default()));
     runtime().block_on(async {

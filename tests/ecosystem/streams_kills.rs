@@ -14,7 +14,7 @@ use milena_protocol::records::Record;
 use milena_tests::{Node, Process, TestCluster, eventually, within};
 use tempfile::TempDir;
 
-use crate::{PATIENCE, java, source};
+use crate::{TIMEOUT, java, source};
 
 const KILLS_DEFAULT: i32 = 20;
 const KILLS_PER_ABORT: i32 = 10;
@@ -70,7 +70,7 @@ impl Fixture {
             ..Default::default()
         });
         let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 30_000, validate_only: false };
-        let created = cluster.node(1).ask(7, &request).unwrap();
+        let created = cluster.node(1).send(7, &request).unwrap();
         assert!(created.topics.iter().all(|topic| topic.error_code == 0), "{created:?}");
         let state = TempDir::with_prefix("milena-streams-").unwrap();
         Self { streams: start_streams(&cluster, &state), cluster, lines: 0, state }
@@ -93,7 +93,7 @@ impl Fixture {
 
     /// Writes input until `condition` holds, so that transactions are open at every kill.
     fn feed_until(&mut self, what: &str, condition: impl Fn(&TestCluster) -> bool) {
-        eventually(what, PATIENCE, || {
+        eventually(what, TIMEOUT, || {
             assert_eq!(self.streams.ended(), None, "the application ended");
             let first = self.lines * WORDS_PER_LINE;
             let words: Vec<_> =
@@ -106,7 +106,7 @@ impl Fixture {
 
     /// Waits until Streams has committed more input and has purged it from the repartition topic.
     fn await_purge(&mut self) {
-        let before = eventually("the repartition topic", PATIENCE, || repartition_start(&self.cluster));
+        let before = eventually("the repartition topic", TIMEOUT, || repartition_start(&self.cluster));
         self.feed_until("a purge", |cluster| repartition_start(cluster).is_some_and(|start| start > before));
     }
 
@@ -134,10 +134,10 @@ fn fetch_counts(cluster: &TestCluster) -> impl Iterator<Item = PartitionData> {
             vec![FetchPartition { partition, partition_max_bytes: i32::MAX, ..Default::default() }];
         let topics = vec![FetchTopic { topic: "counts".into(), partitions, ..Default::default() }];
         let request = FetchRequest { isolation_level: 1, topics, ..Default::default() };
-        let mut response = cluster.leader(("counts", partition))?.ask(12, &request).ok()?;
+        let mut response = cluster.leader(("counts", partition))?.send(12, &request).ok()?;
         response.responses.pop()?.partitions.pop().filter(|data| data.error_code == 0)
     };
-    (0..PARTITIONS).map(move |partition| eventually("a fetch of counts", PATIENCE, || fetch(partition)))
+    (0..PARTITIONS).map(move |partition| eventually("a fetch of counts", TIMEOUT, || fetch(partition)))
 }
 
 fn count_aborts(cluster: &TestCluster) -> usize {
@@ -148,7 +148,7 @@ fn repartition_start(cluster: &TestCluster) -> Option<i64> {
     let partitions = vec![ListOffsetsPartition { timestamp: EARLIEST, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: REPARTITION.into(), partitions }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let response = cluster.leader((REPARTITION, 0))?.ask(7, &request).ok()?;
+    let response = cluster.leader((REPARTITION, 0))?.send(7, &request).ok()?;
     Some(response.topics[0].partitions[0].offset).filter(|offset| *offset >= 0)
 }
 
@@ -156,7 +156,7 @@ fn repartition_start(cluster: &TestCluster) -> Option<i64> {
 fn all_partitions(cluster: &TestCluster, condition: impl Fn(&MetadataResponsePartition) -> bool) -> bool {
     let request = MetadataRequest { topics: None, ..Default::default() };
     let agrees = |node: &Node| {
-        let response = node.ask(12, &request);
+        let response = node.send(12, &request);
         response.is_ok_and(|it| it.topics.iter().flat_map(|topic| &topic.partitions).all(&condition))
     };
     cluster.nodes().iter().filter(|node| node.process().is_some()).all(agrees)
@@ -167,7 +167,7 @@ fn is_healthy(cluster: &TestCluster) -> bool {
 }
 
 fn read_committed(cluster: &TestCluster, topic: &str) -> Vec<Record> {
-    let read = |index: i32| eventually(topic, PATIENCE, || cluster.read_committed((topic, index)).ok());
+    let read = |index: i32| eventually(topic, TIMEOUT, || cluster.read_committed((topic, index)).ok());
     (0..PARTITIONS).flat_map(read).collect()
 }
 
@@ -191,7 +191,7 @@ fn await_totals(
     expected: &BTreeMap<String, i64>,
 ) -> BTreeMap<String, Vec<i64>> {
     let (mut found, mut totals) = (BTreeMap::<String, Vec<i64>>::new(), BTreeMap::<String, i64>::new());
-    within(PATIENCE, || {
+    within(TIMEOUT, || {
         found = counts(cluster, topic);
         totals = found.iter().map(|(word, counts)| (word.clone(), counts[counts.len() - 1])).collect();
         (totals == *expected).then_some(())
@@ -224,7 +224,7 @@ fn streams_counts_are_exact_while_brokers_are_killed() {
         }
     }
     await_totals(&fixture.cluster, "counts", &expected);
-    fixture.streams.terminate(PATIENCE);
+    fixture.streams.terminate(TIMEOUT);
     for (word, counts) in await_totals(&fixture.cluster, "counts", &expected) {
         let wrong = (1_i64..).zip(counts).find(|(expected_count, count)| expected_count != count);
         assert_eq!(wrong, None, "each count of {word} is committed once and in order");
@@ -232,7 +232,7 @@ fn streams_counts_are_exact_while_brokers_are_killed() {
     let changelog = await_totals(&fixture.cluster, CHANGELOG, &expected);
     let left = changelog.values().map(|counts| counts.len() as i64).sum::<i64>();
     assert!(kills < BROKERS || left < expected.values().sum::<i64>(), "the changelog was never compacted");
-    eventually("a leader and a full ISR for each partition", PATIENCE, || {
+    eventually("a leader and a full ISR for each partition", TIMEOUT, || {
         is_healthy(&fixture.cluster).then_some(())
     });
 }

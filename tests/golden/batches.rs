@@ -12,7 +12,7 @@ use milena_protocol::{LeaderEpoch, Message, Offset, ProducerEpoch, ProducerId, T
 use crate::vector;
 
 /// Names of the batches that contain the three records of `expected`.
-const OF_DATA: [&str; 7] = ["none", "gzip", "snappy", "lz4", "zstd", "idempotent", "transactional"];
+const DATA_BATCHES: [&str; 7] = ["none", "gzip", "snappy", "lz4", "zstd", "idempotent", "transactional"];
 
 fn batches() -> BTreeMap<String, RecordBatch> {
     let parse = |line: Vec<String>| {
@@ -51,7 +51,7 @@ fn expected() -> Vec<Record> {
     ]
 }
 
-fn ours() -> BatchBuilder {
+fn batch_builder() -> BatchBuilder {
     let value = long_value();
     let mut builder = BatchBuilder::new(Offset(40)).leader_epoch(LeaderEpoch(7));
     builder.push(NewRecord {
@@ -72,7 +72,7 @@ fn ours() -> BatchBuilder {
 #[test]
 fn records_of_every_codec_read_as_kafka_wrote_them() {
     let batches = batches();
-    for name in OF_DATA {
+    for name in DATA_BATCHES {
         let batch = &batches[name];
         assert_eq!(batch.check_crc(), Ok(()), "{name}");
         assert_eq!(records_of(batch), expected(), "{name}");
@@ -85,9 +85,9 @@ fn records_of_every_codec_read_as_kafka_wrote_them() {
 fn batches_are_built_as_kafka_builds_them() {
     let batches = batches();
     let (id, epoch) = (ProducerId(11), ProducerEpoch(2));
-    assert_eq!(ours().build(), batches["none"]);
-    assert_eq!(ours().producer(id, epoch, 5).build(), batches["idempotent"]);
-    assert_eq!(ours().producer(id, epoch, 5).transactional().build(), batches["transactional"]);
+    assert_eq!(batch_builder().build(), batches["none"]);
+    assert_eq!(batch_builder().producer(id, epoch, 5).build(), batches["idempotent"]);
+    assert_eq!(batch_builder().producer(id, epoch, 5).transactional().build(), batches["transactional"]);
 }
 
 /// Pitfall 16: transaction markers have the same keys and values as in Kafka.

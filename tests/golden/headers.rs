@@ -29,8 +29,7 @@ fn headers() -> Vec<Header> {
 fn request_headers_are_read_as_kafka_writes_them() {
     for Header { key, version, request, .. } in headers() {
         let body = [0xab, 0xcd];
-        let frame =
-            frames::parse_request([&request[..], &body].concat().into()).expect("a valid header");
+        let frame = frames::parse_request([&request[..], &body].concat().into()).expect("a valid header");
         let expected = RequestFrame {
             key,
             version,
@@ -64,13 +63,13 @@ fn headers_are_written_as_kafka_writes_them() {
 fn whole_responses_begin_with_kafkas_header() {
     for Header { key, version, request, response } in headers().into_iter().filter(|header| header.key < 4) {
         let frame = frames::parse_request(request).expect("a valid header");
-        let whole = answer(&frame).into_bytes().expect("the response is in memory");
+        let whole = encode_response(&frame).into_bytes().expect("the response is in memory");
         assert_eq!(whole[4..4 + response.len()], response, "{key} {version}");
         assert_eq!(whole[..4], u32::try_from(whole.len() - 4).expect("the size fits in u32").to_be_bytes());
     }
 }
 
-fn answer(frame: &RequestFrame) -> Encoder {
+fn encode_response(frame: &RequestFrame) -> Encoder {
     match frame.key {
         0 => frames::response_frame(frame, &messages::ProduceResponse::default()),
         1 => frames::response_frame(frame, &messages::FetchResponse::default()),

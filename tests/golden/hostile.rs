@@ -14,7 +14,7 @@ const MUTATIONS: u32 = 20_000;
 /// Random inputs per version of each message.
 const RANDOM_INPUTS: usize = 30;
 /// The part of the allocation limit that does not depend on the input size: the decoder's allowance plus re-encoding.
-const ALLOCATED_BYTES_FREE: usize = 2 * 1024 * 1024;
+const ALLOCATED_BYTES_BASE: usize = 2 * 1024 * 1024;
 
 /// Extreme length values: 16-bit, 32-bit, and varints of 31 and 32 bits.
 const LENGTHS: [&[u8]; 5] = [
@@ -28,7 +28,7 @@ const LENGTHS: [&[u8]; 5] = [
 /// Decodes `bytes` as the vector's message. If that succeeds, the message must survive another round trip unchanged.
 fn feed(vector: &Vector, version: i16, bytes: Bytes) {
     let entry = vector.entry;
-    let limit = ALLOCATED_BYTES_FREE + 2 * DECODED_BYTES_PER_BYTE_MAX * bytes.len();
+    let limit = ALLOCATED_BYTES_BASE + 2 * DECODED_BYTES_PER_BYTE_MAX * bytes.len();
     let (read, allocated) = allocated_by(|| (entry.recode)(bytes.clone(), version));
     assert!(allocated <= limit, "{} {version}: {allocated} bytes for {bytes:02x?}", entry.name);
     if let Ok((written, _)) = read {
@@ -57,7 +57,7 @@ fn hostile_lengths_reserve_nothing() {
 }
 
 #[test]
-fn every_flipped_bit_of_every_message_is_read_or_refused() {
+fn every_flipped_bit_of_every_message_is_decoded_or_rejected() {
     for vector in ALL.iter() {
         for bit in 0..8 * vector.bytes.len() {
             let mut bytes = vector.bytes.to_vec();
@@ -69,7 +69,7 @@ fn every_flipped_bit_of_every_message_is_read_or_refused() {
 }
 
 #[test]
-fn random_bytes_are_read_or_refused() {
+fn random_bytes_are_decoded_or_rejected() {
     let mut state = 0x9e37_79b9_7f4a_7c15u64;
     let mut random = move || {
         state ^= state << 13;
@@ -142,7 +142,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: MUTATIONS, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn mutated_messages_are_read_or_refused(
+    fn mutated_messages_are_decoded_or_rejected(
         which: Index,
         version: Index,
         mutations in prop::collection::vec(mutation(), 1..6),
@@ -153,7 +153,7 @@ proptest! {
     }
 
     #[test]
-    fn mutated_frames_are_read_or_refused(
+    fn mutated_frames_are_decoded_or_rejected(
         key in 0i16..100,
         version in -1i16..20,
         rest in prop::collection::vec(any::<u8>(), 0..40),
@@ -166,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn mutated_records_of_the_metadata_log_are_read_or_refused(
+    fn mutated_metadata_records_are_decoded_or_rejected(
         which: Index,
         mutations in prop::collection::vec(mutation(), 1..6),
     ) {
@@ -178,7 +178,7 @@ proptest! {
     }
 
     #[test]
-    fn mutated_batches_are_read_or_refused(which: Index, mutations in prop::collection::vec(mutation(), 1..6)) {
+    fn mutated_batches_are_decoded_or_rejected(which: Index, mutations in prop::collection::vec(mutation(), 1..6)) {
         let lines = crate::vector::lines("batches");
         let bytes = mutated(&crate::vector::hex(&which.get(&lines)[1]), &mutations);
         for batch in records::batches(bytes).map_while(Result::ok) {

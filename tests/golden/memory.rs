@@ -7,11 +7,11 @@ thread_local! {
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
 }
 
-struct Counting;
+struct CountingAllocator;
 
 #[allow(unsafe_code, reason = "an allocator needs unsafe code; this one forwards every call unchanged")]
 // SAFETY: every call is forwarded to the system allocator, and the counter needs neither allocation nor drop.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.set(ALLOCATED.get().saturating_add(layout.size()));
         // SAFETY: the caller upholds the contract of `alloc`.
@@ -25,7 +25,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 /// Returns the result of `work` and the total bytes that it allocated, including memory that it freed again.
 pub(crate) fn allocated_by<T>(work: impl FnOnce() -> T) -> (T, usize) {

@@ -45,7 +45,7 @@ fn defaults_are_kafkas() {
 #[test]
 fn every_version_of_every_message_has_its_vectors() {
     for entry in CATALOGUE {
-        let vectors = vector::of(entry);
+        let vectors = vector::for_message(entry);
         for filling in [Filling::Default, Filling::Full, Filling::Null] {
             let covered =
                 vectors.iter().filter(|vector| vector.filling == filling).flat_map(|v| v.versions.clone());
@@ -57,7 +57,7 @@ fn every_version_of_every_message_has_its_vectors() {
 #[test]
 fn every_message_of_kafka_is_declared() {
     let declared: BTreeSet<_> = CATALOGUE.iter().map(|entry| entry.name.to_owned()).collect();
-    let files = fs::read_dir(vector::folder()).expect("list the vectors");
+    let files = fs::read_dir(vector::dir()).expect("list the vectors");
     let names = files.map(|file| file.expect("list the vectors").path());
     let names = names.map(|path| path.file_stem().expect("a name").to_string_lossy().into_owned());
     let kafka_values: BTreeSet<_> = names.filter(|name| !NOT_MESSAGES.contains(&name.as_str())).collect();
@@ -84,7 +84,7 @@ fn error_codes_are_kafkas() {
 }
 
 #[test]
-fn a_message_cut_anywhere_is_an_error() {
+fn a_truncated_message_is_an_error() {
     for Vector { entry, versions, bytes, .. } in ALL.iter() {
         for (version, length) in
             versions.clone().flat_map(|version| (0..bytes.len()).map(move |l| (version, l)))

@@ -27,10 +27,11 @@ pub(crate) struct Vector {
 }
 
 /// The vectors of every message.
-pub(crate) static ALL: LazyLock<Vec<Vector>> = LazyLock::new(|| CATALOGUE.iter().flat_map(of).collect());
+pub(crate) static ALL: LazyLock<Vec<Vector>> =
+    LazyLock::new(|| CATALOGUE.iter().flat_map(for_message).collect());
 
 /// Returns the vectors of one message.
-pub(crate) fn of(entry: &'static Entry) -> Vec<Vector> {
+pub(crate) fn for_message(entry: &'static Entry) -> Vec<Vector> {
     let parse = |line: Vec<String>| {
         let (first, last) = line[0].split_once('-').expect("a range of versions");
         let filling = match line[1].as_str() {
@@ -45,7 +46,7 @@ pub(crate) fn of(entry: &'static Entry) -> Vec<Vector> {
     lines(entry.name).into_iter().map(parse).collect()
 }
 
-pub(crate) fn folder() -> PathBuf {
+pub(crate) fn dir() -> PathBuf {
     let above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     above
         .map(|dir| dir.join("golden/vectors"))
@@ -55,7 +56,7 @@ pub(crate) fn folder() -> PathBuf {
 
 /// Returns the words of each line of a vector file, skipping comments.
 pub(crate) fn lines(name: &str) -> Vec<Vec<String>> {
-    let path = folder().join(format!("{name}.txt"));
+    let path = dir().join(format!("{name}.txt"));
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()));
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     lines.map(|line| line.split(' ').map(str::to_owned).collect()).collect()

@@ -14,12 +14,12 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 const TOPIC: &str = "read";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Load {
     runtime: Runtime,
     admin: Arc<Admin>,
-    stops: Arc<AtomicBool>,
+    stopping: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -49,13 +49,13 @@ impl Load {
         let tasks = vec![
             runtime.spawn(write(admin.clone(), stopping.clone())),
             runtime.spawn(read(admin.clone(), stopping.clone())),
-            runtime.spawn(ask_in_vain(admin.clone(), stopping.clone())),
+            runtime.spawn(send_invalid_requests(admin.clone(), stopping.clone())),
         ];
-        Self { runtime, admin, stops: stopping, tasks }
+        Self { runtime, admin, stopping, tasks }
     }
 
     pub(crate) fn stop(&mut self) {
-        self.stops.store(true, Ordering::Relaxed);
+        self.stopping.store(true, Ordering::Relaxed);
         for task in self.tasks.drain(..) {
             self.runtime.block_on(task).unwrap();
         }
@@ -75,8 +75,8 @@ impl Load {
     pub(crate) fn read_all(&self) {
         self.runtime.block_on(async {
             let mut member = member(&self.admin);
-            let end = tokio::time::Instant::now() + PATIENCE;
-            while !self.is_read().await {
+            let end = tokio::time::Instant::now() + TIMEOUT;
+            while !self.is_fully_consumed().await {
                 member.poll(Duration::from_millis(100)).await.unwrap();
                 assert!(tokio::time::Instant::now() < end, "the group did not reach the log end");
             }
@@ -84,7 +84,7 @@ impl Load {
         });
     }
 
-    async fn is_read(&self) -> bool {
+    async fn is_fully_consumed(&self) -> bool {
         let partitions = (0..3).map(|index| ((TOPIC.to_owned(), PartitionIndex(index)), OffsetSpec::Latest));
         let ends = self.admin.list_offsets(&partitions.collect(), false).await.unwrap();
         let committed = self.admin.group_offsets("readers").await.unwrap();
@@ -113,7 +113,7 @@ async fn read(admin: Arc<Admin>, stopping: Arc<AtomicBool>) {
 }
 
 /// Sends requests that the broker rejects.
-async fn ask_in_vain(admin: Arc<Admin>, stopping: Arc<AtomicBool>) {
+async fn send_invalid_requests(admin: Arc<Admin>, stopping: Arc<AtomicBool>) {
     while !stopping.load(Ordering::Relaxed) {
         let rejected: Result<_, ClientError> = admin.describe_topics(&["not there".to_owned()]).await;
         assert!(rejected.unwrap()["not there"].is_err());

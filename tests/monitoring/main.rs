@@ -16,9 +16,9 @@ mod load;
 
 use load::Load;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn here() -> PathBuf {
+fn monitoring_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("monitoring")
 }
 
@@ -26,7 +26,7 @@ fn chart(path: &str) -> PathBuf {
     paths::repository().join("charts/milena/files").join(path)
 }
 
-fn installed(name: &str) -> Command {
+fn prometheus_command(name: &str) -> Command {
     Command::new(paths::cache().join("prometheus").join(name))
 }
 
@@ -36,27 +36,27 @@ fn names(file: &Path, key: &str) -> BTreeSet<String> {
     text.lines().filter_map(|line| line.trim().strip_prefix(key)).map(|name| name.trim().to_owned()).collect()
 }
 
-fn printed(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 #[test]
 fn every_alert_fires_when_it_should_and_not_before() {
-    let table = here().join("alerts.yaml");
+    let table = monitoring_dir().join("alerts.yaml");
     assert_eq!(
         names(&table, "- name:"),
         names(&chart("alerts.yaml"), "- alert:"),
         "the tested alerts are those in the chart"
     );
-    let output = installed("promtool").args(["test", "rules"]).arg(table).output().unwrap();
-    assert!(output.status.success(), "{}", printed(&output));
+    let output = prometheus_command("promtool").args(["test", "rules"]).arg(table).output().unwrap();
+    assert!(output.status.success(), "{}", output_text(&output));
 }
 
 /// A server that scrapes every node of a cluster twice a second.
 struct Prometheus {
     address: String,
     _process: Process,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Prometheus {
@@ -74,19 +74,19 @@ impl Prometheus {
         // JSON is YAML.
         fs::write(dir.path().join("prometheus.yml"), config.to_string()).unwrap();
         let address = format!("127.0.0.1:{}", milena_tests::ports::free_port().unwrap());
-        let mut command = installed("prometheus");
+        let mut command = prometheus_command("prometheus");
         command.current_dir(dir.path()).args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
         command.arg(format!("--web.listen-address={address}"));
         let mut process = Process::start(command).unwrap();
-        process.line_with("Server is ready", PATIENCE);
-        Self { address, _process: process, _folder: dir }
+        process.line_with("Server is ready", TIMEOUT);
+        Self { address, _process: process, _dir: dir }
     }
 
     /// Returns the series that match `query`, one per line.
     fn query(&self, query: &str) -> Vec<String> {
         let url = format!("http://{}", self.address);
-        let output = installed("promtool").args(["query", "instant", &url, query]).output().unwrap();
-        assert!(output.status.success(), "{query}: {}", printed(&output));
+        let output = prometheus_command("promtool").args(["query", "instant", &url, query]).output().unwrap();
+        assert!(output.status.success(), "{query}: {}", output_text(&output));
         let text = String::from_utf8(output.stdout).unwrap();
         text.lines().filter(|line| !line.is_empty()).map(ToOwned::to_owned).collect()
     }
@@ -119,7 +119,7 @@ fn panels() -> Vec<(String, String)> {
 }
 
 /// Queries of dashboard 7589 and of alerts that were written for kafka_exporter.
-const OF_EXPORTER: [&str; 9] = [
+const EXPORTER_QUERIES: [&str; 9] = [
     "sum(kafka_brokers) == 3",
     "count(kafka_broker_info) == 3",
     "sum(rate(kafka_topic_partition_current_offset{topic=~\"read\"}[10s])) by (topic) > 0",
@@ -132,30 +132,30 @@ const OF_EXPORTER: [&str; 9] = [
 ];
 
 #[test]
-fn every_panel_shows_a_living_cluster_and_the_lag_is_right() {
+fn every_panel_has_data_and_the_lag_is_correct() {
     let cluster =
         TestCluster::start(3, &[("num.partitions", "3"), ("default.replication.factor", "3")]).unwrap();
     let prometheus = Prometheus::start(&cluster);
     let mut load = Load::start(cluster.bootstrap());
     for (title, query) in panels() {
-        eventually(&format!("{title}: {query}"), PATIENCE, || {
+        eventually(&format!("{title}: {query}"), TIMEOUT, || {
             (!prometheus.query(&query).is_empty()).then_some(())
         });
     }
-    for query in OF_EXPORTER {
-        eventually(query, PATIENCE, || (!prometheus.query(query).is_empty()).then_some(()));
+    for query in EXPORTER_QUERIES {
+        eventually(query, TIMEOUT, || (!prometheus.query(query).is_empty()).then_some(()));
     }
     let alerts: Value = serde_saphyr::from_str(&fs::read_to_string(chart("alerts.yaml")).unwrap()).unwrap();
     for rule in alerts["groups"][0]["rules"].as_array().unwrap() {
         let (name, query) = (rule["alert"].as_str().unwrap(), rule["expr"].as_str().unwrap());
-        eventually(&format!("{name} does not fire"), PATIENCE, || {
+        eventually(&format!("{name} does not fire"), TIMEOUT, || {
             prometheus.query(query).is_empty().then_some(())
         });
     }
 
     let lag = |expected: usize| {
         for query in ["sum(milena_group_lag)", "sum(kafka_consumergroup_lag_sum)"] {
-            eventually(&format!("{query} == {expected}"), PATIENCE, || {
+            eventually(&format!("{query} == {expected}"), TIMEOUT, || {
                 prometheus.value(query).filter(|lag| *lag == expected as f64)
             });
         }

@@ -6,7 +6,7 @@ use kube::api::ApiResource;
 use kube::core::GroupVersionKind;
 
 /// Timeout for a condition, generous enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Returns the API resource of a kind that the tests use.
@@ -49,12 +49,12 @@ pub(crate) fn resource(kind: &str) -> ApiResource {
 /// # Panics
 /// Panics on timeout, with `what` in the message.
 pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, probe: impl Fn() -> F) -> T {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = probe().await {
             return found;
         }
-        assert!(tokio::time::Instant::now() < deadline, "{what}: not within {PATIENCE:?}");
+        assert!(tokio::time::Instant::now() < deadline, "{what}: not within {TIMEOUT:?}");
         tokio::time::sleep(POLL).await;
     }
 }

@@ -6,21 +6,21 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::cluster::{small, with};
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 fn brokers(count: i32) -> Value {
     with("brokers", json!(count))
 }
 
 /// Returns the voters with which an empty volume is formatted.
-async fn first_voters(fixture: &Stage) -> String {
+async fn first_voters(fixture: &Fixture) -> String {
     let map = fixture.await_object("ConfigMap", "demo-broker").await;
     let properties = map.data["data"]["server.properties"].as_str().unwrap_or_default();
     let line = properties.lines().find_map(|line| line.strip_prefix("initial.controllers="));
     line.unwrap_or_default().to_owned()
 }
 
-async fn await_replicas(fixture: &Stage, set: &str, count: i32) -> DynamicObject {
+async fn await_replicas(fixture: &Fixture, set: &str, count: i32) -> DynamicObject {
     until(&format!("{set} has {count} replicas"), || async {
         fixture.get("StatefulSet", set).await.filter(|set| set.data["spec"]["replicas"] == count)
     })
@@ -28,8 +28,8 @@ async fn await_replicas(fixture: &Stage, set: &str, count: i32) -> DynamicObject
 }
 
 #[tokio::test]
-async fn three_brokers_become_their_objects() -> Result<()> {
-    let fixture = Stage::new("three").await?;
+async fn objects_of_three_brokers_are_created() -> Result<()> {
+    let fixture = Fixture::new("three").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     await_replicas(&fixture, "demo-broker", 3).await;
@@ -45,7 +45,8 @@ async fn three_brokers_become_their_objects() -> Result<()> {
     // The budget stays at 0 until the cluster confirms that a broker may stop.
     let budget = fixture.await_object("PodDisruptionBudget", "demo-broker").await;
     assert_eq!(budget.data["spec"]["maxUnavailable"], 0);
-    let message = fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
+    let message =
+        fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
     assert_eq!(message, "0 of 3 brokers ready");
     for id in 0..3 {
         fixture.pretend_ready(&format!("demo-broker-{id}")).await?;
@@ -55,8 +56,8 @@ async fn three_brokers_become_their_objects() -> Result<()> {
 }
 
 #[tokio::test]
-async fn dedicated_controllers_have_pods_and_volumes_of_their_own() -> Result<()> {
-    let fixture = Stage::new("dedicated").await?;
+async fn dedicated_controllers_have_separate_pods_and_volumes() -> Result<()> {
+    let fixture = Fixture::new("dedicated").await?;
     let _operator = fixture.operator(None)?;
     let mut cluster = brokers(5);
     cluster["spec"]["controllers"] = json!({"storage": {"size": "2Gi"}});
@@ -92,8 +93,8 @@ async fn dedicated_controllers_have_pods_and_volumes_of_their_own() -> Result<()
 }
 
 #[tokio::test]
-async fn no_broker_goes_while_the_cluster_does_not_answer() -> Result<()> {
-    let fixture = Stage::new("shrink").await?;
+async fn no_broker_is_removed_while_the_cluster_does_not_respond() -> Result<()> {
+    let fixture = Fixture::new("shrink").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     await_replicas(&fixture, "demo-broker", 3).await;
@@ -122,8 +123,8 @@ async fn no_broker_goes_while_the_cluster_does_not_answer() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_cluster_is_not_made_again_without_some_of_its_volumes() -> Result<()> {
-    let fixture = Stage::new("fewer").await?;
+async fn recreated_cluster_must_adopt_all_earlier_volumes() -> Result<()> {
+    let fixture = Fixture::new("fewer").await?;
     let _operator = fixture.operator(None)?;
     let pvcs: Vec<_> = (0..5).map(|id| format!("data-demo-broker-{id}")).collect();
     let labels =
@@ -148,8 +149,8 @@ async fn a_cluster_is_not_made_again_without_some_of_its_volumes() -> Result<()>
 }
 
 #[tokio::test]
-async fn one_broker_grows_to_three_that_join_its_quorum() -> Result<()> {
-    let fixture = Stage::new("grow").await?;
+async fn one_broker_scales_up_to_three_that_join_its_quorum() -> Result<()> {
+    let fixture = Fixture::new("grow").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.pretend_ready("demo-broker-0").await?;
@@ -167,8 +168,8 @@ async fn one_broker_grows_to_three_that_join_its_quorum() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_broker_that_serves_is_not_stopped_while_the_cluster_does_not_answer() -> Result<()> {
-    let fixture = Stage::new("silent").await?;
+async fn ready_broker_is_not_stopped_while_the_cluster_does_not_respond() -> Result<()> {
+    let fixture = Fixture::new("silent").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     for id in 0..3 {
@@ -188,7 +189,7 @@ async fn a_broker_that_serves_is_not_stopped_while_the_cluster_does_not_answer()
 
 #[tokio::test]
 async fn a_pod_gets_the_zone_of_its_node() -> Result<()> {
-    let fixture = Stage::new("zones").await?;
+    let fixture = Fixture::new("zones").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     let pod = "demo-broker-1";

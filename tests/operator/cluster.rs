@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use crate::api::until;
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 /// Returns the smallest cluster. It uses plaintext, like the brokers in these tests.
 pub(crate) fn small() -> Value {
@@ -19,8 +19,8 @@ pub(crate) fn with(field: &str, value: Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_cluster_becomes_its_objects() -> Result<()> {
-    let fixture = Stage::new("objects").await?;
+async fn objects_of_a_cluster_are_created() -> Result<()> {
+    let fixture = Fixture::new("objects").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let set = fixture.await_object("StatefulSet", "demo-broker").await;
@@ -63,8 +63,8 @@ async fn a_cluster_becomes_its_objects() -> Result<()> {
 }
 
 #[tokio::test]
-async fn what_others_change_or_delete_is_put_back() -> Result<()> {
-    let fixture = Stage::new("repair").await?;
+async fn externally_changed_or_deleted_objects_are_restored() -> Result<()> {
+    let fixture = Fixture::new("repair").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let config = fixture.await_object("ConfigMap", "demo-broker").await;
@@ -90,7 +90,7 @@ async fn what_others_change_or_delete_is_put_back() -> Result<()> {
 
 #[tokio::test]
 async fn a_changed_spec_reaches_the_objects() -> Result<()> {
-    let fixture = Stage::new("changes").await?;
+    let fixture = Fixture::new("changes").await?;
     let _operator = fixture.operator(None)?;
     fixture
         .apply(
@@ -100,7 +100,8 @@ async fn a_changed_spec_reaches_the_objects() -> Result<()> {
         )
         .await?;
     let set = fixture.await_object("StatefulSet", "demo-broker").await;
-    let file = fixture.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
+    let file =
+        fixture.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
     let file = file.as_str().expect("a file");
     assert!(
         file.contains("log.retention.hours=24\n") && file.contains("auto.create.topics.enable=false\n"),
@@ -127,14 +128,15 @@ async fn a_changed_spec_reaches_the_objects() -> Result<()> {
         set.data["spec"]["template"]["spec"]["nodeSelector"].is_null().then_some(())
     })
     .await;
-    let file = fixture.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
+    let file =
+        fixture.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
     assert!(!file.as_str().expect("a file").contains("log.retention.hours"));
     Ok(())
 }
 
 #[tokio::test]
-async fn bad_manifests_are_refused_at_admission() -> Result<()> {
-    let fixture = Stage::new("admission").await?;
+async fn bad_manifests_are_rejected_at_admission() -> Result<()> {
+    let fixture = Fixture::new("admission").await?;
     let listener = |name: &str, port: i32| json!([{"name": name, "port": port}]);
     let external = |mut more: Value| {
         more["name"] = json!("outer");
@@ -177,7 +179,8 @@ async fn bad_manifests_are_refused_at_admission() -> Result<()> {
         ("a-name-that-is-longer-than-a-service-could-bear", small(), "becomes part of Service names"),
     ];
     for (name, manifest, expected) in clusters {
-        let error = fixture.apply("KafkaCluster", name, manifest.clone()).await.expect_err(expected).to_string();
+        let error =
+            fixture.apply("KafkaCluster", name, manifest.clone()).await.expect_err(expected).to_string();
         assert!(error.contains(expected), "{manifest}: {error}");
     }
     let topic = |field: &str, value: Value| {
@@ -198,7 +201,8 @@ async fn bad_manifests_are_refused_at_admission() -> Result<()> {
         ("t", topic("replicationFactor", json!(0)), "greater than or equal to 1"),
     ];
     for (name, manifest, expected) in topics {
-        let error = fixture.apply("KafkaTopic", name, manifest.clone()).await.expect_err(expected).to_string();
+        let error =
+            fixture.apply("KafkaTopic", name, manifest.clone()).await.expect_err(expected).to_string();
         assert!(error.contains(expected), "{manifest}: {error}");
     }
     Ok(())
@@ -206,7 +210,7 @@ async fn bad_manifests_are_refused_at_admission() -> Result<()> {
 
 #[tokio::test]
 async fn immutable_fields_stay() -> Result<()> {
-    let fixture = Stage::new("immutable").await?;
+    let fixture = Fixture::new("immutable").await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     for (storage, expected) in [
         (json!({"size": "900Mi"}), "a volume can grow, but not shrink"),
@@ -236,12 +240,13 @@ async fn immutable_fields_stay() -> Result<()> {
 }
 
 #[tokio::test]
-async fn keys_of_the_operator_are_refused_by_name() -> Result<()> {
-    let fixture = Stage::new("owned").await?;
+async fn reserved_keys_are_rejected_and_listed() -> Result<()> {
+    let fixture = Fixture::new("owned").await?;
     let _operator = fixture.operator(None)?;
     let keys = json!({"node.id": 7, "controller.quorum.voters": "1@a:9093", "log.retention.hours": 1});
     fixture.apply("KafkaCluster", "demo", with("config", keys)).await?;
-    let message = fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "OperatorOwnedKey")).await;
+    let message =
+        fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "OperatorOwnedKey")).await;
     assert_eq!(message, "config: controller.quorum.voters, node.id are the operator's own");
     until("an Event reports it", || async {
         fixture.events("demo").await.contains(&"OperatorOwnedKey".to_owned()).then_some(())
@@ -252,7 +257,11 @@ async fn keys_of_the_operator_are_refused_by_name() -> Result<()> {
     fixture.await_condition("KafkaCluster", "demo", ("Stalled", "True", "OperatorOwnedKey")).await;
     fixture.apply("KafkaCluster", "demo", with("config", json!({"log.dirs": "/x"}))).await?;
     until("another Event has its own text", || async {
-        fixture.notes("demo").await.contains(&"config: log.dirs is the operator's own".to_owned()).then_some(())
+        fixture
+            .notes("demo")
+            .await
+            .contains(&"config: log.dirs is the operator's own".to_owned())
+            .then_some(())
     })
     .await;
     fixture.apply("KafkaCluster", "demo", with("config", json!({"log.retention.hours": 1}))).await?;
@@ -261,8 +270,8 @@ async fn keys_of_the_operator_are_refused_by_name() -> Result<()> {
 }
 
 #[tokio::test]
-async fn each_broker_has_a_load_balancer_where_the_spec_says_so() -> Result<()> {
-    let fixture = Stage::new("outside").await?;
+async fn load_balancer_listener_creates_a_service_per_broker() -> Result<()> {
+    let fixture = Fixture::new("outside").await?;
     let _operator = fixture.operator(None)?;
     let host = "broker-{id}.kafka.example.org";
     let balancer =
@@ -289,8 +298,8 @@ async fn each_broker_has_a_load_balancer_where_the_spec_says_so() -> Result<()> 
 }
 
 #[tokio::test]
-async fn volumes_grow_where_their_class_lets_them() -> Result<()> {
-    let fixture = Stage::new("growth").await?;
+async fn volumes_are_expanded_if_the_storage_class_allows_it() -> Result<()> {
+    let fixture = Fixture::new("growth").await?;
     let _operator = fixture.operator(None)?;
     for (class, grows) in [("elastic", true), ("fixed", false)] {
         let body = json!({"provisioner": "example.com/none", "allowVolumeExpansion": grows});
@@ -331,24 +340,26 @@ async fn volumes_grow_where_their_class_lets_them() -> Result<()> {
 
 #[tokio::test]
 async fn pods_that_may_not_be_created_are_explained() -> Result<()> {
-    let fixture = Stage::new("limited").await?;
+    let fixture = Fixture::new("limited").await?;
     let limits = json!({"spec": {"limits": [{"type": "Pod", "max": {"memory": "64Mi"}}]}});
     fixture.apply("LimitRange", "small", limits).await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
-    let message = fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "PodsNotCreated")).await;
+    let message =
+        fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "PodsNotCreated")).await;
     assert!(message.contains("maximum memory usage per Pod is 64Mi"), "{message}");
     Ok(())
 }
 
 #[tokio::test]
-async fn an_object_of_somebody_else_is_not_taken() -> Result<()> {
-    let fixture = Stage::new("conflict").await?;
+async fn object_of_another_owner_is_not_modified() -> Result<()> {
+    let fixture = Fixture::new("conflict").await?;
     let _operator = fixture.operator(None)?;
     let body = json!({"spec": {"ports": [{"port": 80, "name": "web"}]}});
     fixture.apply("Service", "demo-bootstrap", body).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
-    let message = fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ObjectConflict")).await;
+    let message =
+        fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ObjectConflict")).await;
     assert!(message.contains("Service demo-bootstrap exists and is not this cluster's"), "{message}");
     let service = fixture.await_object("Service", "demo-bootstrap").await;
     assert_eq!(service.data["spec"]["ports"][0]["port"], 80);
@@ -358,8 +369,8 @@ async fn an_object_of_somebody_else_is_not_taken() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_made_again_takes_up_its_volumes() -> Result<()> {
-    let fixture = Stage::new("volumes").await?;
+async fn recreated_cluster_adopts_its_volumes() -> Result<()> {
+    let fixture = Fixture::new("volumes").await?;
     let _operator = fixture.operator(None)?;
     let pvc = json!({
         "metadata": {
@@ -387,7 +398,7 @@ async fn a_cluster_that_is_made_again_takes_up_its_volumes() -> Result<()> {
 }
 
 /// Waits until the StatefulSet of `demo` has the given `whenDeleted` PVC retention policy.
-async fn await_policy(fixture: &Stage, expected: &str) {
+async fn await_policy(fixture: &Fixture, expected: &str) {
     until(&format!("the PVC retention policy is {expected}"), || async {
         let set = fixture.get("StatefulSet", "demo-broker").await?;
         (set.data["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == expected).then_some(())
@@ -396,8 +407,8 @@ async fn await_policy(fixture: &Stage, expected: &str) {
 }
 
 #[tokio::test]
-async fn a_refused_spec_lets_no_volume_go_and_keeps_those_that_it_says() -> Result<()> {
-    let fixture = Stage::new("spared").await?;
+async fn rejected_spec_can_retain_volumes_but_not_delete_them() -> Result<()> {
+    let fixture = Fixture::new("spared").await?;
     let _operator = fixture.operator(None)?;
     let rejected = ("Ready", "False", "OperatorOwnedKey");
     fixture.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
@@ -417,7 +428,7 @@ async fn a_refused_spec_lets_no_volume_go_and_keeps_those_that_it_says() -> Resu
 
 #[tokio::test]
 async fn a_paused_cluster_is_left_alone() -> Result<()> {
-    let fixture = Stage::new("still").await?;
+    let fixture = Fixture::new("still").await?;
     let _operator = fixture.operator(None)?;
     let mut paused = small();
     paused["metadata"]["annotations"] = json!({"kafka.milena.dev/paused": "true"});
@@ -430,8 +441,8 @@ async fn a_paused_cluster_is_left_alone() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_cluster_takes_its_objects_with_it() -> Result<()> {
-    let fixture = Stage::new("cascade").await?;
+async fn deleting_a_cluster_deletes_its_objects() -> Result<()> {
+    let fixture = Fixture::new("cascade").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.await_object("StatefulSet", "demo-broker").await;
@@ -453,7 +464,7 @@ async fn a_cluster_takes_its_objects_with_it() -> Result<()> {
 
 #[tokio::test]
 async fn a_changed_configuration_restarts_the_broker_through_an_eviction() -> Result<()> {
-    let fixture = Stage::new("roll").await?;
+    let fixture = Fixture::new("roll").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.pretend_ready("demo-broker-0").await?;
@@ -482,8 +493,8 @@ async fn a_changed_configuration_restarts_the_broker_through_an_eviction() -> Re
 }
 
 #[tokio::test]
-async fn an_eviction_that_fails_is_told() -> Result<()> {
-    let fixture = Stage::new("stuck").await?;
+async fn failed_eviction_is_reported() -> Result<()> {
+    let fixture = Fixture::new("stuck").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.pretend_ready("demo-broker-0").await?;
@@ -506,8 +517,8 @@ async fn an_eviction_that_fails_is_told() -> Result<()> {
 }
 
 #[tokio::test]
-async fn volumes_stay_or_go_as_the_spec_says() -> Result<()> {
-    let fixture = Stage::new("claims").await?;
+async fn volumes_are_retained_or_deleted_according_to_the_spec() -> Result<()> {
+    let fixture = Fixture::new("claims").await?;
     let _operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "keeps", small()).await?;
     fixture.apply("KafkaCluster", "goes", with("deleteClaims", json!(true))).await?;

@@ -26,7 +26,7 @@ use tokio::sync::OnceCell;
 
 use crate::api;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The controllers that the tests need. They delete namespaces and owned objects, create the pods and PVCs of StatefulSets (which
 /// stay unscheduled and unbound), and update disruption budgets.
 const CONTROLLERS: [&str; 5] = [
@@ -45,14 +45,14 @@ static PLANE: OnceCell<ControlPlane> = OnceCell::const_new();
 /// A running control plane.
 pub(crate) struct ControlPlane {
     server: String,
-    folder: PathBuf,
-    authority: Authority,
+    dir: PathBuf,
+    ca: Ca,
     /// The users whose kubeconfig has already been written.
     users: Mutex<HashSet<String>>,
     _processes: Vec<Child>,
 }
 
-struct Authority {
+struct Ca {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -73,7 +73,7 @@ impl ControlPlane {
 
     async fn start() -> Result<Self> {
         let dir = TempDir::with_prefix("milena-control-plane-")?.keep();
-        let ca = Authority::new()?;
+        let ca = Ca::new()?;
         write_secrets(&dir, &ca)?;
         let (etcd, etcd_peer, secure) = (free_port()?, free_port()?, free_port()?);
         let server = format!("https://127.0.0.1:{secure}");
@@ -82,7 +82,7 @@ impl ControlPlane {
             spawn(&dir, "kube-apiserver", &server_flags(&dir, etcd, secure))?,
         ];
         let users = Mutex::default();
-        let mut plane = Self { server, folder: dir, authority: ca, users, _processes: Vec::new() };
+        let mut plane = Self { server, dir, ca, users, _processes: Vec::new() };
         let admin = plane.kubeconfig("admin", &["system:masters"])?;
         plane.await_ready().await?;
         // Install the CRDs before starting the controller manager, whose garbage collector discovers new kinds only every 30
@@ -96,7 +96,7 @@ impl ControlPlane {
             "--kube-api-qps=500".to_owned(),
             "--kube-api-burst=500".to_owned(),
         ];
-        processes.push(spawn(&plane.folder, "kube-controller-manager", &flags)?);
+        processes.push(spawn(&plane.dir, "kube-controller-manager", &flags)?);
         plane._processes = processes;
         Ok(plane)
     }
@@ -115,12 +115,12 @@ impl ControlPlane {
 
     /// Returns the path of the kubeconfig for `user`, writing it on first use.
     pub(crate) fn kubeconfig(&self, user: &str, groups: &[&str]) -> Result<PathBuf> {
-        let path = |kind: &str| self.folder.join(format!("{user}.{kind}"));
+        let path = |kind: &str| self.dir.join(format!("{user}.{kind}"));
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
         if !users.insert(user.to_owned()) {
             return Ok(path("kubeconfig"));
         }
-        let (certificate, key) = self.authority.issue(user, groups, &[])?;
+        let (certificate, key) = self.ca.issue(user, groups, &[])?;
         fs::write(path("crt"), certificate)?;
         fs::write(path("key"), key)?;
         let config = json!({
@@ -130,7 +130,7 @@ impl ControlPlane {
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": user}}],
             "clusters": [{"name": "test", "cluster": {
                 "server": self.server,
-                "certificate-authority": self.folder.join("ca.crt"),
+                "certificate-authority": self.dir.join("ca.crt"),
             }}],
             "users": [{"name": user, "user": {"client-certificate": path("crt"), "client-key": path("key")}}],
         });
@@ -140,7 +140,7 @@ impl ControlPlane {
 
     /// Returns all requests of `user` so far, in order, except watches.
     pub(crate) fn requests(&self, user: &str) -> Result<Vec<Request>> {
-        let log = fs::read_to_string(self.folder.join("audit.log"))?;
+        let log = fs::read_to_string(self.dir.join("audit.log"))?;
         let entries = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let mine = entries.filter(|entry| entry["user"]["username"] == user && entry["verb"] != "watch");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -153,7 +153,7 @@ impl ControlPlane {
     }
 
     async fn await_ready(&self) -> Result<()> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         let client = self.admin().await?;
         loop {
             let request = http::Request::get("/readyz").body(Vec::new())?;
@@ -189,7 +189,7 @@ impl ControlPlane {
 
     fn log_tails(&self) -> String {
         let tail = |name: &str| {
-            let text = fs::read_to_string(self.folder.join(format!("{name}.log"))).unwrap_or_default();
+            let text = fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
             let lines: Vec<_> = text.lines().rev().take(20).collect();
             format!("{name}:\n{}", lines.into_iter().rev().collect::<Vec<_>>().join("\n"))
         };
@@ -197,7 +197,7 @@ impl ControlPlane {
     }
 }
 
-impl Authority {
+impl Ca {
     fn new() -> Result<Self> {
         let mut params = CertificateParams::new(Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -221,7 +221,7 @@ impl Authority {
     }
 }
 
-fn write_secrets(dir: &Path, ca: &Authority) -> Result<()> {
+fn write_secrets(dir: &Path, ca: &Ca) -> Result<()> {
     let addresses = [SanType::IpAddress([127, 0, 0, 1].into())];
     let (certificate, key) = ca.issue("kube-apiserver", &[], &addresses)?;
     let accounts = KeyPair::generate()?;

@@ -17,7 +17,7 @@ use crate::control_plane::{ControlPlane, Request};
 const DRIFT_INTERVAL: &str = "0.5";
 
 /// The namespaces and API client of one test.
-pub(crate) struct Stage {
+pub(crate) struct Fixture {
     plane: &'static ControlPlane,
     client: Client,
     /// The test's first namespace.
@@ -25,7 +25,7 @@ pub(crate) struct Stage {
     others: Vec<String>,
 }
 
-impl Stage {
+impl Fixture {
     pub(crate) async fn new(name: &str) -> Result<Self> {
         Self::with_others(name, &[]).await
     }
@@ -36,7 +36,7 @@ impl Stage {
         let namespace = format!("{name}-{}", &uuid::Uuid::new_v4().simple().to_string()[..6]);
         let others: Vec<_> = others.iter().map(|other| format!("{namespace}-{other}")).collect();
         let fixture = Self { plane, client: plane.admin().await?, namespace, others };
-        for namespace in fixture.namespaces().chain([&fixture.home()]) {
+        for namespace in fixture.namespaces().chain([&fixture.operator_namespace()]) {
             let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
             fixture.namespaces_api().create(&PostParams::default(), &serde_json::from_value(body)?).await?;
         }
@@ -59,7 +59,7 @@ impl Stage {
     }
 
     /// Returns the operator's namespace.
-    pub(crate) fn home(&self) -> String {
+    pub(crate) fn operator_namespace(&self) -> String {
         self.other("operator")
     }
 
@@ -86,9 +86,9 @@ impl Stage {
         self.apply_global("ClusterRole", &name, json!({"rules": rules})).await?;
         let binding = json!({"roleRef": reference("ClusterRole", &name), "subjects": user});
         self.apply_global("ClusterRoleBinding", &name, binding).await?;
-        self.apply_in(&self.home(), "Role", "lease", json!({"rules": lease_rules()})).await?;
+        self.apply_in(&self.operator_namespace(), "Role", "lease", json!({"rules": lease_rules()})).await?;
         let binding = json!({"roleRef": reference("Role", "lease"), "subjects": user});
-        self.apply_in(&self.home(), "RoleBinding", "lease", binding).await?;
+        self.apply_in(&self.operator_namespace(), "RoleBinding", "lease", binding).await?;
         Ok(())
     }
 
@@ -134,7 +134,7 @@ impl Stage {
             .args(["--drift-interval", &drift_interval])
             .env("KUBECONFIG", self.plane.kubeconfig(&self.user(), &[])?)
             .env("MILENA_WATCH_NAMESPACES", self.namespaces().cloned().collect::<Vec<_>>().join(","))
-            .env("MILENA_NAMESPACE", self.home())
+            .env("MILENA_NAMESPACE", self.operator_namespace())
             .env("NO_COLOR", "1")
             .env("POD_NAME", identity);
         if let Some(address) = address {
@@ -164,7 +164,7 @@ impl Stage {
 
     /// Returns the identity of the Lease holder.
     pub(crate) async fn leader(&self) -> Option<String> {
-        let lease = self.api(&self.home(), "Lease").get_opt("milena-operator").await.ok()??;
+        let lease = self.api(&self.operator_namespace(), "Lease").get_opt("milena-operator").await.ok()??;
         lease.data["spec"]["holderIdentity"].as_str().map(str::to_owned)
     }
 
@@ -262,7 +262,12 @@ impl Stage {
     }
 
     /// Waits until a condition of the current generation has the given status and reason, and returns its message.
-    pub(crate) async fn await_condition(&self, kind: &str, name: &str, expected: (&str, &str, &str)) -> String {
+    pub(crate) async fn await_condition(
+        &self,
+        kind: &str,
+        name: &str,
+        expected: (&str, &str, &str),
+    ) -> String {
         self.await_condition_in(&self.namespace, kind, name, expected).await
     }
 
@@ -305,15 +310,15 @@ impl Stage {
 
     /// Returns the reasons of the Events about an object.
     pub(crate) async fn events(&self, name: &str) -> Vec<String> {
-        self.of_events(name, "reason").await
+        self.event_fields(name, "reason").await
     }
 
     /// Returns the notes of the Events about an object.
     pub(crate) async fn notes(&self, name: &str) -> Vec<String> {
-        self.of_events(name, "note").await
+        self.event_fields(name, "note").await
     }
 
-    async fn of_events(&self, name: &str, field: &str) -> Vec<String> {
+    async fn event_fields(&self, name: &str, field: &str) -> Vec<String> {
         let events = self.api(&self.namespace, "Event").list(&kube::api::ListParams::default()).await;
         let events = events.expect("the API server responds").items.into_iter();
         let about = events.filter(|event| event.data["regarding"]["name"] == name);

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 /// Interval between two syncs of the pods.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -65,12 +65,12 @@ struct Node {
     config_maps: kube::Api<DynamicObject>,
     namespace: String,
     network: Network,
-    folder: TempDir,
+    dir: TempDir,
     running: BTreeMap<String, Pod>,
 }
 
 impl Kubelet {
-    pub(crate) fn start(fixture: &Stage, network: Network) -> Result<Self> {
+    pub(crate) fn start(fixture: &Fixture, network: Network) -> Result<Self> {
         let api = |kind| fixture.api(&fixture.namespace, kind);
         let mut node = Node {
             pods: api("Pod"),
@@ -78,12 +78,12 @@ impl Kubelet {
             config_maps: api("ConfigMap"),
             namespace: fixture.namespace.clone(),
             network,
-            folder: TempDir::with_prefix("milena-pods-")?,
+            dir: TempDir::with_prefix("milena-pods-")?,
             running: BTreeMap::new(),
         };
         let task = tokio::spawn(async move {
             loop {
-                if let Err(error) = node.look().await {
+                if let Err(error) = node.sync_pods().await {
                     eprintln!("kubelet: {error:#}");
                 }
                 // This sleep only sets the sync interval; it does not wait for a condition.
@@ -106,11 +106,10 @@ impl Drop for Kubelet {
 }
 
 impl Node {
-    async fn look(&mut self) -> Result<()> {
+    async fn sync_pods(&mut self) -> Result<()> {
         let pods = self.pods.list(&ListParams::default()).await?.items;
         for (name, pod) in &mut self.running {
-            let exists =
-                pods.iter().any(|it| it.name_any() == *name && it.uid().as_ref() == Some(&pod.uid));
+            let exists = pods.iter().any(|it| it.name_any() == *name && it.uid().as_ref() == Some(&pod.uid));
             if !exists && !pod.is_stopping {
                 pod.process.signal("TERM");
                 pod.is_stopping = true;
@@ -119,7 +118,7 @@ impl Node {
         self.running.retain(|_, pod| pod.process.ended().is_none());
         for pod in &pods {
             let name = pod.name_any();
-            let dir = self.folder.path().join(&name);
+            let dir = self.dir.path().join(&name);
             self.mount(pod, &dir).await?;
             let address = self.network.address(id_of(pod)?);
             let Some(running) = self.running.get_mut(&name) else {
@@ -154,7 +153,7 @@ impl Node {
             for (file, contents) in data["data"].as_object().into_iter().flatten() {
                 let text = contents.as_str().unwrap_or_default();
                 let contents = match volume["secret"].is_null() {
-                    true => self.here(text, dir).into_bytes(),
+                    true => self.localize(text, dir).into_bytes(),
                     false => serde_json::from_value::<k8s_openapi::ByteString>(contents.clone())?.0,
                 };
                 if fs::read(path.join(file)).ok().as_ref() != Some(&contents) {
@@ -167,7 +166,7 @@ impl Node {
     }
 
     /// Replaces the mount paths and DNS names in `text` with local paths and loopback addresses.
-    fn here(&self, text: &str, dir: &Path) -> String {
+    fn localize(&self, text: &str, dir: &Path) -> String {
         let path = |name: &str| dir.join(name).display().to_string();
         let mut text = text
             .replace(CERTIFICATES, &path("certificates"))
@@ -214,7 +213,7 @@ impl Node {
             variables.insert(name, value);
         }
         for (name, value) in variables {
-            command.env(name, self.here(&value, dir));
+            command.env(name, self.localize(&value, dir));
         }
         Ok(Process::start(command)?)
     }

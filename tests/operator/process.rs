@@ -9,16 +9,16 @@ use serde_json::json;
 
 use crate::api::until;
 use crate::cluster::small;
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 use crate::user::{may_create, user};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn an_operator_that_is_killed_resumes() -> Result<()> {
     const TOPICS: usize = 40;
     let broker = TestBroker::start()?;
-    let fixture = Stage::new("killed").await?;
+    let fixture = Fixture::new("killed").await?;
     let mut operator = fixture.operator(Some(&broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     for index in 0..TOPICS {
@@ -42,32 +42,33 @@ async fn an_operator_that_is_killed_resumes() -> Result<()> {
 
 #[tokio::test]
 async fn only_one_of_two_operators_works() -> Result<()> {
-    let fixture = Stage::new("lease").await?;
+    let fixture = Fixture::new("lease").await?;
     let mut first = fixture.standby("first", None)?;
-    first.line_with("leading", PATIENCE);
+    first.line_with("leading", TIMEOUT);
     let mut second = fixture.standby("second", None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.await_object("StatefulSet", "demo-broker").await;
     assert_eq!(fixture.leader().await.as_deref(), Some("first"));
     assert!(!second.lines().iter().any(|line| line.contains("leading")));
 
-    assert!(first.terminate(PATIENCE).success(), "a clean shutdown");
-    second.line_with("leading", PATIENCE);
-    until("the second holds the Lease", || async { (fixture.leader().await? == "second").then_some(()) }).await;
+    assert!(first.terminate(TIMEOUT).success(), "a clean shutdown");
+    second.line_with("leading", TIMEOUT);
+    until("the second holds the Lease", || async { (fixture.leader().await? == "second").then_some(()) })
+        .await;
     fixture.delete("Service", "demo-bootstrap").await?;
     fixture.await_object("Service", "demo-bootstrap").await;
 
     // A killed operator does not release the Lease, so the third must wait until it expires.
     second.kill();
     let mut third = fixture.standby("third", None)?;
-    third.line_with("leading", PATIENCE);
+    third.line_with("leading", TIMEOUT);
     Ok(())
 }
 
 #[tokio::test]
-async fn a_steady_state_asks_for_nothing_but_the_lease() -> Result<()> {
+async fn idle_operator_only_renews_the_lease() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Stage::new("steady").await?;
+    let fixture = Fixture::new("steady").await?;
     let mut operator = fixture.operator(Some(&broker))?;
     let mut cluster = small();
     // The API server normalises these quantities, which must not look like drift.
@@ -107,7 +108,7 @@ async fn a_steady_state_asks_for_nothing_but_the_lease() -> Result<()> {
     await_renewals(renewals(&before), 2).await;
     let after = fixture.requests()?;
     assert_eq!(others(&after)[others(&before).len()..], [], "requests in a steady state");
-    assert!(operator.terminate(PATIENCE).success());
+    assert!(operator.terminate(TIMEOUT).success());
 
     // A new operator finds nothing to change: it lists objects and acquires the Lease, and writes nothing else.
     let before = fixture.requests()?;
@@ -129,16 +130,16 @@ async fn a_steady_state_asks_for_nothing_but_the_lease() -> Result<()> {
 
 /// Kubernetes deletes a namespace only when no object in it has a finalizer.
 #[tokio::test]
-async fn a_namespace_can_go_after_its_last_operator() -> Result<()> {
+async fn namespace_can_be_deleted_after_the_last_operator_stops() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Stage::new("farewell").await?;
+    let fixture = Fixture::new("farewell").await?;
     let deployment = |replicas: i32| {
         let labels = json!({"app": "operator"});
         let pod =
             json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "a", "image": "a"}]}});
         json!({"spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": pod}})
     };
-    fixture.apply_in(&fixture.home(), "Deployment", "milena-operator", deployment(1)).await?;
+    fixture.apply_in(&fixture.operator_namespace(), "Deployment", "milena-operator", deployment(1)).await?;
     let mut operator = fixture.deployed_operator(&broker)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
@@ -148,11 +149,11 @@ async fn a_namespace_can_go_after_its_last_operator() -> Result<()> {
     fixture.await_ready("KafkaUser", "alice").await;
     let finalizers = async || fixture.get("KafkaTopic", "orders").await.and_then(|it| it.metadata.finalizers);
 
-    assert!(operator.terminate(PATIENCE).success());
+    assert!(operator.terminate(TIMEOUT).success());
     assert_eq!(finalizers().await.map(|all| all.len()), Some(1), "the finalizer stays for the next operator");
     let mut operator = fixture.deployed_operator(&broker)?;
-    fixture.apply_in(&fixture.home(), "Deployment", "milena-operator", deployment(0)).await?;
-    assert!(operator.terminate(PATIENCE).success());
+    fixture.apply_in(&fixture.operator_namespace(), "Deployment", "milena-operator", deployment(0)).await?;
+    assert!(operator.terminate(TIMEOUT).success());
     assert_eq!(finalizers().await, None);
     fixture.delete_namespace().await?;
     fixture.await_namespace_gone().await;
@@ -161,9 +162,9 @@ async fn a_namespace_can_go_after_its_last_operator() -> Result<()> {
 
 /// Permissions that were granted manually for version 0.1.0 are enough for the features of that version.
 #[tokio::test]
-async fn an_operator_goes_on_without_the_rights_that_came_later() -> Result<()> {
+async fn operator_works_without_the_newer_permissions() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Stage::new("rights").await?;
+    let fixture = Fixture::new("rights").await?;
     fixture.revoke(&["secrets", "kafkausers", "kafkausers/status"]).await?;
     let operator = fixture.operator(Some(&broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;

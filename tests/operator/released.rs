@@ -6,14 +6,14 @@ use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
 use crate::api::until;
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 /// The objects that operator 0.1.0 created for the three-broker cluster `demo`, with the UID `uid` in the namespace `ns`.
 const OBJECTS: &str = include_str!("released/0.1.0.json");
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 
 /// Creates the objects as operator 0.1.0 did.
-pub(crate) async fn restore(fixture: &Stage, uid: &str) -> Result<()> {
+pub(crate) async fn restore(fixture: &Fixture, uid: &str) -> Result<()> {
     let namespace = &fixture.namespace;
     let text = OBJECTS
         .replace("\"uid\": \"uid\"", &format!("\"uid\": \"{uid}\""))
@@ -30,7 +30,7 @@ pub(crate) async fn restore(fixture: &Stage, uid: &str) -> Result<()> {
 
 #[tokio::test]
 async fn a_cluster_of_version_0_1_0_is_taken_over_as_it_is() -> Result<()> {
-    let fixture = Stage::new("released").await?;
+    let fixture = Fixture::new("released").await?;
     let spec = json!({"brokers": 3, "image": "milena-broker:0.1.0", "storage": {"size": "1Gi"}});
     let cluster = fixture.apply("KafkaCluster", "demo", json!({"spec": spec})).await?;
     restore(&fixture, cluster.metadata.uid.as_deref().expect("a UID")).await?;

@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::cluster::with;
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 /// Starts three brokers with the node ids that the operator uses and `min.insync.replicas=2`.
 fn three() -> Result<TestCluster> {
-    start(&[(Role::Combined, Flavor::wanted()); 3])
+    start(&[(Role::Combined, Flavor::from_env()); 3])
 }
 
 fn start(nodes: &[(Role, Flavor)]) -> Result<TestCluster> {
@@ -26,18 +26,18 @@ fn start(nodes: &[(Role, Flavor)]) -> Result<TestCluster> {
     Ok(cluster)
 }
 
-async fn pretend_all_ready(fixture: &Stage) -> Result<()> {
+async fn pretend_all_ready(fixture: &Fixture) -> Result<()> {
     for id in 0..3 {
         fixture.pretend_ready(&format!("demo-broker-{id}")).await?;
     }
     Ok(())
 }
 
-async fn uid(fixture: &Stage, id: i32) -> Option<String> {
+async fn uid(fixture: &Fixture, id: i32) -> Option<String> {
     fixture.get("Pod", &format!("demo-broker-{id}")).await?.metadata.uid
 }
 
-async fn await_budget(fixture: &Stage, unavailable_max: i32) {
+async fn await_budget(fixture: &Fixture, unavailable_max: i32) {
     until(&format!("the budget is {unavailable_max}"), || async {
         let budget = fixture.get("PodDisruptionBudget", "demo-broker").await?;
         (budget.data["spec"]["maxUnavailable"] == unavailable_max).then_some(())
@@ -50,7 +50,7 @@ async fn a_changed_spec_rolls_one_broker_after_the_other_and_the_controller_last
     let cluster = three()?;
     let address = cluster.node(0).bootstrap();
     let kafka = Admin::new([address.clone()], Options::default());
-    let fixture = Stage::new("rolls").await?;
+    let fixture = Fixture::new("rolls").await?;
     let _operator = fixture.operator_at(&address)?;
     fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
     pretend_all_ready(&fixture).await?;
@@ -73,7 +73,7 @@ async fn a_changed_spec_rolls_one_broker_after_the_other_and_the_controller_last
 }
 
 /// Changes the configuration and marks each replacement pod as ready. Returns the order in which the brokers were replaced.
-async fn roll(fixture: &Stage, partitions: i32) -> Result<Vec<i32>> {
+async fn roll(fixture: &Fixture, partitions: i32) -> Result<Vec<i32>> {
     let mut before = BTreeMap::new();
     for id in 0..3 {
         before.insert(id, uid(fixture, id).await);
@@ -105,7 +105,7 @@ async fn roll(fixture: &Stage, partitions: i32) -> Result<Vec<i32>> {
 }
 
 /// Returns a broker whose pod UID differs from the one in `before`.
-async fn replaced(fixture: &Stage, before: &BTreeMap<i32, Option<String>>) -> Option<i32> {
+async fn replaced(fixture: &Fixture, before: &BTreeMap<i32, Option<String>>) -> Option<i32> {
     for (id, previous_uid) in before {
         let now = uid(fixture, *id).await;
         if now.is_some() && now != *previous_uid {
@@ -116,9 +116,9 @@ async fn replaced(fixture: &Stage, before: &BTreeMap<i32, Option<String>>) -> Op
 }
 
 #[tokio::test]
-async fn the_budget_follows_the_cluster_while_the_spec_is_refused() -> Result<()> {
+async fn budget_follows_the_cluster_while_the_spec_is_rejected() -> Result<()> {
     let mut cluster = three()?;
-    let fixture = Stage::new("refusal").await?;
+    let fixture = Fixture::new("refusal").await?;
     let _operator = fixture.operator_at(&cluster.node(0).bootstrap())?;
     fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
     pretend_all_ready(&fixture).await?;
@@ -135,14 +135,14 @@ async fn the_budget_follows_the_cluster_while_the_spec_is_refused() -> Result<()
 }
 
 #[tokio::test]
-async fn what_must_be_in_sync_follows_the_spec() -> Result<()> {
+async fn min_insync_replicas_follows_the_spec() -> Result<()> {
     const KEY: &str = "min.insync.replicas";
     let mut cluster = TestCluster::prepare_from(0, &[(Role::Combined, Flavor::Milena); 3], &[])?;
     cluster.launch_all()?;
     cluster.await_all();
     let address = cluster.node(0).bootstrap();
     let kafka = Admin::new([address.clone()], Options::default());
-    let fixture = Stage::new("insync").await?;
+    let fixture = Fixture::new("insync").await?;
     let _operator = fixture.operator_at(&address)?;
     let mut spec = with("brokers", json!(3));
     for expected in ["2", "1"] {
@@ -161,11 +161,11 @@ async fn what_must_be_in_sync_follows_the_spec() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_topics_replicas_are_made_and_taken_away() -> Result<()> {
+async fn replicas_of_a_topic_are_added_and_removed() -> Result<()> {
     let cluster = three()?;
     let address = cluster.node(0).bootstrap();
     let kafka = Admin::new([address.clone()], Options::default());
-    let fixture = Stage::new("moves").await?;
+    let fixture = Fixture::new("moves").await?;
     let mut operator = fixture.operator_at(&address)?;
     fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
     pretend_all_ready(&fixture).await?;
@@ -175,7 +175,8 @@ async fn a_topics_replicas_are_made_and_taken_away() -> Result<()> {
     };
     fixture.apply("KafkaTopic", "orders", topic(1)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
-    let message = fixture.await_condition("KafkaTopic", "orders", ("Degraded", "True", "BelowMinInSync")).await;
+    let message =
+        fixture.await_condition("KafkaTopic", "orders", ("Degraded", "True", "BelowMinInSync")).await;
     assert_eq!(message, "each partition has 1 replicas, min.insync.replicas asks for 2");
     for expected in [3, 2] {
         fixture.apply("KafkaTopic", "orders", topic(expected)).await?;
@@ -202,11 +203,11 @@ async fn a_topics_replicas_are_made_and_taken_away() -> Result<()> {
 }
 
 #[tokio::test]
-async fn internal_topics_grow_and_replicas_are_evened_out() -> Result<()> {
+async fn internal_topics_get_more_replicas_and_brokers_are_rebalanced() -> Result<()> {
     let cluster = three()?;
     let address = cluster.node(0).bootstrap();
     let kafka = Admin::new([address.clone()], Options::default());
-    let fixture = Stage::new("even").await?;
+    let fixture = Fixture::new("even").await?;
     let load = format!("load-{}", fixture.namespace);
     let new = |name: &str, partitions: i32| NewTopic {
         name: name.to_owned(),
@@ -249,12 +250,12 @@ async fn internal_topics_grow_and_replicas_are_evened_out() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_broker_leaves_when_its_replicas_are_elsewhere() -> Result<()> {
+async fn broker_is_removed_after_its_replicas_have_moved() -> Result<()> {
     let combined = (Role::Combined, Flavor::Milena);
     let mut cluster = start(&[combined, combined, combined, (Role::Broker, Flavor::Milena)])?;
     let address = cluster.node(0).bootstrap();
     let kafka = Admin::new([address.clone()], Options::default());
-    let fixture = Stage::new("leaving").await?;
+    let fixture = Fixture::new("leaving").await?;
     let new = |name: &str, replicas: i16| NewTopic {
         name: name.to_owned(),
         partitions: Some(8),
@@ -296,7 +297,8 @@ async fn a_broker_leaves_when_its_replicas_are_elsewhere() -> Result<()> {
     assert_eq!(has_replicas(topic).await, Some(false));
     cluster.kill(3);
     fixture.await_ready("KafkaCluster", "demo").await;
-    let registered: Vec<_> = kafka.describe_cluster().await?.brokers.iter().map(|broker| broker.id.0).collect();
+    let registered: Vec<_> =
+        kafka.describe_cluster().await?.brokers.iter().map(|broker| broker.id.0).collect();
     assert_eq!(registered, [0, 1, 2]);
     fixture.await_gone("PersistentVolumeClaim", "data-demo-broker-3").await;
     fixture.await_object("PersistentVolumeClaim", "data-demo-broker-2").await;

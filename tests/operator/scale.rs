@@ -11,11 +11,11 @@ use milena_tests::{Process, TestBroker};
 use serde_json::json;
 
 use crate::cluster::small;
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 /// Maximum number of concurrent requests from the test.
-const AT_ONCE: usize = 32;
-const PATIENCE: Duration = Duration::from_secs(600);
+const CONCURRENT_REQUESTS_MAX: usize = 32;
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 fn setting(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
@@ -24,7 +24,11 @@ fn setting(name: &str, default: usize) -> usize {
 /// Runs `work` for each name, and returns the rate per second.
 async fn rate<W: Future<Output = Result<()>>>(names: &[String], work: impl Fn(String) -> W) -> Result<f64> {
     let started_at = Instant::now();
-    stream::iter(names.iter().cloned()).map(work).buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
+    stream::iter(names.iter().cloned())
+        .map(work)
+        .buffer_unordered(CONCURRENT_REQUESTS_MAX)
+        .try_collect::<Vec<()>>()
+        .await?;
     Ok(names.len() as f64 / started_at.elapsed().as_secs_f64())
 }
 
@@ -36,9 +40,9 @@ fn resident_mib(process: &Process) -> Result<f64> {
 }
 
 /// Waits until all resources of a kind are ready.
-async fn await_all(fixture: &Stage, kind: &str, count: usize) -> Result<()> {
+async fn await_all(fixture: &Fixture, kind: &str, count: usize) -> Result<()> {
     let api = fixture.api(&fixture.namespace, kind);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let objects = api.list(&ListParams::default()).await?.items;
         let is_ready = |object: &&kube::api::DynamicObject| {
@@ -56,11 +60,11 @@ async fn await_all(fixture: &Stage, kind: &str, count: usize) -> Result<()> {
 }
 
 /// Waits until the operator has sent no request for a while, apart from Lease renewals.
-async fn await_idle(fixture: &Stage) -> Result<()> {
+async fn await_idle(fixture: &Fixture) -> Result<()> {
     let idle = Duration::from_secs(setting("MILENA_SCALE_IDLE", 3) as u64);
     let request_count =
         || Ok::<_, anyhow::Error>(fixture.requests()?.iter().filter(|it| it.resource != "leases").count());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let before = request_count()?;
         // The absence of requests can only be checked by waiting.
@@ -80,7 +84,7 @@ async fn await_idle(fixture: &Stage) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_resources_cost_no_request_once_they_are_ready() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Stage::new("scale").await?;
+    let fixture = Fixture::new("scale").await?;
     let operator = fixture.operator(Some(&broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.await_object("StatefulSet", "demo-broker").await;

@@ -10,11 +10,11 @@ use anyhow::{Context as _, Result, ensure};
 use kube::ResourceExt;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, Security};
-use milena_tests::ca::Authority;
+use milena_tests::ca::TestCa;
 use serde_json::{Value, json};
 
 use crate::api::{resource, until};
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 use crate::kubelet::{Kubelet, Network, text};
 use crate::released;
 use crate::user::user;
@@ -24,7 +24,7 @@ const TOPIC: &str = "orders";
 const PORT: u16 = 9093;
 
 /// Returns a cluster that requires client certificates.
-fn closed(network: Network) -> Value {
+fn secured(network: Network) -> Value {
     let names: Vec<_> = (0..BROKERS).map(|id| network.address(id)).collect();
     json!({"spec": {
         "brokers": BROKERS,
@@ -37,15 +37,15 @@ fn closed(network: Network) -> Value {
 }
 
 /// Returns a client with a certificate for `user`, signed by the cluster CA.
-async fn client(fixture: &Stage, user: &str, addresses: Vec<String>) -> Result<Admin> {
+async fn client(fixture: &Fixture, user: &str, addresses: Vec<String>) -> Result<Admin> {
     let security = Security { tls: Some(Tls::new(&settings(fixture, user).await?)?), login: None };
     Ok(Admin::new(addresses, Options { security, ..Options::default() }))
 }
 
 /// Returns the TLS settings of an application that mounts the Secrets of `user`.
-async fn settings(fixture: &Stage, user: &str) -> Result<TlsSettings> {
+async fn settings(fixture: &Fixture, user: &str) -> Result<TlsSettings> {
     let ca = fixture.await_object("Secret", "demo-ca").await;
-    let ca = Authority::from_pem(&text(&ca, "ca.crt")?, &text(&ca, "ca.key")?)?;
+    let ca = TestCa::from_pem(&text(&ca, "ca.crt")?, &text(&ca, "ca.key")?)?;
     let issued = ca.issue(user, &[])?;
     let trusted = text(&fixture.await_object("Secret", "demo-ca-cert").await, "ca.crt")?;
     let keys = [
@@ -56,7 +56,7 @@ async fn settings(fixture: &Stage, user: &str) -> Result<TlsSettings> {
     Ok(TlsSettings::read(&|key| Some(keys.iter().find(|(name, _)| *name == key)?.1.clone()))?)
 }
 
-async fn topic(fixture: &Stage) -> Result<()> {
+async fn topic(fixture: &Fixture) -> Result<()> {
     let spec = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 3, "replicationFactor": 3}});
     fixture.apply("KafkaTopic", TOPIC, spec).await?;
     fixture.await_ready("KafkaTopic", TOPIC).await;
@@ -90,7 +90,7 @@ async fn under_load(client: Admin, steps: impl Future<Output = Result<()>>) -> R
     tokio::try_join!(send, steps).map(drop)
 }
 
-async fn pods(fixture: &Stage) -> BTreeMap<String, String> {
+async fn pods(fixture: &Fixture) -> BTreeMap<String, String> {
     let mut pods = BTreeMap::new();
     for id in 0..BROKERS {
         let pod = fixture.await_object("Pod", &format!("demo-broker-{id}")).await;
@@ -100,10 +100,10 @@ async fn pods(fixture: &Stage) -> BTreeMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn authorities_change_while_clients_go_on() -> Result<()> {
-    let (fixture, network) = (Stage::new("closed").await?, Network::new());
+async fn clients_keep_working_during_ca_rotation() -> Result<()> {
+    let (fixture, network) = (Fixture::new("closed").await?, Network::new());
     let _operator = fixture.operator(None)?;
-    let mut spec = closed(network);
+    let mut spec = secured(network);
     fixture.apply("KafkaCluster", "demo", spec.clone()).await?;
     let kubelet = Kubelet::start(&fixture, network)?;
     fixture.await_ready("KafkaCluster", "demo").await;
@@ -149,8 +149,8 @@ async fn authorities_change_while_clients_go_on() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_the_first_version_moves_to_tls_and_users_while_clients_go_on() -> Result<()> {
-    let (fixture, network) = (Stage::new("moved").await?, Network::new());
+async fn first_layout_cluster_migrates_to_tls_and_users_under_load() -> Result<()> {
+    let (fixture, network) = (Fixture::new("moved").await?, Network::new());
     let mut spec = json!({"spec": {"brokers": BROKERS, "storage": {"size": "1Gi"}}});
     let cluster = fixture.apply("KafkaCluster", "demo", spec.clone()).await?;
     released::restore(&fixture, &cluster.uid().context("a UID")?).await?;
@@ -192,11 +192,16 @@ async fn a_cluster_of_the_first_version_moves_to_tls_and_users_while_clients_go_
 }
 
 /// Follows docs/security.md: adds an authenticated listener next to the open one, creates a user, then removes the open listener.
-async fn move_to_users(fixture: &Stage, kubelet: &Kubelet, network: Network, mut spec: Value) -> Result<()> {
-    const LOGIN_PORT: u16 = 9094;
+async fn move_to_users(
+    fixture: &Fixture,
+    kubelet: &Kubelet,
+    network: Network,
+    mut spec: Value,
+) -> Result<()> {
+    const SASL_PORT: u16 = 9094;
     let addresses = |port| (0..BROKERS).map(|id| kubelet.broker(id, port)).collect::<Vec<_>>();
-    let mut sasl_listener = closed(network)["spec"]["listeners"][0].clone();
-    sasl_listener["port"] = json!(LOGIN_PORT);
+    let mut sasl_listener = secured(network)["spec"]["listeners"][0].clone();
+    sasl_listener["port"] = json!(SASL_PORT);
     sasl_listener["authentication"]["type"] = json!("scram-sha-512");
     spec["spec"]["listeners"] = json!([{"name": "plain", "port": 9092}, sasl_listener]);
     spec["spec"]["authorization"] = json!({"type": "simple", "superUsers": ["ANONYMOUS"]});
@@ -220,13 +225,13 @@ async fn move_to_users(fixture: &Stage, kubelet: &Kubelet, network: Network, mut
     let options = Options { security: Security::read(&key)?, ..Options::default() };
     spec["spec"]["listeners"] = json!([sasl_listener]);
     spec["spec"]["authorization"] = json!({"type": "simple"});
-    under_load(Admin::new(addresses(LOGIN_PORT), options), roll(fixture, spec)).await?;
+    under_load(Admin::new(addresses(SASL_PORT), options), roll(fixture, spec)).await?;
     Admin::new(addresses(9092), Options::default()).list_topics().await.expect_err("no open listener");
     Ok(())
 }
 
 /// Applies a spec that restarts every broker, and waits for that.
-async fn roll(fixture: &Stage, spec: Value) -> Result<()> {
+async fn roll(fixture: &Fixture, spec: Value) -> Result<()> {
     let before = pods(fixture).await;
     fixture.apply("KafkaCluster", "demo", spec).await?;
     for (name, uid) in &before {
@@ -241,7 +246,7 @@ async fn roll(fixture: &Stage, spec: Value) -> Result<()> {
 
 #[tokio::test]
 async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> {
-    let fixture = Stage::new("secrets").await?;
+    let fixture = Fixture::new("secrets").await?;
     let _operator = fixture.operator(None)?;
     let mine = json!({"stringData": {"password": "mine"}});
     fixture.apply("Secret", "demo-ca-cert", mine).await?;
@@ -296,7 +301,7 @@ async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> 
 }
 
 /// Installs a minimal CRD for a third-party kind.
-async fn define(fixture: &Stage, kind: &str) -> Result<()> {
+async fn define(fixture: &Fixture, kind: &str) -> Result<()> {
     let resource = resource(kind);
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let version =
@@ -317,8 +322,8 @@ async fn define(fixture: &Stage, kind: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn what_cert_manager_and_gateways_are_asked_for_comes_and_goes() -> Result<()> {
-    let fixture = Stage::new("asked").await?;
+async fn certificates_and_tls_routes_are_created_and_deleted() -> Result<()> {
+    let fixture = Fixture::new("asked").await?;
     for kind in ["Certificate", "TLSRoute"] {
         define(&fixture, kind).await?;
     }
@@ -344,8 +349,8 @@ async fn what_cert_manager_and_gateways_are_asked_for_comes_and_goes() -> Result
 }
 
 #[tokio::test]
-async fn the_service_and_the_route_of_the_console_come_and_go() -> Result<()> {
-    let fixture = Stage::new("console").await?;
+async fn console_service_and_route_are_created_and_deleted() -> Result<()> {
+    let fixture = Fixture::new("console").await?;
     define(&fixture, "HTTPRoute").await?;
     let _operator = fixture.operator(None)?;
     let spec =
@@ -353,7 +358,10 @@ async fn the_service_and_the_route_of_the_console_come_and_go() -> Result<()> {
     let route = json!({"host": "kafka.example.org", "gateway": {"name": "edge", "sectionName": "https"}});
     fixture.apply("KafkaCluster", "demo", spec(json!({"route": route}))).await?;
     let route_spec = &fixture.await_object("HTTPRoute", "demo-console").await.data["spec"];
-    assert_eq!((&route_spec["hostnames"][0], &route_spec["parentRefs"][0]), (&route["host"], &route["gateway"]));
+    assert_eq!(
+        (&route_spec["hostnames"][0], &route_spec["parentRefs"][0]),
+        (&route["host"], &route["gateway"])
+    );
     let port = &fixture.await_object("Service", "demo-console").await.data["spec"]["ports"][0]["port"];
     assert_eq!(route_spec["rules"][0]["backendRefs"], json!([{"name": "demo-console", "port": port}]));
 

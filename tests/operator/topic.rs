@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::cluster::small;
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 /// Builds a KafkaTopic for the cluster `demo`.
 fn topic(partitions: i32) -> Value {
@@ -66,22 +66,22 @@ async fn configure(kafka: &Admin, topic: &str, key: &str, change: ConfigChange) 
 }
 
 /// Sets up a fixture with a broker, an operator and the cluster `demo`.
-macro_rules! scene {
-    ($name:literal => $stage:ident, $broker:ident, $kafka:ident) => {
-        scene!($name => $stage, $broker, $kafka, &[]);
+macro_rules! set_up {
+    ($name:literal => $fixture:ident, $broker:ident, $kafka:ident) => {
+        set_up!($name => $fixture, $broker, $kafka, &[]);
     };
-    ($name:literal => $stage:ident, $broker:ident, $kafka:ident, $settings:expr) => {
-        let $broker = TestBroker::start_with(Flavor::wanted(), $settings)?;
-        let $stage = Stage::new($name).await?;
-        let _operator = $stage.operator(Some(&$broker))?;
-        $stage.apply("KafkaCluster", "demo", small()).await?;
+    ($name:literal => $fixture:ident, $broker:ident, $kafka:ident, $settings:expr) => {
+        let $broker = TestBroker::start_with(Flavor::from_env(), $settings)?;
+        let $fixture = Fixture::new($name).await?;
+        let _operator = $fixture.operator(Some(&$broker))?;
+        $fixture.apply("KafkaCluster", "demo", small()).await?;
         let $kafka = kafka(&$broker);
     };
 }
 
 #[tokio::test]
-async fn a_topic_is_created_grown_and_configured() -> Result<()> {
-    scene!("topics" => fixture, broker, kafka);
+async fn a_topic_is_created_expanded_and_configured() -> Result<()> {
+    set_up!("topics" => fixture, broker, kafka);
     fixture.apply("KafkaTopic", "orders", topic_with(3, "config", json!({"retention.ms": 60000}))).await?;
     let resource = fixture.await_ready("KafkaTopic", "orders").await;
     let status = &resource.data["status"];
@@ -103,8 +103,8 @@ async fn a_topic_is_created_grown_and_configured() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_key_that_was_set_beside_a_refusal_is_taken_back() -> Result<()> {
-    scene!("beside" => fixture, broker, kafka);
+async fn a_config_applied_with_a_rejected_change_is_reset_later() -> Result<()> {
+    set_up!("beside" => fixture, broker, kafka);
     create(&kafka, "orders", 1).await?;
     // More partitions than one request may create.
     let many = 20_000;
@@ -118,8 +118,8 @@ async fn a_key_that_was_set_beside_a_refusal_is_taken_back() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_partition_decrease_is_refused_with_both_numbers() -> Result<()> {
-    scene!("decrease" => fixture, broker, kafka);
+async fn a_partition_decrease_is_rejected_with_both_numbers() -> Result<()> {
+    set_up!("decrease" => fixture, broker, kafka);
     fixture.apply("KafkaTopic", "orders", topic(6)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
     let rejection =
@@ -145,7 +145,7 @@ async fn a_partition_decrease_is_refused_with_both_numbers() -> Result<()> {
 
 #[tokio::test]
 async fn an_existing_topic_of_the_same_shape_is_adopted() -> Result<()> {
-    scene!("adopt" => fixture, broker, kafka);
+    set_up!("adopt" => fixture, broker, kafka);
     create(&kafka, "there_already", 3).await?;
     let before = describe(&kafka, "there_already").await.expect("the topic was just created").id;
     fixture.apply("KafkaTopic", "adopted", topic_with(3, "topicName", json!("there_already"))).await?;
@@ -155,8 +155,8 @@ async fn an_existing_topic_of_the_same_shape_is_adopted() -> Result<()> {
 }
 
 #[tokio::test]
-async fn drift_is_put_back() -> Result<()> {
-    scene!("drift" => fixture, broker, kafka);
+async fn drift_is_reverted() -> Result<()> {
+    set_up!("drift" => fixture, broker, kafka);
     fixture.apply("KafkaTopic", "orders", topic_with(1, "config", json!({"retention.ms": 60000}))).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
     configure(&kafka, "orders", "retention.ms", ConfigChange::Set("1".to_owned())).await?;
@@ -172,7 +172,7 @@ async fn drift_is_put_back() -> Result<()> {
 
 #[tokio::test]
 async fn the_older_of_two_resources_owns_the_topic_and_leaves_it_to_the_other() -> Result<()> {
-    scene!("claims" => fixture, broker, kafka);
+    set_up!("claims" => fixture, broker, kafka);
     let manifest = topic_with(2, "topicName", json!("shared"));
     fixture.apply("KafkaTopic", "first", manifest.clone()).await?;
     fixture.await_ready("KafkaTopic", "first").await;
@@ -197,7 +197,7 @@ async fn the_older_of_two_resources_owns_the_topic_and_leaves_it_to_the_other() 
 
 #[tokio::test]
 async fn a_topic_is_deleted_or_kept_as_its_policy_says() -> Result<()> {
-    scene!("policies" => fixture, broker, kafka);
+    set_up!("policies" => fixture, broker, kafka);
     fixture.apply("KafkaTopic", "goes", topic(1)).await?;
     fixture.apply("KafkaTopic", "stays", topic_with(1, "deletionPolicy", json!("Retain"))).await?;
     fixture.apply("KafkaTopic", "changed", topic(1)).await?;
@@ -223,13 +223,17 @@ async fn a_topic_is_deleted_or_kept_as_its_policy_says() -> Result<()> {
     until("the topic is created", || async { describe(&kafka, "brief").await.map(drop) }).await;
     fixture.delete("KafkaTopic", "brief").await?;
     fixture.await_gone("KafkaTopic", "brief").await;
-    assert_eq!(describe(&kafka, "brief").await, None, "the topic is deleted even before the status records it");
+    assert_eq!(
+        describe(&kafka, "brief").await,
+        None,
+        "the topic is deleted even before the status records it"
+    );
     Ok(())
 }
 
 #[tokio::test]
-async fn a_topic_that_kafka_does_not_delete_lets_its_resource_go() -> Result<()> {
-    scene!("undeletable" => fixture, broker, kafka, &[("delete.topic.enable", "false")]);
+async fn the_resource_is_deleted_even_if_kafka_keeps_the_topic() -> Result<()> {
+    set_up!("undeletable" => fixture, broker, kafka, &[("delete.topic.enable", "false")]);
     fixture.apply("KafkaTopic", "orders", topic(1)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
     fixture.delete("KafkaTopic", "orders").await?;
@@ -240,8 +244,8 @@ async fn a_topic_that_kafka_does_not_delete_lets_its_resource_go() -> Result<()>
 }
 
 #[tokio::test]
-async fn topics_can_go_after_their_cluster() -> Result<()> {
-    scene!("orphans" => fixture, broker, kafka);
+async fn topics_can_be_deleted_after_their_cluster() -> Result<()> {
+    set_up!("orphans" => fixture, broker, kafka);
     fixture.apply("KafkaTopic", "orders", topic(1)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
     fixture.delete("KafkaCluster", "demo").await?;
@@ -249,15 +253,18 @@ async fn topics_can_go_after_their_cluster() -> Result<()> {
     fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "ClusterNotFound")).await;
     fixture.delete("KafkaTopic", "orders").await?;
     fixture.await_gone("KafkaTopic", "orders").await;
-    assert!(describe(&kafka, "orders").await.is_some(), "the operator does not delete topics from a deleted cluster");
+    assert!(
+        describe(&kafka, "orders").await.is_some(),
+        "the operator does not delete topics from a deleted cluster"
+    );
 
     fixture.await_gone("StatefulSet", "demo-broker").await;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_namespace_goes_as_a_whole() -> Result<()> {
-    scene!("namespace" => fixture, broker, _kafka);
+async fn a_namespace_with_topics_can_be_deleted() -> Result<()> {
+    set_up!("namespace" => fixture, broker, _kafka);
     for name in ["orders", "payments", "clicks"] {
         fixture.apply("KafkaTopic", name, topic(1)).await?;
     }
@@ -279,7 +286,7 @@ async fn a_namespace_goes_as_a_whole() -> Result<()> {
 
 #[tokio::test]
 async fn a_paused_topic_is_left_alone() -> Result<()> {
-    scene!("pause" => fixture, broker, kafka);
+    set_up!("pause" => fixture, broker, kafka);
     fixture.apply("KafkaTopic", "orders", topic(1)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
     let pause = |value: Value| json!({"metadata": {"annotations": {"kafka.milena.dev/paused": value}}});
@@ -301,7 +308,7 @@ async fn a_paused_topic_is_left_alone() -> Result<()> {
 async fn a_cluster_says_which_namespaces_may_have_topics() -> Result<()> {
     let broker = TestBroker::start()?;
     let kafka = kafka(&broker);
-    let fixture = Stage::with_others("allowed", &["a", "b"]).await?;
+    let fixture = Fixture::with_others("allowed", &["a", "b"]).await?;
     let _operator = fixture.operator(Some(&broker))?;
     let mut cluster = small();
     cluster["spec"]["allowedNamespaces"] = json!([fixture.other("a")]);
@@ -321,13 +328,15 @@ async fn a_cluster_says_which_namespaces_may_have_topics() -> Result<()> {
 
     cluster["spec"]["allowedNamespaces"] = json!(["*"]);
     fixture.apply("KafkaCluster", "demo", cluster).await?;
-    fixture.await_condition_in(&fixture.other("b"), "KafkaTopic", "stranger", ("Ready", "True", "Ready")).await;
+    fixture
+        .await_condition_in(&fixture.other("b"), "KafkaTopic", "stranger", ("Ready", "True", "Ready"))
+        .await;
     Ok(())
 }
 
 #[tokio::test]
-async fn what_kafka_refuses_is_told() -> Result<()> {
-    scene!("refused" => fixture, broker, kafka);
+async fn rejections_by_kafka_are_reported() -> Result<()> {
+    set_up!("refused" => fixture, broker, kafka);
     fixture.apply("KafkaTopic", "orders", topic_with(1, "config", json!({"no.such.key": 1}))).await?;
     fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "RefusedByKafka")).await;
     fixture.apply("KafkaTopic", "many", topic_with(1, "replicationFactor", json!(3))).await?;
@@ -340,8 +349,8 @@ async fn what_kafka_refuses_is_told() -> Result<()> {
 }
 
 #[tokio::test]
-async fn topics_that_nobody_could_delete_stop_an_uninstall() -> Result<()> {
-    let fixture = Stage::new("uninstall").await?;
+async fn topics_that_need_the_operator_for_deletion_block_an_uninstall() -> Result<()> {
+    let fixture = Fixture::new("uninstall").await?;
     let check = || fixture.command(&["uninstall-check"]);
     assert!(check()?.status.success());
     fixture.apply("KafkaTopic", "kept", topic_with(1, "deletionPolicy", json!("Retain"))).await?;

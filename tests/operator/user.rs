@@ -10,7 +10,7 @@ use milena_client::admin::{AccessRule, NewTopic, PasswordChange, Quotas};
 use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::{Admin, Options, Security};
 use milena_protocol::ErrorCode;
-use milena_tests::ca::{Authority, Format};
+use milena_tests::ca::{Format, TestCa};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, java, paths};
 use serde_json::{Value, json};
@@ -18,21 +18,21 @@ use tempfile::TempDir;
 
 use crate::api::until;
 use crate::cluster::{small, with};
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
 const ADMINISTRATORS: (&str, &str) = ("super.users", "User:ANONYMOUS");
 
 /// A broker with a second listener on which users authenticate. The first listener is only for administrators.
-struct Secured {
+struct SecuredBroker {
     broker: TestBroker,
     address: String,
     /// The broker's key files, which it rereads periodically.
     _files: Option<TempDir>,
 }
 
-impl Secured {
+impl SecuredBroker {
     /// Starts a broker on which users authenticate with a password.
     fn start() -> Result<Self> {
         Self::start_with("SASL_PLAINTEXT", &[AUTHORIZER, ADMINISTRATORS])
@@ -55,7 +55,7 @@ impl Secured {
             ),
         ];
         let settings: Vec<_> = own.iter().chain(settings).copied().collect();
-        let broker = TestBroker::start_with(Flavor::wanted(), &settings)?;
+        let broker = TestBroker::start_with(Flavor::from_env(), &settings)?;
         Ok(Self { broker, address, _files: None })
     }
 
@@ -102,7 +102,7 @@ pub(crate) fn may_create(prefix: &str) -> Value {
     json!({"resource": {"type": "topic", "name": prefix, "patternType": "prefix"}, "operations": ["Create"]})
 }
 
-fn rule(principal: &str, prefix: &str) -> AccessRule {
+fn create_acl(principal: &str, prefix: &str) -> AccessRule {
     AccessRule {
         principal: principal.into(),
         resource: 2,
@@ -127,7 +127,7 @@ async fn create(client: &Admin, topic: &str) -> Result<Option<ErrorCode>> {
     Ok(created.err().map(|rejected| rejected.code))
 }
 
-async fn secret(fixture: &Stage, name: &str) -> Value {
+async fn secret(fixture: &Fixture, name: &str) -> Value {
     fixture.await_object("Secret", name).await.data
 }
 
@@ -142,13 +142,13 @@ async fn set_password(kafka: &Admin, name: &str, password: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_user_logs_in_with_the_secret_and_may_do_what_the_spec_allows() -> Result<()> {
-    let secured = Secured::start()?;
-    let fixture = Stage::new("users").await?;
+async fn a_user_authenticates_with_the_secret_and_has_the_acls_of_the_spec() -> Result<()> {
+    let secured = SecuredBroker::start()?;
+    let fixture = Fixture::new("users").await?;
     let _operator = fixture.operator(Some(&secured.broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
-    let foreign = [rule("User:alice", "c-"), rule("User:bob", "b-")];
+    let foreign = [create_acl("User:alice", "c-"), create_acl("User:bob", "b-")];
     kafka.create_access_rules(&foreign).await?;
 
     fixture.await_object("StatefulSet", "demo-broker").await;
@@ -195,8 +195,8 @@ async fn a_user_logs_in_with_the_secret_and_may_do_what_the_spec_allows() -> Res
 
 #[tokio::test]
 async fn a_password_can_come_from_another_secret() -> Result<()> {
-    let secured = Secured::start()?;
-    let fixture = Stage::new("passwords").await?;
+    let secured = SecuredBroker::start()?;
+    let fixture = Fixture::new("passwords").await?;
     let _operator = fixture.operator(Some(&secured.broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let mut user = user(json!([may_create("a-")]));
@@ -213,7 +213,8 @@ async fn a_password_can_come_from_another_secret() -> Result<()> {
             (text(&secret, "password")? == password).then_some(secret)
         })
         .await;
-        until("the password works", || async { create(&secured.client(&secret).ok()?, password).await.ok() }).await;
+        until("the password works", || async { create(&secured.client(&secret).ok()?, password).await.ok() })
+            .await;
         fixture.await_ready("KafkaUser", "alice").await;
     }
     fixture.apply("Secret", "given", json!({"stringData": {"alice": "third\n"}})).await?;
@@ -225,9 +226,9 @@ async fn a_password_can_come_from_another_secret() -> Result<()> {
 }
 
 #[tokio::test]
-async fn what_belongs_to_somebody_else_is_left_alone() -> Result<()> {
-    let secured = Secured::start()?;
-    let fixture = Stage::new("foreign").await?;
+async fn unmanaged_secrets_and_passwords_are_not_changed() -> Result<()> {
+    let secured = SecuredBroker::start()?;
+    let fixture = Fixture::new("foreign").await?;
     let _operator = fixture.operator(Some(&secured.broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
@@ -243,19 +244,25 @@ async fn what_belongs_to_somebody_else_is_left_alone() -> Result<()> {
     set_password(&kafka, "bob", "by hand").await?;
     fixture.apply("KafkaUser", "bob", user(json!([may_create("b-")]))).await?;
     fixture.await_condition("KafkaUser", "bob", ("Ready", "False", "PasswordExists")).await;
-    assert!(fixture.get("Secret", "bob").await.is_none(), "no Secret is created for a password that would not work");
-    assert!(kafka.describe_access_rules().await?.contains(&rule("User:bob", "b-")), "the ACLs are still applied");
+    assert!(
+        fixture.get("Secret", "bob").await.is_none(),
+        "no Secret is created for a password that would not work"
+    );
+    assert!(
+        kafka.describe_access_rules().await?.contains(&create_acl("User:bob", "b-")),
+        "the ACLs are still applied"
+    );
     fixture.delete("KafkaUser", "bob").await?;
     fixture.await_gone("KafkaUser", "bob").await;
     assert!(kafka.describe_passwords(&["bob".to_owned()]).await?.contains_key("bob"));
-    assert!(!kafka.describe_access_rules().await?.contains(&rule("User:bob", "b-")));
+    assert!(!kafka.describe_access_rules().await?.contains(&create_acl("User:bob", "b-")));
     Ok(())
 }
 
 #[tokio::test]
-async fn what_changes_in_the_cluster_is_put_back() -> Result<()> {
-    let secured = Secured::start()?;
-    let fixture = Stage::new("drifting").await?;
+async fn manual_changes_in_the_cluster_are_reverted() -> Result<()> {
+    let secured = SecuredBroker::start()?;
+    let fixture = Fixture::new("drifting").await?;
     let _operator = fixture.operator(Some(&secured.broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
@@ -265,7 +272,7 @@ async fn what_changes_in_the_cluster_is_put_back() -> Result<()> {
     assert_eq!(create(&client, "a-1").await?, None);
 
     set_password(&kafka, "alice", "by hand").await?;
-    kafka.delete_access_rules(&[rule("User:alice", "a-")]).await?;
+    kafka.delete_access_rules(&[create_acl("User:alice", "a-")]).await?;
     let secret = secret(&fixture, "alice").await;
     until("the password and the ACL are restored", || async {
         create(&secured.client(&secret).ok()?, "a-2").await.ok()?.is_none().then_some(())
@@ -275,9 +282,9 @@ async fn what_changes_in_the_cluster_is_put_back() -> Result<()> {
 }
 
 #[tokio::test]
-async fn another_way_to_log_in_makes_another_user() -> Result<()> {
-    let secured = Secured::start()?;
-    let fixture = Stage::new("renamed").await?;
+async fn changing_the_authentication_type_changes_the_principal() -> Result<()> {
+    let secured = SecuredBroker::start()?;
+    let fixture = Fixture::new("renamed").await?;
     let _operator = fixture.operator(Some(&secured.broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
@@ -288,14 +295,14 @@ async fn another_way_to_log_in_makes_another_user() -> Result<()> {
     fixture.apply("KafkaUser", "alice", external).await?;
     let resource = fixture.await_ready("KafkaUser", "alice").await;
     assert_eq!(resource.data["status"]["principal"], "User:CN=alice");
-    assert_eq!(kafka.describe_access_rules().await?, [rule("User:CN=alice", "a-")].into());
+    assert_eq!(kafka.describe_access_rules().await?, [create_acl("User:CN=alice", "a-")].into());
     assert_eq!(kafka.describe_passwords(&["alice".to_owned()]).await?, BTreeMap::new());
     fixture.await_gone("Secret", "alice").await;
     Ok(())
 }
 
 /// Creates the CA Secrets that the operator would create for a cluster with TLS between its nodes.
-async fn publish(fixture: &Stage, ca: &Authority) -> Result<()> {
+async fn publish(fixture: &Fixture, ca: &TestCa) -> Result<()> {
     let labels =
         json!({"app.kubernetes.io/managed-by": "milena-operator", "kafka.milena.dev/cluster": "demo"});
     let trusted = json!({"ca.crt": ca.certificate});
@@ -307,7 +314,7 @@ async fn publish(fixture: &Stage, ca: &Authority) -> Result<()> {
 }
 
 /// Creates a topic with a Java client that uses a mounted Secret, configured as described in `docs/security.md`.
-fn create_in_java(secured: &Secured, secret: &Value, topic: &str) -> Result<String> {
+fn create_in_java(secured: &SecuredBroker, secret: &Value, topic: &str) -> Result<String> {
     let dir = tempfile::tempdir()?;
     for (file, _) in secret["data"].as_object().context("the Secret has data")? {
         fs::write(dir.path().join(file), bytes(secret, file).context("bytes")?)?;
@@ -326,7 +333,7 @@ fn create_in_java(secured: &Secured, secret: &Value, topic: &str) -> Result<Stri
 }
 
 /// Starts a broker on which users authenticate over TLS.
-fn encrypted(ca: &Authority, protocol: &str) -> Result<Secured> {
+fn encrypted(ca: &TestCa, protocol: &str) -> Result<SecuredBroker> {
     let dir = tempfile::tempdir()?;
     let issued = ca.issue("broker", &["127.0.0.1"])?;
     let keys = issued.key_store(dir.path(), "broker.pem", Format::Pem)?;
@@ -340,14 +347,14 @@ fn encrypted(ca: &Authority, protocol: &str) -> Result<Secured> {
         ("ssl.truststore.location", &trusted.to_string_lossy()),
         ("listener.name.login.ssl.client.auth", if protocol == "SSL" { "required" } else { "none" }),
     ];
-    Ok(Secured { _files: Some(dir), ..Secured::start_with(protocol, &tls)? })
+    Ok(SecuredBroker { _files: Some(dir), ..SecuredBroker::start_with(protocol, &tls)? })
 }
 
 #[tokio::test]
-async fn a_user_logs_in_with_the_certificate_in_the_secret() -> Result<()> {
-    let ca = Authority::new("demo")?;
+async fn a_user_authenticates_with_the_certificate_in_the_secret() -> Result<()> {
+    let ca = TestCa::new("demo")?;
     let secured = encrypted(&ca, "SSL")?;
-    let fixture = Stage::new("certificates").await?;
+    let fixture = Fixture::new("certificates").await?;
     let _operator = fixture.operator(Some(&secured.broker))?;
     // The test provides the cluster's CA.
     fixture.apply("KafkaCluster", "demo", with("nodeTls", json!(false))).await?;
@@ -375,17 +382,17 @@ async fn a_user_logs_in_with_the_certificate_in_the_secret() -> Result<()> {
         .await
     };
     let second = changed(&first).await;
-    publish(&fixture, &Authority::new("next")?).await?;
+    publish(&fixture, &TestCa::new("next")?).await?;
     let third = changed(&second).await;
     assert_ne!(bytes(&third, "ca.crt"), bytes(&first, "ca.crt"));
     Ok(())
 }
 
 #[tokio::test]
-async fn a_java_client_logs_in_with_the_password_in_the_secret() -> Result<()> {
-    let ca = Authority::new("demo")?;
+async fn a_java_client_authenticates_with_the_password_in_the_secret() -> Result<()> {
+    let ca = TestCa::new("demo")?;
     let secured = encrypted(&ca, "SASL_SSL")?;
-    let fixture = Stage::new("java").await?;
+    let fixture = Fixture::new("java").await?;
     let _operator = fixture.operator(Some(&secured.broker))?;
     publish(&fixture, &ca).await?;
     // The test provides the cluster's CA.
@@ -400,9 +407,9 @@ async fn a_java_client_logs_in_with_the_password_in_the_secret() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_cluster_without_access_control_says_so_and_has_the_rest() -> Result<()> {
-    let secured = Secured::start_with("SASL_PLAINTEXT", &[])?;
-    let fixture = Stage::new("open").await?;
+async fn a_cluster_without_authorization_is_reported_and_still_gets_the_user() -> Result<()> {
+    let secured = SecuredBroker::start_with("SASL_PLAINTEXT", &[])?;
+    let fixture = Fixture::new("open").await?;
     let _operator = fixture.operator(Some(&secured.broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
@@ -418,9 +425,9 @@ async fn a_cluster_without_access_control_says_so_and_has_the_rest() -> Result<(
 }
 
 #[tokio::test]
-async fn quotas_are_set_changed_and_taken_back() -> Result<()> {
+async fn quotas_are_set_changed_and_removed() -> Result<()> {
     let broker = TestBroker::start_with(Flavor::Kafka, &[])?;
-    let fixture = Stage::new("quotas").await?;
+    let fixture = Fixture::new("quotas").await?;
     let _operator = fixture.operator(Some(&broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = Admin::new([broker.bootstrap()], Options::default());
@@ -460,8 +467,8 @@ async fn quotas_are_set_changed_and_taken_back() -> Result<()> {
 }
 
 #[tokio::test]
-async fn manifests_that_cannot_work_are_refused_by_field() -> Result<()> {
-    let fixture = Stage::new("manifests").await?;
+async fn invalid_manifests_are_rejected_with_the_field_name() -> Result<()> {
+    let fixture = Fixture::new("manifests").await?;
     let with = |field: &str, value: Value| {
         let mut user = user(json!([]));
         user["spec"][field] = value;
@@ -497,7 +504,8 @@ async fn manifests_that_cannot_work_are_refused_by_field() -> Result<()> {
         (with("quotas", json!({"producerByteRate": 0})), "producerByteRate"),
         (with("quotas", json!({"requestPercentage": 0})), "requestPercentage must be more than 0"),
     ] {
-        let rejection = fixture.apply("KafkaUser", "alice", manifest.clone()).await.expect_err(message).to_string();
+        let rejection =
+            fixture.apply("KafkaUser", "alice", manifest.clone()).await.expect_err(message).to_string();
         assert!(rejection.contains(message), "{manifest}: {rejection}");
     }
     fixture.apply("KafkaUser", "alice", user(json!([]))).await?;

@@ -16,15 +16,15 @@ use milena_protocol::records::{RecordBatch, batches};
 use milena_tests::cluster::TestCluster;
 use milena_tests::eventually;
 
-use crate::{BROKERS, PATIENCE};
+use crate::{BROKERS, TIMEOUT};
 
-fn folder(cluster: &TestCluster, id: i32) -> PathBuf {
-    cluster.node(id).folder().join("data").join("__cluster_metadata-0")
+fn metadata_dir(cluster: &TestCluster, id: i32) -> PathBuf {
+    cluster.node(id).dir().join("data").join("__cluster_metadata-0")
 }
 
 /// Returns the files whose names end with `suffix`, keyed by the offset in the name.
 fn files(cluster: &TestCluster, id: i32, suffix: &str) -> BTreeMap<i64, PathBuf> {
-    let entries = fs::read_dir(folder(cluster, id)).unwrap().flatten().map(|entry| entry.path());
+    let entries = fs::read_dir(metadata_dir(cluster, id)).unwrap().flatten().map(|entry| entry.path());
     let numbered = entries.filter_map(|path| {
         let name = path.file_name()?.to_str()?.to_owned();
         let stem = name.strip_suffix(suffix)?;
@@ -40,7 +40,7 @@ pub(crate) fn newest_snapshot(cluster: &TestCluster, id: i32) -> i64 {
 
 /// Waits until the log of `leader` starts after `offset`, so that a follower at `offset` must fetch a snapshot.
 pub(crate) fn await_log_start_beyond(cluster: &TestCluster, leader: i32, offset: i64) {
-    eventually("a higher log start offset", PATIENCE, || {
+    eventually("a higher log start offset", TIMEOUT, || {
         let oldest = files(cluster, leader, ".checkpoint").keys().next().copied().unwrap_or(0);
         (oldest > offset).then_some(())
     });
@@ -49,14 +49,14 @@ pub(crate) fn await_log_start_beyond(cluster: &TestCluster, leader: i32, offset:
 fn quorum(cluster: &TestCluster) -> Option<ResponsePartitionData> {
     let partitions = vec![RequestPartitionData { partition_index: 0 }];
     let topics = vec![RequestTopicData { topic_name: "__cluster_metadata".into(), partitions }];
-    let response = cluster.node(BROKERS[1]).ask(2, &DescribeQuorumRequest { topics }).ok()?;
+    let response = cluster.node(BROKERS[1]).send(2, &DescribeQuorumRequest { topics }).ok()?;
     response.topics.into_iter().next()?.partitions.into_iter().next().filter(|led| led.error_code == 0)
 }
 
 /// Waits until voter `id` reaches the high watermark from the time of the call.
 pub(crate) fn await_caught_up(cluster: &TestCluster, _leader: i32, id: i32) {
-    let high_watermark = eventually("the state of the quorum", PATIENCE, || quorum(cluster)).high_watermark;
-    eventually(&format!("node {id} at offset {high_watermark}"), PATIENCE, || {
+    let high_watermark = eventually("the state of the quorum", TIMEOUT, || quorum(cluster)).high_watermark;
+    eventually(&format!("node {id} at offset {high_watermark}"), TIMEOUT, || {
         let state = quorum(cluster)?;
         let voter = state.current_voters.iter().find(|voter| voter.replica_id == id)?;
         (voter.log_end_offset >= high_watermark).then_some(())
@@ -64,7 +64,7 @@ pub(crate) fn await_caught_up(cluster: &TestCluster, _leader: i32, id: i32) {
 }
 
 /// Returns the leader epochs of the batches in the log of node 1.
-pub(crate) fn leaders(cluster: &TestCluster) -> BTreeSet<i32> {
+pub(crate) fn leader_epochs(cluster: &TestCluster) -> BTreeSet<i32> {
     log_batches(cluster, 1).iter().map(|batch| batch.header().leader_epoch.0).collect()
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn compare(cluster: &TestCluster, ids: &[i32]) {
 }
 
 /// Sorts features and listeners, because Apache Kafka orders them differently.
-fn in_order(mut record: MetadataRecord) -> MetadataRecord {
+fn normalize(mut record: MetadataRecord) -> MetadataRecord {
     match &mut record {
         MetadataRecord::RegisterControllerRecord(record) => {
             record.features.sort_by(|one, other| one.name.cmp(&other.name));
@@ -171,7 +171,7 @@ fn in_order(mut record: MetadataRecord) -> MetadataRecord {
 }
 
 fn assert_same(written: &MetadataImage, replayed: &MetadataImage, what: &str) {
-    let records = |image: &MetadataImage| image.to_records().into_iter().map(in_order).collect::<Vec<_>>();
+    let records = |image: &MetadataImage| image.to_records().into_iter().map(normalize).collect::<Vec<_>>();
     let (written, replayed) = (records(written), records(replayed));
     for (one, other) in written.iter().zip(&replayed) {
         assert_eq!(one, other, "{what}");

@@ -16,7 +16,7 @@ use milena_tests::{Flavor, eventually};
 mod images;
 
 /// Timeout for each step, long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// Makes snapshots frequent and deletes the log that they cover soon afterwards.
 const SETTINGS: &[(&str, &str)] = &[
     ("metadata.log.max.record.bytes.between.snapshots", "2000"),
@@ -37,14 +37,14 @@ fn create(cluster: &TestCluster, broker: i32, name: &str) {
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, validate_only: false };
-    eventually(&format!("topic {name} by broker {broker}"), PATIENCE, || {
-        let response = cluster.node(broker).ask(7, &request).ok()?;
+    eventually(&format!("topic {name} by broker {broker}"), TIMEOUT, || {
+        let response = cluster.node(broker).send(7, &request).ok()?;
         let code = response.topics.first()?.error_code;
         // TOPIC_ALREADY_EXISTS: an earlier attempt succeeded.
         [0, 36].contains(&code).then_some(())
     });
     for broker in BROKERS {
-        eventually(&format!("topic {name} at broker {broker}"), PATIENCE, || {
+        eventually(&format!("topic {name} at broker {broker}"), TIMEOUT, || {
             let metadata = cluster.node(broker).metadata(&[name]).ok()?;
             let topic = metadata.topics.first().filter(|topic| topic.error_code == 0)?;
             (topic.partitions.len() == 3).then_some(())
@@ -54,14 +54,14 @@ fn create(cluster: &TestCluster, broker: i32, name: &str) {
 
 /// Waits for a leader other than `former` and returns its ID.
 fn leader(cluster: &TestCluster, former: Option<i32>) -> i32 {
-    eventually("another active controller", PATIENCE, || {
+    eventually("another active controller", TIMEOUT, || {
         let leader = cluster.controller(&[]);
         (Some(leader) != former).then_some(leader)
     })
 }
 
 /// Runs the scenario with two brokers and three controllers of the given flavors.
-fn live(controllers: [Flavor; 3]) {
+fn run_scenario(controllers: [Flavor; 3]) {
     let mut nodes: Vec<_> = controllers.iter().map(|flavor| (Role::Controller, *flavor)).collect();
     nodes.extend([(Role::Broker, Flavor::Kafka), (Role::Broker, Flavor::Milena)]);
     let mut cluster = TestCluster::prepare(&nodes, SETTINGS).unwrap();
@@ -106,7 +106,7 @@ fn live(controllers: [Flavor; 3]) {
         cluster.launch(id).unwrap();
         images::await_caught_up(&cluster, next, id);
     }
-    let leaders = images::leaders(&cluster);
+    let leaders = images::leader_epochs(&cluster);
     eprintln!("leaders by flavor: {led:?}; epochs in the log: {leaders:?}");
     BROKERS.iter().for_each(|id| cluster.stop(*id));
     (1..=3).for_each(|id| cluster.kill(id));
@@ -115,10 +115,10 @@ fn live(controllers: [Flavor; 3]) {
 
 #[test]
 fn one_of_ours_among_two_of_apache_kafka() {
-    live([Flavor::Kafka, Flavor::Kafka, Flavor::Milena]);
+    run_scenario([Flavor::Kafka, Flavor::Kafka, Flavor::Milena]);
 }
 
 #[test]
 fn two_of_ours_beside_one_of_apache_kafka() {
-    live([Flavor::Milena, Flavor::Kafka, Flavor::Milena]);
+    run_scenario([Flavor::Milena, Flavor::Kafka, Flavor::Milena]);
 }

@@ -5,44 +5,44 @@ use milena_core::controller::{
     Controller, ControllerReply, ControllerRequest, IncrementalAlterConfigs, Settings, bootstrap_records,
     feature_records,
 };
-use milena_core::machine::{Machine, Ticket};
+use milena_core::machine::{CallId, Machine};
 use milena_core::metadata::{MetadataLoader, ResourceType};
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
 
-use crate::verdicts::{self, Comparison, Difference, Judged};
+use crate::verdicts::{self, Comparison, Difference, KeyVerdicts};
 
 const TOPIC: &str = "truck_gps";
 
 const DIFFERENCES: &[Difference] = &[
     Difference {
         keys: &["listener.security.protocol.map", "listeners", "principal.builder.class", "sasl.*"],
-        taken: true,
+        kafka_accepts: true,
         reason: "listeners and settings that need a Java class cannot be changed dynamically",
     },
     Difference {
         keys: &["sasl.enabled.mechanisms", "sasl.jaas.config", "ssl.*"],
-        taken: true,
+        kafka_accepts: true,
         reason: "Apache Kafka stores it, and its brokers reject it without a listener prefix",
     },
     Difference {
         keys: &["config.providers"],
-        taken: true,
+        kafka_accepts: true,
         reason: "a list must not have empty entries, as in the startup file",
     },
     Difference {
         keys: &["log.flush.interval.ms"],
-        taken: true,
+        kafka_accepts: true,
         reason: "Apache Kafka stores it, and cannot apply it",
     },
     Difference {
         keys: &["log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio"],
-        taken: true,
+        kafka_accepts: true,
         reason: "NaN is not a valid ratio",
     },
     Difference {
         keys: &["max.connections.per.ip.overrides"],
-        taken: false,
+        kafka_accepts: false,
         reason: "Milena also accepts overrides for IPv6 addresses",
     },
 ];
@@ -72,7 +72,13 @@ impl Validator {
     }
 
     /// Validates a value as the broker and then the controller do.
-    fn judge(&mut self, kind: ResourceType, resource: &str, name: &str, value: &str) -> Result<(), String> {
+    fn validate(
+        &mut self,
+        kind: ResourceType,
+        resource: &str,
+        name: &str,
+        value: &str,
+    ) -> Result<(), String> {
         let pool = broker::key(name).filter(|key| kind == ResourceType::Broker && broker::is_pool(key));
         if let Some((key, next)) = pool.zip(value.trim().parse().ok()) {
             let current = Properties::default().long(key);
@@ -88,7 +94,7 @@ impl Validator {
             resources: vec![resource],
             validate_only: true,
         });
-        match self.0.handle(Timestamp(0), Ticket(1), request).replies.remove(0).1 {
+        match self.0.handle(Timestamp(0), CallId(1), request).replies.remove(0).1 {
             ControllerReply::ConfigsAltered(mut results) => match results.remove(0).2 {
                 // The controller validates values before it looks up the topic.
                 Err(rejection) if rejection.code != ErrorCode::UnknownTopicOrPartition => {
@@ -102,7 +108,7 @@ impl Validator {
 }
 
 /// Returns the type and name of the resources that a key is set on, in the order of the verdicts.
-fn resources(key_verdicts: &Judged) -> &'static [(ResourceType, &'static str)] {
+fn resources(key_verdicts: &KeyVerdicts) -> &'static [(ResourceType, &'static str)] {
     match key_verdicts.kind {
         "broker" | "throttle" => &[(ResourceType::Broker, "1"), (ResourceType::Broker, "")],
         "topic" => &[(ResourceType::Topic, TOPIC)],
@@ -113,14 +119,14 @@ fn resources(key_verdicts: &Judged) -> &'static [(ResourceType, &'static str)] {
 }
 
 #[test]
-fn a_running_broker_refuses_what_kafka_refuses() {
+fn a_running_broker_rejects_what_kafka_rejects() {
     let (mut validator, mut comparison) = (Validator::new(), Comparison::new(DIFFERENCES));
     for key_verdicts in verdicts::read() {
         // The first verdict string of a broker key is for the startup file.
         let verdicts = key_verdicts.verdicts.iter().skip(usize::from(key_verdicts.kind == "broker"));
         for ((kind, resource), verdicts) in resources(&key_verdicts).iter().zip(verdicts) {
             for (value, kafka_accepts) in key_verdicts.values.iter().zip(verdicts) {
-                let ours = validator.judge(*kind, resource, key_verdicts.name, value);
+                let ours = validator.validate(*kind, resource, key_verdicts.name, value);
                 comparison.add(key_verdicts.name, value, *kafka_accepts, ours);
             }
         }

@@ -36,7 +36,8 @@ fn constraints(schema: &Value, is_required: bool) -> String {
     for limit in ["minimum", "maximum"] {
         parts.extend(schema[limit].as_f64().map(|value| format!("{limit} {value}")));
     }
-    parts.extend(schema.get("default").filter(|it| !it.is_object()).map(|value| format!("default `{value}`")));
+    parts
+        .extend(schema.get("default").filter(|it| !it.is_object()).map(|value| format!("default `{value}`")));
     parts.join(", ")
 }
 
@@ -61,7 +62,8 @@ fn markdown() -> String {
         let text = fs::read_to_string(paths::repository().join(format!("crds/{file}.yaml"))).unwrap();
         let crd: Value = serde_saphyr::from_str(&text).unwrap();
         let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-        let [kind, about] = [&crd["spec"]["names"]["kind"], &schema["description"]].map(|it| it.as_str().unwrap());
+        let [kind, about] =
+            [&crd["spec"]["names"]["kind"], &schema["description"]].map(|it| it.as_str().unwrap());
         write!(page, "\n## {kind}\n\n{about}\n").unwrap();
         for part in ["spec", "status"] {
             write!(page, "\n### {kind} {part}\n\n| Field | Type | Description |\n|---|---|---|\n").unwrap();

@@ -10,6 +10,7 @@ use milena_core::config::{Key, Update, broker, client_metrics, group, reference,
 use milena_tests::paths;
 
 mod changes;
+mod crds;
 mod verdicts;
 
 #[test]
@@ -23,8 +24,16 @@ fn the_reference_page_is_up_to_date() {
 #[test]
 fn every_key_is_described_as_kafka_describes_it() {
     let mut theirs: Vec<[String; 5]> = Vec::new();
-    for key_verdicts in verdicts::read().iter().filter(|key_verdicts| !["together", "throttle"].contains(&key_verdicts.kind)) {
-        let described = [key_verdicts.kind, key_verdicts.name, key_verdicts.value_type, key_verdicts.default, key_verdicts.update];
+    for key_verdicts in
+        verdicts::read().iter().filter(|key_verdicts| !["together", "throttle"].contains(&key_verdicts.kind))
+    {
+        let described = [
+            key_verdicts.kind,
+            key_verdicts.name,
+            key_verdicts.value_type,
+            key_verdicts.default,
+            key_verdicts.update,
+        ];
         theirs.push(described.map(str::to_owned));
     }
     let update = |key: &Key| match key.update {
@@ -47,7 +56,7 @@ fn every_key_is_described_as_kafka_describes_it() {
 }
 
 #[test]
-fn what_is_said_to_be_obeyed_is_read_and_the_rest_is_not() {
+fn only_supported_keys_are_read_by_the_source() {
     let source = source();
     let is_word = |name: &str| {
         let bounded = |at: usize| {
@@ -56,22 +65,23 @@ fn what_is_said_to_be_obeyed_is_read_and_the_rest_is_not() {
         };
         source.match_indices(name).any(|(at, _)| bounded(at))
     };
-    let is_topic_synonym = |key: &Key| topic::KEYS.iter().any(|t| topic::synonyms(t).iter().any(|s| s.key == key));
+    let is_topic_synonym =
+        |key: &Key| topic::KEYS.iter().any(|t| topic::synonyms(t).iter().any(|s| s.key == key));
     let mut wrong = Vec::new();
-    for key in broker::keys()
-        .filter(|key| !is_topic_synonym(key) && !effect::is_of_served_groups(key) && !OTHERWISE.contains(&key.name))
-    {
+    for key in broker::keys().filter(|key| {
+        !is_topic_synonym(key) && !effect::is_group_default_or_bound(key) && !EXEMPT_KEYS.contains(&key.name)
+    }) {
         // Listener security keys are read by their string name, because clients share these keys.
         let is_read = is_word(&key.name.replace('.', "_").to_uppercase())
             || broker::listener_key(&format!("listener.name.a.{}", key.name)).is_some()
                 && source.contains(&format!("{:?}", key.name));
-        if is_read != (effect::of_broker(key) == Effect::Obeyed) {
+        if is_read != (effect::for_broker_key(key) == Effect::Supported) {
             wrong.push(key.name);
         }
     }
-    for key in topic::KEYS.iter().filter(|key| !OTHERWISE.contains(&key.name)) {
+    for key in topic::KEYS.iter().filter(|key| !EXEMPT_KEYS.contains(&key.name)) {
         let is_read = source.contains(&format!(".{}", key.name.replace('.', "_")));
-        if is_read != (effect::of_topic(key) == Effect::Obeyed) {
+        if is_read != (effect::for_topic_key(key) == Effect::Supported) {
             wrong.push(key.name);
         }
     }
@@ -79,7 +89,7 @@ fn what_is_said_to_be_obeyed_is_read_and_the_rest_is_not() {
 }
 
 /// Keys that the source search gets wrong: they take effect without being named, or are named without taking effect.
-const OTHERWISE: &[&str] = &[
+const EXEMPT_KEYS: &[&str] = &[
     // Read within the registry.
     "listener.security.protocol.map",
     "log.dir",
@@ -120,7 +130,7 @@ fn collect(dir: &Path, text: &mut String) {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         // Skip the registry, which names every key, and the checks for unsupported features, which name keys without effect.
         let is_registry = path.ends_with("broker/core/src/config");
-        if name == "tests" || name == "tests.rs" || name == "unbuilt.rs" || is_registry {
+        if name == "tests" || name == "tests.rs" || name == "unsupported.rs" || is_registry {
             continue;
         }
         if path.is_dir() {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 /// A config key, the tested values and Kafka's verdicts.
 #[derive(Debug)]
 #[allow(dead_code, reason = "each test needs some of the fields")]
-pub(crate) struct Judged {
+pub(crate) struct KeyVerdicts {
     /// `broker`, `topic`, `group` or `client-metrics`.
     pub(crate) kind: &'static str,
     pub(crate) name: &'static str,
@@ -22,11 +22,11 @@ pub(crate) struct Judged {
 }
 
 /// Returns the verdicts for every key of Apache Kafka.
-pub(crate) fn read() -> Vec<Judged> {
+pub(crate) fn read() -> Vec<KeyVerdicts> {
     include_str!("kafka.tsv").lines().map(parse).collect()
 }
 
-fn parse(line: &'static str) -> Judged {
+fn parse(line: &'static str) -> KeyVerdicts {
     let mut fields = line.split('\t');
     let mut next = || fields.next().unwrap_or_else(|| panic!("a field is missing: {line}"));
     let (kind, name, value_type, default, _range, update) = (next(), next(), next(), next(), next(), next());
@@ -34,7 +34,7 @@ fn parse(line: &'static str) -> Judged {
         next().split(' ').map(|word| word.bytes().map(|verdict| verdict == b'+').collect()).collect();
     let values: Vec<&str> = fields.collect();
     assert!(verdicts.iter().all(|word| word.len() == values.len()), "a verdict is missing: {line}");
-    Judged { kind, name, value_type, default, update, verdicts, values }
+    KeyVerdicts { kind, name, value_type, default, update, verdicts, values }
 }
 
 /// An intended difference between Milena's and Kafka's validation.
@@ -43,7 +43,7 @@ pub(crate) struct Difference {
     /// Key names, or patterns with one `*`: `log.*`, `*.class`.
     pub(crate) keys: &'static [&'static str],
     /// Whether Apache Kafka accepts the values.
-    pub(crate) taken: bool,
+    pub(crate) kafka_accepts: bool,
     pub(crate) reason: &'static str,
 }
 
@@ -71,11 +71,14 @@ impl Comparison {
         self.values += 1;
         if ours.is_ok() != kafka_accepts {
             let applies = |difference: &Difference| {
-                difference.taken == kafka_accepts && difference.keys.iter().any(|pattern| matches(pattern, key))
+                difference.kafka_accepts == kafka_accepts
+                    && difference.keys.iter().any(|pattern| matches(pattern, key))
             };
             match self.differences.iter().position(applies) {
                 Some(known) => self.explained[known] += 1,
-                None => self.faults.push(format!("{key}={value:?}: Apache Kafka {kafka_accepts}, here {ours:?}")),
+                None => {
+                    self.faults.push(format!("{key}={value:?}: Apache Kafka {kafka_accepts}, here {ours:?}"))
+                }
             }
         } else if let Some(message) = ours.err().filter(|message| !is_clear(message, key, value)) {
             self.faults.push(format!("{key}={value:?} is rejected without its name or value: {message}"));
@@ -101,13 +104,15 @@ impl Comparison {
 /// Whether an error message names the key, and also the value if the value is the cause.
 fn is_clear(message: &str, key: &str, value: &str) -> bool {
     // Listener and role errors depend on other keys.
-    let other_key_phrases = ["valid options based on currently configured listeners", "when running KRaft with"];
+    let other_key_phrases =
+        ["valid options based on currently configured listeners", "when running KRaft with"];
     if other_key_phrases.iter().any(|words| message.contains(words)) {
         return true;
     }
     let key_phrases =
         ["dynamically", "at default cluster level", "while a broker runs", "while ELR", "does not enforce"];
-    let (lower, normalized) = (message.to_lowercase(), value.trim().trim_start_matches(['+', '0']).to_lowercase());
+    let (lower, normalized) =
+        (message.to_lowercase(), value.trim().trim_start_matches(['+', '0']).to_lowercase());
     message.contains(key)
         && (normalized.split([',', ':', '/', '@']).any(|part| lower.contains(part.trim()))
             || message.contains("Invalid value")

@@ -23,9 +23,9 @@ use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{ErrorCode, ProducerId, Records, Request, Uuid};
 use milena_tests::{eventually, frame};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::content;
-use crate::ledger::{Decoded, Found, Reading};
+use crate::ledger::{DecodeCache, LogContents, LogRecord};
 
 /// Maximum number of bytes per fetch.
 const FETCH_BYTES: i32 = 2 << 20;
@@ -35,7 +35,7 @@ const TIMEOUT_MS: i32 = 60_000;
 
 /// Identifies a partition by topic name, topic id and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Place {
+pub(crate) struct PartitionRef {
     pub(crate) topic: &'static str,
     pub(crate) id: Uuid,
     pub(crate) index: i32,
@@ -50,11 +50,11 @@ impl Client {
         frame::connect(address).map(Self)
     }
 
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
+    fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
         frame::exchange(&mut self.0, version, request)
     }
 
-    fn produce_request(partition: Place, acks: i16, batch: Bytes) -> ProduceRequest {
+    fn produce_request(partition: PartitionRef, acks: i16, batch: Bytes) -> ProduceRequest {
         let records = Some(Records::Bytes(batch));
         let partition_data = vec![PartitionProduceData { index: partition.index, records }];
         let topic = TopicProduceData { topic_id: partition.id, partition_data, ..Default::default() };
@@ -63,23 +63,23 @@ impl Client {
 
     pub(crate) fn produce(
         &mut self,
-        partition: Place,
+        partition: PartitionRef,
         acks: i16,
         batch: Bytes,
     ) -> io::Result<PartitionProduceResponse> {
-        let mut response = self.ask(13, &Self::produce_request(partition, acks, batch))?;
+        let mut response = self.send(13, &Self::produce_request(partition, acks, batch))?;
         Ok(response.responses.remove(0).partition_responses.remove(0))
     }
 
     /// Sends a batch with `acks=0`, which gets no response.
-    pub(crate) fn produce_blindly(&mut self, partition: Place, batch: Bytes) -> io::Result<()> {
+    pub(crate) fn produce_without_ack(&mut self, partition: PartitionRef, batch: Bytes) -> io::Result<()> {
         let request = Self::produce_request(partition, 0, batch);
         io::Write::write_all(&mut self.0, &frame::request_bytes(7, 13, &request))
     }
 
     pub(crate) fn producer_id(&mut self) -> io::Result<ProducerId> {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        let response = self.ask(5, &request)?;
+        let response = self.send(5, &request)?;
         assert_eq!(ErrorCode::from(response.error_code), ErrorCode::None);
         Ok(ProducerId(response.producer_id))
     }
@@ -104,7 +104,7 @@ impl Client {
         };
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
-        let created = self.ask(7, &request)?.topics.remove(0);
+        let created = self.send(7, &request)?.topics.remove(0);
         let code = ErrorCode::from(created.error_code);
         assert!(matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists), "{created:?}");
         Ok((code == ErrorCode::None).then_some(created.topic_id))
@@ -116,16 +116,16 @@ impl Client {
             timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
-        let response = self.ask(5, &request)?;
+        let response = self.send(5, &request)?;
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
         Ok(())
     }
 
-    pub(crate) fn grow(&mut self, name: &str, count: i32) -> io::Result<()> {
+    pub(crate) fn add_partitions(&mut self, name: &str, count: i32) -> io::Result<()> {
         let topic = CreatePartitionsTopic { name: name.into(), count, assignments: None };
         let request =
             CreatePartitionsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, validate_only: false };
-        let response = self.ask(2, &request)?;
+        let response = self.send(2, &request)?;
         assert_eq!(response.results[0].error_code, 0, "{response:?}");
         Ok(())
     }
@@ -136,7 +136,7 @@ impl Client {
             vec![AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) }];
         let resource = AlterConfigsResource { resource_type: TOPIC, resource_name: topic.into(), configs };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let response = self.ask(1, &request)?;
+        let response = self.send(1, &request)?;
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
         Ok(())
     }
@@ -149,27 +149,32 @@ impl Client {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let topic = self.ask(12, &request)?.topics.remove(0);
+        let topic = self.send(12, &request)?.topics.remove(0);
         Ok((topic.error_code == 0).then_some((topic.topic_id, topic.partitions.len())))
     }
 
     /// Deletes records and returns the new log start offset. Returns `None` if the offset is out of range or the topic was
     /// deleted.
-    pub(crate) fn delete_records(&mut self, partition: Place, offset: i64) -> io::Result<Option<i64>> {
+    pub(crate) fn delete_records(&mut self, partition: PartitionRef, offset: i64) -> io::Result<Option<i64>> {
         let partitions = vec![DeleteRecordsPartition { partition_index: partition.index, offset }];
         let topics = vec![DeleteRecordsTopic { name: partition.topic.into(), partitions }];
-        let response = self.ask(2, &DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS })?;
+        let response = self.send(2, &DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS })?;
         let result = &response.topics[0].partitions[0];
         Ok((result.error_code == 0).then_some(result.low_watermark))
     }
 
     fn has_coordinator(&mut self, group: &str) -> io::Result<bool> {
         let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
-        Ok(self.ask(2, &find)?.error_code == 0)
+        Ok(self.send(2, &find)?.error_code == 0)
     }
 
     /// Commits an offset for a group without members. Returns false if the coordinator is not available yet.
-    pub(crate) fn commit(&mut self, group: &str, partition_ref: Place, offset: i64) -> io::Result<bool> {
+    pub(crate) fn commit(
+        &mut self,
+        group: &str,
+        partition_ref: PartitionRef,
+        offset: i64,
+    ) -> io::Result<bool> {
         if !self.has_coordinator(group)? {
             return Ok(false);
         }
@@ -186,17 +191,17 @@ impl Client {
         };
         let request =
             OffsetCommitRequest { group_id: group.into(), topics: vec![topic], ..Default::default() };
-        Ok(self.ask(8, &request)?.topics[0].partitions[0].error_code == 0)
+        Ok(self.send(8, &request)?.topics[0].partitions[0].error_code == 0)
     }
 
     /// Returns a group's committed offsets. The offset is -1 if nothing was committed.
     pub(crate) fn committed(&mut self, group: &str) -> Vec<(String, i32, i64)> {
         let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
-        let topics = eventually("a group's offsets", PATIENCE, || {
+        let topics = eventually("a group's offsets", TIMEOUT, || {
             if !self.has_coordinator(group).unwrap() {
                 return None;
             }
-            let response = self.ask(7, &request).unwrap();
+            let response = self.send(7, &request).unwrap();
             (response.error_code == 0).then_some(response.topics)
         });
         let offsets = topics.iter().flat_map(|topic| {
@@ -207,23 +212,23 @@ impl Client {
         offsets.collect()
     }
 
-    fn offset(&mut self, partition_ref: Place, timestamp: i64) -> i64 {
+    fn offset(&mut self, partition_ref: PartitionRef, timestamp: i64) -> i64 {
         let partition =
             ListOffsetsPartition { partition_index: partition_ref.index, timestamp, ..Default::default() };
         let topics = vec![ListOffsetsTopic { name: partition_ref.topic.into(), partitions: vec![partition] }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        eventually("a leader", PATIENCE, || {
-            let response = self.ask(7, &request).unwrap();
+        eventually("a leader", TIMEOUT, || {
+            let response = self.send(7, &request).unwrap();
             let found = &response.topics[0].partitions[0];
             (found.error_code == 0).then_some(found.offset)
         })
     }
 
     /// Reads a partition from start to end. Starts again if retention advances the log start offset in the meantime.
-    pub(crate) fn read(&mut self, partition: Place, decoded: &mut Decoded) -> Reading {
-        eventually("a complete read during which the log start offset does not change", PATIENCE, || {
+    pub(crate) fn read(&mut self, partition: PartitionRef, decoded: &mut DecodeCache) -> LogContents {
+        eventually("a complete read during which the log start offset does not change", TIMEOUT, || {
             let (start, end) = (self.offset(partition, -2), self.offset(partition, -1));
-            let (mut next_cache, mut next) = (Decoded::new(), start);
+            let (mut next_cache, mut next) = (DecodeCache::new(), start);
             let mut records = Vec::new();
             while next < end {
                 let (next_offset, batches) = self.fetch(partition, next)?;
@@ -238,21 +243,22 @@ impl Client {
             *decoded = next_cache;
             records.retain(|found| (start..end).contains(&found.offset));
             let now_ms = now_ms();
-            (self.offset(partition, -2) == start).then_some(Reading { start, end, records, now_ms })
+            (self.offset(partition, -2) == start).then_some(LogContents { start, end, records, now_ms })
         })
     }
 
     /// Fetches some batches and returns them with the next offset. Returns `None` if `next` is now below the log start offset.
-    fn fetch(&mut self, partition_ref: Place, next: i64) -> Option<(i64, Vec<RecordBatch>)> {
+    fn fetch(&mut self, partition_ref: PartitionRef, next: i64) -> Option<(i64, Vec<RecordBatch>)> {
         let partition = FetchPartition {
             partition: partition_ref.index,
             fetch_offset: next,
             partition_max_bytes: FETCH_BYTES,
             ..Default::default()
         };
-        let topic = FetchTopic { topic_id: partition_ref.id, partitions: vec![partition], ..Default::default() };
+        let topic =
+            FetchTopic { topic_id: partition_ref.id, partitions: vec![partition], ..Default::default() };
         let request = FetchRequest { min_bytes: 1, topics: vec![topic], ..Default::default() };
-        let data = self.ask(13, &request).unwrap().responses.remove(0).partitions.remove(0);
+        let data = self.send(13, &request).unwrap().responses.remove(0).partitions.remove(0);
         if ErrorCode::from(data.error_code) == ErrorCode::OffsetOutOfRange {
             return None;
         }
@@ -265,13 +271,13 @@ impl Client {
     }
 }
 
-fn decode(batch: &RecordBatch) -> Vec<Found> {
+fn decode(batch: &RecordBatch) -> Vec<LogRecord> {
     let records = batch.records().unwrap().map(Result::unwrap);
-    let found = records.map(|record| Found {
+    let found = records.map(|record| LogRecord {
         offset: record.offset.0,
-        content: content::of_record(&record),
+        content: content::record_fingerprint(&record),
         timestamp: record.timestamp.0,
-        key: content::key_of(record.key.as_deref()),
+        key: content::key_fingerprint(record.key.as_deref()),
     });
     found.collect()
 }

@@ -3,9 +3,9 @@
 use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::Timestamp;
 use milena_protocol::records::{BatchBuilder, NewRecord, Record};
-use milena_tests::Dice;
+use milena_tests::Random;
 
-use crate::ledger::{Rules, Sent};
+use crate::ledger::{LogPolicy, SentRecord};
 
 /// Number of distinct keys in compacted topics. It is small, so that compaction has records to remove.
 const KEYS: i64 = 60;
@@ -50,12 +50,12 @@ pub(crate) fn fingerprint<'a>(
 }
 
 /// Returns the fingerprint of a key.
-pub(crate) fn key_of(key: Option<&[u8]>) -> Option<u64> {
+pub(crate) fn key_fingerprint(key: Option<&[u8]>) -> Option<u64> {
     key.map(|key| checksum(CrcAlgorithm::Crc64Xz, key))
 }
 
 /// Returns the fingerprint of a record that was read.
-pub(crate) fn of_record(record: &Record) -> u64 {
+pub(crate) fn record_fingerprint(record: &Record) -> u64 {
     let headers =
         record.headers.iter().map(|header| (header.key.as_bytes().as_ref(), header.value.as_deref()));
     fingerprint(record.key.as_deref(), record.value.as_deref(), headers)
@@ -64,8 +64,8 @@ pub(crate) fn of_record(record: &Record) -> u64 {
 impl Content {
     /// Generates record `number` of `writer`. `is_heavy` selects larger values, which make large batches.
     pub(crate) fn new(
-        random: &mut Dice,
-        policy: &Rules,
+        random: &mut Random,
+        policy: &LogPolicy,
         (writer, number): (u32, u64),
         (is_heavy, now_ms): (bool, i64),
     ) -> Self {
@@ -75,7 +75,7 @@ impl Content {
         } else {
             random.percent(60).then(|| vec![b'k'; random.below(30)])
         };
-        let value = random.percent(85).then(|| filled(random, &mark, is_heavy));
+        let value = random.percent(85).then(|| random_value(random, &mark, is_heavy));
         let mut headers = random.several(3, |random| {
             ("h".repeat(random.below(9)), random.percent(70).then(|| vec![7; random.below(40)]))
         });
@@ -85,12 +85,12 @@ impl Content {
         Self { key, value, headers, timestamp: now_ms - random.between(0, AGE_MS_MAX) }
     }
 
-    pub(crate) fn sent(&self, writer: u32, number: u64) -> Sent {
+    pub(crate) fn sent(&self, writer: u32, number: u64) -> SentRecord {
         let headers = self.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref()));
-        Sent {
+        SentRecord {
             content: fingerprint(self.key.as_deref(), self.value.as_deref(), headers),
             timestamp: self.timestamp,
-            key: key_of(self.key.as_deref()),
+            key: key_fingerprint(self.key.as_deref()),
             is_tombstone: self.value.is_none(),
             writer,
             number,
@@ -110,17 +110,17 @@ impl Content {
 }
 
 /// Returns a random number of records for a batch.
-pub(crate) fn batch_size(random: &mut Dice) -> usize {
-    random.of(&[1, 1, 2, 5, 20, 60, 300])
+pub(crate) fn batch_size(random: &mut Random) -> usize {
+    random.choose(&[1, 1, 2, 5, 20, 60, 300])
 }
 
 /// Returns true if one more record could make the batch too large for a segment.
-pub(crate) fn is_full(builder: &BatchBuilder, policy: &Rules) -> bool {
+pub(crate) fn is_full(builder: &BatchBuilder, policy: &LogPolicy) -> bool {
     builder.size_bytes() + VALUE_BYTES_MAX + 1000 > policy.segment_bytes.min(BATCH_BYTES_MAX)
 }
 
 /// Returns a value that starts with `mark`. Most values are short and some are long. The padding compresses well.
-fn filled(random: &mut Dice, mark: &str, is_heavy: bool) -> Vec<u8> {
+fn random_value(random: &mut Random, mark: &str, is_heavy: bool) -> Vec<u8> {
     let mut value = mark.as_bytes().to_vec();
     let is_long = random.percent(1);
     let below = if is_long { VALUE_BYTES_MAX } else { [250, HEAVY_BYTES_MAX][usize::from(is_heavy)] };

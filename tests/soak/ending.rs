@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use milena_tests::{Dice, TestBroker};
+use milena_tests::{Random, TestBroker};
 
 use crate::events::{Event, Events};
 use crate::files;
@@ -12,7 +12,7 @@ use crate::files;
 /// Maximum time to wait for a file that indicates ongoing background work.
 const WATCH_MAX: Duration = Duration::from_secs(4);
 /// Maximum delay before the broker is killed during startup or shutdown.
-const CUT_MS_MAX: usize = 300;
+const KILL_DELAY_MS_MAX: usize = 300;
 
 /// The method that ends the broker process.
 #[derive(Debug, Clone, Copy)]
@@ -20,36 +20,36 @@ pub(crate) enum Ending {
     Stop,
     Kill,
     /// Kill the process when a file with this suffix appears.
-    KillAtSight(&'static str),
+    KillOnFile(&'static str),
     /// Send SIGTERM, and kill the process after this delay.
     KillWhileStopping(Duration),
 }
 
 impl Ending {
-    pub(crate) fn random(random: &mut Dice) -> Self {
+    pub(crate) fn random(random: &mut Random) -> Self {
         match random.below(100) {
             0..25 => Self::Stop,
             25..45 => Self::Kill,
-            45..65 => Self::KillAtSight(".cleaned"),
-            65..75 => Self::KillAtSight(".swap"),
-            75..80 => Self::KillAtSight(".deleted"),
-            80..85 => Self::KillAtSight(".tmp"),
-            85..90 => Self::KillAtSight("-delete"),
-            _ => Self::KillWhileStopping(cut(random)),
+            45..65 => Self::KillOnFile(".cleaned"),
+            65..75 => Self::KillOnFile(".swap"),
+            75..80 => Self::KillOnFile(".deleted"),
+            80..85 => Self::KillOnFile(".tmp"),
+            85..90 => Self::KillOnFile("-delete"),
+            _ => Self::KillWhileStopping(random_delay(random)),
         }
     }
 
-    pub(crate) fn is_orderly(self) -> bool {
+    pub(crate) fn is_clean(self) -> bool {
         matches!(self, Self::Stop)
     }
 
     /// Ends the process.
-    pub(crate) fn bring(self, broker: &mut TestBroker, events: &Events) {
+    pub(crate) fn execute(self, broker: &mut TestBroker, events: &Events) {
         match self {
             Self::Stop => broker.stop(),
             Self::Kill => broker.kill(),
-            Self::KillAtSight(suffix) => {
-                await_sight(&broker.data(), suffix);
+            Self::KillOnFile(suffix) => {
+                wait_for_file(&broker.data(), suffix);
                 broker.kill();
             }
             Self::KillWhileStopping(after) => {
@@ -59,25 +59,25 @@ impl Ending {
                 events.count(Event::KilledWhileStopping);
             }
         }
-        events.count(if self.is_orderly() { Event::OrderlyStop } else { Event::Kill });
+        events.count(if self.is_clean() { Event::CleanShutdown } else { Event::Kill });
     }
 }
 
 /// Starts the process and kills it at a random point during startup.
-pub(crate) fn cut_start(broker: &mut TestBroker, random: &mut Dice, events: &Events) {
+pub(crate) fn kill_during_start(broker: &mut TestBroker, random: &mut Random, events: &Events) {
     broker.launch().unwrap();
-    thread::sleep(cut(random));
+    thread::sleep(random_delay(random));
     broker.kill();
     events.count(Event::Kill);
     events.count(Event::KilledWhileStarting);
 }
 
 /// Returns a random delay. A sleep is needed here, because a random moment is not a condition that can be awaited.
-fn cut(random: &mut Dice) -> Duration {
-    Duration::from_millis(random.below(CUT_MS_MAX) as u64)
+fn random_delay(random: &mut Random) -> Duration {
+    Duration::from_millis(random.below(KILL_DELAY_MS_MAX) as u64)
 }
 
-fn await_sight(data: &Path, suffix: &str) {
+fn wait_for_file(data: &Path, suffix: &str) {
     let deadline = Instant::now() + WATCH_MAX;
     while Instant::now() < deadline && !files::any(data, |name| name.ends_with(suffix)) {
         thread::sleep(Duration::from_millis(1));

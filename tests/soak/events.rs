@@ -9,20 +9,20 @@ pub(crate) enum Event {
     /// The broker acknowledged a batch of our writers or a record of the external producers.
     Acknowledged,
     /// A compacted topic rejected a record without a key.
-    Refused,
+    Rejected,
     Start,
-    OrderlyStop,
+    CleanShutdown,
     Kill,
     KilledWhileStarting,
     KilledWhileStopping,
     /// A kill left the files of an unfinished compaction.
     KilledWhileCompacting,
     /// The process ended while files were pending deletion.
-    LeftDeleting,
+    LeftPendingDeletes,
     Rolled,
     Compacted,
     /// Segments deleted by retention.
-    Retired,
+    DeletedByRetention,
     RecordsDeleted,
     TopicRecreated,
     PartitionAdded,
@@ -31,7 +31,7 @@ pub(crate) enum Event {
     /// The test simulated a power loss with a partial batch or a missing index.
     Damaged,
     /// Recovery truncated a partial batch.
-    TornTail,
+    PartialWriteTruncated,
     /// The broker set aside the log of a topic whose deletion was interrupted.
     SetAside,
     MetadataSnapshot,
@@ -39,14 +39,14 @@ pub(crate) enum Event {
 }
 
 /// Events that must occur in every run, however short.
-const WANTED: [Event; 12] = [
+const REQUIRED: [Event; 12] = [
     Event::Acknowledged,
-    Event::Refused,
-    Event::OrderlyStop,
+    Event::Rejected,
+    Event::CleanShutdown,
     Event::Kill,
     Event::Rolled,
     Event::Compacted,
-    Event::Retired,
+    Event::DeletedByRetention,
     Event::RecordsDeleted,
     Event::TopicRecreated,
     Event::PartitionAdded,
@@ -55,14 +55,14 @@ const WANTED: [Event; 12] = [
 ];
 
 /// Additional events that must occur in a long run.
-const WANTED_OF_LONG: [Event; 8] = [
+const REQUIRED_IN_LONG_RUN: [Event; 8] = [
     Event::KilledWhileStarting,
     Event::KilledWhileStopping,
     Event::KilledWhileCompacting,
-    Event::LeftDeleting,
+    Event::LeftPendingDeletes,
     Event::Reconfigured,
     Event::Damaged,
-    Event::TornTail,
+    Event::PartialWriteTruncated,
     Event::FileDumped,
 ];
 
@@ -79,14 +79,14 @@ impl Events {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(event).or_default() += number;
     }
 
-    pub(crate) fn of(&self, event: Event) -> usize {
+    pub(crate) fn occurrences(&self, event: Event) -> usize {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&event).copied().unwrap_or(0)
     }
 
     /// Returns the required events that have not occurred yet.
     pub(crate) fn missing(&self, is_long: bool) -> Vec<Event> {
-        let more = WANTED_OF_LONG.into_iter().filter(|_| is_long);
-        WANTED.into_iter().chain(more).filter(|event| self.of(*event) == 0).collect()
+        let more = REQUIRED_IN_LONG_RUN.into_iter().filter(|_| is_long);
+        REQUIRED.into_iter().chain(more).filter(|event| self.occurrences(*event) == 0).collect()
     }
 
     pub(crate) fn print(&self) {

@@ -9,10 +9,10 @@ use std::thread::{self, JoinHandle};
 
 use milena_tests::{eventually, paths};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 use crate::events::{Event, Events};
-use crate::ledger::{Ledger, Sent, Ticket};
-use crate::topics::World;
+use crate::ledger::{BatchId, Ledger, SentRecord};
+use crate::topics::Model;
 
 /// Size of each producer's range of record ids.
 const IDS_PER_PRODUCER: u64 = 1_000_000_000_000;
@@ -21,18 +21,18 @@ const FIRST_WRITER: u32 = 1000;
 
 /// The producer process, and the thread that records its output in the ledgers.
 #[derive(Debug)]
-pub(crate) struct Outside {
+pub(crate) struct ExternalProducers {
     child: Child,
     reader: Option<JoinHandle<()>>,
 }
 
-impl Outside {
+impl ExternalProducers {
     /// Starts producing to `targets`. `incarnation` distinguishes successive processes.
     pub(crate) fn start(
         address: &str,
         (seed, incarnation): (u64, u32),
         targets: &[String],
-        (model, events): (Arc<World>, Arc<Events>),
+        (model, events): (Arc<Model>, Arc<Events>),
     ) -> Self {
         let mut command = Command::new(paths::cache().join("clients/franz"));
         command.args([address, &seed.wrapping_add(incarnation.into()).to_string(), "soak"]).args(targets);
@@ -61,30 +61,31 @@ impl Outside {
         self.assert_alive();
         self.signal("TERM");
         self.signal("CONT");
-        let status =
-            eventually("the exit of the external producers", PATIENCE, || self.child.try_wait().ok().flatten());
+        let status = eventually("the exit of the external producers", TIMEOUT, || {
+            self.child.try_wait().ok().flatten()
+        });
         assert!(status.success(), "{status}");
         self.reader.take().into_iter().for_each(|reader| reader.join().unwrap());
     }
 }
 
-impl Drop for Outside {
+impl Drop for ExternalProducers {
     fn drop(&mut self) {
         self.child.kill().ok();
         self.child.wait().ok();
     }
 }
 
-fn read(output: ChildStdout, incarnation: u32, model: &World, events: &Events) {
-    let mut waiting: HashMap<u64, (Arc<Ledger>, Ticket)> = HashMap::new();
+fn read(output: ChildStdout, incarnation: u32, model: &Model, events: &Events) {
+    let mut waiting: HashMap<u64, (Arc<Ledger>, BatchId)> = HashMap::new();
     for line in BufReader::new(output).lines().map_while(Result::ok) {
         let fields: Vec<_> = line.split(' ').collect();
         let number = |index: usize| fields[index].parse::<u64>().unwrap_or_else(|_| panic!("{line}"));
         let id = number(1);
         match fields[0] {
             "S" => {
-                let ledger = model.of(fields[2], number(3) as usize);
-                let sent = Sent {
+                let ledger = model.ledger(fields[2], number(3) as usize);
+                let sent = SentRecord {
                     content: number(7),
                     timestamp: number(4) as i64,
                     key: (fields[5] != "-").then(|| number(5)),

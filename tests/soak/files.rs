@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use milena_tests::{Dice, dump};
+use milena_tests::{Random, dump};
 
 use crate::topics;
 
@@ -44,7 +44,7 @@ impl Segments {
 
 /// Simulates a power loss after a kill: appends a partial batch to a log, or removes an index of its active segment. Returns
 /// false if nothing was damaged. A clean shutdown that completed before the kill has synced everything, so nothing can be lost.
-pub(crate) fn damage(data: &Path, random: &mut Dice) -> bool {
+pub(crate) fn damage(data: &Path, random: &mut Random) -> bool {
     if data.join(".kafka_cleanshutdown").exists() {
         return false;
     }
@@ -54,15 +54,15 @@ pub(crate) fn damage(data: &Path, random: &mut Dice) -> bool {
     let active = dump::active_segment(&dirs[random.below(dirs.len())]);
     if random.percent(50) {
         let bytes = fs::read(&active).unwrap();
-        let partial = &bytes[..bytes.len().min(TORN_BYTES)];
+        let partial = &bytes[..bytes.len().min(PARTIAL_BATCH_BYTES)];
         fs::OpenOptions::new().append(true).open(&active).unwrap().write_all(partial).unwrap();
         return !partial.is_empty();
     }
-    fs::remove_file(active.with_extension(random.of(&["index", "timeindex"]))).is_ok()
+    fs::remove_file(active.with_extension(random.choose(&["index", "timeindex"]))).is_ok()
 }
 
 /// Size of a partial batch. It is smaller than a batch header.
-const TORN_BYTES: usize = 40;
+const PARTIAL_BATCH_BYTES: usize = 40;
 
 /// Reads all files with Apache Kafka's DumpLogSegments and returns their number. After a kill, an unfinished compaction and a
 /// partial batch at the end of a log are tolerated.

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A record as it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sent {
+pub(crate) struct SentRecord {
     /// See [`crate::content::fingerprint`].
     pub(crate) content: u64,
     pub(crate) timestamp: i64,
@@ -22,7 +22,7 @@ pub(crate) struct Sent {
 
 /// A record as it was read from the log.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Found {
+pub(crate) struct LogRecord {
     pub(crate) offset: i64,
     pub(crate) content: u64,
     pub(crate) timestamp: i64,
@@ -30,20 +30,20 @@ pub(crate) struct Found {
 }
 
 /// A cache of decoded batches, by base offset and checksum.
-pub(crate) type Decoded = HashMap<(i64, u32), Vec<Found>>;
+pub(crate) type DecodeCache = HashMap<(i64, u32), Vec<LogRecord>>;
 
 /// The records read from a partition, from its start offset to the end offset at the beginning of the read.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct LogContents {
     pub(crate) start: i64,
     pub(crate) end: i64,
-    pub(crate) records: Vec<Found>,
+    pub(crate) records: Vec<LogRecord>,
     pub(crate) now_ms: i64,
 }
 
 /// The topic settings that affect the log, especially those that allow records to be removed.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Rules {
+pub(crate) struct LogPolicy {
     pub(crate) compacts: bool,
     pub(crate) bounds_bytes: bool,
     pub(crate) age_ms_max: Option<i64>,
@@ -54,46 +54,46 @@ pub(crate) struct Rules {
 }
 
 /// Identifies a sent batch.
-pub(crate) type Ticket = u64;
+pub(crate) type BatchId = u64;
 
 /// Tracks the expected content of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    rules: Rules,
+    policy: LogPolicy,
     state: Mutex<State>,
     /// The batches that the last read decoded.
-    pub(crate) decoded: Mutex<Decoded>,
+    pub(crate) decoded: Mutex<DecodeCache>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// Records that were acknowledged or found in the log, and not legitimately removed since.
-    stored: BTreeMap<i64, Sent>,
-    doubtful: BTreeMap<Ticket, Doubt>,
+    stored: BTreeMap<i64, SentRecord>,
+    doubtful: BTreeMap<BatchId, InDoubtBatch>,
     /// Maps each record in doubt to its batch and its index in that batch.
-    places: HashMap<(u64, i64), (Ticket, usize)>,
+    positions: HashMap<(u64, i64), (BatchId, usize)>,
     /// The base offsets of batches that were found in the log before they were acknowledged.
-    found: HashMap<Ticket, i64>,
-    sent: Ticket,
+    found: HashMap<BatchId, i64>,
+    sent: BatchId,
     /// The highest offset up to which deletion was requested. `deleted_to` is the highest confirmed one.
     deletable_to: i64,
     deleted_to: i64,
 }
 
 #[derive(Debug)]
-struct Doubt {
-    batch: Vec<Sent>,
+struct InDoubtBatch {
+    batch: Vec<SentRecord>,
     /// True if the producer will retry the batch.
     is_retried: bool,
 }
 
 impl Ledger {
-    pub(crate) fn new(policy: Rules) -> Self {
-        Self { rules: policy, ..Self::default() }
+    pub(crate) fn new(policy: LogPolicy) -> Self {
+        Self { policy, ..Self::default() }
     }
 
-    pub(crate) fn rules(&self) -> Rules {
-        self.rules
+    pub(crate) fn policy(&self) -> LogPolicy {
+        self.policy
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -101,25 +101,27 @@ impl Ledger {
     }
 
     /// Registers a batch. Must be called before the batch is sent.
-    pub(crate) fn send(&self, mut batch: Vec<Sent>, is_retried: bool) -> Ticket {
+    pub(crate) fn send(&self, mut batch: Vec<SentRecord>, is_retried: bool) -> BatchId {
         let mut state = self.lock();
         state.sent += 1;
         let batch_id = state.sent;
         for (index, sent) in batch.iter_mut().enumerate() {
-            if self.rules.stamps {
+            if self.policy.stamps {
                 sent.timestamp = 0;
             }
-            state.places.insert((sent.content, sent.timestamp), (batch_id, index));
+            state.positions.insert((sent.content, sent.timestamp), (batch_id, index));
         }
-        state.doubtful.insert(batch_id, Doubt { batch, is_retried });
+        state.doubtful.insert(batch_id, InDoubtBatch { batch, is_retried });
         batch_id
     }
 
     /// Records that the broker acknowledged the batch with this base offset.
-    pub(crate) fn acknowledge(&self, batch_id: Ticket, base: i64) {
+    pub(crate) fn acknowledge(&self, batch_id: BatchId, base: i64) {
         let mut state = self.lock();
         match state.found.remove(&batch_id) {
-            Some(found) => assert_eq!(found, base, "the acknowledged offset differs from the offset in the log"),
+            Some(found) => {
+                assert_eq!(found, base, "the acknowledged offset differs from the offset in the log")
+            }
             None => state.settle(batch_id, base),
         }
     }
@@ -149,13 +151,13 @@ impl Ledger {
 
     /// Compares the log with the ledger. No writer may be active. Returns an error for a record without a known sender, because
     /// the sender's report may still arrive. Panics on any other mismatch.
-    pub(crate) fn compare(&self, contents: &Reading) -> Result<(), String> {
+    pub(crate) fn compare(&self, contents: &LogContents) -> Result<(), String> {
         let mut state = self.lock();
-        state.identify(contents, self.rules.stamps)?;
+        state.identify(contents, self.policy.stamps)?;
         let lost = state.stored.range(contents.end..).next();
         assert_eq!(lost, None, "lost: the log ends at {}", contents.end);
         state.assert_ascending(contents);
-        state.forget_gone(contents, &self.rules);
+        state.remove_missing(contents, &self.policy);
         assert!(state.deleted_to <= contents.start, "deleted records below {} are back", state.deleted_to);
         Ok(())
     }
@@ -172,19 +174,19 @@ impl Ledger {
 }
 
 impl State {
-    fn drop_doubt(&mut self, batch_id: Ticket) -> Option<Doubt> {
+    fn drop_doubt(&mut self, batch_id: BatchId) -> Option<InDoubtBatch> {
         let doubt = self.doubtful.remove(&batch_id)?;
         for sent in &doubt.batch {
             let key = (sent.content, sent.timestamp);
-            if self.places.get(&key).is_some_and(|(owner, _)| *owner == batch_id) {
-                self.places.remove(&key);
+            if self.positions.get(&key).is_some_and(|(owner, _)| *owner == batch_id) {
+                self.positions.remove(&key);
             }
         }
         Some(doubt)
     }
 
     /// Records that the batch is stored at offset `base`.
-    fn settle(&mut self, batch_id: Ticket, base: i64) {
+    fn settle(&mut self, batch_id: BatchId, base: i64) {
         let Some(doubt) = self.drop_doubt(batch_id) else { return };
         for (offset, sent) in (base..).zip(doubt.batch) {
             let before = self.stored.insert(offset, sent);
@@ -192,12 +194,12 @@ impl State {
         }
     }
 
-    fn identify(&mut self, contents: &Reading, stamps: bool) -> Result<(), String> {
+    fn identify(&mut self, contents: &LogContents, stamps: bool) -> Result<(), String> {
         for found in &contents.records {
             let timestamp = if stamps { 0 } else { found.timestamp };
             let (offset, actual) = (found.offset, (found.content, timestamp));
             if !self.stored.contains_key(&offset) {
-                let Some((batch_id, index)) = self.places.get(&actual).copied() else {
+                let Some((batch_id, index)) = self.positions.get(&actual).copied() else {
                     return Err(format!("no writer sent {found:?}"));
                 };
                 let base = offset - index as i64;
@@ -214,7 +216,7 @@ impl State {
     }
 
     /// Asserts that each writer's records are in the order in which it sent them.
-    fn assert_ascending(&self, contents: &Reading) {
+    fn assert_ascending(&self, contents: &LogContents) {
         let mut last: HashMap<u32, u64> = HashMap::new();
         for found in &contents.records {
             let sent = &self.stored[&found.offset];
@@ -224,7 +226,7 @@ impl State {
     }
 
     /// Removes the records that are missing from the log, and asserts that their removal was legitimate.
-    fn forget_gone(&mut self, contents: &Reading, policy: &Rules) {
+    fn remove_missing(&mut self, contents: &LogContents, policy: &LogPolicy) {
         let mut present = contents.records.iter().map(|found| found.offset).peekable();
         let mut missing = Vec::new();
         for offset in self.stored.range(..contents.end).map(|(offset, _)| *offset) {
@@ -239,14 +241,17 @@ impl State {
             let sent = &self.stored[offset];
             let is_legitimate = *offset < self.deletable_to
                 || (policy.compacts && self.is_superseded(*offset, sent, &last))
-                || (*offset < contents.start && policy.retires(sent, contents.now_ms));
+                || (*offset < contents.start && policy.may_have_expired(sent, contents.now_ms));
             assert!(is_legitimate, "lost: {sent:?} at {offset}; the log starts at {}", contents.start);
         }
         if policy.compacts {
             for found in &contents.records {
                 let newest = found.key.and_then(|key| last.get(&key)).copied().unwrap_or(found.offset);
                 let is_back = newest > found.offset && missing.binary_search(&newest).is_ok();
-                assert!(!is_back, "{found:?} is present, but the newer record with its key at {newest} is missing");
+                assert!(
+                    !is_back,
+                    "{found:?} is present, but the newer record with its key at {newest} is missing"
+                );
             }
         }
         self.stored.retain(|offset, _| missing.binary_search(offset).is_err());
@@ -254,7 +259,7 @@ impl State {
 
     /// Returns true if compaction may remove the record: it is a tombstone, or a later record with its key exists or may have
     /// existed.
-    fn is_superseded(&self, offset: i64, sent: &Sent, last: &HashMap<u64, i64>) -> bool {
+    fn is_superseded(&self, offset: i64, sent: &SentRecord, last: &HashMap<u64, i64>) -> bool {
         let Some(key) = sent.key else { return false };
         let mut doubtful = self.doubtful.values().flat_map(|doubt| &doubt.batch);
         sent.is_tombstone
@@ -263,9 +268,9 @@ impl State {
     }
 }
 
-impl Rules {
+impl LogPolicy {
     /// Returns true if retention may have deleted the record by now.
-    fn retires(&self, sent: &Sent, now_ms: i64) -> bool {
+    fn may_have_expired(&self, sent: &SentRecord, now_ms: i64) -> bool {
         self.bounds_bytes || self.age_ms_max.is_some_and(|max| sent.timestamp < now_ms - max)
     }
 }

@@ -14,7 +14,7 @@
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use stages::Life;
+use stages::SoakRun;
 
 mod administrator;
 mod client;
@@ -29,7 +29,7 @@ mod topics;
 mod writer;
 
 /// Time limit for any single step, generous enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum extra time for a run in which a required event has not occurred yet.
 const EXTENSION: Duration = Duration::from_secs(300);
 /// A run of at least this length must also produce the rare events.
@@ -42,11 +42,13 @@ fn acknowledged_records_outlive_everything() {
     let (seed, seconds) = (setting("SEED", SEED), setting("SECONDS", SECONDS));
     eprintln!("seed {seed}, {seconds} seconds");
     let (started, duration) = (Instant::now(), Duration::from_secs(seconds));
-    let mut soak = Life::begin(seed, duration >= LONG);
-    while started.elapsed() < duration || (soak.is_poor() && started.elapsed() < duration + EXTENSION) {
+    let mut soak = SoakRun::begin(seed, duration >= LONG);
+    while started.elapsed() < duration
+        || (soak.has_missing_events() && started.elapsed() < duration + EXTENSION)
+    {
         soak.stage();
     }
-    soak.end().hand_over();
+    soak.end().verify_with_kafka();
     eprintln!("seed {seed} ended after {:?}", started.elapsed());
 }
 

@@ -5,11 +5,11 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_protocol::Uuid;
-use milena_tests::{Dice, eventually};
+use milena_tests::{Random, eventually};
 
-use crate::PATIENCE;
-use crate::client::{Client, Place};
-use crate::ledger::{Ledger, Rules};
+use crate::TIMEOUT;
+use crate::client::{Client, PartitionRef};
+use crate::ledger::{Ledger, LogPolicy};
 
 /// A topic definition. Segments are small, so that logs roll often and for every possible reason.
 #[derive(Debug)]
@@ -18,16 +18,21 @@ pub(crate) struct Kind {
     partitions: i32,
     configs: &'static [(&'static str, &'static str)],
     /// True if the test deletes and recreates the topic.
-    pub(crate) is_mortal: bool,
+    pub(crate) is_recreated: bool,
 }
 
 /// The topics of the external producers. They are never recreated and never get more partitions.
-const OUTSIDE: [&str; 3] = ["plain", "compacted", "sized"];
+const EXTERNAL_TOPICS: [&str; 3] = ["plain", "compacted", "sized"];
 const GROUPS: [&str; 2] = ["readers", "watchers"];
 const PARTITIONS_MAX: usize = 6;
 
 const KINDS: &[Kind] = &[
-    Kind { name: "plain", partitions: 3, configs: &[("internal.segment.bytes", "200000")], is_mortal: false },
+    Kind {
+        name: "plain",
+        partitions: 3,
+        configs: &[("internal.segment.bytes", "200000")],
+        is_recreated: false,
+    },
     Kind {
         name: "compacted",
         partitions: 2,
@@ -38,7 +43,7 @@ const KINDS: &[Kind] = &[
             ("min.cleanable.dirty.ratio", "0.2"),
             ("delete.retention.ms", "3000"),
         ],
-        is_mortal: false,
+        is_recreated: false,
     },
     Kind {
         name: "sized",
@@ -48,13 +53,13 @@ const KINDS: &[Kind] = &[
             ("internal.segment.bytes", "100000"),
             ("file.delete.delay.ms", "500"),
         ],
-        is_mortal: false,
+        is_recreated: false,
     },
     Kind {
         name: "aged",
         partitions: 2,
         configs: &[("retention.ms", "60000"), ("segment.ms", "15000"), ("file.delete.delay.ms", "0")],
-        is_mortal: false,
+        is_recreated: false,
     },
     Kind {
         name: "both",
@@ -65,7 +70,7 @@ const KINDS: &[Kind] = &[
             ("internal.segment.bytes", "60000"),
             ("min.cleanable.dirty.ratio", "0.1"),
         ],
-        is_mortal: false,
+        is_recreated: false,
     },
     Kind {
         name: "flushed",
@@ -75,7 +80,7 @@ const KINDS: &[Kind] = &[
             ("index.interval.bytes", "300"),
             ("internal.segment.bytes", "150000"),
         ],
-        is_mortal: false,
+        is_recreated: false,
     },
     Kind {
         name: "stamped",
@@ -86,9 +91,14 @@ const KINDS: &[Kind] = &[
             ("index.interval.bytes", "500"),
             ("segment.index.bytes", "240"),
         ],
-        is_mortal: false,
+        is_recreated: false,
     },
-    Kind { name: "mortal", partitions: 1, configs: &[("internal.segment.bytes", "60000")], is_mortal: true },
+    Kind {
+        name: "mortal",
+        partitions: 1,
+        configs: &[("internal.segment.bytes", "60000")],
+        is_recreated: true,
+    },
     Kind {
         name: "mortal.compacted",
         partitions: 2,
@@ -98,7 +108,7 @@ const KINDS: &[Kind] = &[
             ("min.cleanable.dirty.ratio", "0.1"),
             ("compression.type", "lz4"),
         ],
-        is_mortal: true,
+        is_recreated: true,
     },
 ];
 
@@ -121,9 +131,9 @@ impl Kind {
         self.configs.iter().find(|(key, _)| *key == name).map(|(_, value)| *value)
     }
 
-    pub(crate) fn rules(&self) -> Rules {
+    pub(crate) fn policy(&self) -> LogPolicy {
         let number = |name| self.config(name).and_then(|value| value.parse::<i64>().ok());
-        Rules {
+        LogPolicy {
             compacts: self.config("cleanup.policy").is_some_and(|policy| policy.contains("compact")),
             bounds_bytes: self.config("retention.bytes").is_some(),
             age_ms_max: number("retention.ms"),
@@ -137,15 +147,15 @@ impl Kind {
         self.config("cleanup.policy") == Some("compact")
     }
 
-    fn is_outside(&self) -> bool {
-        OUTSIDE.contains(&self.name)
+    fn is_external(&self) -> bool {
+        EXTERNAL_TOPICS.contains(&self.name)
     }
 }
 
 /// Returns true if the topic's logs can have gaps in their offsets.
 pub(crate) fn has_holes(topic: &str) -> bool {
     let kind = KINDS.iter().find(|kind| kind.name == topic);
-    kind.map_or(topic.starts_with("__consumer"), |kind| kind.rules().compacts)
+    kind.map_or(topic.starts_with("__consumer"), |kind| kind.policy().compacts)
 }
 
 /// The current incarnation of a topic.
@@ -161,28 +171,28 @@ type Commits = BTreeMap<(&'static str, &'static str, i32), (i64, i64)>;
 
 /// The expected state of the cluster: its topics and the committed offsets of its groups.
 #[derive(Debug, Default)]
-pub(crate) struct World {
+pub(crate) struct Model {
     topics: Mutex<Vec<Topic>>,
     commits: Mutex<Commits>,
 }
 
-impl World {
+impl Model {
     fn topics(&self) -> MutexGuard<'_, Vec<Topic>> {
         self.topics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Updates the model from the broker after a start, because a change without a response may or may not have been applied.
     /// Creates missing topics.
-    pub(crate) fn take_over(&self, client: &mut Client) {
+    pub(crate) fn sync_with_broker(&self, client: &mut Client) {
         let mut topics = self.topics();
         for kind in KINDS {
             let position = topics.iter().position(|topic| topic.kind.name == kind.name);
             let known = position.map(|position| &topics[position]);
             let found = client.describe(kind.name).unwrap();
             let is_same = known.is_some_and(|known| found.is_some_and(|(id, _)| id == known.id));
-            assert!(is_same || known.is_none() || kind.is_mortal, "{} is gone", kind.name);
+            assert!(is_same || known.is_none() || kind.is_recreated, "{} is gone", kind.name);
             if !is_same {
-                let topic = begin(kind, client);
+                let topic = ensure_topic(kind, client);
                 match position {
                     Some(position) => topics[position] = topic,
                     None => topics.push(topic),
@@ -191,56 +201,64 @@ impl World {
             let topic = topics.iter_mut().find(|topic| topic.kind.name == kind.name).unwrap();
             let (_, count) = client.describe(kind.name).unwrap().unwrap();
             assert!(count >= topic.ledgers.len(), "{} has lost partitions", kind.name);
-            topic.grow(count);
+            topic.extend_to(count);
         }
     }
 
     /// Returns a random partition of a topic that matches `filter`.
-    pub(crate) fn any(&self, random: &mut Dice, filter: impl Fn(&Kind) -> bool) -> (Place, Arc<Ledger>) {
+    pub(crate) fn any(
+        &self,
+        random: &mut Random,
+        filter: impl Fn(&Kind) -> bool,
+    ) -> (PartitionRef, Arc<Ledger>) {
         let topics = self.topics();
         let fitting: Vec<_> = topics.iter().filter(|topic| filter(topic.kind)).collect();
         let topic = fitting[random.below(fitting.len())];
         let index = random.below(topic.ledgers.len());
-        (topic.place(index), topic.ledgers[index].clone())
+        (topic.partition_ref(index), topic.ledgers[index].clone())
     }
 
     /// Returns all partitions.
-    pub(crate) fn all(&self) -> Vec<(Place, Arc<Ledger>)> {
+    pub(crate) fn all(&self) -> Vec<(PartitionRef, Arc<Ledger>)> {
         let topics = self.topics();
         let partitions = topics.iter().flat_map(|topic| {
-            topic.ledgers.iter().enumerate().map(|(index, ledger)| (topic.place(index), ledger.clone()))
+            topic
+                .ledgers
+                .iter()
+                .enumerate()
+                .map(|(index, ledger)| (topic.partition_ref(index), ledger.clone()))
         });
         partitions.collect()
     }
 
-    pub(crate) fn of(&self, topic: &str, index: usize) -> Arc<Ledger> {
+    pub(crate) fn ledger(&self, topic: &str, index: usize) -> Arc<Ledger> {
         let topics = self.topics();
         topics.iter().find(|known| known.kind.name == topic).unwrap().ledgers[index].clone()
     }
 
     /// Returns the topic arguments for the external producers.
-    pub(crate) fn outside_targets(&self) -> Vec<String> {
+    pub(crate) fn external_targets(&self) -> Vec<String> {
         let topics = self.topics();
-        let targets = topics.iter().filter(|topic| topic.kind.is_outside()).map(|topic| {
-            let keyed = if topic.kind.rules().compacts { ":keyed" } else { "" };
+        let targets = topics.iter().filter(|topic| topic.kind.is_external()).map(|topic| {
+            let keyed = if topic.kind.policy().compacts { ":keyed" } else { "" };
             format!("{}:{}{keyed}", topic.kind.name, topic.kind.partitions)
         });
         targets.collect()
     }
 
     /// Returns true if a client may delete records of the topic.
-    pub(crate) fn deletes(&self, partition: Place) -> bool {
+    pub(crate) fn allows_delete_records(&self, partition: PartitionRef) -> bool {
         self.topics().iter().any(|topic| topic.id == partition.id && !topic.kind.is_compacted_only())
     }
 
     /// Returns true if the partition's topic still exists.
-    pub(crate) fn lives(&self, partition: Place) -> bool {
+    pub(crate) fn exists(&self, partition: PartitionRef) -> bool {
         self.topics().iter().any(|topic| topic.id == partition.id)
     }
 
     /// Deletes a topic and creates it again.
-    pub(crate) fn recreate(&self, random: &mut Dice, client: &mut Client) -> io::Result<bool> {
-        let (partition, _) = self.any(random, |kind| kind.is_mortal);
+    pub(crate) fn recreate(&self, random: &mut Random, client: &mut Client) -> io::Result<bool> {
+        let (partition, _) = self.any(random, |kind| kind.is_recreated);
         client.delete_topic(partition.topic)?;
         let kind = KINDS.iter().find(|kind| kind.name == partition.topic).unwrap();
         let Some(id) = client.create_topic(kind.name, kind.partitions, kind.configs)? else {
@@ -253,28 +271,31 @@ impl World {
     }
 
     /// Adds a partition to a topic. Returns false if the topic already has the maximum number.
-    pub(crate) fn grow(&self, random: &mut Dice, client: &mut Client) -> io::Result<bool> {
-        let (partition, _) = self.any(random, |kind| !kind.is_outside());
+    pub(crate) fn add_partition(&self, random: &mut Random, client: &mut Client) -> io::Result<bool> {
+        let (partition, _) = self.any(random, |kind| !kind.is_external());
         let count = self.all().iter().filter(|(known, _)| known.id == partition.id).count() + 1;
         if count > PARTITIONS_MAX {
             return Ok(false);
         }
-        client.grow(partition.topic, count as i32)?;
-        self.topics().iter_mut().filter(|topic| topic.id == partition.id).for_each(|topic| topic.grow(count));
+        client.add_partitions(partition.topic, count as i32)?;
+        self.topics()
+            .iter_mut()
+            .filter(|topic| topic.id == partition.id)
+            .for_each(|topic| topic.extend_to(count));
         Ok(true)
     }
 
     /// Changes a topic's configuration.
-    pub(crate) fn reconfigure(random: &mut Dice, client: &mut Client) -> io::Result<bool> {
-        let (topic, name, values) = random.of(CHANGES);
-        client.configure(topic, (name, random.of(values)))?;
+    pub(crate) fn reconfigure(random: &mut Random, client: &mut Client) -> io::Result<bool> {
+        let (topic, name, values) = random.choose(CHANGES);
+        client.configure(topic, (name, random.choose(values)))?;
         Ok(true)
     }
 
     /// Commits an offset that is greater than the previous one. Returns false if the coordinator was not available.
-    pub(crate) fn commit(&self, random: &mut Dice, client: &mut Client) -> io::Result<bool> {
-        let (partition, _) = self.any(random, |kind| !kind.is_mortal);
-        let key = (random.of(&GROUPS), partition.topic, partition.index);
+    pub(crate) fn commit(&self, random: &mut Random, client: &mut Client) -> io::Result<bool> {
+        let (partition, _) = self.any(random, |kind| !kind.is_recreated);
+        let key = (random.choose(&GROUPS), partition.topic, partition.index);
         let next = self.commits().get(&key).map_or(1, |(_, requested)| requested + 1);
         self.commits().entry(key).or_insert((-1, next)).1 = next;
         let is_done = client.commit(key.0, partition, next)?;
@@ -316,11 +337,11 @@ impl World {
 /// Retries `compare` until the sender of every record is known. On failure, stores the last error in `unknown`.
 fn eventually_known(unknown: &mut String, mut compare: impl FnMut() -> Result<(), String>) -> bool {
     let mut attempts = 0;
-    eventually("the reports of the senders", PATIENCE, || {
+    eventually("the reports of the senders", TIMEOUT, || {
         attempts += 1;
         match compare() {
             Ok(()) => Some(true),
-            Err(_) if attempts < NEWS_LOOKS_MAX => None,
+            Err(_) if attempts < COMPARE_ATTEMPTS_MAX => None,
             Err(error) => {
                 *unknown = error;
                 Some(false)
@@ -330,28 +351,28 @@ fn eventually_known(unknown: &mut String, mut compare: impl FnMut() -> Result<()
 }
 
 /// Maximum number of attempts to find the sender of a record, one every 20 ms.
-const NEWS_LOOKS_MAX: u32 = 1000;
+const COMPARE_ATTEMPTS_MAX: u32 = 1000;
 
 impl Topic {
     fn new(kind: &'static Kind, id: Uuid, count: usize) -> Self {
         let mut topic = Self { kind, id, ledgers: Vec::new() };
-        topic.grow(count);
+        topic.extend_to(count);
         topic
     }
 
-    fn place(&self, index: usize) -> Place {
-        Place { topic: self.kind.name, id: self.id, index: index as i32 }
+    fn partition_ref(&self, index: usize) -> PartitionRef {
+        PartitionRef { topic: self.kind.name, id: self.id, index: index as i32 }
     }
 
-    fn grow(&mut self, count: usize) {
+    fn extend_to(&mut self, count: usize) {
         while self.ledgers.len() < count {
-            self.ledgers.push(Arc::new(Ledger::new(self.kind.rules())));
+            self.ledgers.push(Arc::new(Ledger::new(self.kind.policy())));
         }
     }
 }
 
 /// Creates the topic, or uses the existing one if an earlier request created it without a response.
-fn begin(kind: &'static Kind, client: &mut Client) -> Topic {
+fn ensure_topic(kind: &'static Kind, client: &mut Client) -> Topic {
     let created = client.create_topic(kind.name, kind.partitions, kind.configs).unwrap();
     let id = created.or_else(|| client.describe(kind.name).unwrap().map(|(id, _)| id));
     Topic::new(kind, id.unwrap(), kind.partitions as usize)

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use milena_protocol::messages::produce::PartitionProduceResponse;
 use milena_protocol::records::{BatchBuilder, Compression};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId};
-use milena_tests::Dice;
+use milena_tests::Random;
 
-use crate::client::{Client, Place, now_ms};
+use crate::client::{Client, PartitionRef, now_ms};
 use crate::content::{self, Content};
 use crate::events::{Event, Events};
-use crate::ledger::{Ledger, Ticket};
-use crate::topics::World;
+use crate::ledger::{BatchId, Ledger};
+use crate::topics::Model;
 
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
@@ -24,9 +24,9 @@ const CODECS: [Compression; 5] =
 /// A batch that may or may not have been appended.
 #[derive(Debug)]
 struct Pending {
-    place: Place,
+    partition: PartitionRef,
     ledger: Arc<Ledger>,
-    ticket: Ticket,
+    batch_id: BatchId,
     batch: Bytes,
 }
 
@@ -36,20 +36,20 @@ pub(crate) struct Writer {
     id: u32,
     number: u64,
     producer: Option<ProducerId>,
-    sequences: HashMap<Place, i32>,
+    sequences: HashMap<PartitionRef, i32>,
     pending: Option<Pending>,
 }
 
 /// The state that all writers share.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Scene<'a> {
+pub(crate) struct Fixture<'a> {
     pub(crate) address: &'a str,
-    pub(crate) world: &'a World,
+    pub(crate) model: &'a Model,
     pub(crate) events: &'a Events,
     pub(crate) is_over: &'a AtomicBool,
 }
 
-impl Scene<'_> {
+impl Fixture<'_> {
     pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }
@@ -61,7 +61,7 @@ impl Writer {
     }
 
     /// Writes until the stage is over or the connection to the broker fails.
-    pub(crate) fn run(&mut self, fixture: Scene<'_>, mut random: Dice) -> io::Result<()> {
+    pub(crate) fn run(&mut self, fixture: Fixture<'_>, mut random: Random) -> io::Result<()> {
         let mut client = Client::connect(fixture.address)?;
         while !fixture.is_over() {
             if self.pending.is_some() {
@@ -69,13 +69,18 @@ impl Writer {
             } else if random.percent(70) {
                 self.write_idempotent(fixture, &mut random, &mut client)?;
             } else {
-                self.write_plainly(fixture, &mut random, &mut client)?;
+                self.write_non_idempotent(fixture, &mut random, &mut client)?;
             }
         }
         Ok(())
     }
 
-    fn write_idempotent(&mut self, fixture: Scene<'_>, random: &mut Dice, client: &mut Client) -> io::Result<()> {
+    fn write_idempotent(
+        &mut self,
+        fixture: Fixture<'_>,
+        random: &mut Random,
+        client: &mut Client,
+    ) -> io::Result<()> {
         if random.percent(1) {
             self.producer = None;
             self.sequences.clear();
@@ -84,16 +89,16 @@ impl Writer {
             Some(producer) => producer,
             None => *self.producer.insert(client.producer_id()?),
         };
-        let (partition, ledger) = fixture.world.any(random, |_| true);
+        let (partition, ledger) = fixture.model.any(random, |_| true);
         let sequence = self.sequences.entry(partition).or_default();
         let builder = BatchBuilder::default().producer(producer, ProducerEpoch(0), *sequence);
         let (batch_id, batch, count) = self.fill(builder, random, (&ledger, true));
         self.sequences.entry(partition).and_modify(|sequence| *sequence += count);
-        self.pending = Some(Pending { place: partition, ledger, ticket: batch_id, batch: batch.clone() });
+        self.pending = Some(Pending { partition, ledger, batch_id, batch: batch.clone() });
         let base = self.send_pending(fixture, client)?;
         if base.is_some() && random.percent(5) {
             let again = client.produce(partition, -1, batch)?;
-            if let Verdict::Appended(offset) = judge(partition, &again, fixture.world) {
+            if let ProduceOutcome::Appended(offset) = classify(partition, &again, fixture.model) {
                 assert_eq!(Some(offset), base, "a retry is stored once");
             }
         }
@@ -102,44 +107,49 @@ impl Writer {
 
     /// Sends the pending batch and returns its offset if it is acknowledged. The batch stays pending until it is acknowledged or
     /// its topic is deleted.
-    fn send_pending(&mut self, fixture: Scene<'_>, client: &mut Client) -> io::Result<Option<i64>> {
+    fn send_pending(&mut self, fixture: Fixture<'_>, client: &mut Client) -> io::Result<Option<i64>> {
         let Some(pending) = &self.pending else { return Ok(None) };
-        let response = client.produce(pending.place, -1, pending.batch.clone())?;
-        match judge(pending.place, &response, fixture.world) {
-            Verdict::Appended(base) => {
-                pending.ledger.acknowledge(pending.ticket, base);
+        let response = client.produce(pending.partition, -1, pending.batch.clone())?;
+        match classify(pending.partition, &response, fixture.model) {
+            ProduceOutcome::Appended(base) => {
+                pending.ledger.acknowledge(pending.batch_id, base);
                 fixture.events.count(Event::Acknowledged);
                 self.pending = None;
                 return Ok(Some(base));
             }
-            Verdict::Gone => {
-                self.sequences.remove(&pending.place);
+            ProduceOutcome::TopicDeleted => {
+                self.sequences.remove(&pending.partition);
                 self.pending = None;
             }
-            Verdict::TooEarly => {}
+            ProduceOutcome::NotReady => {}
         }
         Ok(None)
     }
 
-    fn write_plainly(&mut self, fixture: Scene<'_>, random: &mut Dice, client: &mut Client) -> io::Result<()> {
-        let acks = random.of(&[1, -1, 0]);
+    fn write_non_idempotent(
+        &mut self,
+        fixture: Fixture<'_>,
+        random: &mut Random,
+        client: &mut Client,
+    ) -> io::Result<()> {
+        let acks = random.choose(&[1, -1, 0]);
         // With `acks=0`, the broker closes the connection if the append fails, so avoid topics that are recreated.
-        let (partition, ledger) = fixture.world.any(random, |kind| acks != 0 || !kind.is_mortal);
-        if ledger.rules().compacts && random.percent(5) {
-            return refused_without_key(fixture, partition, client);
+        let (partition, ledger) = fixture.model.any(random, |kind| acks != 0 || !kind.is_recreated);
+        if ledger.policy().compacts && random.percent(5) {
+            return assert_rejected_without_key(fixture, partition, client);
         }
         let (batch_id, batch, _) = self.fill(BatchBuilder::default(), random, (&ledger, false));
         if acks == 0 {
-            return client.produce_blindly(partition, batch);
+            return client.produce_without_ack(partition, batch);
         }
         let response = client.produce(partition, acks, batch)?;
-        match judge(partition, &response, fixture.world) {
-            Verdict::Appended(base) => {
+        match classify(partition, &response, fixture.model) {
+            ProduceOutcome::Appended(base) => {
                 ledger.acknowledge(batch_id, base);
                 fixture.events.count(Event::Acknowledged);
             }
             // A leader that resigns may still have appended the batch.
-            Verdict::Gone | Verdict::TooEarly => {}
+            ProduceOutcome::TopicDeleted | ProduceOutcome::NotReady => {}
         }
         Ok(())
     }
@@ -148,17 +158,17 @@ impl Writer {
     fn fill(
         &mut self,
         builder: BatchBuilder,
-        random: &mut Dice,
+        random: &mut Random,
         (ledger, is_retried): (&Ledger, bool),
-    ) -> (Ticket, Bytes, i32) {
-        let (mut builder, now_ms) = (builder.compression(random.of(&CODECS)), now_ms());
+    ) -> (BatchId, Bytes, i32) {
+        let (mut builder, now_ms) = (builder.compression(random.choose(&CODECS)), now_ms());
         let (mut sent, options) = (Vec::new(), (random.percent(2), now_ms));
         for _ in 0..content::batch_size(random) {
             self.number += 1;
-            let content = Content::new(random, &ledger.rules(), (self.id, self.number), options);
+            let content = Content::new(random, &ledger.policy(), (self.id, self.number), options);
             content.push_to(&mut builder);
             sent.push(content.sent(self.id, self.number));
-            if content::is_full(&builder, &ledger.rules()) {
+            if content::is_full(&builder, &ledger.policy()) {
                 break;
             }
         }
@@ -169,29 +179,33 @@ impl Writer {
 }
 
 /// Checks that a compacted topic rejects a record without a key.
-fn refused_without_key(fixture: Scene<'_>, partition: Place, client: &mut Client) -> io::Result<()> {
+fn assert_rejected_without_key(
+    fixture: Fixture<'_>,
+    partition: PartitionRef,
+    client: &mut Client,
+) -> io::Result<()> {
     let mut builder = BatchBuilder::default();
     builder.push(Default::default());
     let response = client.produce(partition, -1, builder.build().into_bytes())?;
     assert_ne!(response.error_code, 0);
-    fixture.events.count(Event::Refused);
+    fixture.events.count(Event::Rejected);
     Ok(())
 }
 
-enum Verdict {
+enum ProduceOutcome {
     Appended(i64),
-    Gone,
-    TooEarly,
+    TopicDeleted,
+    NotReady,
 }
 
-fn judge(partition: Place, response: &PartitionProduceResponse, model: &World) -> Verdict {
+fn classify(partition: PartitionRef, response: &PartitionProduceResponse, model: &Model) -> ProduceOutcome {
     match ErrorCode::from(response.error_code) {
-        ErrorCode::None => Verdict::Appended(response.base_offset),
+        ErrorCode::None => ProduceOutcome::Appended(response.base_offset),
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower => {
-            if model.lives(partition) {
-                Verdict::TooEarly
+            if model.exists(partition) {
+                ProduceOutcome::NotReady
             } else {
-                Verdict::Gone
+                ProduceOutcome::TopicDeleted
             }
         }
         code => panic!("{code} from {partition:?}: {response:?}"),

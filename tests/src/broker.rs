@@ -19,11 +19,11 @@ use crate::wait::eventually;
 use crate::{Process, frame, java, paths};
 
 /// Time limit for a startup or a clean shutdown on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 /// The cluster id of every test.
 const CLUSTER_ID: &str = "bWlsZW5hLXRlc3RzLTAwMA";
 /// Features that Milena does not implement. They are disabled in both brokers, so that their responses can be compared.
-pub(crate) const WITHOUT: &[&str] = &["streams"];
+pub(crate) const DISABLED_FEATURES: &[&str] = &["streams"];
 /// The Java system property that lists the identity provider URLs that Kafka's programs may contact.
 pub const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 /// Settings of every test's broker.
@@ -53,7 +53,7 @@ pub enum Flavor {
 
 impl Flavor {
     /// Returns the flavor that `MILENA_TEST_BROKER` selects.
-    pub fn wanted() -> Self {
+    pub fn from_env() -> Self {
         match std::env::var("MILENA_TEST_BROKER").as_deref() {
             Ok("kafka") => Self::Kafka,
             _ => Self::Milena,
@@ -77,13 +77,13 @@ pub struct TestBroker {
 impl TestBroker {
     /// Starts the broker that `MILENA_TEST_BROKER` selects and waits until it is ready.
     pub fn start() -> anyhow::Result<Self> {
-        Self::start_with(Flavor::wanted(), &[])
+        Self::start_with(Flavor::from_env(), &[])
     }
 
     /// Starts a broker with additional settings, which override the shared ones. In the values, `{client}` and `{controller}` are
     /// replaced by the addresses of its two listeners, and `{directory}` by its temporary directory.
     pub fn start_with(flavor: Flavor, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        Self::start_without(WITHOUT, flavor, settings)
+        Self::start_without(DISABLED_FEATURES, flavor, settings)
     }
 
     /// Starts Apache Kafka on a directory formatted with Kafka's defaults, with all of its features enabled.
@@ -190,11 +190,11 @@ impl TestBroker {
     /// Waits until the broker lists itself in its Metadata response.
     fn await_ready(&mut self) {
         if self.flavor == Flavor::Milena {
-            let line = self.process.line_with("serving metrics and health", PATIENCE);
+            let line = self.process.line_with("serving metrics and health", TIMEOUT);
             self.http = line.split("address=").nth(1).map(|address| address.trim().to_owned());
         }
         let bootstrap = self.bootstrap();
-        eventually("a broker that serves", PATIENCE, || {
+        eventually("a broker that serves", TIMEOUT, || {
             if let Some(status) = self.process.ended() {
                 panic!("broker exited with {status} during startup:\n{}", self.process.lines().join("\n"));
             }
@@ -240,11 +240,8 @@ fn format(directory: &Path, without: &[&str]) -> anyhow::Result<()> {
 /// Formats the directory of an Apache Kafka node.
 pub(crate) fn format_with(directory: &Path, without: &[&str], extra: &[&str]) -> anyhow::Result<()> {
     let properties = directory.join("server.properties").to_string_lossy().into_owned();
-    let mut arguments: Vec<String> = ["format", "-t", CLUSTER_ID, "-c", &properties]
-        .iter()
-        .chain(extra)
-        .map(|&a| a.to_owned())
-        .collect();
+    let mut arguments: Vec<String> =
+        ["format", "-t", CLUSTER_ID, "-c", &properties].iter().chain(extra).map(|&a| a.to_owned()).collect();
     for feature in without {
         arguments.extend(["--feature".to_owned(), format!("{feature}.version=0")]);
     }
@@ -291,7 +288,7 @@ pub(crate) fn spawn(
 /// # Panics
 /// If the server does not exit in time, or exits with a failure status.
 pub(crate) fn terminate(flavor: Flavor, process: &mut Process) {
-    let status = process.terminate(PATIENCE);
+    let status = process.terminate(TIMEOUT);
     // The JVM exits with 128 + 15 after SIGTERM.
     assert!(status.success() || (flavor == Flavor::Kafka && status.code() == Some(143)), "{status}");
 }

@@ -13,7 +13,7 @@ pub const PASSWORD: &str = "hush, please";
 
 /// The CA that signs the certificates of a test.
 #[derive(Debug)]
-pub struct Authority {
+pub struct TestCa {
     /// The CA certificate in PEM.
     pub certificate: String,
     issuer: Issuer<'static, KeyPair>,
@@ -21,7 +21,7 @@ pub struct Authority {
 
 /// A certificate with its key, both in PEM.
 #[derive(Debug, Clone)]
-pub struct Issued {
+pub struct IssuedCert {
     /// The certificate.
     pub certificate: String,
     /// Its private key.
@@ -41,7 +41,7 @@ pub enum Format {
     Pem,
 }
 
-impl Authority {
+impl TestCa {
     /// Creates a self-signed CA with the common name `name`.
     pub fn new(name: &str) -> anyhow::Result<Self> {
         let mut params = CertificateParams::new(Vec::new())?;
@@ -64,12 +64,12 @@ impl Authority {
     }
 
     /// Issues a certificate for `name` that is valid for these host names and addresses.
-    pub fn issue(&self, name: &str, hosts: &[&str]) -> anyhow::Result<Issued> {
+    pub fn issue(&self, name: &str, hosts: &[&str]) -> anyhow::Result<IssuedCert> {
         self.issue_until(name, hosts, 2100)
     }
 
     /// Issues a certificate that expires on January 1 of `year`.
-    pub fn issue_until(&self, name: &str, hosts: &[&str], year: i32) -> anyhow::Result<Issued> {
+    pub fn issue_until(&self, name: &str, hosts: &[&str], year: i32) -> anyhow::Result<IssuedCert> {
         let mut params =
             CertificateParams::new(hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())?;
         params.distinguished_name = rcgen::DistinguishedName::new();
@@ -78,7 +78,7 @@ impl Authority {
         params.not_before = date_time_ymd(2001, 1, 1);
         params.not_after = date_time_ymd(year, 1, 1);
         let key = KeyPair::generate()?;
-        Ok(Issued { certificate: params.signed_by(&key, &self.issuer)?.pem(), key: key.serialize_pem() })
+        Ok(IssuedCert { certificate: params.signed_by(&key, &self.issuer)?.pem(), key: key.serialize_pem() })
     }
 
     /// Writes a trust store with this CA and returns its path.
@@ -99,7 +99,7 @@ impl Authority {
     }
 }
 
-impl Issued {
+impl IssuedCert {
     /// Writes a key store named `name` with the key and certificate, and returns its path. An existing file is replaced
     /// atomically.
     pub fn key_store(&self, dir: &Path, name: &str, format: Format) -> anyhow::Result<PathBuf> {

@@ -13,7 +13,7 @@ use milena_protocol::NodeId;
 use tempfile::TempDir;
 
 use crate::Process;
-use crate::broker::{Flavor, PATIENCE, WITHOUT, format_with, terminate};
+use crate::broker::{DISABLED_FEATURES, Flavor, TIMEOUT, format_with, terminate};
 use crate::network::Network;
 use crate::ports::free_port;
 use crate::wait::{eventually, within};
@@ -134,15 +134,25 @@ impl TestCluster {
             let (port, controller_port) = (free_port()?, free_port()?);
             let (settings, output_lines) = (Vec::new(), Vec::new());
             let (host, process) = (hosts.next(), None);
-            let node =
-                Node { id, role, flavor, host, folder: dir, port, controller_port, settings, process, said: output_lines };
+            let node = Node {
+                id,
+                role,
+                flavor,
+                host,
+                dir,
+                port,
+                controller_port,
+                settings,
+                process,
+                previous_output: output_lines,
+            };
             cluster.nodes.push(node);
         }
         cluster.directory = Some(directory);
         for node in &cluster.nodes {
             cluster.write_properties(node)?;
             if node.flavor == Flavor::Kafka {
-                format_with(&node.folder, WITHOUT, &[])?;
+                format_with(&node.dir, DISABLED_FEATURES, &[])?;
             }
         }
         Ok(cluster)
@@ -189,12 +199,12 @@ impl TestCluster {
         let node = self.node(id);
         match node.flavor {
             Flavor::Milena => Ok(()),
-            Flavor::Kafka => format_with(&node.folder, WITHOUT, &["--ignore-formatted"]),
+            Flavor::Kafka => format_with(&node.dir, DISABLED_FEATURES, &["--ignore-formatted"]),
         }
     }
 
     /// Changes the implementation that a node runs from its next start. The directories stay the same.
-    pub fn turn(&mut self, id: i32, flavor: Flavor) {
+    pub fn set_flavor(&mut self, id: i32, flavor: Flavor) {
         self.node_mut(id).flavor = flavor;
     }
 
@@ -239,7 +249,7 @@ impl TestCluster {
             // Kafka's controller follows the log before its startup is complete, and halts with status 1 if the signal arrives in
             // that window. A Kafka broker is not affected, because it serves only after its controller has started.
             if (flavor, role) == (Flavor::Kafka, Role::Controller) {
-                process.line_with("Kafka Server started", PATIENCE);
+                process.line_with("Kafka Server started", TIMEOUT);
             }
             terminate(flavor, process);
         });
@@ -259,7 +269,7 @@ impl TestCluster {
         self.signal_all("TERM");
         for node in &mut self.nodes {
             node.end(|process| {
-                eventually("end after SIGTERM", PATIENCE, || process.ended());
+                eventually("end after SIGTERM", TIMEOUT, || process.ended());
             });
         }
     }
@@ -299,7 +309,7 @@ impl TestCluster {
     /// If the process exits, or the wait times out.
     pub fn await_brokers(&mut self, id: i32, others: &[i32]) {
         let node = self.node_mut(id);
-        eventually(&format!("brokers {others:?} at broker {id}"), PATIENCE, || {
+        eventually(&format!("brokers {others:?} at broker {id}"), TIMEOUT, || {
             if let Some(status) = node.process.as_mut().and_then(Process::ended) {
                 panic!("node {id} exited with {status} during startup:\n{}", node.lines().join("\n"));
             }
@@ -310,7 +320,7 @@ impl TestCluster {
 
     /// Waits until a broker that is not in `excluded` reports an active controller, and returns the controller's id.
     pub fn controller(&self, excluded: &[i32]) -> i32 {
-        eventually("an active controller", PATIENCE, || {
+        eventually("an active controller", TIMEOUT, || {
             let candidates = self.nodes.iter().filter(|node| node.role.is_broker() && node.process.is_some());
             let mut candidates = candidates.filter(|node| !excluded.contains(&node.id.0));
             candidates.find_map(|node| node.controller().ok().flatten())
@@ -347,16 +357,16 @@ impl TestCluster {
             node.id,
             node.role.names(),
             self.voters(),
-            node.folder.join("data").display()
+            node.dir.join("data").display()
         );
         if node.role.is_broker() {
             text.push_str(&format!("advertised.listeners=PLAINTEXT://{client}\n"));
         }
         for (key, value) in self.settings.iter().chain(&node.settings) {
-            let value = value.replace("{directory}", &node.folder.to_string_lossy());
+            let value = value.replace("{directory}", &node.dir.to_string_lossy());
             text.push_str(&format!("{key}={value}\n"));
         }
-        fs::write(node.folder.join("server.properties"), text)
+        fs::write(node.dir.join("server.properties"), text)
     }
 
     /// Kills all nodes and keeps their directories and output. Returns the directory that holds them.
@@ -368,7 +378,7 @@ impl TestCluster {
         // Kill the nodes, because in a clean shutdown the last node would wait for the others.
         self.nodes.iter_mut().for_each(|node| node.end(Process::kill));
         for node in &self.nodes {
-            fs::write(node.folder.join("output.log"), node.said.join("\n")).ok();
+            fs::write(node.dir.join("output.log"), node.previous_output.join("\n")).ok();
         }
         self.directory.take().map(TempDir::keep)
     }

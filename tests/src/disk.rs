@@ -13,12 +13,12 @@ use crate::wait::within;
 /// Prefix of mount names. The process id follows it.
 const PREFIX: &str = "milena-";
 /// How long to retry resizing a mount, which can fail while it is being written to.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A file system that is mounted on a directory until this value is dropped.
 #[derive(Debug)]
 pub struct SmallDisk {
-    folder: PathBuf,
+    dir: PathBuf,
     bytes: u64,
 }
 
@@ -34,7 +34,7 @@ impl SmallDisk {
         let status = mount.args(["-t", "tmpfs", "-o", &options, &name]).arg(dir).status();
         let is_mounted = status.is_ok_and(|status| status.success());
         assert!(is_mounted, "mounting a file system requires root, or sudo without a password");
-        Self { folder: dir.to_owned(), bytes }
+        Self { dir: dir.to_owned(), bytes }
     }
 
     /// Shrinks the file system to its used size, so that it is full.
@@ -42,7 +42,7 @@ impl SmallDisk {
     /// # Panics
     /// If the file system cannot be resized.
     pub fn fill(&self) {
-        within(PATIENCE, || self.resize(self.used()).then_some(())).expect("the disk is resized");
+        within(TIMEOUT, || self.resize(self.used()).then_some(())).expect("the disk is resized");
     }
 
     /// Restores the original size of the file system.
@@ -54,14 +54,14 @@ impl SmallDisk {
     }
 
     fn used(&self) -> u64 {
-        let output = Command::new("df").args(["-B1", "--output=used"]).arg(&self.folder).output();
+        let output = Command::new("df").args(["-B1", "--output=used"]).arg(&self.dir).output();
         let text = String::from_utf8(output.expect("df").stdout).expect("a number");
         text.lines().nth(1).and_then(|line| line.trim().parse().ok()).expect("the bytes in use")
     }
 
     fn resize(&self, bytes: u64) -> bool {
         let mut mount = privileged("mount");
-        let status = mount.args(["-o", &format!("remount,size={bytes}")]).arg(&self.folder).output();
+        let status = mount.args(["-o", &format!("remount,size={bytes}")]).arg(&self.dir).output();
         status.is_ok_and(|output| output.status.success())
     }
 }
@@ -69,10 +69,10 @@ impl SmallDisk {
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         if thread::panicking() {
-            let copy = self.folder.with_extension("copy");
-            Command::new("cp").arg("-a").arg(&self.folder).arg(copy).status().ok();
+            let copy = self.dir.with_extension("copy");
+            Command::new("cp").arg("-a").arg(&self.dir).arg(copy).status().ok();
         }
-        unmount(&self.folder);
+        unmount(&self.dir);
     }
 }
 

@@ -6,7 +6,7 @@ use crate::frame;
 
 /// An HTTP response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// The status code, such as 200.
     pub status: u16,
     /// The status line and the headers.
@@ -16,7 +16,7 @@ pub struct Answer {
 }
 
 /// Sends `call`, such as `GET /topics`, with `headers`, each of which ends in CR LF.
-pub fn ask(address: &str, call: &str, headers: &str, body: &[u8]) -> io::Result<Answer> {
+pub fn send_request(address: &str, call: &str, headers: &str, body: &[u8]) -> io::Result<HttpResponse> {
     let host = if headers.starts_with("Host: ") { String::new() } else { format!("Host: {address}\r\n") };
     let head = format!("{call} HTTP/1.0\r\n{host}{headers}Content-Length: {}\r\n\r\n", body.len());
     let (mut stream, mut bytes) = (frame::connect(address)?, Vec::new());
@@ -24,7 +24,7 @@ pub fn ask(address: &str, call: &str, headers: &str, body: &[u8]) -> io::Result<
     stream.read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
     let response = text.split_once("\r\n\r\n").and_then(|(head, body)| {
-        Some(Answer {
+        Some(HttpResponse {
             status: head.split(' ').nth(1)?.parse().ok()?,
             head: head.to_owned(),
             body: body.to_owned(),

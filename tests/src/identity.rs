@@ -115,11 +115,11 @@ fn serve(listener: &TcpListener, shared: &Weak<Shared>) {
     for stream in listener.incoming().flatten() {
         let Some(shared) = shared.upgrade() else { return };
         // Ignore errors of clients that disconnect.
-        answer(&shared, stream).ok();
+        respond(&shared, stream).ok();
     }
 }
 
-fn answer(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
+fn respond(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
     let (mut head, mut line) = (Vec::new(), String::new());
     while reader.read_line(&mut line)? > 2 {

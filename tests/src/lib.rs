@@ -26,5 +26,5 @@ pub use disk::SmallDisk;
 pub use identity::IdentityProvider;
 pub use network::{Host, Network};
 pub use process::Process;
-pub use random::Dice;
+pub use random::Random;
 pub use wait::{eventually, within};

@@ -49,7 +49,7 @@ impl Network {
         };
         let network = Self { hosts: (1..=hosts).map(host).collect(), switch: name("switch") };
         let (switch, outside) = (&network.switch, interface());
-        must(&format!(
+        run_or_panic(&format!(
             "ip netns add {switch}\n\
              ip -n {switch} link add switch type bridge forward_delay 0\n\
              ip -n {switch} link set switch up\n\
@@ -59,7 +59,7 @@ impl Network {
              ip link set {outside} up"
         ));
         for (number, Host { namespace, address }) in (1..).zip(&network.hosts) {
-            must(&format!(
+            run_or_panic(&format!(
                 "ip netns add {namespace}\n\
                  ip -n {switch} link add port{number} type veth peer name eth0 netns {namespace}\n\
                  ip -n {switch} link set port{number} master switch up\n\
@@ -83,7 +83,7 @@ impl Network {
     /// If the firewall command fails.
     pub fn cut(&self, from: &Host, to: &Host) {
         let Host { namespace, .. } = to;
-        must(&format!(
+        run_or_panic(&format!(
             "ip netns exec {namespace} nft 'add element inet cut silenced {{ {} }}'",
             from.address
         ));
@@ -96,7 +96,7 @@ impl Network {
     pub fn heal(&self) {
         let heal =
             |host: &Host| format!("ip netns exec {} nft 'flush set inet cut silenced'\n", host.namespace);
-        must(&self.hosts.iter().map(heal).collect::<String>());
+        run_or_panic(&self.hosts.iter().map(heal).collect::<String>());
     }
 }
 
@@ -165,7 +165,7 @@ fn remove(owner: &str) {
     }
 }
 
-fn must(script: &str) {
+fn run_or_panic(script: &str) {
     let (is_done, output_lines) = shell(script);
     assert!(
         is_done,
@@ -176,7 +176,8 @@ fn must(script: &str) {
 /// Runs a script and stops at the first failing command. Returns whether it succeeded, and its output.
 fn shell(script: &str) -> (bool, String) {
     let output = Command::new("sh").args(["-ec", script]).output().expect("a shell");
-    let output_lines = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let output_lines =
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     (output.status.success(), output_lines.concat())
 }
 
@@ -187,7 +188,7 @@ mod tests {
     use super::*;
     use crate::{Process, eventually};
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
     const LISTEN: &str = "import socket, sys
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 s.bind((sys.argv[1], 9))
@@ -202,13 +203,13 @@ socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(sys.argv[1].encode(), (s
 
     fn listen(host: &Host) -> Process {
         let mut listener = python(host, &[LISTEN, host.address()]);
-        listener.line_with("listening", PATIENCE);
+        listener.line_with("listening", TIMEOUT);
         listener
     }
 
     fn send(from: &Host, word: &str, to: &Host) {
         let mut sender = python(from, &[SEND, word, to.address()]);
-        let status = eventually("a datagram sent", PATIENCE, || sender.ended());
+        let status = eventually("a datagram sent", TIMEOUT, || sender.ended());
         assert!(status.success(), "{:?}", sender.lines());
     }
 
@@ -218,14 +219,14 @@ socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(sys.argv[1].encode(), (s
         let [one, two] = network.hosts() else { panic!("two hosts") };
         let (mut listener_one, mut listener_two) = (listen(one), listen(two));
         send(one, "before", two);
-        listener_two.line_with("before", PATIENCE);
+        listener_two.line_with("before", TIMEOUT);
         network.cut(one, two);
         send(one, "meanwhile", two);
         send(two, "back", one);
-        listener_one.line_with("back", PATIENCE);
+        listener_one.line_with("back", TIMEOUT);
         network.heal();
         send(one, "after", two);
-        listener_two.line_with("after", PATIENCE);
+        listener_two.line_with("after", TIMEOUT);
         assert_eq!(listener_two.lines(), ["listening", "before", "after"]);
         drop(network);
         let (namespaces, links) = (shell("ip netns list").1, shell("ip -o link show").1);

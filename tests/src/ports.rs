@@ -14,43 +14,43 @@ const FIRST_PORT: u16 = 10_000;
 const BLOCKS: u16 = 200;
 const PORTS_PER_BLOCK: u16 = 100;
 
-static CLAIMED: Mutex<Blocks> = Mutex::new(Blocks::new());
+static RESERVED: Mutex<Blocks> = Mutex::new(Blocks::new());
 
 /// Returns a port that no socket listens on. No other test on this machine gets it while this process runs.
 pub fn free_port() -> io::Result<u16> {
-    CLAIMED.lock().unwrap_or_else(PoisonError::into_inner).free_port()
+    RESERVED.lock().unwrap_or_else(PoisonError::into_inner).free_port()
 }
 
 /// The port blocks that one process has reserved.
 struct Blocks {
-    claims: Vec<UdpSocket>,
+    reservations: Vec<UdpSocket>,
     unused: Range<u16>,
 }
 
 impl Blocks {
     const fn new() -> Self {
-        Self { claims: Vec::new(), unused: 0..0 }
+        Self { reservations: Vec::new(), unused: 0..0 }
     }
 
     fn free_port(&mut self) -> io::Result<u16> {
         loop {
             match self.unused.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()) {
                 Some(port) => return Ok(port),
-                None => self.claim()?,
+                None => self.reserve()?,
             }
         }
     }
 
     /// Reserves another block. Starts at a random block, because the clients of a test that has just ended may still connect to
     /// its ports.
-    fn claim(&mut self) -> io::Result<()> {
+    fn reserve(&mut self) -> io::Result<()> {
         let random = (RandomState::new().hash_one(()) % u64::from(BLOCKS)) as u16;
         let (first, reservation) = (random..BLOCKS)
             .chain(0..random)
             .map(|block| FIRST_PORT + block * PORTS_PER_BLOCK)
             .find_map(|first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?)))
             .ok_or(io::ErrorKind::AddrInUse)?;
-        self.claims.push(reservation);
+        self.reservations.push(reservation);
         self.unused = first..first + PORTS_PER_BLOCK;
         Ok(())
     }

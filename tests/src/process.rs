@@ -13,10 +13,10 @@ use crate::wait::{eventually, within};
 const SHOWN_LINES_MAX: usize = 60;
 
 /// How long a process may take to stop.
-const STOP_PATIENCE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to keep reading the output after a process has exited. One of its children may keep the pipes open for longer.
-const LAST_WORDS_PATIENCE: Duration = Duration::from_secs(10);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running program.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Process {
         let status = self.child.try_wait().ok().flatten()?;
         let ended = *self.ended.get_or_insert_with(Instant::now);
         let is_read = self.collectors.iter().all(JoinHandle::is_finished);
-        (is_read || ended.elapsed() > LAST_WORDS_PATIENCE).then_some(status)
+        (is_read || ended.elapsed() > OUTPUT_DRAIN_TIMEOUT).then_some(status)
     }
 
     /// Waits for a line that contains `part`.
@@ -96,7 +96,7 @@ impl Process {
         assert!(status.is_ok_and(|status| status.success()), "kill -{name} {}", self.id());
         if name == "STOP" {
             // The other threads keep running until the thread that receives the signal is scheduled.
-            eventually("a stopped process", STOP_PATIENCE, || is_stopped(self.id()).then_some(()));
+            eventually("a stopped process", STOP_TIMEOUT, || is_stopped(self.id()).then_some(()));
         }
     }
 
@@ -104,7 +104,7 @@ impl Process {
     pub fn kill(&mut self) {
         self.child.kill().ok();
         self.child.wait().ok();
-        within(LAST_WORDS_PATIENCE, || self.ended());
+        within(OUTPUT_DRAIN_TIMEOUT, || self.ended());
     }
 
     /// Sends SIGTERM and waits for the process to exit.
@@ -157,6 +157,7 @@ fn is_stopped(process: u32) -> bool {
     let Ok(threads) = fs::read_dir(format!("/proc/{process}/task")) else { return false };
     let state = |thread: fs::DirEntry| fs::read_to_string(thread.path().join("stat")).ok();
     // The state follows the command name, which is in parentheses and may itself contain parentheses.
-    let is_thread_stopped = |stat: &str| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'));
+    let is_thread_stopped =
+        |stat: &str| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'));
     threads.flatten().filter_map(state).all(|stat| is_thread_stopped(&stat))
 }

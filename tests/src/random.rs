@@ -2,9 +2,9 @@
 
 /// A random number generator (SplitMix64). A clone produces the same sequence.
 #[derive(Debug, Clone)]
-pub struct Dice(u64);
+pub struct Random(u64);
 
-impl Dice {
+impl Random {
     /// Creates the generator for one step.
     pub fn new(seed: u64, step: u64) -> Self {
         let mut random =
@@ -46,13 +46,13 @@ impl Dice {
     ///
     /// # Panics
     /// If `choices` is empty.
-    pub fn of<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }
 
     /// Returns one of `usual` in most calls, and rarely one of `odd`.
     pub fn mostly<T: Copy>(&mut self, usual: &[T], odd: &[T]) -> T {
-        if self.percent(12) { self.of(odd) } else { self.of(usual) }
+        if self.percent(12) { self.choose(odd) } else { self.choose(usual) }
     }
 
     /// Generates between 0 and `most` items with `one`. A single item is the most likely result.

@@ -96,11 +96,11 @@ fn text(attributes: &[Attribute], name: &str) -> String {
     matching.map(|attribute| attribute.to_token_stream().to_string()).collect()
 }
 
-fn visit<V: for<'a> Visit<'a>>(mut visitor: V, directories: &[&str]) -> V {
+fn visit<V: for<'a> Visit<'a>>(mut collector: V, directories: &[&str]) -> V {
     for source in sources(directories) {
-        visitor.visit_file(&syn::parse_file(&source).expect("valid Rust"));
+        collector.visit_file(&syn::parse_file(&source).expect("valid Rust"));
     }
-    visitor
+    collector
 }
 
 /// JSON of the console, the audit log and the command line. The CRD schemas cover the operator.

@@ -16,7 +16,8 @@ fn captures(pattern: &str, text: &str) -> BTreeSet<String> {
 /// The anchors that GitHub derives from the headings of a page.
 fn anchors(page: &Path) -> BTreeSet<String> {
     let is_kept = |letter: &char| letter.is_alphanumeric() || matches!(letter, '-' | '_');
-    let anchor = |heading: &String| heading.to_lowercase().replace(' ', "-").chars().filter(is_kept).collect();
+    let anchor =
+        |heading: &String| heading.to_lowercase().replace(' ', "-").chars().filter(is_kept).collect();
     captures(r"(?m)^#+ (.*)$", &read(page)).iter().map(anchor).collect()
 }
 
@@ -64,7 +65,12 @@ fn troubleshooting_explains_every_alert_and_reason() {
     let chart: String =
         tracked(&["yaml"]).iter().filter(|path| path.starts_with("charts")).map(|path| read(path)).collect();
     let alerts = captures(r"alert: (\w+)", &chart);
-    let reasons = captures(r"(?m)^\| `(\w+)`", &read(Path::new("docs/reference/conditions.md")));
+    let reasons = read(Path::new("docs/reference/conditions.md"));
+    let rows = reasons
+        .lines()
+        .skip_while(|line| !line.starts_with("## Reasons"))
+        .filter(|line| line.starts_with('|'));
+    let reasons = captures(r"`([A-Z][a-z]\w+)`", &rows.collect::<String>());
     assert!(alerts.len() > 10 && reasons.len() > 10, "{alerts:?} {reasons:?}");
     let missing = alerts.iter().chain(&reasons).filter(|name| !entries.contains(name.as_str()));
     assert_none(&Vec::from_iter(missing.map(|name| format!("troubleshooting.md lacks {name}"))));

@@ -45,7 +45,7 @@ fn sorted(printed: &str) -> Vec<String> {
 }
 
 #[test]
-fn rules_are_shown_and_changed_as_by_kafka() {
+fn acls_are_shown_and_changed_as_by_kafka() {
     let (theirs, ours) = (start(), start());
     for call in CALLS {
         let arguments: Vec<&str> = call.split(' ').collect();

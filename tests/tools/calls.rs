@@ -23,7 +23,7 @@ pub(crate) fn read(table: &str) -> Vec<Call> {
             difference = Some(reason.trim().to_owned());
             continue;
         }
-        let mut call = one(line);
+        let mut call = parse_line(line);
         call.difference = difference.take();
         calls.push(call);
     }
@@ -31,7 +31,7 @@ pub(crate) fn read(table: &str) -> Vec<Call> {
 }
 
 /// Parses one line.
-pub(crate) fn one(line: &str) -> Call {
+pub(crate) fn parse_line(line: &str) -> Call {
     let (command, input) = line.split_once(" << ").unwrap_or((line, ""));
     let mut words = words(command).into_iter();
     Call {

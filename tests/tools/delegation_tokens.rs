@@ -11,13 +11,13 @@ use tempfile::TempDir;
 const CLASS: &str = "org.apache.kafka.tools.DelegationTokenCommand";
 const MODULES: &str = "org.apache.kafka.common.security";
 
-struct Stage {
+struct Fixture {
     _broker: TestBroker,
-    folder: TempDir,
+    dir: TempDir,
     address: String,
 }
 
-impl Stage {
+impl Fixture {
     fn start(flavor: Flavor) -> Self {
         let address = format!("127.0.0.1:{}", free_port().unwrap());
         let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
@@ -41,12 +41,12 @@ impl Stage {
             ("delegation.token.secret.key", "open sesame"),
         ];
         let broker = TestBroker::start_with(flavor, &settings).unwrap();
-        Self { _broker: broker, folder: TempDir::new().unwrap(), address }
+        Self { _broker: broker, dir: TempDir::new().unwrap(), address }
     }
 
     /// Writes a client configuration file and returns its path.
     fn config(&self, name: &str, mechanism: &str, jaas_config: &str) -> String {
-        let path = self.folder.path().join(name);
+        let path = self.dir.path().join(name);
         let text = format!(
             "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config={MODULES}.{jaas_config};\n"
         );
@@ -77,7 +77,7 @@ fn each_tool_works_with_the_broker_of_the_other() {
     for (broker, [creator, changer]) in
         [(Flavor::Milena, [Flavor::Kafka, Flavor::Milena]), (Flavor::Kafka, [Flavor::Milena, Flavor::Kafka])]
     {
-        let fixture = Stage::start(broker);
+        let fixture = Fixture::start(broker);
         let alice = fixture.config(
             "alice",
             "PLAIN",

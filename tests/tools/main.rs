@@ -29,7 +29,7 @@ fn every_call_does_what_it_does_in_kafka() {
     let calls = calls::read(include_str!("calls.txt"));
     for call in &calls {
         let (expected, found) = (kafka.run(call), milena.run(call));
-        let (before, after) = (state::of(&theirs), state::of(&ours));
+        let (before, after) = (state::for_broker(&theirs), state::for_broker(&ours));
         let Call { text, difference, .. } = call;
         match difference {
             None if expected != found => {

@@ -16,7 +16,7 @@ use crate::calls;
 use crate::sides::{Kafka, Ours, Side};
 
 const TOPIC: &str = "shared";
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The calls that run while the group has two members.
 const CALLS: [&str; 9] = [
     "kafka-consumer-groups --bootstrap-server {b} --list --state",
@@ -65,7 +65,7 @@ fn keep_reading(mut member: GroupConsumer, stop: Arc<tokio::sync::Notify>) -> Jo
 }
 
 /// Starts two group members and waits until they have read thirty records from three partitions.
-async fn occupy(broker: &TestBroker, stop: &Arc<tokio::sync::Notify>) -> Vec<JoinHandle<usize>> {
+async fn start_members(broker: &TestBroker, stop: &Arc<tokio::sync::Notify>) -> Vec<JoinHandle<usize>> {
     let options = Options { client_id: "reader".into(), ..Options::default() };
     let admin = Arc::new(Admin::new([broker.bootstrap()], options));
     let producer = Producer::new(admin.clone(), ProducerOptions::default());
@@ -74,7 +74,7 @@ async fn occupy(broker: &TestBroker, stop: &Arc<tokio::sync::Notify>) -> Vec<Joi
     }
     producer.flush().await;
     let members = (0..2).map(|_| keep_reading(member(&admin), stop.clone())).collect();
-    let end = tokio::time::Instant::now() + PATIENCE;
+    let end = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let offsets = admin.group_offsets("readers").await.unwrap_or_default();
         let sum: i64 = offsets.values().map(|at| at.offset.0).sum();
@@ -110,12 +110,12 @@ fn groups_with_members_are_described_alike() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let stop = Arc::new(tokio::sync::Notify::new());
     let members = runtime.block_on(async {
-        let mut members = occupy(&theirs, &stop).await;
-        members.extend(occupy(&ours, &stop).await);
+        let mut members = start_members(&theirs, &stop).await;
+        members.extend(start_members(&ours, &stop).await);
         members
     });
     for line in CALLS {
-        let call = calls::one(line);
+        let call = calls::parse_line(line);
         let [expected, found] =
             [kafka.run(&call), milena.run(&call)].map(|outcome| sorted(&outcome.to_string()));
         assert_eq!(found, expected, "{line}");
@@ -132,8 +132,8 @@ fn epochs_and_targets_are_described_alike() {
     let settings = [("num.partitions", "3"), ("group.consumer.assignment.interval.ms", "0")];
     let broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
     let (mut kafka, mut milena) = (Kafka::start(&broker), Ours::new(&broker, &broker.data()));
-    milena.run(&calls::one("kafka-topics --bootstrap-server {b} --create --topic shared"));
-    kafka.run(&calls::one("kafka-share-groups --bootstrap-server {b} --reset-offsets --group workers --topic shared --to-earliest --execute"));
+    milena.run(&calls::parse_line("kafka-topics --bootstrap-server {b} --create --topic shared"));
+    kafka.run(&calls::parse_line("kafka-share-groups --bootstrap-server {b} --reset-offsets --group workers --topic shared --to-earliest --execute"));
     let (mut stream, names) = (frame::connect(&broker.bootstrap()).unwrap(), || Some(vec![TOPIC.into()]));
     for member in ["a", "b"] {
         let consumer = ConsumerGroupHeartbeatRequest {
@@ -160,7 +160,7 @@ fn epochs_and_targets_are_described_alike() {
     for line in lines
         .flat_map(|line| [line.to_owned(), line.replace("consumer", "share").replace("readers", "workers")])
     {
-        let call = calls::one(&line);
+        let call = calls::parse_line(&line);
         assert_eq!(sorted(&milena.run(&call).to_string()), sorted(&kafka.run(&call).to_string()), "{line}");
     }
 }
@@ -202,7 +202,7 @@ fn records_come_back_as_they_were_sent() {
         consumer.assign([((TOPIC.to_owned(), PartitionIndex(0)), Position::At(Offset(7)))].into());
         let mut records = Vec::new();
         while records.len() < 193 {
-            let polled = consumer.poll(PATIENCE).await.unwrap();
+            let polled = consumer.poll(TIMEOUT).await.unwrap();
             assert!(!polled.is_empty(), "{} records", records.len());
             records.extend(polled);
         }

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 const SECTION: &str = "## A closed broker in two minutes";
 const BROKER: &str = "milena broker ";
 const PORTS: [&str; 3] = ["9092", "9093", "9094"];
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Builds a shell command that has `milena` on its PATH.
 fn shell(line: &str, dir: &Path) -> Command {
@@ -31,7 +31,7 @@ fn run(block: &str, dir: &Path, broker: &mut Option<Process>) {
         let (line, expected) = call.split_once('\n').unwrap();
         if line.starts_with(BROKER) {
             let mut process = Process::start(shell(&format!("exec {line}"), dir)).unwrap();
-            process.line_with("it serves", PATIENCE);
+            process.line_with("it serves", TIMEOUT);
             *broker = Some(process);
             continue;
         }
@@ -43,7 +43,7 @@ fn run(block: &str, dir: &Path, broker: &mut Option<Process>) {
 }
 
 #[test]
-fn example_of_the_page_closes_a_broker() {
+fn documented_example_secures_a_broker() {
     let dir = TempDir::new().unwrap();
     let page =
         fs::read_to_string(paths::repository().join("docs/operations/tls-and-authentication.md")).unwrap();

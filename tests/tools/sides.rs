@@ -76,7 +76,7 @@ impl fmt::Display for Outcome {
 }
 
 /// The addresses and paths that differ between the two brokers.
-struct Place {
+struct Environment {
     bootstrap: String,
     controller: String,
     files: TempDir,
@@ -84,7 +84,7 @@ struct Place {
     data: [String; 2],
 }
 
-impl Place {
+impl Environment {
     fn new(broker: &TestBroker, logs: &Path) -> Self {
         let files = TempDir::with_prefix("milena-tools-").unwrap();
         FILES.iter().for_each(|(name, text)| std::fs::write(files.path().join(name), text).unwrap());
@@ -113,7 +113,7 @@ impl Place {
         let printed =
             printed.replace(&port(&self.bootstrap), " PORT ").replace(&port(&self.controller), " PORT ");
         let printed = without_producer_ids(&printed);
-        let mut lines: Vec<String> = printed.lines().map(neutral).collect();
+        let mut lines: Vec<String> = printed.lines().map(normalize_line).collect();
         let are_quotas = |one: &String, other: &String| [one, other].iter().all(|it| it.starts_with(QUOTAS));
         lines.chunk_by_mut(are_quotas).for_each(<[String]>::sort);
         Outcome { exit_code, printed: lines.join("\n") }
@@ -152,7 +152,7 @@ fn without_producer_ids(printed: &str) -> String {
 }
 
 /// Replaces the ids and timestamps in a line, and sorts the lists whose order is arbitrary.
-fn neutral(line: &str) -> String {
+fn normalize_line(line: &str) -> String {
     let mut words: Vec<String> = Vec::new();
     for word in line.split_inclusive([' ', '\t', ',', '"', '}', '=']) {
         let text = word.trim_end_matches([' ', '\t', ',', '"', '}', '=']);
@@ -185,17 +185,17 @@ pub(crate) trait Side {
 
 /// Apache Kafka's tools, in one process.
 pub(crate) struct Kafka {
-    place: Place,
+    environment: Environment,
     process: Child,
     calls: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    responses: BufReader<ChildStdout>,
 }
 
 impl Kafka {
     pub(crate) fn start(broker: &TestBroker) -> Self {
         let logs = broker.data();
         let (process, calls, responses) = launch();
-        Self { place: Place::new(broker, &logs), process, calls, answers: responses }
+        Self { environment: Environment::new(broker, &logs), process, calls, responses }
     }
 }
 
@@ -218,40 +218,40 @@ impl Drop for Kafka {
 impl Side for Kafka {
     fn run(&mut self, call: &Call) -> Outcome {
         let (_, class) = CLASSES.iter().find(|(tool, _)| *tool == call.tool).expect("a tool of Apache Kafka");
-        let arguments = call.arguments.iter().map(|argument| self.place.fill(argument));
+        let arguments = call.arguments.iter().map(|argument| self.environment.fill(argument));
         let parts = [call.input.clone(), (*class).to_owned()].into_iter().chain(arguments);
         let line: Vec<String> = parts.map(|part| base64(part.as_bytes())).collect();
         writeln!(self.calls, "{}", line.join(" ")).unwrap();
         let mut response = String::new();
-        self.answers.read_line(&mut response).unwrap();
+        self.responses.read_line(&mut response).unwrap();
         if response.is_empty() {
             // The option parser of some tools exits the process.
             let code = self.process.wait().unwrap().code().unwrap();
-            (self.process, self.calls, self.answers) = launch();
-            return self.place.outcome(code, "");
+            (self.process, self.calls, self.responses) = launch();
+            return self.environment.outcome(code, "");
         }
         let (code, printed) = response.trim().split_once(' ').unwrap_or((response.trim(), ""));
-        self.place.outcome(code.parse().unwrap(), &String::from_utf8_lossy(&from_base64(printed)))
+        self.environment.outcome(code.parse().unwrap(), &String::from_utf8_lossy(&from_base64(printed)))
     }
 }
 
 /// Milena's tools, with one process for each call.
 pub(crate) struct Ours {
-    place: Place,
+    environment: Environment,
     program: PathBuf,
 }
 
 impl Ours {
     /// Creates Milena's side. Tools that read log files read them from `logs`.
     pub(crate) fn new(broker: &TestBroker, logs: &Path) -> Self {
-        Self { place: Place::new(broker, logs), program: paths::binary("milena") }
+        Self { environment: Environment::new(broker, logs), program: paths::binary("milena") }
     }
 }
 
 impl Side for Ours {
     fn run(&mut self, call: &Call) -> Outcome {
         let mut command = Command::new(&self.program);
-        command.arg(&call.tool).args(call.arguments.iter().map(|argument| self.place.fill(argument)));
+        command.arg(&call.tool).args(call.arguments.iter().map(|argument| self.environment.fill(argument)));
         // A JVM would fail to start with these settings.
         command.env("KAFKA_HEAP_OPTS", "-Xmx0").env("JMX_PORT", "1").env("KAFKA_OPTS", "--nonsense");
         let mut child =
@@ -260,7 +260,7 @@ impl Side for Ours {
         child.stdin.take().unwrap().write_all(call.input.as_bytes()).ok();
         let output = child.wait_with_output().unwrap();
         let code = output.status.code().expect("the tool exits without a signal");
-        self.place.outcome(code, &String::from_utf8_lossy(&output.stdout))
+        self.environment.outcome(code, &String::from_utf8_lossy(&output.stdout))
     }
 }
 
@@ -271,7 +271,9 @@ fn base64(bytes: &[u8]) -> String {
         let bits =
             chunk.iter().chain([&0, &0]).take(3).fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte));
         let letter = |position: usize| char::from(LETTERS[(bits >> (18 - 6 * position)) as usize & 63]);
-        (0..4).map(|position| if position <= chunk.len() { letter(position) } else { '=' }).collect::<String>()
+        (0..4)
+            .map(|position| if position <= chunk.len() { letter(position) } else { '=' })
+            .collect::<String>()
     };
     bytes.chunks(3).map(encode).collect()
 }

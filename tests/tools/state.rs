@@ -7,7 +7,7 @@ use milena_client::{Admin, Options};
 use milena_tests::TestBroker;
 
 /// Returns the state of a broker's cluster as text.
-pub(crate) fn of(broker: &TestBroker) -> String {
+pub(crate) fn for_broker(broker: &TestBroker) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(describe(&Admin::new([broker.bootstrap()], Options::default())))
 }

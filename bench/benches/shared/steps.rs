@@ -13,7 +13,9 @@ use milena_protocol::records::{
     BatchBuilder, Compression, NewRecord, RecordBatch, TimestampRule, ValidationRules,
 };
 use milena_protocol::{LeaderEpoch, Offset, Records, Timestamp, frames};
-use milena_storage::{FsDisk, Log, LogConfig, Opening, Placed, ReadLimits, StorageError, TimestampedOffset};
+use milena_storage::{
+    AssignedBatch, FsDisk, Log, LogConfig, LogOpenOptions, ReadLimits, StorageError, TimestampedOffset,
+};
 use tempfile::TempDir;
 
 pub(crate) const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -53,29 +55,29 @@ pub(crate) fn decode(frame: &Bytes) -> ProduceRequest {
 }
 
 pub(crate) fn mk_log(dir: &Path) -> Log {
-    Log::open(Arc::new(FsDisk), dir, LogConfig::default(), Opening::default()).expect("open a log")
+    Log::open(Arc::new(FsDisk), dir, LogConfig::default(), LogOpenOptions::default()).expect("open a log")
 }
 
 pub(crate) fn append(log: &Log, batch: &RecordBatch) {
-    let placed = Placed { batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(0) };
+    let placed = AssignedBatch { batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(0) };
     log.append(&[placed], NOW).expect("append");
 }
 
 /// A log with [`LOG_BATCHES`] batches in a temporary directory.
-pub(crate) struct Filled {
+pub(crate) struct FilledLog {
     pub(crate) log: Log,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
-pub(crate) fn mk_filled() -> Filled {
+pub(crate) fn mk_filled() -> FilledLog {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let log = mk_log(dir.path());
     let batch = mk_batch(1024, Compression::None);
     (0..LOG_BATCHES).for_each(|_| append(&log, &batch));
-    Filled { log, _folder: dir }
+    FilledLog { log, _dir: dir }
 }
 
-impl Filled {
+impl FilledLog {
     pub(crate) fn look_up(&self, offset: i64) -> Result<Records, StorageError> {
         let end_offset = self.log.end_offset();
         let limits = ReadLimits { end_offset, bytes_max: 1 << 20, at_least_one: true };

@@ -9,9 +9,9 @@ pub(super) enum Fault {
     Stop,
     /// SIGKILL.
     Kill,
-    /// SIGSTOP, and SIGCONT after [`super::ABSENCE`].
+    /// SIGSTOP, and SIGCONT after [`super::OUTAGE`].
     Pause,
-    /// Blocks all network traffic to and from the process for [`super::ABSENCE`].
+    /// Blocks all network traffic to and from the process for [`super::OUTAGE`].
     Cut,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Case {
 }
 
 /// librdkafka waits `retry.backoff.ms` before it requests the new leaders.
-const ORDERLY: [Goal; 2] = [Goal::AtMost(50.0), Goal::AtMost(130.0)];
+const CLEAN_SHUTDOWN: [Goal; 2] = [Goal::AtMost(50.0), Goal::AtMost(130.0)];
 const KILLED: [Goal; 2] = [Goal::AtMost(1000.0); 2];
 const BOTH_KILLED: [Goal; 2] = [Goal::AtMost(2000.0); 2];
 /// The broker session timeout determines the gap, as in Kafka. Clients also wait for their own timeouts.
@@ -54,8 +54,13 @@ const SILENT: [Goal; 2] = [Goal::AtMostTimesKafka(1.1); 2];
 
 /// All cases, in the order in which they run.
 pub(super) const CASES: [Case; 7] = [
-    case("stop", "clean shutdown of a leader", (Fault::Stop, Victim::Leader), ORDERLY),
-    case("stop-both", "clean shutdown of leader and active controller", (Fault::Stop, Victim::Both), ORDERLY),
+    case("stop", "clean shutdown of a leader", (Fault::Stop, Victim::Leader), CLEAN_SHUTDOWN),
+    case(
+        "stop-both",
+        "clean shutdown of leader and active controller",
+        (Fault::Stop, Victim::Both),
+        CLEAN_SHUTDOWN,
+    ),
     case("kill", "SIGKILL of a leader", (Fault::Kill, Victim::Leader), KILLED),
     case("kill-controller", "SIGKILL of the active controller", (Fault::Kill, Victim::Controller), KILLED),
     case("kill-both", "SIGKILL of leader and active controller", (Fault::Kill, Victim::Both), BOTH_KILLED),

@@ -60,11 +60,11 @@ impl Client {
     }
 
     /// Waits until a record of every partition was acknowledged after `time_us`.
-    pub(super) fn await_answers(&mut self, time_us: i64) -> anyhow::Result<()> {
+    pub(super) fn await_acks(&mut self, time_us: i64) -> anyhow::Result<()> {
         wait_for(&format!("acknowledgements for {}", self.family), || {
             let ended = self.child.try_wait().ok().flatten();
             assert!(ended.is_none(), "{} ended with {ended:?}", self.family);
-            (self.history().quietest_us() > time_us).then_some(())
+            (self.history().oldest_last_ack_us() > time_us).then_some(())
         })
     }
 
@@ -93,7 +93,7 @@ fn java(program: PathBuf) -> Command {
 
 fn collect(output: ChildStdout, history: &Mutex<History>) {
     for line in BufReader::new(output).lines().map_while(Result::ok) {
-        let is_known = history.lock().unwrap_or_else(PoisonError::into_inner).note(&line);
+        let is_known = history.lock().unwrap_or_else(PoisonError::into_inner).record_line(&line);
         if !is_known {
             eprintln!("client output: {line}");
         }

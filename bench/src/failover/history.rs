@@ -5,7 +5,7 @@ use std::ops::Range;
 
 /// An acknowledged record.
 #[derive(Debug, Clone, Copy)]
-struct Answer {
+struct Ack {
     number: u64,
     time_us: i64,
 }
@@ -14,14 +14,14 @@ struct Answer {
 #[derive(Debug)]
 pub(super) struct History {
     /// The acknowledgements of each partition, in order of arrival.
-    acknowledged: Vec<Vec<Answer>>,
+    acknowledged: Vec<Vec<Ack>>,
     /// The time and reason of each failed record.
     errors: Vec<(i64, String)>,
 }
 
 /// The effect of a fault on a client during a time range.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Trouble {
+pub(super) struct Impact {
     /// The longest time without an acknowledgement in any partition, in ms.
     pub(super) gap_ms: f64,
     /// Number of failed records.
@@ -38,7 +38,7 @@ impl History {
     }
 
     /// Records one output line of a producer. Returns false if the line is not a valid result.
-    pub(super) fn note(&mut self, line: &str) -> bool {
+    pub(super) fn record_line(&mut self, line: &str) -> bool {
         self.parse(line).is_some()
     }
 
@@ -49,7 +49,7 @@ impl History {
         let partition: usize = fields.next()?.parse().ok()?;
         let time_us = fields.next()?.parse().ok()?;
         match kind {
-            "A" => self.acknowledged.get_mut(partition)?.push(Answer { number, time_us }),
+            "A" => self.acknowledged.get_mut(partition)?.push(Ack { number, time_us }),
             "E" => self.errors.push((time_us, fields.next().unwrap_or_default().to_owned())),
             _ => return None,
         }
@@ -57,8 +57,8 @@ impl History {
     }
 
     /// Returns the time of the last acknowledgement in the partition that has waited longest.
-    pub(super) fn quietest_us(&self) -> i64 {
-        let last = |acks: &Vec<Answer>| acks.last().map_or(0, |ack| ack.time_us);
+    pub(super) fn oldest_last_ack_us(&self) -> i64 {
+        let last = |acks: &Vec<Ack>| acks.last().map_or(0, |ack| ack.time_us);
         self.acknowledged.iter().map(last).min().unwrap_or_default()
     }
 
@@ -73,22 +73,22 @@ impl History {
     }
 
     /// Returns the impact during `time`. `copies` maps each record number to how often it was read back.
-    pub(super) fn trouble(&self, time: &Range<i64>, copies: &BTreeMap<u64, usize>) -> Trouble {
+    pub(super) fn impact(&self, time: &Range<i64>, copies: &BTreeMap<u64, usize>) -> Impact {
         let gap_us = self.acknowledged.iter().map(|acks| longest_gap(acks, time)).max().unwrap_or(0);
         let acks = self.acknowledged.iter().flatten().filter(|ack| time.contains(&ack.time_us));
-        let copies = |ack: &Answer| copies.get(&ack.number).copied().unwrap_or(0);
+        let copies = |ack: &Ack| copies.get(&ack.number).copied().unwrap_or(0);
         let (mut lost, mut duplicates) = (0, 0);
         for count in acks.map(copies) {
             lost += usize::from(count == 0);
             duplicates += usize::from(count > 1);
         }
         let errors = self.errors.iter().filter(|(at, _)| time.contains(at)).count();
-        Trouble { gap_ms: gap_us as f64 / 1000.0, errors, lost, duplicates }
+        Impact { gap_ms: gap_us as f64 / 1000.0, errors, lost, duplicates }
     }
 }
 
 /// Returns the longest gap between two consecutive acknowledgements that overlaps `time`, or 0 if no gap overlaps it.
-fn longest_gap(acks: &[Answer], time: &Range<i64>) -> i64 {
+fn longest_gap(acks: &[Ack], time: &Range<i64>) -> i64 {
     let pairs = acks.windows(2).map(|pair| (pair[0].time_us, pair[1].time_us));
     pairs
         .filter(|(from, to)| *to >= time.start && *from < time.end)
@@ -103,7 +103,7 @@ mod tests {
 
     fn history(lines: &[&str]) -> History {
         let mut history = History::new(2);
-        lines.iter().for_each(|line| assert!(history.note(line), "{line}"));
+        lines.iter().for_each(|line| assert!(history.record_line(line), "{line}"));
         history
     }
 
@@ -111,23 +111,23 @@ mod tests {
     fn the_longest_gap_of_a_partition_counts_also_where_it_began_before() {
         let history = history(&["A 1 0 900", "A 2 1 1100", "A 3 0 5900", "A 4 1 2100", "A 5 0 20000"]);
         let copies = (1..=5).map(|number| (number, 1)).collect();
-        assert_eq!(history.trouble(&(1000..6000), &copies).gap_ms, 14.1);
-        assert_eq!(history.trouble(&(1000..5000), &copies).gap_ms, 5.0);
-        assert_eq!(history.quietest_us(), 2100);
+        assert_eq!(history.impact(&(1000..6000), &copies).gap_ms, 14.1);
+        assert_eq!(history.impact(&(1000..5000), &copies).gap_ms, 5.0);
+        assert_eq!(history.oldest_last_ack_us(), 2100);
     }
 
     #[test]
     fn acknowledged_records_are_lost_or_doubled_and_errors_counted() {
         let history = history(&["A 1 0 10", "A 2 0 11", "A 3 1 12", "E 4 1 13 timed out", "E 5 1 99 later"]);
         let copies = BTreeMap::from([(2, 2), (3, 1), (4, 1)]);
-        let impact = history.trouble(&(0..50), &copies);
+        let impact = history.impact(&(0..50), &copies);
         assert_eq!((impact.lost, impact.duplicates, impact.errors), (1, 1, 1));
         assert_eq!(history.reasons(), BTreeSet::from(["timed out", "later"]));
     }
 
     #[test]
-    fn a_line_that_is_none_is_told() {
-        assert!(!History::new(1).note("Exception in thread"));
-        assert!(!History::new(1).note("A 1 7 10"));
+    fn an_invalid_line_is_rejected() {
+        assert!(!History::new(1).record_line("Exception in thread"));
+        assert!(!History::new(1).record_line("A 1 7 10"));
     }
 }

@@ -34,7 +34,8 @@ fn read(address: &str, topic: &str, partition: i32, copies: &mut BTreeMap<u64, u
             partition_max_bytes: BYTES_MAX,
             ..Default::default()
         };
-        let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![fetch_partition], ..Default::default() }];
+        let topics =
+            vec![FetchTopic { topic: topic.into(), partitions: vec![fetch_partition], ..Default::default() }];
         let request = FetchRequest { max_bytes: BYTES_MAX, topics, ..Default::default() };
         let response = frame::exchange(&mut stream, FETCH_VERSION, &request)?;
         let partition_data = response.responses.first().and_then(|topic| topic.partitions.first());

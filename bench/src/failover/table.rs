@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::Happening;
+use super::CaseRun;
 use super::case::CASES;
 use super::clients::FAMILIES;
-use super::history::Trouble;
+use super::history::Impact;
 use crate::report::{Goal, Line};
 use crate::server::Peer;
 
@@ -25,7 +25,7 @@ struct Cell {
 pub(super) struct Table {
     /// By peer, case and client.
     cells: BTreeMap<(&'static str, usize, &'static str), Cell>,
-    whole: String,
+    totals: String,
 }
 
 impl Table {
@@ -34,8 +34,8 @@ impl Table {
         &mut self,
         peer: Peer,
         family: &'static str,
-        case_runs: &[Happening],
-        impacts: &[Trouble],
+        case_runs: &[CaseRun],
+        impacts: &[Impact],
     ) {
         for (case_run, impact) in case_runs.iter().zip(impacts) {
             let cell = self.cells.entry((peer.name(), case_run.case, family)).or_default();
@@ -48,10 +48,10 @@ impl Table {
     }
 
     /// Adds a client's totals, which include the time between the cases.
-    pub(super) fn add_whole(&mut self, peer: Peer, family: &str, acknowledged: usize, impact: Trouble) {
-        let Trouble { errors, lost, duplicates, .. } = impact;
+    pub(super) fn add_totals(&mut self, peer: Peer, family: &str, acknowledged: usize, impact: Impact) {
+        let Impact { errors, lost, duplicates, .. } = impact;
         let _ = writeln!(
-            self.whole,
+            self.totals,
             "{}, {family}: {acknowledged} records acknowledged, {errors} errors, {lost} lost, {duplicates} duplicates.",
             peer.name()
         );
@@ -73,7 +73,7 @@ impl Table {
                 let _ = writeln!(table, "| | {family} {line} {} | {} |", counts[0], counts[1]);
             }
         }
-        table + "\n" + &self.whole
+        table + "\n" + &self.totals
     }
 
     fn cell(&self, peer: Peer, case: usize, family: &'static str) -> Option<&Cell> {
@@ -89,10 +89,10 @@ impl Table {
         times: impl Fn(&Cell) -> Vec<f64>,
     ) -> String {
         let [kafka, milena] = [Peer::Kafka, Peer::Milena]
-            .map(|peer| self.cell(peer, case, family).and_then(|cell| Times::of(times(cell))));
+            .map(|peer| self.cell(peer, case, family).and_then(|cell| Times::from_samples(times(cell))));
         let median = |times: &Option<Times>| times.as_ref().map(|times| times.median);
         let line =
-            Line { what: String::new(), kafka: median(&kafka), milena: median(&milena), floor: None, goal };
+            Line { label: String::new(), kafka: median(&kafka), milena: median(&milena), floor: None, goal };
         let format_cell = |times: Option<Times>| {
             times.map_or(String::new(), |Times { median, worst }| format!("{median:.0} ({worst:.0})"))
         };
@@ -120,7 +120,7 @@ struct Times {
 }
 
 impl Times {
-    fn of(mut times: Vec<f64>) -> Option<Self> {
+    fn from_samples(mut times: Vec<f64>) -> Option<Self> {
         times.sort_by(f64::total_cmp);
         // With an even count, use the higher of the two middle values.
         Some(Self { median: *times.get(times.len() / 2)?, worst: *times.last()? })

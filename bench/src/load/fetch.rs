@@ -4,7 +4,7 @@ use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::task::JoinSet;
 
 use super::target::{Reader, Writer};
-use super::{Done, Target, block_on, read_frame};
+use super::{Target, Totals, block_on, read_frame};
 use crate::frames::FetchFrame;
 
 /// The consumers' default of `max.partition.fetch.bytes`.
@@ -22,17 +22,17 @@ pub(crate) struct Fetch {
 
 impl Fetch {
     /// Reads `topic` at `target`.
-    pub(crate) fn run<'a>(&self, target: impl Into<Target<'a>>, topic: &str) -> anyhow::Result<Done> {
+    pub(crate) fn run<'a>(&self, target: impl Into<Target<'a>>, topic: &str) -> anyhow::Result<Totals> {
         block_on(self.all(target.into(), topic))?
     }
 
-    async fn all(&self, target: Target<'_>, topic: &str) -> anyhow::Result<Done> {
+    async fn all(&self, target: Target<'_>, topic: &str) -> anyhow::Result<Totals> {
         let mut connections = JoinSet::new();
         for partition in 0..self.partitions {
             let frame = FetchFrame::new(topic, partition, PARTITION_BYTES_MAX)?;
             connections.spawn(connection(*self, target.connect().await?, frame));
         }
-        let mut totals = Done::default();
+        let mut totals = Totals::default();
         while let Some(ended) = connections.join_next().await {
             totals += ended??;
         }
@@ -44,9 +44,9 @@ async fn connection(
     load: Fetch,
     (reader, mut writer): (Reader, Writer),
     mut frame: FetchFrame,
-) -> anyhow::Result<Done> {
+) -> anyhow::Result<Totals> {
     let (mut reader, mut response) = (BufReader::with_capacity(16, reader), Vec::new());
-    let (mut totals, mut offset) = (Done::default(), 0);
+    let (mut totals, mut offset) = (Totals::default(), 0);
     while totals.bytes < load.partition_bytes {
         frame.set_offset(offset);
         writer.write_all(&frame.bytes).await?;
@@ -59,7 +59,7 @@ async fn connection(
             // At the end of the data, restart from offset 0.
             offset = next.unwrap_or(0);
         }
-        totals += Done { requests: 1, records: 0, bytes: bytes as u64 };
+        totals += Totals { requests: 1, records: 0, bytes: bytes as u64 };
     }
     Ok(totals)
 }

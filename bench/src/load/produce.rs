@@ -7,7 +7,7 @@ use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::task::{JoinSet, LocalSet};
 
 use super::target::{Reader, Writer};
-use super::{Done, Target, block_on, read_frame};
+use super::{Target, Totals, block_on, read_frame};
 use crate::frames::{ProduceFrame, Shape};
 
 /// A closed loop of Produce requests.
@@ -34,12 +34,12 @@ impl Produce {
         &self,
         targets: &[impl Into<Target<'a>> + Copy],
         topic: &str,
-    ) -> anyhow::Result<Done> {
+    ) -> anyhow::Result<Totals> {
         let targets: Vec<Target<'_>> = targets.iter().map(|target| (*target).into()).collect();
         block_on(LocalSet::new().run_until(self.all(&targets, topic)))?
     }
 
-    async fn all(&self, targets: &[Target<'_>], topic: &str) -> anyhow::Result<Done> {
+    async fn all(&self, targets: &[Target<'_>], topic: &str) -> anyhow::Result<Totals> {
         let left = Rc::new(Cell::new(self.requests));
         let mut connections = JoinSet::new();
         for index in 0..self.connections {
@@ -48,7 +48,7 @@ impl Produce {
             let stream = targets[partition % targets.len()].connect().await?;
             connections.spawn_local(connection(*self, stream, frame, left.clone()));
         }
-        let mut totals = Done::default();
+        let mut totals = Totals::default();
         while let Some(ended) = connections.join_next().await {
             totals += ended??;
         }
@@ -61,7 +61,7 @@ async fn connection(
     (reader, mut writer): (Reader, Writer),
     mut frame: ProduceFrame,
     left: Rc<Cell<u64>>,
-) -> anyhow::Result<Done> {
+) -> anyhow::Result<Totals> {
     let (mut reader, mut response) = (BufReader::new(reader), Vec::new());
     let (mut sent, mut received) = (0_u32, 0_u32);
     loop {
@@ -83,5 +83,5 @@ async fn connection(
         received += 1;
     }
     let requests = u64::from(sent);
-    Ok(Done { requests, records: requests * frame.records, bytes: requests * frame.payload_bytes })
+    Ok(Totals { requests, records: requests * frame.records, bytes: requests * frame.payload_bytes })
 }

@@ -17,7 +17,7 @@ use milena_tests::frame;
 use super::{Bench, GIB};
 use crate::cluster::{Cluster, NODES, wait_for};
 use crate::frames::Shape;
-use crate::load::Done;
+use crate::load::Totals;
 use crate::load::open_loop::{Latency, OpenLoop};
 use crate::load::produce::Produce;
 use crate::report::Goal;
@@ -78,8 +78,8 @@ pub(super) fn three_brokers(bench: &mut Bench) -> anyhow::Result<()> {
         results.push((peer, measure(&cluster, &bench.data)?));
         ended.push(cluster.end());
     }
-    type Of = fn(&Figures) -> f64;
-    let rows: [(&str, Of, Goal); 12] = [
+    type Selector = fn(&Figures) -> f64;
+    let rows: [(&str, Selector, Goal); 12] = [
         ("first start until ready, s", |it| it.started_s, Goal::AtMost(1.0)),
         ("resident memory of each, idle, MiB", |it| it.idle_mib, Goal::AtMost(25.0)),
         ("produce 1 KB, acks=all: records/s", |it| it.records_per_second, Goal::AtLeastTimesKafka(3.0)),
@@ -94,7 +94,7 @@ pub(super) fn three_brokers(bench: &mut Bench) -> anyhow::Result<()> {
         ("processor time of each with them, idle, %", |it| it.idle_percent, Goal::AtMost(1.0)),
     ];
     for (label, it, goal) in rows {
-        bench.tell(&format!("three brokers: {label}"), &results, None, (it, goal));
+        bench.record(&format!("three brokers: {label}"), &results, None, (it, goal));
     }
     Ok(())
 }
@@ -113,7 +113,7 @@ fn measure(cluster: &Cluster, data: &Path) -> anyhow::Result<Figures> {
     await_leaders(cluster, "many", MANY)?;
     let known_s = started.elapsed().as_secs_f64();
     thread::sleep(SETTLE);
-    let descriptors = most(cluster, |process| Ok(usage::descriptors(process)? as f64))?;
+    let descriptors = max_over_brokers(cluster, |process| Ok(usage::descriptors(process)? as f64))?;
     let idle_percent = idle_percent(cluster)?;
     let started_s = cluster.started_in.as_secs_f64();
     Ok(Figures {
@@ -167,7 +167,7 @@ fn produce(cluster: &Cluster, data: &Path) -> anyhow::Result<(f64, f64)> {
     WARM_UP.run(&addresses, "produced")?;
     rustix::fs::sync();
     let (cpu, started) = (cpu_seconds(cluster)?, Instant::now());
-    let Done { records, bytes, .. } = LOAD.run(&addresses, "produced")?;
+    let Totals { records, bytes, .. } = LOAD.run(&addresses, "produced")?;
     let seconds = started.elapsed().as_secs_f64();
     let cpu = cpu_seconds(cluster)? - cpu;
     Ok((records as f64 / seconds, cpu / (bytes as f64 / GIB)))
@@ -188,14 +188,14 @@ fn idle_percent(cluster: &Cluster) -> anyhow::Result<f64> {
 }
 
 fn resident_mib(cluster: &Cluster) -> anyhow::Result<f64> {
-    most(cluster, |process| {
+    max_over_brokers(cluster, |process| {
         let memory = usage::memory(process)?;
         Ok((memory.anonymous + memory.file) / MIB)
     })
 }
 
 /// Returns the maximum of `figure` over all brokers.
-fn most(cluster: &Cluster, figure: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+fn max_over_brokers(cluster: &Cluster, figure: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
     let figures = cluster.nodes.iter().map(|node| figure(node.process()?.id()));
     figures.collect::<anyhow::Result<Vec<_>>>().map(|figures| figures.into_iter().fold(0.0, f64::max))
 }

@@ -21,7 +21,7 @@ use crate::server::{Server, free_port};
 const TOPICS: usize = 20_000;
 const GROUPS: usize = 2000;
 const LARGE_BYTES: usize = 60_000_000;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Shorter than the interval of a human user.
 const CLICK_INTERVAL: Duration = Duration::from_millis(500);
 const ROUNDS: usize = 3;
@@ -57,11 +57,11 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
     broker.create_topic("load", LOAD.partitions)?;
     tokio::runtime::Runtime::new()?.block_on(fill(&broker.address))?;
     let lists_all_groups = || {
-        http::ask(&address, "GET /groups", "", b"")
+        http::send_request(&address, "GET /groups", "", b"")
             .ok()
             .filter(|it| it.body.contains(&format!("{GROUPS} in all")))
     };
-    within(PATIENCE, lists_all_groups).context("the console does not list all groups")?;
+    within(TIMEOUT, lists_all_groups).context("the console does not list all groups")?;
 
     let (mut alone, mut visited, mut clicks) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
@@ -72,7 +72,7 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
     }
     let mut record = |label: &str, milena, floor, goal| {
         bench.report.push(Line {
-            what: format!("console: {label}"),
+            label: format!("console: {label}"),
             kafka: None,
             milena: Some(milena),
             floor,
@@ -101,7 +101,12 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
         None,
         Goal::AtMost(1.0),
     );
-    record("additional file pages of an idle broker, MiB", (with.file - without.file) / MIB, None, Goal::None);
+    record(
+        "additional file pages of an idle broker, MiB",
+        (with.file - without.file) / MIB,
+        None,
+        Goal::None,
+    );
     Ok(())
 }
 
@@ -119,8 +124,12 @@ async fn fill(address: &str) -> anyhow::Result<()> {
         let topics = (number..TOPICS).step_by(GROUPS);
         let offsets = topics.map(|topic| ((format!("topic-{topic}"), PartitionIndex(0)), 0)).collect();
         let group = format!("group-{number}");
-        patiently(PATIENCE, || async {
-            Ok(admin.alter_group_offsets(&group, &offsets).await?.into_values().try_for_each(|result| result)?)
+        patiently(TIMEOUT, || async {
+            Ok(admin
+                .alter_group_offsets(&group, &offsets)
+                .await?
+                .into_values()
+                .try_for_each(|result| result)?)
         })
         .await?;
     }
@@ -150,7 +159,7 @@ fn produce(broker: &Server, mut meanwhile: impl FnMut() -> anyhow::Result<()>) -
 
 fn click(address: &str, page: &'static str) -> anyhow::Result<Click> {
     let began = Instant::now();
-    let response = http::ask(address, &format!("GET /{page}"), "", b"")?;
+    let response = http::send_request(address, &format!("GET /{page}"), "", b"")?;
     ensure!(response.status == 200, "{page}: {response:?}");
     Ok((page, began.elapsed().as_secs_f64() * 1000.0, response.body.len()))
 }

@@ -2,7 +2,7 @@
 
 use super::{Bench, Cost, GIB, measure};
 use crate::frames::Shape;
-use crate::load::Done;
+use crate::load::Totals;
 use crate::load::fetch::Fetch;
 use crate::load::produce::Produce;
 use crate::report::Goal;
@@ -15,8 +15,8 @@ const PASSES: u64 = 2;
 const MB: f64 = (1 << 20) as f64;
 
 /// The results of both readers.
-struct Consumed {
-    native: (Done, Cost),
+struct ConsumeResults {
+    native: (Totals, Cost),
     /// Rate in MB/s as reported by the tool.
     tool: (f64, Cost),
 }
@@ -45,7 +45,7 @@ fn consume(
         load.run(&[&broker.address], topic)?;
         let native = measure(broker, || fetch.run(&broker.address, topic))?;
         let tool = measure(broker, || tools::consumer_performance(&broker.address, topic, records))?;
-        Ok(Consumed { native, tool })
+        Ok(ConsumeResults { native, tool })
     })?;
     let floors = ["pread", "sendfile"].map(|mode| {
         let server = Server::floor(mode, &bench.data)?;
@@ -54,22 +54,28 @@ fn consume(
     });
     let [pread, sendfile] = floors;
     let (pread, sendfile) = (pread?, sendfile?);
-    let rate = |(totals, cost): &(Done, Cost)| totals.bytes as f64 / MB / cost.seconds;
-    let cpu = |(totals, cost): &(Done, Cost)| cost.cpu_seconds / (totals.bytes as f64 / GIB);
-    let native = (|result: &Consumed| rate(&result.native), Goal::AtLeastTimesKafka(1.0));
-    bench.tell(&format!("consume {size}: MB/s (floor: sendfile)"), &results, Some(rate(&sendfile)), native);
-    let native = (|result: &Consumed| cpu(&result.native), Goal::AtMost(cpu_goal));
-    bench.tell(
+    let rate = |(totals, cost): &(Totals, Cost)| totals.bytes as f64 / MB / cost.seconds;
+    let cpu = |(totals, cost): &(Totals, Cost)| cost.cpu_seconds / (totals.bytes as f64 / GIB);
+    let native = (|result: &ConsumeResults| rate(&result.native), Goal::AtLeastTimesKafka(1.0));
+    bench.record(&format!("consume {size}: MB/s (floor: sendfile)"), &results, Some(rate(&sendfile)), native);
+    let native = (|result: &ConsumeResults| cpu(&result.native), Goal::AtMost(cpu_goal));
+    bench.record(
         &format!("consume {size}: CPU s per GiB (floor: sendfile)"),
         &results,
         Some(cpu(&sendfile)),
         native,
     );
-    let native = (|result: &Consumed| cpu(&result.native), Goal::None);
-    bench.tell(&format!("consume {size}: CPU s per GiB (floor: pread)"), &results, Some(cpu(&pread)), native);
-    let tool = (|result: &Consumed| result.tool.0, Goal::AtLeastTimesKafka(1.0));
-    bench.tell(&format!("ConsumerPerformance {size}: MB/s"), &results, None, tool);
-    let tool = (|result: &Consumed| result.tool.1.cpu_seconds / (bytes as f64 / GIB), Goal::AtMost(cpu_goal));
-    bench.tell(&format!("ConsumerPerformance {size}: CPU s per GiB"), &results, None, tool);
+    let native = (|result: &ConsumeResults| cpu(&result.native), Goal::None);
+    bench.record(
+        &format!("consume {size}: CPU s per GiB (floor: pread)"),
+        &results,
+        Some(cpu(&pread)),
+        native,
+    );
+    let tool = (|result: &ConsumeResults| result.tool.0, Goal::AtLeastTimesKafka(1.0));
+    bench.record(&format!("ConsumerPerformance {size}: MB/s"), &results, None, tool);
+    let tool =
+        (|result: &ConsumeResults| result.tool.1.cpu_seconds / (bytes as f64 / GIB), Goal::AtMost(cpu_goal));
+    bench.record(&format!("ConsumerPerformance {size}: CPU s per GiB"), &results, None, tool);
     Ok(())
 }

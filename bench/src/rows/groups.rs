@@ -55,7 +55,7 @@ pub(super) fn rebalances(bench: &mut Bench) -> anyhow::Result<()> {
             run(server, topic, protocol, [members, partitions])
         })?;
         let measures = ["s after a start", "s after a crash", "longest pause of the others, ms"];
-        bench.tell_all(&format!("{protocol} group of {members}"), measures, &results);
+        bench.record_all(&format!("{protocol} group of {members}"), measures, &results);
     }
     Ok(())
 }
@@ -68,6 +68,6 @@ pub(super) fn sharing(bench: &mut Bench) -> anyhow::Result<()> {
     })?;
     let measures =
         ["records/s", "CPU s per million records", "p50 ms at 1,000 a second", "p99 ms at 1,000 a second"];
-    bench.tell_all("share group, 8 members, 4 partitions", measures, &results);
+    bench.record_all("share group, 8 members, 4 partitions", measures, &results);
     Ok(())
 }

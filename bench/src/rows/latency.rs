@@ -28,23 +28,23 @@ pub(super) fn open_loop(bench: &mut Bench) -> anyhow::Result<()> {
     let results = bench.each(PARTITIONS, |broker, topic| OPEN_LOOP.run(&[&broker.address], topic))?;
     let server = Server::floor("produce", &bench.data)?;
     let floor = OpenLoop { checked: false, ..OPEN_LOOP }.run(&[&server.address], "floor")?;
-    tell(bench, "produce 20k/s of 1 KB, acks=all, open loop", &results, Some(floor));
+    record_latency(bench, "produce 20k/s of 1 KB, acks=all, open loop", &results, Some(floor));
     Ok(())
 }
 
 pub(super) fn end_to_end(bench: &mut Bench) -> anyhow::Result<()> {
     let results = bench
         .each(1, |broker, topic| tools::end_to_end_latency(&broker.address, topic, END_TO_END_RECORDS))?;
-    tell(bench, "EndToEndLatency, acks=all", &results, None);
+    record_latency(bench, "EndToEndLatency, acks=all", &results, None);
     Ok(())
 }
 
-fn tell(bench: &mut Bench, label: &str, results: &[(Peer, Latency)], floor: Option<Latency>) {
+fn record_latency(bench: &mut Bench, label: &str, results: &[(Peer, Latency)], floor: Option<Latency>) {
     type Quantile = fn(&Latency) -> f64;
     let quantiles: [(&str, Quantile); 3] =
         [("p50", |latency| latency.p50), ("p99", |latency| latency.p99), ("p99.9", |latency| latency.p999)];
     let goal = Goal::AtMostTimesKafka(THIRD);
     for (name, quantile) in quantiles {
-        bench.tell(&format!("{label}: {name} ms"), results, floor.as_ref().map(quantile), (quantile, goal));
+        bench.record(&format!("{label}: {name} ms"), results, floor.as_ref().map(quantile), (quantile, goal));
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn members(bench: &mut Bench) -> anyhow::Result<()> {
         "s from a kill of the coordinator to its successor",
         "s more until all groups are loaded",
     ];
-    bench.tell_all("10,000 members in 1,000 groups", measures, &results);
+    bench.record_all("10,000 members in 1,000 groups", measures, &results);
     Ok(())
 }
 
@@ -68,7 +68,7 @@ fn failover(mut cluster: Cluster) -> anyhow::Result<[f64; 2]> {
     let killed = Instant::now();
     cluster.kill(coordinator);
     let successor = cluster.other(coordinator);
-    wait_for("a new coordinator", || successor.knows_leaders(OFFSETS, |_| successor.id).then_some(()))?;
+    wait_for("a new coordinator", || successor.reports_leaders(OFFSETS, |_| successor.id).then_some(()))?;
     let elected = killed.elapsed().as_secs_f64();
     wait_for("loaded groups", || are_stable(&successor.address).then_some(()))?;
     let loaded = killed.elapsed().as_secs_f64();

@@ -24,25 +24,30 @@ pub(super) fn start(bench: &mut Bench) -> anyhow::Result<()> {
         }
         results.push((peer, slowest));
     }
-    bench.tell("start to the first response, s", &results, None, (Duration::as_secs_f64, Goal::AtMost(0.1)));
+    bench.record(
+        "start to the first response, s",
+        &results,
+        None,
+        (Duration::as_secs_f64, Goal::AtMost(0.1)),
+    );
     Ok(())
 }
 
 /// Measures memory before any load, provided that only the `start` row ran earlier.
 pub(super) fn idle_memory(bench: &mut Bench) -> anyhow::Result<()> {
     std::thread::sleep(IDLE);
-    tell(bench, "resident memory idle, MiB", 25.0)
+    record_memory(bench, "resident memory idle, MiB", 25.0)
 }
 
 /// Measures memory after the load of the earlier rows.
 pub(super) fn loaded_memory(bench: &mut Bench) -> anyhow::Result<()> {
-    tell(bench, "resident memory after the loads, MiB", 100.0)
+    record_memory(bench, "resident memory after the loads, MiB", 100.0)
 }
 
-fn tell(bench: &mut Bench, label: &str, limit: f64) -> anyhow::Result<()> {
+fn record_memory(bench: &mut Bench, label: &str, limit: f64) -> anyhow::Result<()> {
     let memory = |(peer, broker): &(Peer, Server)| anyhow::Ok((*peer, broker.memory()?));
     let results = bench.brokers.iter().map(memory).collect::<anyhow::Result<Vec<_>>>()?;
     let total = |memory: &Memory| (memory.anonymous + memory.file) / MIB;
-    bench.tell(label, &results, None, (total, Goal::AtMost(limit)));
+    bench.record(label, &results, None, (total, Goal::AtMost(limit)));
     Ok(())
 }

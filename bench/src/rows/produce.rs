@@ -4,7 +4,7 @@ use milena_protocol::records::Compression;
 
 use super::{Bench, Cost, GIB, measure};
 use crate::frames::Shape;
-use crate::load::Done;
+use crate::load::Totals;
 use crate::load::produce::Produce;
 use crate::report::Goal;
 use crate::server::Server;
@@ -39,7 +39,7 @@ impl Per {
         }
     }
 
-    fn units(self, totals: &Done, load: &Produce) -> f64 {
+    fn units(self, totals: &Totals, load: &Produce) -> f64 {
         match self {
             Self::Gib => totals.bytes as f64 / GIB,
             Self::MillionRecords => totals.records as f64 / 1e6,
@@ -101,15 +101,15 @@ fn native(bench: &mut Bench, row: &Native) -> anyhow::Result<()> {
     let results = bench.each(row.load.partitions, |broker, topic| run(broker, topic, row.load))?;
     let floor = Server::floor("produce", &bench.data)?;
     let floor = run(&floor, "floor", Produce { checked: false, ..row.load })?;
-    let rate = |(totals, cost): &(Done, Cost)| totals.records as f64 / cost.seconds;
-    let cpu = |(totals, cost): &(Done, Cost)| cost.cpu_seconds / row.per.units(totals, &row.load);
-    bench.tell(&format!("{}: records/s", row.name), &results, Some(rate(&floor)), (rate, row.rate));
+    let rate = |(totals, cost): &(Totals, Cost)| totals.records as f64 / cost.seconds;
+    let cpu = |(totals, cost): &(Totals, Cost)| cost.cpu_seconds / row.per.units(totals, &row.load);
+    bench.record(&format!("{}: records/s", row.name), &results, Some(rate(&floor)), (rate, row.rate));
     let label = format!("{}: CPU s per {}", row.name, row.per.name());
-    bench.tell(&label, &results, Some(cpu(&floor)), (cpu, row.cpu));
+    bench.record(&label, &results, Some(cpu(&floor)), (cpu, row.cpu));
     Ok(())
 }
 
-fn run(server: &Server, topic: &str, load: Produce) -> anyhow::Result<(Done, Cost)> {
+fn run(server: &Server, topic: &str, load: Produce) -> anyhow::Result<(Totals, Cost)> {
     Produce { requests: load.requests / WARM_UP_PART, ..load }.run(&[&server.address], topic)?;
     server.touch_memory(load.requests * load.frame_bytes())?;
     measure(server, || load.run(&[&server.address], topic))
@@ -139,7 +139,7 @@ fn perf(bench: &mut Bench, size: &str, records: u64, record_bytes: usize) -> any
     let gibibytes = records as f64 * record_bytes as f64 / GIB;
     let cpu = |(_, cost): &(f64, Cost)| cost.cpu_seconds / gibibytes;
     let goal = Goal::AtLeastTimesKafka(1.0);
-    bench.tell(&format!("ProducerPerformance {size}: records/s"), &results, None, (rate, goal));
-    bench.tell(&format!("ProducerPerformance {size}: CPU s per GiB"), &results, None, (cpu, Goal::None));
+    bench.record(&format!("ProducerPerformance {size}: records/s"), &results, None, (rate, goal));
+    bench.record(&format!("ProducerPerformance {size}: CPU s per GiB"), &results, None, (cpu, Goal::None));
     Ok(())
 }

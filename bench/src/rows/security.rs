@@ -13,7 +13,7 @@ use milena_client::{Connection, Options, Security};
 use milena_protocol::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
 use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::{AlterUserScramCredentialsRequest, CreateAclsRequest};
-use milena_tests::ca::{Authority, Issued};
+use milena_tests::ca::{IssuedCert, TestCa};
 use milena_tests::{frame, within};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
@@ -25,7 +25,7 @@ use super::{Bench, Cost, GIB, measure};
 use crate::frames::Shape;
 use crate::load::fetch::Fetch;
 use crate::load::produce::Produce;
-use crate::load::{Done, Target};
+use crate::load::{Target, Totals};
 use crate::report::Goal;
 use crate::server::{Peer, Server, free_port};
 
@@ -43,26 +43,26 @@ const SMALL: Produce =
     Produce { shape: Shape { record_bytes: 100, ..Shape::ONE_KILOBYTE }, requests: 100_000, ..LOAD };
 const SMALL_RUNS: usize = 6;
 const PASSES: u64 = 2;
-const RULES: usize = 10_000;
-const RULES_EACH: usize = 1000;
-const LOGINS: usize = 1000;
-const AT_ONCE: usize = 4;
+const ACLS: usize = 10_000;
+const ACLS_PER_REQUEST: usize = 1000;
+const AUTHENTICATIONS: usize = 1000;
+const CONCURRENCY: usize = 4;
 const PASSWORD: &str = "secret";
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
     super.users=User:ANONYMOUS\n";
 
 /// A broker with a secured listener in addition to its plaintext listener.
-struct Secured {
+struct SecuredBroker {
     server: Server,
     address: String,
 }
 
-impl Secured {
+impl SecuredBroker {
     /// Starts the broker. `protocol` is the security protocol of the secured listener.
     fn start(
         peer: Peer,
         data: &Path,
-        (ca, node): (&Authority, &Issued),
+        (ca, node): (&TestCa, &IssuedCert),
         protocol: &str,
     ) -> anyhow::Result<Self> {
         let address = format!("localhost:{}", free_port()?);
@@ -96,14 +96,14 @@ impl Secured {
 
 /// A CA, and the broker and client certificates that it signed.
 struct Keys {
-    authority: Authority,
-    node: Issued,
+    ca: TestCa,
+    node: IssuedCert,
     tls: TlsConnector,
 }
 
 impl Keys {
     fn new() -> anyhow::Result<Self> {
-        let ca = Authority::new("bench")?;
+        let ca = TestCa::new("bench")?;
         let node = ca.issue("broker", &["localhost"])?;
         let client = ca.issue("client", &[])?;
         let mut roots = RootCertStore::empty();
@@ -112,12 +112,12 @@ impl Keys {
         let key = PrivateKeyDer::from_pem_slice(client.key.as_bytes())?;
         let config =
             ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
-        Ok(Self { authority: ca, node, tls: TlsConnector::from(Arc::new(config)) })
+        Ok(Self { ca, node, tls: TlsConnector::from(Arc::new(config)) })
     }
 
     /// Creates the client's ACL and waits until it takes effect.
-    fn admitted<'a>(&'a self, broker: &'a Secured) -> anyhow::Result<Target<'a>> {
-        add_rules(broker, 0)?;
+    fn authorized_target<'a>(&'a self, broker: &'a SecuredBroker) -> anyhow::Result<Target<'a>> {
+        add_acls(broker, 0)?;
         let target = Target { address: &broker.address, tls: Some(&self.tls) };
         let probe = Produce { requests: 100, ..LOAD };
         within(Duration::from_secs(30), || probe.run(&[target], "secured").ok())
@@ -130,10 +130,10 @@ impl Keys {
         &self,
         bench: &Bench,
         protocol: &str,
-        work: impl Fn(&Secured) -> anyhow::Result<T>,
+        work: impl Fn(&SecuredBroker) -> anyhow::Result<T>,
     ) -> anyhow::Result<Vec<(Peer, T)>> {
         let with = |peer: Peer| {
-            let broker = Secured::start(peer, &bench.data, (&self.authority, &self.node), protocol)?;
+            let broker = SecuredBroker::start(peer, &bench.data, (&self.ca, &self.node), protocol)?;
             broker.server.create_topic("secured", PARTITIONS)?;
             let result = work(&broker).with_context(|| format!("with {}", peer.name()))?;
             Ok((peer, result))
@@ -143,7 +143,7 @@ impl Keys {
 }
 
 /// Creates one ACL for the client and `others` ACLs for other users.
-fn add_rules(broker: &Secured, others: usize) -> anyhow::Result<()> {
+fn add_acls(broker: &SecuredBroker, others: usize) -> anyhow::Result<()> {
     let acl = |principal: String, topic: String| AclCreation {
         resource_type: 2,
         resource_name: topic.into(),
@@ -154,9 +154,8 @@ fn add_rules(broker: &Secured, others: usize) -> anyhow::Result<()> {
         permission_type: 3,
     };
     let mut acls = vec![acl("User:CN=client,O=Milena".to_owned(), "secured".to_owned())];
-    acls
-        .extend((0..others).map(|number| acl(format!("User:CN=other-{number}"), format!("topic-{number}"))));
-    for part in acls.chunks(RULES_EACH) {
+    acls.extend((0..others).map(|number| acl(format!("User:CN=other-{number}"), format!("topic-{number}"))));
+    for part in acls.chunks(ACLS_PER_REQUEST) {
         let request = CreateAclsRequest { creations: part.to_vec() };
         let response = frame::exchange(&mut frame::connect(&broker.server.address)?, 3, &request)?;
         ensure!(response.results.iter().all(|result| result.error_code == 0), "an ACL was rejected");
@@ -168,7 +167,7 @@ fn add_rules(broker: &Secured, others: usize) -> anyhow::Result<()> {
 pub(super) fn tls(bench: &mut Bench) -> anyhow::Result<()> {
     let keys = Keys::new()?;
     let results = keys.each(bench, "SSL", |broker| {
-        let target = keys.admitted(broker)?;
+        let target = keys.authorized_target(broker)?;
         Produce { requests: LOAD.requests / 3, ..LOAD }.run(&[target], "secured")?;
         broker.server.touch_memory(LOAD.requests * LOAD.frame_bytes())?;
         let produced = measure(&broker.server, || LOAD.run(&[target], "secured"))?;
@@ -178,23 +177,24 @@ pub(super) fn tls(bench: &mut Bench) -> anyhow::Result<()> {
         Ok([produced, consumed])
     })?;
     for (index, label) in ["produce", "consume"].into_iter().enumerate() {
-        let rate =
-            move |both: &[(Done, Cost); 2]| both[index].0.bytes as f64 / GIB * 1024.0 / both[index].1.seconds;
+        let rate = move |both: &[(Totals, Cost); 2]| {
+            both[index].0.bytes as f64 / GIB * 1024.0 / both[index].1.seconds
+        };
         let cpu =
-            move |both: &[(Done, Cost); 2]| both[index].1.cpu_seconds / (both[index].0.bytes as f64 / GIB);
+            move |both: &[(Totals, Cost); 2]| both[index].1.cpu_seconds / (both[index].0.bytes as f64 / GIB);
         let label = format!("{label} 1 KB over TLS");
-        bench.tell(&format!("{label}: MiB/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
-        bench.tell(&format!("{label}: CPU s per GiB"), &results, None, (cpu, Goal::AtMostTimesKafka(0.5)));
+        bench.record(&format!("{label}: MiB/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
+        bench.record(&format!("{label}: CPU s per GiB"), &results, None, (cpu, Goal::AtMostTimesKafka(0.5)));
     }
     Ok(())
 }
 
 /// Measures the CPU time per request with only the required ACL, and with many additional ACLs.
-pub(super) fn rules(bench: &mut Bench) -> anyhow::Result<()> {
+pub(super) fn acls(bench: &mut Bench) -> anyhow::Result<()> {
     let keys = Keys::new()?;
     let results = keys.each(bench, "SSL", |broker| {
-        let target = keys.admitted(broker)?;
-        let micros = |(totals, cost): (Done, Cost)| cost.cpu_seconds * 1e6 / totals.requests as f64;
+        let target = keys.authorized_target(broker)?;
+        let micros = |(totals, cost): (Totals, Cost)| cost.cpu_seconds * 1e6 / totals.requests as f64;
         // The difference is smaller than the noise of one run. Noise only adds time, so use the minimum.
         let least = || {
             let mut runs =
@@ -202,19 +202,19 @@ pub(super) fn rules(bench: &mut Bench) -> anyhow::Result<()> {
             runs.try_fold(f64::MAX, |least, run| run.map(|run| least.min(micros(run))))
         };
         let few = least()?;
-        add_rules(broker, RULES)?;
+        add_acls(broker, ACLS)?;
         Ok([few, least()?])
     })?;
     let label = "produce 100 B a request over TLS: CPU us a request";
-    bench.tell(&format!("{label}, 1 ACL"), &results, None, (|both: &[f64; 2]| both[0], Goal::None));
-    bench.tell(&format!("{label}, 10,000 ACLs"), &results, None, (|both: &[f64; 2]| both[1], Goal::None));
+    bench.record(&format!("{label}, 1 ACL"), &results, None, (|both: &[f64; 2]| both[0], Goal::None));
+    bench.record(&format!("{label}, 10,000 ACLs"), &results, None, (|both: &[f64; 2]| both[1], Goal::None));
     let more = |both: &[f64; 2]| (both[1] - both[0]).max(0.0);
-    bench.tell("10,000 ACLs: additional CPU us a request", &results, None, (more, Goal::AtMost(1.0)));
+    bench.record("10,000 ACLs: additional CPU us a request", &results, None, (more, Goal::AtMost(1.0)));
     Ok(())
 }
 
 /// Measures SCRAM-SHA-512 authentications, each on a new connection.
-pub(super) fn logins(bench: &mut Bench) -> anyhow::Result<()> {
+pub(super) fn authentication(bench: &mut Bench) -> anyhow::Result<()> {
     let keys = Keys::new()?;
     let results = keys.each(bench, "SASL_PLAINTEXT", |broker| {
         let salted = Hash::Sha512.salted_password(PASSWORD, b"salt", 4096);
@@ -228,27 +228,32 @@ pub(super) fn logins(bench: &mut Bench) -> anyhow::Result<()> {
         let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
         let response = frame::exchange(&mut frame::connect(&broker.server.address)?, 0, &request)?;
         ensure!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
-        log_in(&broker.address, LOGINS / 3)?;
-        measure(&broker.server, || log_in(&broker.address, LOGINS))
+        authenticate(&broker.address, AUTHENTICATIONS / 3)?;
+        measure(&broker.server, || authenticate(&broker.address, AUTHENTICATIONS))
     })?;
-    let rate = |((), cost): &((), Cost)| LOGINS as f64 / cost.seconds;
-    let cpu = |((), cost): &((), Cost)| cost.cpu_seconds * 1000.0 / LOGINS as f64;
-    bench.tell("SCRAM-SHA-512: authentications/s", &results, None, (rate, Goal::AtLeastTimesKafka(1.0)));
-    bench.tell("SCRAM-SHA-512: CPU ms per authentication", &results, None, (cpu, Goal::AtMostTimesKafka(0.5)));
+    let rate = |((), cost): &((), Cost)| AUTHENTICATIONS as f64 / cost.seconds;
+    let cpu = |((), cost): &((), Cost)| cost.cpu_seconds * 1000.0 / AUTHENTICATIONS as f64;
+    bench.record("SCRAM-SHA-512: authentications/s", &results, None, (rate, Goal::AtLeastTimesKafka(1.0)));
+    bench.record(
+        "SCRAM-SHA-512: CPU ms per authentication",
+        &results,
+        None,
+        (cpu, Goal::AtMostTimesKafka(0.5)),
+    );
     Ok(())
 }
 
-fn log_in(address: &str, count: usize) -> anyhow::Result<()> {
+fn authenticate(address: &str, count: usize) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let login = Login::new(Mechanism::Scram(Hash::Sha512), "alice".to_owned(), PASSWORD.to_owned());
     let security = Security { login: Some(login), ..Security::default() };
     let options = Options { security, ..Options::default() };
     runtime.block_on(async {
         let mut tasks = JoinSet::new();
-        for _ in 0..AT_ONCE {
+        for _ in 0..CONCURRENCY {
             let (address, options) = (address.to_owned(), options.clone());
             tasks.spawn(async move {
-                for _ in 0..count / AT_ONCE {
+                for _ in 0..count / CONCURRENCY {
                     Connection::dial(&address, options.clone()).await?;
                 }
                 anyhow::Ok(())

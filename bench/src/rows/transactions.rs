@@ -20,7 +20,7 @@ const THIRD: Goal = Goal::AtMostTimesKafka(1.0 / 3.0);
 
 /// The totals of one run of the producers.
 #[derive(Debug, Clone, Copy)]
-struct Done {
+struct RunTotals {
     transactions: f64,
     records: f64,
     seconds: f64,
@@ -28,13 +28,18 @@ struct Done {
     cost: Cost,
 }
 
-impl Done {
+impl RunTotals {
     fn cpu_ms_each(&self) -> f64 {
         self.cost.cpu_seconds * 1000.0 / self.transactions
     }
 }
 
-fn run(server: &Server, topic: &str, mode: &str, [seconds, producers]: [&str; 2]) -> anyhow::Result<Done> {
+fn run(
+    server: &Server,
+    topic: &str,
+    mode: &str,
+    [seconds, producers]: [&str; 2],
+) -> anyhow::Result<RunTotals> {
     let mut program = Command::new(paths::cache().join("clients/franz"));
     program.args([&server.address, topic, "measure", mode, seconds, producers]);
     let (printed, cost) = measure(server, || milena_tests::java::run(program, ""))?;
@@ -42,7 +47,7 @@ fn run(server: &Server, topic: &str, mode: &str, [seconds, producers]: [&str; 2]
     let [transactions, records, seconds, _, p99_ms] = numbers[..] else {
         anyhow::bail!("expected five numbers, got {printed}");
     };
-    Ok(Done { transactions, records, seconds, p99_ms, cost })
+    Ok(RunTotals { transactions, records, seconds, p99_ms, cost })
 }
 
 /// Measures transactional producers without consumers.
@@ -54,20 +59,20 @@ pub(super) fn producers(bench: &mut Bench) -> anyhow::Result<()> {
     ] {
         let results =
             bench.each(PARTITIONS, |server, topic| run(server, topic, mode, [SECONDS, producers]))?;
-        let rate = |totals: &Done| match mode {
+        let rate = |totals: &RunTotals| match mode {
             "interval" => totals.records / totals.seconds,
             _ => totals.transactions / totals.seconds,
         };
         let unit = if mode == "interval" { "records/s" } else { "transactions/s" };
-        bench.tell(&format!("{label}: {unit}"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
+        bench.record(&format!("{label}: {unit}"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
         let cpu = format!("{label}: CPU ms per transaction");
-        bench.tell(&cpu, &results, None, (Done::cpu_ms_each, THIRD));
+        bench.record(&cpu, &results, None, (RunTotals::cpu_ms_each, THIRD));
     }
     for producers in ["16", "1000"] {
         let results =
             bench.each(PARTITIONS, |server, topic| run(server, topic, "paced", [SECONDS, producers]))?;
         let label = format!("400 transactions a second of {producers} producers: p99 of a commit, ms");
-        bench.tell(&label, &results, None, (|totals: &Done| totals.p99_ms, THIRD));
+        bench.record(&label, &results, None, (|totals: &RunTotals| totals.p99_ms, THIRD));
     }
     Ok(())
 }
@@ -82,10 +87,10 @@ pub(super) fn copies(bench: &mut Bench) -> anyhow::Result<()> {
         server.delete_topic(&copies)?;
         Ok(totals)
     })?;
-    let rate = |totals: &Done| totals.records / totals.seconds;
-    bench.tell(&format!("{label}: records/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
+    let rate = |totals: &RunTotals| totals.records / totals.seconds;
+    bench.record(&format!("{label}: records/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
     let cpu = format!("{label}: CPU ms per transaction");
-    bench.tell(&cpu, &results, None, (Done::cpu_ms_each, THIRD));
+    bench.record(&cpu, &results, None, (RunTotals::cpu_ms_each, THIRD));
     Ok(())
 }
 
@@ -101,6 +106,6 @@ pub(super) fn recovery(bench: &mut Bench) -> anyhow::Result<()> {
         bench.brokers.push((peer, server));
     }
     let label = "killed with 10,000 transactional ids: s until 200 of all partitions are served";
-    bench.tell(label, &results, None, (|seconds: &f64| *seconds, THIRD));
+    bench.record(label, &results, None, (|seconds: &f64| *seconds, THIRD));
     Ok(())
 }

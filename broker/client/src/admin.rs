@@ -64,13 +64,13 @@ pub struct Admin {
     options: Options,
     /// Replaces the address of every broker. Tests use it to reach a cluster's pods.
     address_override: Option<String>,
-    current: Mutex<Current>,
+    current: Mutex<BootstrapConnection>,
     brokers: Mutex<BTreeMap<NodeId, Connection>>,
 }
 
 /// The connection to an arbitrary broker.
 #[derive(Debug, Default)]
-struct Current {
+struct BootstrapConnection {
     connection: Option<Connection>,
     /// Index of the bootstrap address that the next connection attempt tries first.
     next: usize,
@@ -101,8 +101,8 @@ impl Admin {
         if let Some(connection) = current.connection.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
         }
-        let (at, connection) = self.dial_any(current.next).await?;
-        *current = Current { connection: Some(connection.clone()), next: at + 1 };
+        let (at, connection) = self.connect_any(current.next).await?;
+        *current = BootstrapConnection { connection: Some(connection.clone()), next: at + 1 };
         Ok(connection)
     }
 
@@ -117,7 +117,7 @@ impl Admin {
     }
 
     /// Tries each bootstrap address, starting at index `first`. Returns the connection and the index of its address.
-    async fn dial_any(&self, first: usize) -> Result<(usize, Connection), ClientError> {
+    async fn connect_any(&self, first: usize) -> Result<(usize, Connection), ClientError> {
         let mut failure =
             ClientError::Dial { address: String::new(), reason: "no bootstrap address is known".to_owned() };
         let bootstrap = self.bootstrap.lock().unwrap_or_else(PoisonError::into_inner).clone();

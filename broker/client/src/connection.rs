@@ -29,10 +29,11 @@ pub use negotiate::Versions;
 use transport::{Call, Reply};
 
 /// The fraction of a SASL session's lifetime during which the connection is used.
-const LIFETIME_SHARE: f64 = 0.85;
+const SESSION_LIFETIME_FRACTION: f64 = 0.85;
 
 /// Error codes that mean authentication failed.
-const OF_LOGIN: [ErrorCode; 2] = [ErrorCode::SaslAuthenticationFailed, ErrorCode::UnsupportedSaslMechanism];
+const AUTHENTICATION_ERRORS: [ErrorCode; 2] =
+    [ErrorCode::SaslAuthenticationFailed, ErrorCode::UnsupportedSaslMechanism];
 
 /// Connection settings.
 #[derive(Debug, Clone)]
@@ -82,21 +83,21 @@ struct Inner {
     versions: OnceLock<Versions>,
     /// When the SASL session must be renewed. After that time no request is sent, and callers must open a new connection.
     expires: OnceLock<Instant>,
-    end: Arc<End>,
+    end: Arc<CloseSignal>,
 }
 
 /// Signals the connection task to stop, and records the reason.
 #[derive(Debug, Default)]
-struct End {
-    wanted: Notify,
+struct CloseSignal {
+    requested: Notify,
     reason: OnceLock<String>,
 }
 
-impl End {
+impl CloseSignal {
     /// Closes the connection. Only the first reason is recorded.
     fn finish(&self, reason: impl Into<String>) {
         self.reason.set(reason.into()).ok();
-        self.wanted.notify_one();
+        self.requested.notify_one();
     }
 }
 
@@ -116,7 +117,7 @@ impl Connection {
             .map_err(|error| match &error {
                 ClientError::Dial { .. } => error,
                 // A retry would fail in the same way.
-                ClientError::Refused(rejection) if OF_LOGIN.contains(&rejection.code) => error,
+                ClientError::Refused(rejection) if AUTHENTICATION_ERRORS.contains(&rejection.code) => error,
                 _ => failed(error.to_string()),
             })
     }
@@ -126,7 +127,7 @@ impl Connection {
             |error: io::Error| ClientError::Dial { address: address.to_owned(), reason: error.to_string() };
         let stream = connect(address, options.receive_buffer_bytes).await.map_err(failed)?;
         let (calls, queue) = mpsc::channel(options.in_flight_max);
-        let end = Arc::new(End::default());
+        let end = Arc::new(CloseSignal::default());
         let (bytes_max, ended) = (options.response_bytes_max, end.clone());
         match &options.security.tls {
             None => spawn(transport::run(stream.into_split(), queue, bytes_max, ended)),
@@ -153,7 +154,7 @@ impl Connection {
         if let Some(login) = connection.inner.options.security.login.clone()
             && let Some(lifetime) = login.run(&connection).await?
         {
-            connection.inner.expires.set(Instant::now() + lifetime.mul_f64(LIFETIME_SHARE)).ok();
+            connection.inner.expires.set(Instant::now() + lifetime.mul_f64(SESSION_LIFETIME_FRACTION)).ok();
         }
         Ok(connection)
     }
@@ -252,7 +253,7 @@ impl Connection {
         }
         let (correlation_id, frame) = self.frame(version, request);
         let (sender, waiting) = oneshot::channel();
-        let reply = Some(Reply { correlation_id, answer: sender, _permit: permit });
+        let reply = Some(Reply { correlation_id, sender, _permit: permit });
         self.inner.calls.send(Call { frame, reply }).await.ok()?;
         waiting.await.ok()
     }

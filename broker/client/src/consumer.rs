@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::admin::{OffsetSpec, TopicPartition};
 use crate::retry::PAUSE;
-use crate::topics::Topics;
+use crate::topics::LeaderCache;
 use crate::{Admin, ClientError, Refused};
 
 mod assignor;
@@ -82,7 +82,7 @@ pub enum Position {
 
 impl Position {
     /// Returns the position for a reset policy, or `None` for `Reset::None`.
-    fn of(reset: Reset) -> Option<Self> {
+    fn from_reset(reset: Reset) -> Option<Self> {
         match reset {
             Reset::Earliest => Some(Self::Start),
             Reset::Latest => Some(Self::End),
@@ -109,21 +109,21 @@ pub struct ConsumerRecord {
 }
 
 /// A completed fetch: the requested offsets and the leader's response.
-struct Fetched {
+struct CompletedFetch {
     leader: NodeId,
-    asked: BTreeMap<TopicPartition, Offset>,
+    requested: BTreeMap<TopicPartition, Offset>,
     result: Result<FetchResponse, ClientError>,
 }
 
 /// A consumer of manually assigned partitions.
 pub struct Consumer {
     admin: Arc<Admin>,
-    topics: Topics,
+    topics: LeaderCache,
     options: ConsumerOptions,
     positions: BTreeMap<TopicPartition, Position>,
-    fetches: FuturesUnordered<BoxFuture<'static, Fetched>>,
+    fetches: FuturesUnordered<BoxFuture<'static, CompletedFetch>>,
     /// Leaders with a fetch in flight.
-    asked: BTreeSet<NodeId>,
+    in_flight: BTreeSet<NodeId>,
     /// After a failure, no fetch is sent before this time.
     resume_at: Option<Instant>,
 }
@@ -132,12 +132,12 @@ impl Consumer {
     /// Creates a consumer for the cluster of `admin`, without assigned partitions.
     pub fn new(admin: Arc<Admin>, options: ConsumerOptions) -> Self {
         Self {
-            topics: Topics::new(admin.clone()),
+            topics: LeaderCache::new(admin.clone()),
             admin,
             options,
             positions: BTreeMap::new(),
             fetches: FuturesUnordered::new(),
-            asked: BTreeSet::new(),
+            in_flight: BTreeSet::new(),
             resume_at: None,
         }
     }
@@ -175,14 +175,14 @@ impl Consumer {
     pub async fn poll(&mut self, max_wait: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
         let end = Instant::now() + max_wait;
         loop {
-            if let Err(error) = self.ask().await {
-                self.pass_over(error)?;
+            if let Err(error) = self.send_fetches().await {
+                self.ignore_if_retriable(error)?;
             }
             let retry_at = if self.fetches.is_empty() { Instant::now() + PAUSE } else { end };
             tokio::select! {
                 Some(fetched) = self.fetches.next(), if !self.fetches.is_empty() => {
-                    self.asked.remove(&fetched.leader);
-                    let records = self.take(fetched)?;
+                    self.in_flight.remove(&fetched.leader);
+                    let records = self.handle_fetch(fetched)?;
                     if !records.is_empty() {
                         return Ok(records);
                     }
@@ -196,21 +196,21 @@ impl Consumer {
     }
 
     /// Sends a fetch to every leader that has none in flight.
-    async fn ask(&mut self) -> Result<(), ClientError> {
+    async fn send_fetches(&mut self) -> Result<(), ClientError> {
         if self.resume_at.is_some_and(|at| Instant::now() < at) {
             return Ok(());
         }
         self.resume_at = None;
-        self.settle().await?;
+        self.resolve_positions().await?;
         let mut by_leader: BTreeMap<NodeId, BTreeMap<TopicPartition, Offset>> = BTreeMap::new();
         for (partition, offset) in self.offsets() {
             match self.topics.leader(&partition.0, partition.1).await? {
                 Some(leader) => drop(by_leader.entry(leader).or_default().insert(partition, offset)),
-                None => self.rest(&partition.0),
+                None => self.back_off(&partition.0),
             }
         }
         for (leader, requested) in by_leader {
-            if !self.asked.insert(leader) {
+            if !self.in_flight.insert(leader) {
                 continue;
             }
             let (admin, request) = (self.admin.clone(), self.request(&requested));
@@ -219,14 +219,14 @@ impl Consumer {
                     Ok(connection) => connection.send_up_to(VERSION_MAX, &request).await,
                     Err(error) => Err(error),
                 };
-                Fetched { leader, asked: requested, result }
+                CompletedFetch { leader, requested, result }
             }));
         }
         Ok(())
     }
 
     /// Resolves `Position::Start` and `Position::End` to offsets.
-    async fn settle(&mut self) -> Result<(), ClientError> {
+    async fn resolve_positions(&mut self) -> Result<(), ClientError> {
         let spec = |(partition, position): (&TopicPartition, &Position)| match position {
             Position::At(_) => None,
             Position::Start => Some((partition.clone(), OffsetSpec::Earliest)),
@@ -268,34 +268,34 @@ impl Consumer {
     }
 
     /// Returns the records of a fetch response. Skips partitions that were unassigned or moved by `seek` during the fetch.
-    fn take(&mut self, fetched: Fetched) -> Result<Vec<ConsumerRecord>, ClientError> {
+    fn handle_fetch(&mut self, fetched: CompletedFetch) -> Result<Vec<ConsumerRecord>, ClientError> {
         let response = match fetched.result.and_then(|response| {
             Refused::check(response.error_code, None)?;
             Ok(response)
         }) {
             Ok(response) => response,
             Err(error) => {
-                fetched.asked.keys().for_each(|(topic, _)| self.topics.forget(topic));
-                return self.pass_over(error).map(|()| Vec::new());
+                fetched.requested.keys().for_each(|(topic, _)| self.topics.invalidate(topic));
+                return self.ignore_if_retriable(error).map(|()| Vec::new());
             }
         };
         let mut records = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
                 let partition = (topic.topic.to_string(), PartitionIndex(data.partition_index));
-                let position = fetched.asked.get(&partition).copied();
+                let position = fetched.requested.get(&partition).copied();
                 let Some(offset) =
                     position.filter(|at| self.positions.get(&partition) == Some(&Position::At(*at)))
                 else {
                     continue;
                 };
-                records.extend(self.take_partition(&topic.topic, partition, (offset, data))?);
+                records.extend(self.handle_partition(&topic.topic, partition, (offset, data))?);
             }
         }
         Ok(records)
     }
 
-    fn take_partition(
+    fn handle_partition(
         &mut self,
         topic: &ByteString,
         partition: TopicPartition,
@@ -306,18 +306,18 @@ impl Consumer {
             ErrorCode::OffsetOutOfRange => {
                 let message = format!("offset {offset} of {topic}-{} does not exist", partition.1);
                 let rejection = Refused { code: ErrorCode::OffsetOutOfRange, message: Some(message) };
-                let position = Position::of(self.options.reset).ok_or(rejection)?;
+                let position = Position::from_reset(self.options.reset).ok_or(rejection)?;
                 self.positions.insert(partition, position);
                 return Ok(Vec::new());
             }
             code => {
-                self.rest(topic);
-                return self.pass_over(Refused { code, message: None }.into()).map(|()| Vec::new());
+                self.back_off(topic);
+                return self.ignore_if_retriable(Refused { code, message: None }.into()).map(|()| Vec::new());
             }
         }
         let (next, records) = batches::read(data, offset, self.options.read_committed)?;
         self.positions.insert(partition.clone(), Position::At(next));
-        let record = |(batch, record): (batches::Origin, Record)| ConsumerRecord {
+        let record = |(batch, record): (batches::BatchInfo, Record)| ConsumerRecord {
             delivery_count: None,
             topic: topic.clone(),
             partition: partition.1,
@@ -329,12 +329,12 @@ impl Consumer {
     }
 
     /// Invalidates the cached leaders of `topic` and pauses fetching briefly.
-    fn rest(&mut self, topic: &str) {
-        self.topics.forget(topic);
+    fn back_off(&mut self, topic: &str) {
+        self.topics.invalidate(topic);
         self.resume_at = Some(Instant::now() + PAUSE);
     }
 
-    fn pass_over(&mut self, error: ClientError) -> Result<(), ClientError> {
+    fn ignore_if_retriable(&mut self, error: ClientError) -> Result<(), ClientError> {
         self.resume_at = Some(Instant::now() + PAUSE);
         if error.may_pass() { Ok(()) } else { Err(error) }
     }

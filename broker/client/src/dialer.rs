@@ -66,7 +66,7 @@ mod tests {
 
     /// The kernel completes the TCP handshake, but the listener never accepts, so no ApiVersions response arrives.
     #[tokio::test]
-    async fn each_failure_in_a_row_doubles_the_wait_up_to_its_limit() {
+    async fn consecutive_failures_double_the_timeout_up_to_the_limit() {
         let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = silent.local_addr().expect("an address").to_string();
         let options = Options { connect_timeout: Duration::from_millis(2), ..Options::default() };

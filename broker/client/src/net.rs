@@ -36,11 +36,12 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn connection_has_the_receive_buffer_that_was_asked_for() {
+    async fn connection_has_the_requested_receive_buffer() {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = socket.local_addr().expect("bound").port();
         // If a name resolves to several addresses, each is tried until one connects.
-        let stream = super::connect_with(&format!("localhost:{port}"), 30_000).await.expect("the port is open");
+        let stream =
+            super::connect_with(&format!("localhost:{port}"), 30_000).await.expect("the port is open");
         let bytes = socket2::SockRef::from(&stream).recv_buffer_size().expect("a size");
         // Linux doubles it, for its own bookkeeping.
         assert_eq!(bytes, 60_000);

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::net::spawn;
 use crate::retry::patiently;
-use crate::topics::Topics;
+use crate::topics::LeaderCache;
 use crate::{Admin, ClientError, Refused};
 
 mod partition;
@@ -127,13 +127,13 @@ impl Delivery {
 }
 
 /// A record that is waiting for delivery.
-struct Queued {
+struct QueuedRecord {
     record: ProducerRecord,
     timestamp: Timestamp,
     since: Instant,
     size_bytes: usize,
     outcome: oneshot::Sender<Result<Delivered, ClientError>>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// A producer that batches records per partition and retries failed batches.
@@ -141,7 +141,7 @@ struct Queued {
 pub struct Producer {
     shared: Arc<Shared>,
     buffer: Arc<Semaphore>,
-    partitions: Mutex<HashMap<(String, PartitionIndex), mpsc::UnboundedSender<Queued>>>,
+    partitions: Mutex<HashMap<(String, PartitionIndex), mpsc::UnboundedSender<QueuedRecord>>>,
     sticky: Mutex<Sticky>,
     /// The number of `flush` calls in progress.
     flushes: watch::Sender<usize>,
@@ -150,7 +150,7 @@ pub struct Producer {
 #[derive(Debug)]
 struct Shared {
     admin: Arc<Admin>,
-    topics: Topics,
+    topics: LeaderCache,
     options: ProducerOptions,
 }
 
@@ -161,7 +161,7 @@ impl Producer {
         let options = ProducerOptions { buffer_bytes, ..options };
         Self {
             buffer: Arc::new(Semaphore::new(buffer_bytes)),
-            shared: Arc::new(Shared { topics: Topics::new(admin.clone()), admin, options }),
+            shared: Arc::new(Shared { topics: LeaderCache::new(admin.clone()), admin, options }),
             partitions: Mutex::default(),
             sticky: Mutex::default(),
             flushes: watch::Sender::new(0),
@@ -184,7 +184,11 @@ impl Producer {
             }),
         };
         if usize::try_from(partition.0).ok().is_none_or(|index| index >= leaders.len()) {
-            let message = format!("topic {} has {} partitions, so partition {partition} does not exist", record.topic, leaders.len());
+            let message = format!(
+                "topic {} has {} partitions, so partition {partition} does not exist",
+                record.topic,
+                leaders.len()
+            );
             return Err(Refused { code: ErrorCode::UnknownTopicOrPartition, message: Some(message) }.into());
         }
         if size_bytes > options.buffer_bytes {
@@ -192,11 +196,13 @@ impl Producer {
             return Err(Refused { code: ErrorCode::MessageTooLarge, message: Some(message) }.into());
         }
         let permits = u32::try_from(size_bytes).unwrap_or(u32::MAX);
-        let permit = self.buffer.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed");
+        let permit =
+            self.buffer.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed");
         let (outcome, delivery) = oneshot::channel();
         let timestamp = record.timestamp.unwrap_or_else(now);
         let key = (record.topic.clone(), partition);
-        let queued = Queued { record, timestamp, since: Instant::now(), size_bytes, outcome, _room: permit };
+        let queued =
+            QueuedRecord { record, timestamp, since: Instant::now(), size_bytes, outcome, _permit: permit };
         self.queue(key, queued);
         Ok(Delivery(delivery))
     }
@@ -209,14 +215,20 @@ impl Producer {
         self.flushes.send_modify(|waiting| *waiting -= 1);
     }
 
-    fn queue(&self, key: (String, PartitionIndex), queued: Queued) {
+    fn queue(&self, key: (String, PartitionIndex), queued: QueuedRecord) {
         let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = partitions.entry(key).or_insert_with_key(|(topic, index)| {
             // The buffer permits limit the queue, because every queued record holds some.
             let (queue, records) = mpsc::unbounded_channel();
             let topic_partition = (topic.clone(), *index);
             spawn(
-                partition::Sender::new(self.shared.clone(), topic_partition, records, self.flushes.subscribe()).run(),
+                partition::Sender::new(
+                    self.shared.clone(),
+                    topic_partition,
+                    records,
+                    self.flushes.subscribe(),
+                )
+                .run(),
             );
             queue
         });

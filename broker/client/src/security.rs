@@ -70,7 +70,11 @@ impl Security {
             "SSL" => (true, false),
             "SASL_PLAINTEXT" => (false, true),
             "SASL_SSL" => (true, true),
-            _ => return Err(SecurityError(format!("security.protocol: {protocol} is not a security protocol"))),
+            _ => {
+                return Err(SecurityError(format!(
+                    "security.protocol: {protocol} is not a security protocol"
+                )));
+            }
         };
         Ok(Self {
             tls: has_tls.then(|| Tls::new(&TlsSettings::read(key)?)).transpose()?,
@@ -98,7 +102,7 @@ impl Tls {
     /// # Errors
     /// As [`Tls::new`].
     pub fn to_itself(settings: &TlsSettings) -> Result<Self, SecurityError> {
-        Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client_of_itself()?)))))
+        Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client_for_self()?)))))
     }
 
     /// Builds a configuration for peers that use the same settings. It trusts the configured certificate in addition to the trust
@@ -107,7 +111,7 @@ impl Tls {
     /// # Errors
     /// As [`Tls::new`].
     pub fn to_peers(settings: &TlsSettings, shows_certificate: bool) -> Result<Self, SecurityError> {
-        Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client_of_peers(shows_certificate)?)))))
+        Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client_for_peers(shows_certificate)?)))))
     }
 
     /// Like [`Tls::replace`], for a configuration from [`Tls::to_itself`].
@@ -115,7 +119,7 @@ impl Tls {
     /// # Errors
     /// As [`Tls::new`]. After an error the old configuration stays in use.
     pub fn replace_to_itself(&self, settings: &TlsSettings) -> Result<(), SecurityError> {
-        self.put(settings.client_of_itself()?);
+        self.put(settings.client_for_self()?);
         Ok(())
     }
 

@@ -16,24 +16,24 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 pub(crate) type Leaders = Arc<Vec<Option<NodeId>>>;
 
 #[derive(Debug)]
-pub(crate) struct Topics {
+pub(crate) struct LeaderCache {
     admin: Arc<Admin>,
-    known: Mutex<HashMap<String, (Instant, Leaders)>>,
+    entries: Mutex<HashMap<String, (Instant, Leaders)>>,
 }
 
-impl Topics {
+impl LeaderCache {
     pub(crate) fn new(admin: Arc<Admin>) -> Self {
-        Self { admin, known: Mutex::default() }
+        Self { admin, entries: Mutex::default() }
     }
 
     /// Returns the leaders of `topic`. Creates the topic if the broker has auto-creation enabled.
     pub(crate) async fn leaders(&self, topic: &str) -> Result<Leaders, ClientError> {
-        let cached = self.known().get(topic).filter(|(since, _)| since.elapsed() < AGE_MAX).cloned();
+        let cached = self.lock_entries().get(topic).filter(|(since, _)| since.elapsed() < AGE_MAX).cloned();
         if let Some((_, leaders)) = cached {
             return Ok(leaders);
         }
         let leaders = Arc::new(self.admin.leaders(topic).await?);
-        self.known().insert(topic.to_owned(), (Instant::now(), leaders.clone()));
+        self.lock_entries().insert(topic.to_owned(), (Instant::now(), leaders.clone()));
         Ok(leaders)
     }
 
@@ -49,11 +49,11 @@ impl Topics {
     }
 
     /// Drops the cached leaders of `topic`, so that the next lookup fetches them again.
-    pub(crate) fn forget(&self, topic: &str) {
-        self.known().remove(topic);
+    pub(crate) fn invalidate(&self, topic: &str) {
+        self.lock_entries().remove(topic);
     }
 
-    fn known(&self) -> MutexGuard<'_, HashMap<String, (Instant, Leaders)>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_entries(&self) -> MutexGuard<'_, HashMap<String, (Instant, Leaders)>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

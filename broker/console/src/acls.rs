@@ -2,29 +2,29 @@
 
 use maud::{Markup, html};
 use milena_client::admin::AccessRule;
-use milena_core::acl::text::{KINDS, OPERATIONS, PATTERNS, PERMISSIONS, named};
+use milena_core::acl::text::{KINDS, OPERATIONS, PATTERNS, PERMISSIONS, name_for_code};
 use milena_core::acl::{CLUSTER, Kind, Operation};
 use serde::Serialize;
 
-use crate::failure::{Failure, all_done};
+use crate::failure::{Failure, check_results};
 use crate::fields::Fields;
 use crate::form::Forms;
-use crate::page::{Page, Part, link, table};
+use crate::page::{Page, Pagination, link, table};
 use crate::route::Done;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 /// Valid values for an ACL, the default first. Kafka's tables also contain filter values, which are excluded because a deletion
 /// would match many ACLs.
-const RULE_PERMISSIONS: &[&str] = &["Allow", "Deny"];
-const RULE_OPERATIONS: &[&str] = OPERATIONS.split_at(1).1;
-const RULE_KINDS: &[&str] = KINDS.split_at(1).1;
-const RULE_PATTERNS: &[&str] = PATTERNS.split_at(2).1;
+const ACL_PERMISSIONS: &[&str] = &["Allow", "Deny"];
+const ACL_OPERATIONS: &[&str] = OPERATIONS.split_at(1).1;
+const ACL_RESOURCE_TYPES: &[&str] = KINDS.split_at(1).1;
+const ACL_PATTERN_TYPES: &[&str] = PATTERNS.split_at(2).1;
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Rules {
+pub(crate) struct AclsPage {
     has_authorizer: bool,
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     rules: Vec<Row>,
 }
 
@@ -39,64 +39,64 @@ struct Row {
     host: String,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Rules, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<AclsPage, Failure> {
     user.require_cluster(Operation::Describe)?;
     let matches_search = user.fields.search();
     let mut found: Vec<_> = user
         .image
-        .rule_records()
+        .acl_records()
         .filter(|it| matches_search(&it.principal) || matches_search(&it.resource_name))
         .collect();
     found.sort_by_key(|it| (&it.principal, it.resource_type, &it.resource_name, it.operation));
-    let (part, displayed) = Part::of(&user.fields, found)?;
+    let (part, displayed) = Pagination::paginate(&user.fields, found)?;
     let rows = displayed.into_iter().map(|it| Row {
         principal: it.principal.to_string(),
-        permission: named(&PERMISSIONS, it.permission_type),
-        operation: named(&OPERATIONS, it.operation),
-        resource: named(&KINDS, it.resource_type),
-        pattern: named(&PATTERNS, it.pattern_type),
+        permission: name_for_code(&PERMISSIONS, it.permission_type),
+        operation: name_for_code(&OPERATIONS, it.operation),
+        resource: name_for_code(&KINDS, it.resource_type),
+        pattern: name_for_code(&PATTERNS, it.pattern_type),
         name: it.resource_name.to_string(),
         host: it.host.to_string(),
     });
-    Ok(Rules { has_authorizer: user.console.view.has_authorizer(), part, rules: rows.collect() })
+    Ok(AclsPage { has_authorizer: user.console.view.has_authorizer(), part, rules: rows.collect() })
 }
 
-pub(crate) async fn add(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn add(user: ConsoleUser) -> Result<Done, Failure> {
     user.require_cluster(Operation::Alter)?;
-    let acl = rule(&user.fields, Fields::text)?;
+    let acl = parse_acl(&user.fields, Fields::text)?;
     let see = link("rules", &[("search", &acl.principal)]);
-    all_done(user.admin().create_access_rules(&[acl]).await?)?;
+    check_results(user.admin().create_access_rules(&[acl]).await?)?;
     Ok(Done { see })
 }
 
-pub(crate) async fn delete(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
     user.require_cluster(Operation::Alter)?;
-    all_done(user.admin().delete_access_rules(&[rule(&user.fields, Fields::exact)?]).await?)?;
+    check_results(user.admin().delete_access_rules(&[parse_acl(&user.fields, Fields::exact)?]).await?)?;
     Ok(Done { see: link("rules", &[]) })
 }
 
 /// Builds an ACL from the form fields. `text` reads each name: user input is trimmed, but a stored name must keep its whitespace.
-fn rule<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result<AccessRule, Failure> {
+fn parse_acl<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result<AccessRule, Failure> {
     let number = |field, choices, table: &[&str]| {
         let chosen = fields.choice(field, choices)?;
         Ok::<i8, Failure>((1..).zip(table).find(|(_, name)| **name == chosen).map_or(0, |(number, _)| number))
     };
     // The field is required because its default would be All.
     fields.required::<String>("operation")?;
-    let resource = number("resource", RULE_KINDS, &KINDS)?;
+    let resource = number("resource", ACL_RESOURCE_TYPES, &KINDS)?;
     let [name, host] = ["name", "host"].map(|field| text(fields, field));
     Ok(AccessRule {
         principal: text(fields, "principal").into(),
         resource,
-        pattern: number("pattern", RULE_PATTERNS, &PATTERNS)?,
+        pattern: number("pattern", ACL_PATTERN_TYPES, &PATTERNS)?,
         name: if name.is_empty() && resource == Kind::Cluster as i8 { CLUSTER } else { name.into() },
         host: if host.is_empty() { "*" } else { host }.into(),
-        operation: number("operation", RULE_OPERATIONS, &OPERATIONS)?,
-        permission: number("permission", RULE_PERMISSIONS, &PERMISSIONS)?,
+        operation: number("operation", ACL_OPERATIONS, &OPERATIONS)?,
+        permission: number("permission", ACL_PERMISSIONS, &PERMISSIONS)?,
     })
 }
 
-impl Page for Rules {
+impl Page for AclsPage {
     fn title(&self) -> String {
         "ACLs".to_owned()
     }
@@ -113,10 +113,10 @@ impl Page for Rules {
         };
         let controls = html! {
             (forms.input("Principal", "principal", "User:alice"))
-            (forms.select("Permission", "permission", RULE_PERMISSIONS))
-            (forms.select("Operation", "operation", RULE_OPERATIONS))
-            (forms.select("Resource", "resource", RULE_KINDS))
-            (forms.select("Pattern", "pattern", RULE_PATTERNS))
+            (forms.select("Permission", "permission", ACL_PERMISSIONS))
+            (forms.select("Operation", "operation", ACL_OPERATIONS))
+            (forms.select("Resource", "resource", ACL_RESOURCE_TYPES))
+            (forms.select("Pattern", "pattern", ACL_PATTERN_TYPES))
             (forms.input("Name", "name", ""))
             (forms.input("Host", "host", "*"))
         };

@@ -9,11 +9,11 @@ use milena_core::config::{broker, topic};
 use milena_protocol::{NodeId, STRING_BYTES_MAX};
 use serde::Serialize;
 
-use crate::failure::{Failure, all_done};
+use crate::failure::{Failure, check_results};
 use crate::form::Forms;
-use crate::page::{Page, Part, link, table};
+use crate::page::{Page, Pagination, link, table};
 use crate::route::Done;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Configuration {
@@ -23,7 +23,7 @@ pub(crate) struct Configuration {
     #[serde(skip)]
     brokers: Vec<String>,
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     /// Explicitly set keys come first.
     configuration: Vec<Setting>,
 }
@@ -43,34 +43,34 @@ struct Setting {
 }
 
 /// Returns the topic or broker named in the request. Defaults to this broker.
-fn resource(user: &Visitor, operation: Operation) -> Result<(&'static str, ConfigResource), Failure> {
+fn resource(user: &ConsoleUser, operation: Operation) -> Result<(&'static str, ConfigResource), Failure> {
     if !user.fields.text("topic").is_empty() {
         return Ok(("topic", ConfigResource::topic(&*user.topic("topic", operation)?.name)));
     }
     user.require_cluster(operation)?;
     let id = user.fields.optional("broker")?.map_or(user.console.settings.node, NodeId);
-    user.image.broker(id).ok_or_else(|| Failure::missing(format!("There is no broker {id}.")))?;
+    user.image.broker(id).ok_or_else(|| Failure::not_found(format!("There is no broker {id}.")))?;
     Ok(("broker", ConfigResource::broker(id)))
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Configuration, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Configuration, Failure> {
     let (kind, resource) = resource(&user, Operation::DescribeConfigs)?;
-    let described =
-        user.admin().describe_configs(std::slice::from_ref(&resource)).await?.remove(&resource);
+    let described = user.admin().describe_configs(std::slice::from_ref(&resource)).await?.remove(&resource);
     let matches_search = user.fields.search();
     let mut entries: Vec<_> =
         described.transpose()?.into_iter().flatten().filter(|(key, _)| matches_search(key)).collect();
     entries.sort_by_key(|(_, entry)| entry.source == ConfigSource::Default);
-    let (part, displayed) = Part::of(&user.fields, entries)?;
-    let configuration = displayed.into_iter().map(|(key, entry)| setting(resource.kind, key, entry)).collect();
+    let (part, displayed) = Pagination::paginate(&user.fields, entries)?;
+    let configuration =
+        displayed.into_iter().map(|(key, entry)| setting(resource.kind, key, entry)).collect();
     let brokers = user.image.brokers().map(|broker| broker.id.to_string()).collect();
     Ok(Configuration { kind, name: resource.name, brokers, part, configuration })
 }
 
 fn setting(kind: ConfigKind, key: String, entry: ConfigEntry) -> Setting {
     let (known, effect) = match kind {
-        ConfigKind::Topic => topic::key(&key).map(|known| (known, effect::of_topic(known))).unzip(),
-        _ => broker::key(&key).map(|known| (known, effect::of_broker(known))).unzip(),
+        ConfigKind::Topic => topic::key(&key).map(|known| (known, effect::for_topic_key(known))).unzip(),
+        _ => broker::key(&key).map(|known| (known, effect::for_broker_key(known))).unzip(),
     };
     Setting {
         key,
@@ -87,11 +87,11 @@ fn setting(kind: ConfigKind, key: String, entry: ConfigEntry) -> Setting {
             ConfigSource::Other(_) => "elsewhere",
         },
         meaning: known.map_or("", |known| known.documentation),
-        effect: effect.filter(|effect| *effect != Effect::Obeyed).map(Effect::words),
+        effect: effect.filter(|effect| *effect != Effect::Supported).map(Effect::label),
     }
 }
 
-pub(crate) async fn set(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
     let (kind, mut resource) = resource(&user, Operation::AlterConfigs)?;
     let key: String = user.fields.required("key")?;
     let see = link("configuration", &[(kind, &resource.name), ("search", &key)]);
@@ -99,11 +99,11 @@ pub(crate) async fn set(user: Visitor) -> Result<Done, Failure> {
         resource = ConfigResource::all_brokers();
     }
     if user.fields.text("value").len() > STRING_BYTES_MAX {
-        return Err(Failure::wrong(format!("A value has at most {STRING_BYTES_MAX} bytes.")));
+        return Err(Failure::bad_request(format!("A value has at most {STRING_BYTES_MAX} bytes.")));
     }
     let change = user.fields.optional("value")?.map_or(ConfigChange::Delete, ConfigChange::Set);
     let changes = [(resource, [(key, change)].into())];
-    all_done(user.admin().incremental_alter_configs(&changes, false).await?.into_values())?;
+    check_results(user.admin().incremental_alter_configs(&changes, false).await?.into_values())?;
     Ok(Done { see })
 }
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use crate::failure::Failure;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 use crate::{Console, text};
 
 mod avro;
@@ -31,7 +31,7 @@ const STRUCTURED_BYTES_MAX: usize = 256 * 1024;
 
 /// The text that a page displays for a key, value or header.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Shown {
+pub(crate) struct DisplayValue {
     text: String,
     /// The format that was used to decode the bytes.
     pub(crate) format: &'static str,
@@ -56,14 +56,14 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    pub(crate) fn of(user: &Visitor, bytes_max: usize) -> Result<Self, Failure> {
+    pub(crate) fn from_request(user: &ConsoleUser, bytes_max: usize) -> Result<Self, Failure> {
         let fields = &user.fields;
         let formats = [fields.choice("key_as", &FORMATS)?, fields.choice("value_as", &FORMATS)?];
         Ok(Self { console: user.console.clone(), topic: fields.required("topic")?, formats, bytes_max })
     }
 
     /// Decodes the key and the value of `record`.
-    pub(crate) async fn record(&self, record: &Excerpt) -> [Shown; 2] {
+    pub(crate) async fn record(&self, record: &Excerpt) -> [DisplayValue; 2] {
         let [key, value] =
             internal::decode(&self.topic, record).map_or([None, None], |texts| texts.map(Some));
         [
@@ -72,12 +72,12 @@ impl Decoder {
         ]
     }
 
-    async fn field(&self, field: Option<&Field>, format: &str, internal: Option<String>) -> Shown {
-        let Some(field) = field else { return Shown::null() };
+    async fn field(&self, field: Option<&Field>, format: &str, internal: Option<String>) -> DisplayValue {
+        let Some(field) = field else { return DisplayValue::null() };
         let (mut known, mut note) = (internal.filter(|_| format == "auto").map(|text| ("kafka", text)), None);
         if let Some(registry) =
             self.console.settings.registry.as_ref().filter(|_| format == "auto" && known.is_none())
-            && let Some((id, payload)) = structured(field).and_then(registry::framed)
+            && let Some((id, payload)) = structured(field).and_then(registry::split_schema_id)
         {
             match registry.decode(id, payload, self.bytes_max).await {
                 Ok(decoded) => known = Some(decoded),
@@ -85,14 +85,14 @@ impl Decoder {
             }
         }
         let decoded = known.unwrap_or_else(|| without_schema(field, format, self.bytes_max));
-        Shown { note, ..Shown::new(field, decoded, self.bytes_max) }
+        DisplayValue { note, ..DisplayValue::new(field, decoded, self.bytes_max) }
     }
 }
 
 /// Decodes the name or value of a header.
-pub(crate) fn header(field: Option<&Field>, bytes_max: usize) -> Shown {
-    field.map_or_else(Shown::null, |field| {
-        Shown::new(field, without_schema(field, "auto", bytes_max), bytes_max)
+pub(crate) fn header(field: Option<&Field>, bytes_max: usize) -> DisplayValue {
+    field.map_or_else(DisplayValue::null, |field| {
+        DisplayValue::new(field, without_schema(field, "auto", bytes_max), bytes_max)
     })
 }
 
@@ -133,7 +133,7 @@ fn as_text(beginning: &[u8], field: &Field) -> Option<Decoded> {
     if let Some(text) = readable(&beginning[..end]) {
         return Some((if is_json(text) { "json" } else { "text" }, text.to_owned()));
     }
-    let behind_id = readable(registry::framed(structured(field)?)?.1)?;
+    let behind_id = readable(registry::split_schema_id(structured(field)?)?.1)?;
     is_json(behind_id).then(|| ("json", behind_id.to_owned()))
 }
 
@@ -160,7 +160,7 @@ fn hex(bytes: &[u8]) -> String {
         .collect()
 }
 
-impl Shown {
+impl DisplayValue {
     fn new(field: &Field, (format, mut text): Decoded, bytes_max: usize) -> Self {
         let is_cut = text.len() > bytes_max;
         text.truncate(text.floor_char_boundary(bytes_max));
@@ -178,13 +178,13 @@ impl Shown {
     }
 }
 
-impl fmt::Display for Shown {
+impl fmt::Display for DisplayValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.text, if self.is_cut { "…" } else { "" })
     }
 }
 
-impl Render for Shown {
+impl Render for DisplayValue {
     fn render(&self) -> Markup {
         html! {
             // Browsers ignore the first newline in a `pre` element.

@@ -24,11 +24,11 @@ impl Failure {
         Self { status, error: error.into() }
     }
 
-    pub(crate) fn missing(error: impl Into<String>) -> Self {
+    pub(crate) fn not_found(error: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, error)
     }
 
-    pub(crate) fn wrong(error: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(error: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error)
     }
 
@@ -41,13 +41,13 @@ impl Failure {
     }
 
     /// Prefixes the message with `context`, a sentence that describes where the failure happened.
-    pub(crate) fn after(self, context: &str) -> Self {
+    pub(crate) fn with_context(self, context: &str) -> Self {
         Self::new(self.status, format!("{context} {}", self.error))
     }
 }
 
 /// Returns the first rejection among the results of a change, if any.
-pub(crate) fn all_done<T>(results: impl IntoIterator<Item = Result<T, Refused>>) -> Result<(), Failure> {
+pub(crate) fn check_results<T>(results: impl IntoIterator<Item = Result<T, Refused>>) -> Result<(), Failure> {
     Ok(results.into_iter().try_for_each(|result| result.map(drop))?)
 }
 

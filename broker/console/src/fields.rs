@@ -27,7 +27,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Fields(BTreeMap<String, String>);
 
 impl Fields {
-    pub(crate) fn of(uri: &Uri) -> Self {
+    pub(crate) fn from_uri(uri: &Uri) -> Self {
         Self(pairs(uri.query().unwrap_or_default().as_bytes()))
     }
 
@@ -56,7 +56,8 @@ impl Fields {
     }
 
     async fn read_upload(&mut self, mut request: Request) -> Result<(), Failure> {
-        let upload_error = |error: &dyn Display| Failure::wrong(format!("The upload cannot be read: {error}"));
+        let upload_error =
+            |error: &dyn Display| Failure::bad_request(format!("The upload cannot be read: {error}"));
         DefaultBodyLimit::disable().apply(&mut request);
         let mut parts = Multipart::from_request(request, &()).await.map_err(|error| upload_error(&error))?;
         for _ in 0..FIELDS_MAX {
@@ -89,27 +90,29 @@ impl Fields {
 
     pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
         let text = self.text(name);
-        let parse = || text.parse().map_err(|_| Failure::wrong(format!("{text} is not a valid {name}.")));
+        let parse =
+            || text.parse().map_err(|_| Failure::bad_request(format!("{text} is not a valid {name}.")));
         (!text.is_empty()).then(parse).transpose()
     }
 
     pub(crate) fn required<T: FromStr>(&self, name: &str) -> Result<T, Failure> {
-        self.optional(name)?.ok_or_else(|| Failure::wrong(format!("The field {name} is empty.")))
+        self.optional(name)?.ok_or_else(|| Failure::bad_request(format!("The field {name} is empty.")))
     }
 
     /// Returns the element of `choices` that matches the field, or the first element if the field is empty.
     pub(crate) fn choice(&self, name: &str, choices: &[&'static str]) -> Result<&'static str, Failure> {
         let text = self.text(name);
         let found = choices.iter().find(|choice| text.is_empty() || choice.eq_ignore_ascii_case(text));
-        found
-            .copied()
-            .ok_or_else(|| Failure::wrong(format!("{name} must be one of {}, not {text}.", choices.join(", "))))
+        found.copied().ok_or_else(|| {
+            Failure::bad_request(format!("{name} must be one of {}, not {text}.", choices.join(", ")))
+        })
     }
 
     pub(crate) fn time(&self, name: &str) -> Result<Timestamp, Failure> {
         let text: String = self.required(name)?;
-        text::parse_moment(&text)
-            .ok_or_else(|| Failure::wrong(format!("{text} is not a valid time: use the format 2026-05-04 09:12.")))
+        text::parse_time(&text).ok_or_else(|| {
+            Failure::bad_request(format!("{text} is not a valid time: use the format 2026-05-04 09:12."))
+        })
     }
 
     /// Parses each line of a field as `name=value`.
@@ -117,21 +120,21 @@ impl Fields {
         let pair = |line: &str| {
             let (key, value) = line
                 .split_once('=')
-                .ok_or_else(|| Failure::wrong(format!("{name}: {line} has no = sign.")))?;
+                .ok_or_else(|| Failure::bad_request(format!("{name}: {line} has no = sign.")))?;
             Ok((key.trim().to_owned(), value.trim().to_owned()))
         };
         let lines = || self.text(name).lines().filter(|line| !line.trim().is_empty());
         if lines().count() > LINES_MAX {
-            return Err(Failure::wrong(format!("{name} has more than {LINES_MAX} lines.")));
+            return Err(Failure::bad_request(format!("{name} has more than {LINES_MAX} lines.")));
         }
         lines().map(pair).collect()
     }
 
     /// Checks that the user confirmed a deletion by typing the resource name.
-    pub(crate) fn confirms(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn require_confirmation(&self, name: &str) -> Result<(), Failure> {
         match self.text("confirm") == name.trim() {
             true => Ok(()),
-            false => Err(Failure::wrong(format!("Nothing was deleted. Type {name} to confirm."))),
+            false => Err(Failure::bad_request(format!("Nothing was deleted. Type {name} to confirm."))),
         }
     }
 
@@ -143,9 +146,9 @@ impl Fields {
             .iter()
             .find(|(name, text)| text.len() > STRING_BYTES_MAX && !LONG_FIELDS.contains(&name.as_str()))
         {
-            Some((name, _)) => {
-                Err(Failure::wrong(format!("The field {name:.100} has more than {STRING_BYTES_MAX} bytes.")))
-            }
+            Some((name, _)) => Err(Failure::bad_request(format!(
+                "The field {name:.100} has more than {STRING_BYTES_MAX} bytes."
+            ))),
             None => Ok(()),
         }
     }
@@ -180,7 +183,7 @@ fn pairs(bytes: &[u8]) -> BTreeMap<String, String> {
 
 fn members(bytes: &[u8]) -> Result<BTreeMap<String, String>, Failure> {
     let object: BTreeMap<String, &serde_json::value::RawValue> = serde_json::from_slice(bytes)
-        .map_err(|error| Failure::wrong(format!("The body is not a JSON object: {error}")))?;
-    let member = |(name, value)| Some((name, text::of_json(value)?));
+        .map_err(|error| Failure::bad_request(format!("The body is not a JSON object: {error}")))?;
+    let member = |(name, value)| Some((name, text::from_json(value)?));
     Ok(object.into_iter().take(FIELDS_MAX).filter_map(member).collect())
 }

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::Page;
 use crate::series::{self, STEP_SECONDS, Series};
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 use crate::{Sample, View};
 
 /// Two samples, and the time between them.
@@ -77,10 +77,10 @@ pub(crate) struct Graphs {
     broker: Vec<Chart>,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Graphs, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Graphs, Failure> {
     user.require_cluster(Operation::Describe)?;
     let console = &user.console;
-    let cluster = console.surveys.latest().await.charts();
+    let cluster = console.stats.latest().await.charts();
     Ok(Graphs { cluster, node: console.settings.node.0, broker: console.history.charts() })
 }
 

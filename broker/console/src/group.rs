@@ -10,9 +10,9 @@ use serde::Serialize;
 use crate::chart::{Chart, Unit};
 use crate::failure::Failure;
 use crate::form::{Forms, confirmation};
-use crate::page::{Page, Part, link, number, table, topic_link};
+use crate::page::{Page, Pagination, link, number, table, topic_link};
 use crate::route::Done;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 /// Maximum number of lag graphs per group. The topics with the largest lag are shown.
 const CHARTS_MAX: usize = 12;
@@ -31,7 +31,7 @@ pub(crate) struct Group {
     charts: Vec<Chart>,
     members: Vec<Member>,
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     partitions: Vec<Progress>,
 }
 
@@ -69,23 +69,22 @@ struct Progress {
 }
 
 /// Describes the group named in the `id` field.
-pub(crate) async fn describe(user: &Visitor) -> Result<GroupDescription, Failure> {
+pub(crate) async fn describe(user: &ConsoleUser) -> Result<GroupDescription, Failure> {
     let id = user.fields.exact("id");
     user.require(Operation::Describe, Kind::Group, id)?;
     // Check that the topic exists, because a FindCoordinator request would create it.
-    user
-        .image
+    user.image
         .topic("__consumer_offsets")
-        .ok_or_else(|| Failure::missing(format!("There is no group {id}.")))?;
+        .ok_or_else(|| Failure::not_found(format!("There is no group {id}.")))?;
     Ok(user.admin().describe_any_group(id).await?)
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Group, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Group, Failure> {
     let (id, described) = (user.fields.exact("id"), describe(&user).await?);
     let (part, partitions) = progress(&user, &described).await?;
-    let stats = user.console.surveys.latest().await;
+    let stats = user.console.stats.latest().await;
     let lags = stats.groups.get(id).into_iter().flat_map(|group| &group.lags);
-    let mut lags: Vec<_> = lags.filter(|it| user.sees(Kind::Topic, &it.topic)).collect();
+    let mut lags: Vec<_> = lags.filter(|it| user.can_describe(Kind::Topic, &it.topic)).collect();
     lags.sort_by_key(|it| std::cmp::Reverse(it.lag));
     let charts = lags.into_iter().take(CHARTS_MAX).map(|it| Chart {
         title: format!("Lag in {}", it.topic),
@@ -117,7 +116,10 @@ pub(crate) async fn show(user: Visitor) -> Result<Group, Failure> {
 }
 
 /// Returns the progress of each partition that has a committed offset or an assigned member.
-async fn progress(user: &Visitor, group: &GroupDescription) -> Result<(Part, Vec<Progress>), Failure> {
+async fn progress(
+    user: &ConsoleUser,
+    group: &GroupDescription,
+) -> Result<(Pagination, Vec<Progress>), Failure> {
     let id = user.fields.exact("id");
     let committed = user.admin().any_group_offsets(id).await?;
     let (mut owners, mut next_owners) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
@@ -125,11 +127,13 @@ async fn progress(user: &Visitor, group: &GroupDescription) -> Result<(Part, Vec
         member.partitions.iter().for_each(|key| owners.entry(key).or_default().push(&member.id));
         next_owners.extend(member.target.iter().flatten().map(|key| (key, &member.id)));
     }
-    let record_counts = user.console.view.tallies().into_iter().filter(|(key, _)| key.group == id);
+    let record_counts =
+        user.console.view.share_record_counts().into_iter().filter(|(key, _)| key.group == id);
     let record_counts: BTreeMap<_, _> = record_counts.map(|(key, counts)| (key.partition, counts)).collect();
-    let mut keys: BTreeSet<_> = committed.keys().chain(owners.keys().chain(next_owners.keys()).copied()).collect();
-    keys.retain(|(topic, _)| user.sees(Kind::Topic, &topic.as_str().into()));
-    let (part, displayed) = Part::of(&user.fields, keys)?;
+    let mut keys: BTreeSet<_> =
+        committed.keys().chain(owners.keys().chain(next_owners.keys()).copied()).collect();
+    keys.retain(|(topic, _)| user.can_describe(Kind::Topic, &topic.as_str().into()));
+    let (part, displayed) = Pagination::paginate(&user.fields, keys)?;
     let offset_specs = displayed.into_iter().map(|key| (key.clone(), OffsetSpec::Latest)).collect();
     // Ignore errors: the committed offsets are still useful if a leader does not respond.
     let ends = user.admin().list_offsets(&offset_specs, false).await.unwrap_or_default();
@@ -142,7 +146,10 @@ async fn progress(user: &Visitor, group: &GroupDescription) -> Result<(Part, Vec
             end,
             lag: at.zip(end).map(|(at, end)| at.lag(end)),
             member: readers.first().filter(|_| readers.len() == 1).map(|id| (*id).clone()),
-            next_member: next_owners.get(&key).filter(|next_owner| !readers.contains(next_owner)).map(|id| (*id).clone()),
+            next_member: next_owners
+                .get(&key)
+                .filter(|next_owner| !readers.contains(next_owner))
+                .map(|id| (*id).clone()),
             readers: readers.len(),
             held: counts.map(|counts| counts.held),
             released: counts.map(|counts| counts.released),
@@ -154,10 +161,10 @@ async fn progress(user: &Visitor, group: &GroupDescription) -> Result<(Part, Vec
     Ok((part, rows.collect()))
 }
 
-pub(crate) async fn delete(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
     let id = user.fields.exact("id");
     user.require(Operation::Delete, Kind::Group, id)?;
-    user.fields.confirms(id)?;
+    user.fields.require_confirmation(id)?;
     user.admin().delete_group(id).await?;
     Ok(Done { see: link("groups", &[]) })
 }

@@ -8,15 +8,15 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::page::{Page, Part, link, number, table};
-use crate::user::Visitor;
+use crate::page::{Page, Pagination, link, number, table};
+use crate::user::ConsoleUser;
 
 const SORTS: [&str; 2] = ["id", "lag"];
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Groups {
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     age: String,
     groups: Vec<Row>,
 }
@@ -32,12 +32,12 @@ struct Row {
     lag: Option<i64>,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Groups, Failure> {
-    let stats = user.console.surveys.latest().await;
-    let (matches_search, sees_all) = (user.fields.search(), user.sees_cluster());
+pub(crate) async fn show(user: ConsoleUser) -> Result<Groups, Failure> {
+    let stats = user.console.stats.latest().await;
+    let (matches_search, sees_all) = (user.fields.search(), user.can_describe_cluster());
     let rows = stats.groups.iter().filter(|(id, _)| matches_search(id)).filter_map(|(id, group)| {
-        let sees_group = user.sees(Kind::Group, id);
-        let lags = || group.lags.iter().filter(|it| sees_group && user.sees(Kind::Topic, &it.topic));
+        let sees_group = user.can_describe(Kind::Group, id);
+        let lags = || group.lags.iter().filter(|it| sees_group && user.can_describe(Kind::Topic, &it.topic));
         let topics = lags().count();
         let lag = lags().map(|it| it.lag).sum::<Option<_>>().filter(|_| topics > 0);
         (sees_group || sees_all).then(|| Row {
@@ -52,7 +52,7 @@ pub(crate) async fn show(user: Visitor) -> Result<Groups, Failure> {
     if user.fields.choice("sort", &SORTS)? == "lag" {
         rows.sort_by_key(|row| Reverse(row.lag));
     }
-    let (part, groups) = Part::of(&user.fields, rows)?;
+    let (part, groups) = Pagination::paginate(&user.fields, rows)?;
     Ok(Groups { part, age: stats.age(), groups })
 }
 

@@ -34,12 +34,12 @@ const HEADERS: [(HeaderName, &str); 6] = [
 
 pub(crate) async fn guard(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
     let rejection = if console.view.mechanisms().is_none()
-        && !is_local(request.headers(), &console.settings.hosts)
+        && !is_allowed_host(request.headers(), &console.settings.hosts)
     {
         Some(
             "Without authentication, the host must be localhost, an IP address, or a name in MILENA_CONSOLE_HOSTS.\n",
         )
-    } else if is_foreign(request.headers()) && !follows_link(&request) {
+    } else if is_cross_site(request.headers()) && !follows_link(&request) {
         Some("Cross-site requests are not allowed.\n")
     } else {
         None
@@ -54,7 +54,7 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, request: Request,
     response
 }
 
-fn is_local(headers: &HeaderMap, hosts: &[String]) -> bool {
+fn is_allowed_host(headers: &HeaderMap, hosts: &[String]) -> bool {
     let host = header(headers, HOST.as_str()).unwrap_or_default();
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -67,7 +67,7 @@ fn is_local(headers: &HeaderMap, hosts: &[String]) -> bool {
 
 /// Returns true for a cross-site request. Browsers send `Sec-Fetch-Site` only to `localhost` or over TLS, but send `Origin` in
 /// other cases too. Non-browser clients send neither header.
-fn is_foreign(headers: &HeaderMap) -> bool {
+fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = header(headers, "sec-fetch-site") {
         return !["same-origin", "none"].contains(&site);
     }
@@ -89,10 +89,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_anybody_can_make_lead_here_are_refused() {
+    fn unconfigured_host_names_are_rejected() {
         let hosts = ["console.example".to_owned()];
         let is_local = |host: &str| {
-            is_local(&HeaderMap::from_iter([(HOST, HeaderValue::from_str(host).unwrap())]), &hosts)
+            is_allowed_host(&HeaderMap::from_iter([(HOST, HeaderValue::from_str(host).unwrap())]), &hosts)
         };
         for host in
             ["localhost", "LOCALHOST:8080", "127.0.0.1:8080", "[::1]:8080", "[::1]", "console.example:80"]

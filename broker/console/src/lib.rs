@@ -53,7 +53,7 @@ mod view;
 pub use decode::Registry;
 use route::{change, file, page};
 pub use server::serve_connection;
-pub use view::{Rights, Sample, View};
+pub use view::{Permissions, Sample, View};
 
 /// The client id of the console's requests, for quotas and the audit log.
 pub const CLIENT_ID: &str = "milena-console";
@@ -78,9 +78,9 @@ struct Console {
     settings: Settings,
     view: Box<dyn View>,
     sessions: sessions::Sessions,
-    surveys: stats::Surveys,
+    stats: stats::StatsCache,
     history: graphs::History,
-    turns: records::Turns,
+    permits: records::Permits,
 }
 
 /// Serves the console on `socket` until the future is dropped. `stats_client` has the permissions of the node.
@@ -96,10 +96,10 @@ pub async fn serve(
     socket.set_nonblocking(true)?;
     let socket = tokio::net::TcpListener::from_std(socket)?;
     let (sessions, stats, history, permits) = Default::default();
-    let console = Arc::new(Console { settings, view, sessions, surveys: stats, history, turns: permits });
+    let console = Arc::new(Console { settings, view, sessions, stats, history, permits });
     tokio::join!(
         server::accept(socket, || router(console.clone())),
-        console.surveys.repeat(&*console.view, &stats_client),
+        console.stats.run(&*console.view, &stats_client),
         console.history.record(&*console.view),
     );
     Ok(())
@@ -114,7 +114,7 @@ fn router(console: Arc<Console>) -> Router {
         .route("/topics", page(topics::show))
         .route("/topic", page(topic::show))
         .route("/create-topic", page(topic::changes::new).merge(change(topic::changes::create)))
-        .route("/grow-topic", change(topic::changes::grow))
+        .route("/grow-topic", change(topic::changes::add_partitions))
         .route("/delete-topic", change(topic::changes::delete))
         .route("/records", page(records::list::show))
         .route("/record", page(records::one::show))

@@ -39,14 +39,14 @@ impl LoginPage {
 }
 
 pub(crate) async fn show(State(console): State<Arc<Console>>, headers: HeaderMap) -> Response {
-    Format::of(&headers).answer(&LoginPage::new(&console, None), &Forms::default())
+    Format::from_headers(&headers).respond(&LoginPage::new(&console, None), &Forms::default())
 }
 
 pub(crate) async fn log_in(State(console): State<Arc<Console>>, request: Request) -> Response {
-    let (format, next) = (Format::of(request.headers()), next_page(request.uri()));
+    let (format, next) = (Format::from_headers(request.headers()), next_page(request.uri()));
     let is_https =
         request.headers().get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
-    match begin(&console, request).await {
+    match start_session(&console, request).await {
         Ok(cookie) => {
             // Without a `Path` attribute the cookie applies to this page's directory, whatever prefix a proxy adds.
             let cookie =
@@ -55,7 +55,7 @@ pub(crate) async fn log_in(State(console): State<Arc<Console>>, request: Request
         }
         Err(failure) => {
             let page = LoginPage::new(&console, Some(failure.to_string()));
-            (failure.status, format.answer(&page, &Forms::default())).into_response()
+            (failure.status, format.respond(&page, &Forms::default())).into_response()
         }
     }
 }
@@ -65,7 +65,7 @@ pub(crate) async fn log_out(State(console): State<Arc<Console>>, headers: Header
     Redirect::to("login")
 }
 
-async fn begin(console: &Console, request: Request) -> Result<String, Failure> {
+async fn start_session(console: &Console, request: Request) -> Result<String, Failure> {
     let mut fields = Fields::default();
     fields.read(request, BODY_BYTES_MAX).await?;
     let credentials = match fields.optional("access_token")? {
@@ -80,7 +80,7 @@ async fn begin(console: &Console, request: Request) -> Result<String, Failure> {
 
 /// Returns the page to open after login: the `next` parameter if it is a console page, otherwise the overview.
 fn next_page(uri: &Uri) -> String {
-    let fields = Fields::of(uri);
+    let fields = Fields::from_uri(uri);
     let next = fields.text("next");
     let page = next.split('?').next().unwrap_or_default();
     let is_own = page.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_leads_only_to_pages_of_the_console() {
+    fn login_redirects_only_to_console_pages() {
         let next = |field: &str| next_page(&format!("/login?next={field}").parse().unwrap());
         assert_eq!(next("topic%3Fname%3Dorders"), "./topic?name=orders");
         for foreign in

@@ -7,14 +7,14 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::page::{Page, Part, number, table, topic_link};
+use crate::page::{Page, Pagination, number, table, topic_link};
 use crate::text::{list, size};
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Moves {
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     moves: Vec<Row>,
 }
 
@@ -29,20 +29,19 @@ struct Row {
     size_bytes: Option<u64>,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Moves, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Moves, Failure> {
     user.require_cluster(Operation::Describe)?;
-    let stats = user.console.surveys.latest().await;
-    let all = user
-        .image
-        .topics()
-        .flat_map(|topic| topic.partitions().map(move |(index, it)| (topic, index, it)));
+    let stats = user.console.stats.latest().await;
+    let all =
+        user.image.topics().flat_map(|topic| topic.partitions().map(move |(index, it)| (topic, index, it)));
     let moving = all.filter(|(_, _, it)| !it.adding_replicas.is_empty() || !it.removing_replicas.is_empty());
-    let (part, displayed) = Part::of(&user.fields, moving)?;
+    let (part, displayed) = Pagination::paginate(&user.fields, moving)?;
     let ids = |replicas: &[NodeId]| replicas.iter().map(|replica| replica.0).collect();
     let rows = displayed.into_iter().map(|(topic, index, partition)| {
         let partition_stats = stats.partition(topic.id, index.0);
-        let size_at =
-            |replica: &NodeId| partition_stats?.sizes.iter().find(|(node, _)| node == replica).map(|(_, size)| *size);
+        let size_at = |replica: &NodeId| {
+            partition_stats?.sizes.iter().find(|(node, _)| node == replica).map(|(_, size)| *size)
+        };
         Row {
             topic: topic.name.to_string(),
             partition: index.0,

@@ -18,7 +18,7 @@ use crate::page::{Page, link, number, table};
 use crate::stats::Disk;
 use crate::text::{counted, size};
 use crate::unavailable;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 mod problems;
 
@@ -60,7 +60,7 @@ struct Replica {
 }
 
 /// Returns true if the partition has a leader and all replicas are in sync. Replicas that a reassignment is adding are ignored.
-pub(crate) fn is_whole(partition: &PartitionImage) -> bool {
+pub(crate) fn is_healthy(partition: &PartitionImage) -> bool {
     partition.leader != NodeId::NONE && out_of_sync(partition).next().is_none()
 }
 
@@ -70,11 +70,10 @@ fn out_of_sync(partition: &PartitionImage) -> impl Iterator<Item = NodeId> {
         .filter(|replica| !partition.isr.contains(replica) && !partition.adding_replicas.contains(replica))
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Overview, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Overview, Failure> {
     let stats =
-        if user.sees_cluster() { user.console.surveys.latest().await } else { Default::default() };
-    let brokers =
-        user.image.brokers().map(|it| (it.id, broker(&user, it, stats.disks.get(&it.id).copied())));
+        if user.can_describe_cluster() { user.console.stats.latest().await } else { Default::default() };
+    let brokers = user.image.brokers().map(|it| (it.id, broker(&user, it, stats.disks.get(&it.id).copied())));
     let mut brokers: BTreeMap<_, _> = brokers.collect();
     let (mut topics, mut partitions, mut unhealthy) = (0, 0, Vec::new());
     let mut unavailable_replicas = problems::UnavailableReplicas::default();
@@ -86,33 +85,31 @@ pub(crate) async fn show(user: Visitor) -> Result<Overview, Failure> {
             for replica in &partition.replicas {
                 brokers.entry(*replica).and_modify(|broker| broker.replicas += 1);
             }
-            unhealthy.extend((!is_whole(partition)).then_some((&*topic.name, partition)));
-            for replica in
-                unavailable::replicas(&user.image, partition, stats.partition(topic.id, index.0))
-            {
+            unhealthy.extend((!is_healthy(partition)).then_some((&*topic.name, partition)));
+            for replica in unavailable::replicas(&user.image, partition, stats.partition(topic.id, index.0)) {
                 unavailable_replicas.add(replica, &topic.name, index);
             }
         }
     }
     let mut problems =
-        problems::of_partitions(&unhealthy, |topic| user.console.view.min_in_sync(&user.image, topic));
+        problems::for_partitions(&unhealthy, |topic| user.console.view.min_in_sync(&user.image, topic));
     problems.extend(unavailable_replicas.into_problems());
-    problems.extend(problems::of_brokers(&user.image, &stats));
+    problems.extend(problems::for_brokers(&user.image, &stats));
     let (mut quorum, mut charts) = (Vec::new(), Vec::new());
-    if user.sees_cluster() {
+    if user.can_describe_cluster() {
         let described = timeout(QUORUM_TIMEOUT, user.admin().describe_quorum()).await.ok();
-        problems.splice(..0, problems::of_quorum(described.as_ref()));
+        problems.splice(..0, problems::for_quorum(described.as_ref()));
         quorum = described.iter().flatten().flat_map(replicas).collect();
         charts = stats.charts();
     }
-    let (cluster_id, brokers) =
-        (user.console.settings.cluster_id.clone(), brokers.into_values().collect());
+    let (cluster_id, brokers) = (user.console.settings.cluster_id.clone(), brokers.into_values().collect());
     Ok(Overview { cluster_id, topics, partitions, problems, brokers, quorum, charts })
 }
 
-fn broker(user: &Visitor, broker: &BrokerImage, disk: Option<Disk>) -> Broker {
+fn broker(user: &ConsoleUser, broker: &BrokerImage, disk: Option<Disk>) -> Broker {
     let own = user.console.view.listener();
-    let displayed = broker.endpoints.iter().filter(|endpoint| endpoint.name == own || user.sees_cluster());
+    let displayed =
+        broker.endpoints.iter().filter(|endpoint| endpoint.name == own || user.can_describe_cluster());
     Broker {
         id: broker.id.0,
         addresses: displayed.map(|it| (it.name.to_string(), address(&it.host, it.port))).collect(),

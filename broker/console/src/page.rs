@@ -107,16 +107,16 @@ pub(crate) fn topic_link(name: &str) -> Markup {
 
 /// The current page of a paginated list.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub(crate) struct Part {
+pub(crate) struct Pagination {
     /// Page number, starting at 1.
     part: usize,
     /// Total number of rows in the list.
     count: usize,
 }
 
-impl Part {
+impl Pagination {
     /// Returns the page of `rows` selected by the `part` field.
-    pub(crate) fn of<T>(
+    pub(crate) fn paginate<T>(
         fields: &Fields,
         rows: impl IntoIterator<Item = T>,
     ) -> Result<(Self, Vec<T>), Failure> {

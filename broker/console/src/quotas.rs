@@ -8,11 +8,11 @@ use milena_core::quota::Kind;
 use milena_core::quota::limits::{CLIENT_ID, IP, USER};
 use serde::Serialize;
 
-use crate::failure::{Failure, all_done};
+use crate::failure::{Failure, check_results};
 use crate::form::Forms;
-use crate::page::{Page, Part, link, number, table};
+use crate::page::{Page, Pagination, link, number, table};
 use crate::route::Done;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 const ENTITY_TYPES: [&str; 3] = [USER, CLIENT_ID, IP];
 const KEYS: [&str; 5] = [
@@ -28,7 +28,7 @@ const DEFAULT: &str = "<default>";
 #[derive(Debug, Serialize)]
 pub(crate) struct Quotas {
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     quotas: Vec<Row>,
 }
 
@@ -40,15 +40,15 @@ struct Row {
     limit: f64,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Quotas, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Quotas, Failure> {
     user.require_cluster(Operation::DescribeConfigs)?;
     let matches_search = user.fields.search();
     let all = user.image.quotas().iter();
-    let found =
-        all.filter(|(entity, _)| entity.values().any(|name| matches_search(name.as_deref().unwrap_or(DEFAULT))));
+    let found = all
+        .filter(|(entity, _)| entity.values().any(|name| matches_search(name.as_deref().unwrap_or(DEFAULT))));
     let limits =
         found.flat_map(|(entity, values)| values.iter().map(move |(key, limit)| (entity, key, *limit)));
-    let (part, displayed) = Part::of(&user.fields, limits)?;
+    let (part, displayed) = Pagination::paginate(&user.fields, limits)?;
     let rows = displayed.into_iter().map(|(entity, key, limit)| {
         let entity = entity
             .iter()
@@ -59,7 +59,7 @@ pub(crate) async fn show(user: Visitor) -> Result<Quotas, Failure> {
 }
 
 /// Sets a quota, or removes it if the `limit` field is empty.
-pub(crate) async fn set(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
     user.require_cluster(Operation::AlterConfigs)?;
     let fields = &user.fields;
     let limit: Option<f64> = fields.optional("limit")?;
@@ -71,7 +71,7 @@ pub(crate) async fn set(user: Visitor) -> Result<Done, Failure> {
         ENTITY_TYPES.into_iter().filter_map(name).collect(),
         [(fields.choice("key", &KEYS)?.to_owned(), limit)].into(),
     );
-    all_done(user.admin().alter_client_quotas(&[change], false).await?.into_values())?;
+    check_results(user.admin().alter_client_quotas(&[change], false).await?.into_values())?;
     Ok(Done { see: link("quotas", &[]) })
 }
 

@@ -9,14 +9,14 @@ use milena_core::acl::{Kind, Operation};
 use milena_protocol::PartitionIndex;
 use serde::Serialize;
 
-use crate::failure::{Failure, all_done};
+use crate::failure::{Failure, check_results};
 use crate::form::Forms;
 use crate::group;
-use crate::page::{Page, Part, link, number, table};
+use crate::page::{Page, Pagination, link, number, table};
 use crate::records::offsets;
 use crate::route::Done;
 use crate::text::counted;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 const TARGETS: [&str; 5] = ["earliest", "latest", "time", "offset", "shift"];
 const IS_ACTIVE: &str = "The group has members. Stop its consumers before you reset its offsets.";
@@ -28,7 +28,7 @@ pub(crate) struct Preview {
     /// Comma-separated `topic:partition:offset` for all partitions. This is the `offsets` field of the reset request.
     offsets: String,
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     partitions: Vec<Row>,
 }
 
@@ -42,13 +42,13 @@ struct Row {
     lag: i64,
 }
 
-pub(crate) async fn preview(user: Visitor) -> Result<Preview, Failure> {
+pub(crate) async fn preview(user: ConsoleUser) -> Result<Preview, Failure> {
     let (fields, described) = (&user.fields, group::describe(&user).await?);
     let committed = user.admin().any_group_offsets(fields.exact("id")).await?;
     let mut keys: Vec<TopicPartition> = match fields.text("topic") {
         "" => committed
             .keys()
-            .filter(|(topic, _)| user.sees(Kind::Topic, &topic.as_str().into()))
+            .filter(|(topic, _)| user.can_describe(Kind::Topic, &topic.as_str().into()))
             .cloned()
             .collect(),
         name => user
@@ -72,7 +72,7 @@ pub(crate) async fn preview(user: Visitor) -> Result<Preview, Failure> {
             let shifted = committed.iter().map(|offset| offset.map(|offset| offset.saturating_add(by)));
             shifted
                 .collect::<Option<_>>()
-                .ok_or_else(|| Failure::wrong("A partition has no committed offset to shift."))?
+                .ok_or_else(|| Failure::bad_request("A partition has no committed offset to shift."))?
         }
     };
     let rows = keys.into_iter().enumerate().map(|(at, (topic, index))| {
@@ -85,7 +85,7 @@ pub(crate) async fn preview(user: Visitor) -> Result<Preview, Failure> {
         .map(|row| format!("{}:{}:{}", row.topic, row.partition, row.new))
         .collect::<Vec<_>>()
         .join(",");
-    let (part, partitions) = Part::of(fields, rows)?;
+    let (part, partitions) = Pagination::paginate(fields, rows)?;
     Ok(Preview {
         id: fields.exact("id").to_owned(),
         is_active: !described.members.is_empty(),
@@ -95,25 +95,25 @@ pub(crate) async fn preview(user: Visitor) -> Result<Preview, Failure> {
     })
 }
 
-pub(crate) async fn apply(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn apply(user: ConsoleUser) -> Result<Done, Failure> {
     let id = user.fields.exact("id");
     user.require(Operation::Read, Kind::Group, id)?;
     let mut offsets = BTreeMap::new();
     // A commit can fail for individual partitions, so validate all of them first.
     for item in user.fields.text("offsets").split(',') {
-        let ((topic, index), offset) =
-            parse(item).ok_or_else(|| Failure::wrong(format!("{item:?} is not of the form topic:partition:offset.")))?;
+        let ((topic, index), offset) = parse(item).ok_or_else(|| {
+            Failure::bad_request(format!("{item:?} is not of the form topic:partition:offset."))
+        })?;
         user.require(Operation::Read, Kind::Topic, &topic)?;
-        user
-            .image
+        user.image
             .partition(&topic, index)
-            .ok_or_else(|| Failure::missing(format!("{topic} has no partition {index}.")))?;
+            .ok_or_else(|| Failure::not_found(format!("{topic} has no partition {index}.")))?;
         offsets.insert((topic, index), offset);
     }
     if !group::describe(&user).await?.members.is_empty() {
-        return Err(Failure::wrong(IS_ACTIVE));
+        return Err(Failure::bad_request(IS_ACTIVE));
     }
-    all_done(user.admin().alter_any_group_offsets(id, &offsets).await?.into_values())?;
+    check_results(user.admin().alter_any_group_offsets(id, &offsets).await?.into_values())?;
     Ok(Done { see: link("group", &[("id", &id)]) })
 }
 

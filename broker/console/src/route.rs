@@ -20,14 +20,14 @@ use crate::failure::Failure;
 use crate::fields::has_type;
 use crate::form::Forms;
 use crate::page::{Page, frame, link};
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 pub(crate) const READ_ONLY: &str = "Without authentication, the console is read-only. Start the broker with MILENA_CONSOLE_WRITES=true to allow changes.";
 /// Maximum body size of a change request, including an imported file.
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 20;
 
 type Route = MethodRouter<Arc<Console>>;
-type Handler = dyn Fn(Visitor, Format) -> BoxFuture<'static, Result<Response, Failure>> + Send + Sync;
+type Handler = dyn Fn(ConsoleUser, Format) -> BoxFuture<'static, Result<Response, Failure>> + Send + Sync;
 
 /// The result of a successful change.
 #[derive(Debug, Serialize)]
@@ -44,7 +44,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Self {
         let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
         if accept.contains("application/json") || has_type(headers, "application/json") {
             Self::Json
@@ -53,7 +53,7 @@ impl Format {
         }
     }
 
-    pub(crate) fn answer(self, page: &impl Page, forms: &Forms) -> Response {
+    pub(crate) fn respond(self, page: &impl Page, forms: &Forms) -> Response {
         match self {
             Self::Html => Html(frame(&page.title(), &page.body(forms), forms)).into_response(),
             Self::Json => axum::Json(page).into_response(),
@@ -61,24 +61,24 @@ impl Format {
     }
 
     fn fail(self, failure: &Failure, forms: &Forms) -> Response {
-        (failure.status, self.answer(failure, forms)).into_response()
+        (failure.status, self.respond(failure, forms)).into_response()
     }
 }
 
 /// Creates a GET route for a page.
-pub(crate) fn page<P: Page, F>(show: fn(Visitor) -> F) -> Route
+pub(crate) fn page<P: Page, F>(show: fn(ConsoleUser) -> F) -> Route
 where
     F: Future<Output = Result<P, Failure>> + Send + 'static,
 {
-    let handler = move |user: Visitor, format: Format| {
+    let handler = move |user: ConsoleUser, format: Format| {
         let forms = user.forms();
-        async move { Ok(format.answer(&show(user).await?, &forms)) }.boxed()
+        async move { Ok(format.respond(&show(user).await?, &forms)) }.boxed()
     };
     route(MethodFilter::GET, Arc::new(handler))
 }
 
 /// Creates a GET route for a download.
-pub(crate) fn file<F>(send: fn(Visitor) -> F) -> Route
+pub(crate) fn file<F>(send: fn(ConsoleUser) -> F) -> Route
 where
     F: Future<Output = Result<Response, Failure>> + Send + 'static,
 {
@@ -86,7 +86,7 @@ where
 }
 
 /// Creates a POST route for a change.
-pub(crate) fn change<F>(apply: fn(Visitor) -> F) -> Route
+pub(crate) fn change<F>(apply: fn(ConsoleUser) -> F) -> Route
 where
     F: Future<Output = Result<Done, Failure>> + Send + 'static,
 {
@@ -99,7 +99,7 @@ where
 }
 
 pub(crate) async fn unknown(headers: HeaderMap) -> Response {
-    Format::of(&headers).fail(&Failure::missing("There is no such page."), &Forms::default())
+    Format::from_headers(&headers).fail(&Failure::not_found("There is no such page."), &Forms::default())
 }
 
 fn route(method: MethodFilter, handler: Arc<Handler>) -> Route {
@@ -108,8 +108,8 @@ fn route(method: MethodFilter, handler: Arc<Handler>) -> Route {
 
 async fn handle(console: Arc<Console>, request: Request, handler: Arc<Handler>) -> Response {
     let (head, body) = request.into_parts();
-    let format = Format::of(&head.headers);
-    let user = match Visitor::of(console, &head).await {
+    let format = Format::from_headers(&head.headers);
+    let user = match ConsoleUser::from_request(console, &head).await {
         Ok(user) => user,
         Err(failure) if failure.status == StatusCode::UNAUTHORIZED && format == Format::Html => {
             let requested_path =
@@ -130,10 +130,11 @@ async fn handle(console: Arc<Console>, request: Request, handler: Arc<Handler>) 
     response.unwrap_or_else(|failure| format.fail(&failure, &forms))
 }
 
-async fn apply(mut user: Visitor, request: Request, handler: Arc<Handler>) -> Result<Response, Failure> {
+async fn apply(mut user: ConsoleUser, request: Request, handler: Arc<Handler>) -> Result<Response, Failure> {
     let token = user.forms().token.ok_or_else(|| Failure::forbidden(READ_ONLY))?;
-    let (format, is_json) = (Format::of(request.headers()), has_type(request.headers(), "application/json"));
-    let _permit = user.console.turns.change().await?;
+    let (format, is_json) =
+        (Format::from_headers(request.headers()), has_type(request.headers(), "application/json"));
+    let _permit = user.console.permits.change().await?;
     user.fields.read(request, BODY_BYTES_MAX).await?;
     user.fields.check_lengths()?;
     if !is_json && !is_same_secret(user.fields.exact("token"), &token) {
@@ -143,6 +144,6 @@ async fn apply(mut user: Visitor, request: Request, handler: Arc<Handler>) -> Re
     }
     let console = user.console.clone();
     let response = handler(user, format).await;
-    console.surveys.outdate();
+    console.stats.invalidate();
     response
 }

@@ -23,7 +23,7 @@ const SESSIONS_MAX: usize = 256;
 /// Time without a request after which a session ends.
 const IDLE_MAX: Duration = Duration::from_secs(8 * 3600);
 /// Time after which a session must re-authenticate to the brokers.
-const LOGIN_AGE_MAX: Duration = Duration::from_secs(60);
+const REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(60);
 /// Kept short, so that a page does not wait long for a broker that is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -66,7 +66,9 @@ impl Sessions {
         let (key, credentials) = match by_cookie {
             _ if console.view.mechanisms().is_none() => (SessionKey::Anonymous, None),
             Some(key) => (key, None),
-            None => authorization(headers).map(|(key, credentials)| (key, Some(credentials))).ok_or_else(no_login)?,
+            None => authorization(headers)
+                .map(|(key, credentials)| (key, Some(credentials)))
+                .ok_or_else(login_required)?,
         };
         let Some(cached) = self.touch(&key) else {
             return Ok(self.insert(key, Session::open(console, credentials).await?));
@@ -81,7 +83,7 @@ impl Sessions {
         if renewed.as_ref().is_err_and(|failure| failure.status == StatusCode::UNAUTHORIZED) {
             sessions.remove(&key);
         }
-        let session = sessions.get_mut(&key).ok_or_else(no_login)?;
+        let session = sessions.get_mut(&key).ok_or_else(login_required)?;
         *session = Session { token: cached.token, ..renewed? };
         Ok(session.clone())
     }
@@ -122,20 +124,22 @@ impl Sessions {
 
 impl Session {
     async fn open(console: &Console, credentials: Option<Credentials>) -> Result<Self, Failure> {
-        let (mut lifetime, stored_keys) = (LOGIN_AGE_MAX, stored_keys(console, credentials.as_ref()));
+        let (mut lifetime, stored_keys) =
+            (REAUTHENTICATION_INTERVAL, stored_keys(console, credentials.as_ref()));
         let (user, admin) = match (&credentials, console.view.mechanisms()) {
             (None, None) => (None, client(console, None)?),
-            (None, Some(_)) => return Err(no_login()),
-            (Some(_), None) => return Err(Failure::wrong("This cluster does not require a login.")),
+            (None, Some(_)) => return Err(login_required()),
+            (Some(_), None) => return Err(Failure::bad_request("This cluster does not require a login.")),
             (Some(Credentials::Password { user, password }), Some(offered)) => {
                 let login = |mechanism| Login::new(mechanism, user.clone(), password.clone());
                 let logins = mechanisms(console, user, offered).into_iter().map(login).collect();
-                (Some(user.clone()), log_in(console, logins).await?)
+                (Some(user.clone()), authenticate(console, logins).await?)
             }
             (Some(Credentials::AccessToken(token)), Some(_)) => {
-                let admin = log_in(console, vec![Login::by_access_token(token.clone())]).await?;
-                let token = console.view.check_token(token).ok_or_else(no_login)?;
-                lifetime = lifetime.min(token.expires_at.duration_since(SystemTime::now()).unwrap_or_default());
+                let admin = authenticate(console, vec![Login::by_access_token(token.clone())]).await?;
+                let token = console.view.check_token(token).ok_or_else(login_required)?;
+                lifetime =
+                    lifetime.min(token.expires_at.duration_since(SystemTime::now()).unwrap_or_default());
                 (Some(token.user), admin)
             }
         };
@@ -172,7 +176,7 @@ fn mechanisms(console: &Console, user: &str, mut offered: Vec<Mechanism>) -> Vec
 
 /// Returns a client that uses the first of `logins` that the broker accepts. The error names no mechanism, because their order
 /// depends on the user.
-async fn log_in(console: &Console, logins: Vec<Login>) -> Result<Arc<Admin>, Failure> {
+async fn authenticate(console: &Console, logins: Vec<Login>) -> Result<Arc<Admin>, Failure> {
     for login in logins {
         let admin = client(console, Some(login))?;
         match admin.connection().await {
@@ -197,7 +201,7 @@ fn client(console: &Console, login: Option<Login>) -> Result<Arc<Admin>, Failure
     Ok(Arc::new(Admin::new(endpoint.map(|endpoint| address(&endpoint.host, endpoint.port)), options)))
 }
 
-fn no_login() -> Failure {
+fn login_required() -> Failure {
     Failure::new(StatusCode::UNAUTHORIZED, "Log in first.")
 }
 

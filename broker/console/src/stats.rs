@@ -25,17 +25,17 @@ mod collect;
 const INTERVAL: Duration = Duration::from_secs(60);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// After a collection, the task pauses for this multiple of the collection's duration, up to [`INTERVAL`].
-const REST_FACTOR: u32 = 100;
+const PAUSE_FACTOR: u32 = 100;
 /// A page waits at most this long for new statistics, and only if the last collection took less than this.
 const WAIT_MAX: Duration = Duration::from_millis(30);
 
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct ClusterStats {
     /// When the collection started. `None` before the first collection.
-    began: Option<Instant>,
-    took: Duration,
-    pub(crate) topics: std::collections::HashMap<TopicId, TopicFigures>,
-    pub(crate) groups: BTreeMap<ByteString, GroupFigures>,
+    started_at: Option<Instant>,
+    duration: Duration,
+    pub(crate) topics: std::collections::HashMap<TopicId, TopicStats>,
+    pub(crate) groups: BTreeMap<ByteString, GroupStats>,
     /// The fullest disk of each broker.
     pub(crate) disks: BTreeMap<NodeId, Disk>,
     /// Brokers whose statistics are missing, with the error message.
@@ -52,9 +52,9 @@ const TOTALS: [(&str, Unit); 4] = [
 ];
 
 #[derive(Debug, Default)]
-pub(crate) struct TopicFigures {
+pub(crate) struct TopicStats {
     /// Ordered by partition index.
-    pub(crate) partitions: Box<[PartitionFigures]>,
+    pub(crate) partitions: Box<[PartitionStats]>,
     /// Growth of the end offsets per second since the previous collection.
     pub(crate) rate: Option<f64>,
     /// History of `rate`. Empty while no records are written.
@@ -62,7 +62,7 @@ pub(crate) struct TopicFigures {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PartitionFigures {
+pub(crate) struct PartitionStats {
     end: Option<i64>,
     /// Size of each replica in bytes.
     pub(crate) sizes: Vec<(NodeId, u64)>,
@@ -75,7 +75,7 @@ pub(crate) struct PartitionFigures {
 }
 
 #[derive(Debug)]
-pub(crate) struct GroupFigures {
+pub(crate) struct GroupStats {
     pub(crate) state: String,
     pub(crate) kind: String,
     /// Sorted by topic name.
@@ -102,60 +102,60 @@ impl Disk {
     }
 }
 
-impl Survey {
+impl ClusterStats {
     pub(crate) fn charts(&self) -> Vec<Chart> {
         let chart = |(points, (title, unit)): (_, (&str, _))| Chart { title: title.to_owned(), unit, points };
         self.totals.clone().into_iter().zip(TOTALS).map(chart).collect()
     }
 
-    pub(crate) fn partition(&self, topic: TopicId, index: i32) -> Option<&PartitionFigures> {
+    pub(crate) fn partition(&self, topic: TopicId, index: i32) -> Option<&PartitionStats> {
         self.topics.get(&topic)?.partitions.get(usize::try_from(index).ok()?)
     }
 
     /// Returns a sentence with the age of the statistics.
     pub(crate) fn age(&self) -> String {
         let age = |started_at: Instant| format!("Statistics are {} s old.", started_at.elapsed().as_secs());
-        self.began.map_or_else(|| "The first statistics are being collected.".to_owned(), age)
+        self.started_at.map_or_else(|| "The first statistics are being collected.".to_owned(), age)
     }
 }
 
-impl TopicFigures {
+impl TopicStats {
     /// Returns the size of the topic in bytes, counting one replica per partition.
     pub(crate) fn size_bytes(&self) -> Option<u64> {
-        self.partitions.iter().map(PartitionFigures::size_bytes).sum()
+        self.partitions.iter().map(PartitionStats::size_bytes).sum()
     }
 }
 
-impl PartitionFigures {
+impl PartitionStats {
     /// Returns the size of the largest replica in bytes.
     pub(crate) fn size_bytes(&self) -> Option<u64> {
         self.sizes.iter().map(|(_, size)| *size).max()
     }
 }
 
-impl GroupFigures {
-    pub(crate) fn of_topic(&self, topic: &ByteString) -> Option<&TopicLag> {
+impl GroupStats {
+    pub(crate) fn topic_lag(&self, topic: &ByteString) -> Option<&TopicLag> {
         self.lags.binary_search_by(|lag| lag.topic.cmp(topic)).ok().map(|index| &self.lags[index])
     }
 }
 
 /// Holds the latest statistics and triggers the next collection.
 #[derive(Debug, Default)]
-pub(crate) struct Surveys {
-    latest: watch::Sender<Arc<Survey>>,
-    wanted: Notify,
+pub(crate) struct StatsCache {
+    latest: watch::Sender<Arc<ClusterStats>>,
+    refresh_requested: Notify,
     is_outdated: AtomicBool,
 }
 
-impl Surveys {
-    pub(crate) async fn latest(&self) -> Arc<Survey> {
+impl StatsCache {
+    pub(crate) async fn latest(&self) -> Arc<ClusterStats> {
         let mut updates = self.latest.subscribe();
         let stats = updates.borrow().clone();
-        let pause = (stats.took * REST_FACTOR).clamp(INTERVAL_MIN, INTERVAL);
-        let is_due = stats.began.is_none_or(|started_at| started_at.elapsed() > stats.took + pause);
+        let pause = (stats.duration * PAUSE_FACTOR).clamp(INTERVAL_MIN, INTERVAL);
+        let is_due = stats.started_at.is_none_or(|started_at| started_at.elapsed() > stats.duration + pause);
         if is_due || self.is_outdated.load(Ordering::Relaxed) {
-            self.wanted.notify_waiters();
-            if stats.took < WAIT_MAX {
+            self.refresh_requested.notify_waiters();
+            if stats.duration < WAIT_MAX {
                 timeout(WAIT_MAX, updates.changed()).await.ok();
             }
         }
@@ -163,17 +163,17 @@ impl Surveys {
     }
 
     /// Marks the statistics as outdated after a change, so that the next page request refreshes them.
-    pub(crate) fn outdate(&self) {
+    pub(crate) fn invalidate(&self) {
         self.is_outdated.store(true, Ordering::Relaxed);
     }
 
     /// Collects statistics in an endless loop.
-    pub(crate) async fn repeat(&self, view: &dyn View, admin: &Admin) {
+    pub(crate) async fn run(&self, view: &dyn View, admin: &Admin) {
         loop {
-            timeout(INTERVAL, self.wanted.notified()).await.ok();
+            timeout(INTERVAL, self.refresh_requested.notified()).await.ok();
             self.is_outdated.store(false, Ordering::Relaxed);
             let previous = self.latest.borrow().clone();
-            self.latest.send_replace(Arc::new(collect::survey(admin, &view.image(), &previous).await));
+            self.latest.send_replace(Arc::new(collect::cluster_stats(admin, &view.image(), &previous).await));
         }
     }
 }

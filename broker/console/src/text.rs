@@ -34,21 +34,21 @@ pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
 }
 
 /// Formats a timestamp in UTC. Returns an empty string for a missing or invalid timestamp.
-pub(crate) fn moment(timestamp: Timestamp) -> String {
+pub(crate) fn format_time(timestamp: Timestamp) -> String {
     let time = jiff::Timestamp::from_millisecond(timestamp.0).ok().filter(|_| timestamp.0 >= 0);
     time.map(|time| time.strftime("%Y-%m-%d %H:%M:%S.%3f").to_string()).unwrap_or_default()
 }
 
 /// Parses ISO 8601, assuming UTC if no offset is given. Times before 1970 become 0, because a broker reads negative timestamps as
 /// "latest" or "earliest".
-pub(crate) fn parse_moment(text: &str) -> Option<Timestamp> {
+pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
     let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
     let time = text.parse::<jiff::Timestamp>().ok().or_else(in_utc)?;
     Some(Timestamp(time.as_millisecond().max(0)))
 }
 
 /// Returns the content of a JSON string, `None` for null, or the JSON text of any other value.
-pub(crate) fn of_json(value: &RawValue) -> Option<String> {
+pub(crate) fn from_json(value: &RawValue) -> Option<String> {
     serde_json::from_str(value.get()).unwrap_or_else(|_| Some(value.get().to_owned()))
 }
 
@@ -77,8 +77,8 @@ mod tests {
             ("2026-05-04T11:12+02:00", morning),
             ("1969-12-31 23:59:59.999", 0),
         ] {
-            assert_eq!(parse_moment(text), Some(Timestamp(expected)), "{text}");
+            assert_eq!(parse_time(text), Some(Timestamp(expected)), "{text}");
         }
-        assert_eq!(parse_moment("yesterday"), None);
+        assert_eq!(parse_time("yesterday"), None);
     }
 }

@@ -11,10 +11,10 @@ use serde::Serialize;
 use crate::chart::{Chart, Unit};
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::page::{Page, Part, ROWS_MAX, link, number, table};
+use crate::page::{Page, Pagination, ROWS_MAX, link, number, table};
 use crate::text::{list, size};
 use crate::unavailable::{self, UnavailableReplica};
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 pub(crate) mod changes;
 
@@ -25,10 +25,10 @@ pub(crate) struct Topic {
     /// `None` if no records were written in the last hour.
     rate: Option<Chart>,
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     partitions: Vec<Partition>,
     /// The groups with the largest lag.
-    groups: Vec<Reader>,
+    groups: Vec<GroupLag>,
 }
 
 #[derive(Debug, Serialize)]
@@ -47,26 +47,26 @@ struct Partition {
 }
 
 #[derive(Debug, Serialize)]
-struct Reader {
+struct GroupLag {
     id: String,
     lag: Option<i64>,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Topic, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Topic, Failure> {
     let topic = user.topic("name", Operation::Describe)?;
     let name = topic.name.to_string();
-    let (part, displayed) = Part::of(&user.fields, topic.partitions())?;
+    let (part, displayed) = Pagination::paginate(&user.fields, topic.partitions())?;
     let offset_specs =
         |spec| displayed.iter().map(|(index, _)| ((name.clone(), *index), spec)).collect::<BTreeMap<_, _>>();
     let offset_specs = [offset_specs(OffsetSpec::Earliest), offset_specs(OffsetSpec::Latest)];
     // Ignore errors: the metadata is still useful if a leader does not respond.
     let starts = user.admin().list_offsets(&offset_specs[0], false).await.unwrap_or_default();
     let ends = user.admin().list_offsets(&offset_specs[1], false).await.unwrap_or_default();
-    let stats = user.console.surveys.latest().await;
+    let stats = user.console.stats.latest().await;
     let partitions = displayed.into_iter().map(|(index, partition)| {
         let [start, end] =
             [&starts, &ends].map(|found| Some(found.get(&(name.clone(), index))?.as_ref().ok()?.offset.0));
-        let entry = stats.partition(topic.id, index.0).filter(|_| user.sees_cluster());
+        let entry = stats.partition(topic.id, index.0).filter(|_| user.can_describe_cluster());
         Partition {
             index: index.0,
             leader: (partition.leader != NodeId::NONE).then_some(partition.leader.0),
@@ -79,18 +79,16 @@ pub(crate) async fn show(user: Visitor) -> Result<Topic, Failure> {
         }
     });
     let readers = stats.groups.iter().filter_map(|(id, group)| {
-        let lag = group.of_topic(&topic.name)?.lag;
-        user.sees(Kind::Group, id).then(|| Reader { id: id.to_string(), lag })
+        let lag = group.topic_lag(&topic.name)?.lag;
+        user.can_describe(Kind::Group, id).then(|| GroupLag { id: id.to_string(), lag })
     });
     let mut groups: Vec<_> = readers.collect();
     groups.sort_by_key(|reader| std::cmp::Reverse(reader.lag));
     groups.truncate(ROWS_MAX);
-    let rates = stats
-        .topics
-        .get(&topic.id)
-        .map(|entry| entry.rates.clone())
-        .filter(|rates| rates.highest() > 0.0);
-    let rate = rates.map(|points| Chart { title: "Records per second".to_owned(), unit: Unit::Number, points });
+    let rates =
+        stats.topics.get(&topic.id).map(|entry| entry.rates.clone()).filter(|rates| rates.highest() > 0.0);
+    let rate =
+        rates.map(|points| Chart { title: "Records per second".to_owned(), unit: Unit::Number, points });
     Ok(Topic { partitions: partitions.collect(), id: topic.id.to_string(), name, rate, part, groups })
 }
 

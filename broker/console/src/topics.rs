@@ -8,17 +8,17 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::overview::is_whole;
-use crate::page::{Page, Part, link, number, table, topic_link};
+use crate::overview::is_healthy;
+use crate::page::{Page, Pagination, link, number, table, topic_link};
 use crate::text::{amount, counted, size};
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 const SORTS: [&str; 5] = ["name", "size", "rate", "partitions", "health"];
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Topics {
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     age: String,
     topics: Vec<Row>,
 }
@@ -35,13 +35,13 @@ struct Row {
     unhealthy: usize,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Topics, Failure> {
-    let stats = user.console.surveys.latest().await;
-    let sees_sizes = user.sees_cluster();
+pub(crate) async fn show(user: ConsoleUser) -> Result<Topics, Failure> {
+    let stats = user.console.stats.latest().await;
+    let sees_sizes = user.can_describe_cluster();
     let size = |topic: &TopicImage| stats.topics.get(&topic.id).filter(|_| sees_sizes)?.size_bytes();
     let rate = |topic: &TopicImage| stats.topics.get(&topic.id)?.rate;
     let unhealthy =
-        |topic: &TopicImage| topic.partitions().filter(|(_, partition)| !is_whole(partition)).count();
+        |topic: &TopicImage| topic.partitions().filter(|(_, partition)| !is_healthy(partition)).count();
     let matches_search = user.fields.search();
     let mut found: Vec<_> = user.topics().filter(|topic| matches_search(&topic.name)).collect();
     let sort = user.fields.choice("sort", &SORTS)?;
@@ -55,7 +55,7 @@ pub(crate) async fn show(user: Visitor) -> Result<Topics, Failure> {
             _ => None,
         })
     });
-    let (part, displayed) = Part::of(&user.fields, found)?;
+    let (part, displayed) = Pagination::paginate(&user.fields, found)?;
     let row = |topic: &TopicImage| Row {
         name: topic.name.to_string(),
         partitions: topic.partition_count(),

@@ -11,16 +11,16 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::page::{Page, Part, number, table, topic_link};
-use crate::text::{list, moment};
-use crate::user::Visitor;
+use crate::page::{Page, Pagination, number, table, topic_link};
+use crate::text::{format_time, list};
+use crate::user::ConsoleUser;
 
 const RUNNING: [&str; 3] = [State::Ongoing.name(), State::PrepareCommit.name(), State::PrepareAbort.name()];
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Transactions {
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     transactions: Vec<Row>,
 }
 
@@ -35,7 +35,7 @@ struct Row {
     partitions: std::collections::BTreeMap<String, Vec<i32>>,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Transactions, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Transactions, Failure> {
     let brokers: Vec<_> =
         user.image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
     let mut all = Vec::new();
@@ -43,9 +43,9 @@ pub(crate) async fn show(user: Visitor) -> Result<Transactions, Failure> {
         all.extend(running(&user, broker).await?);
     }
     all.sort_by_key(|transaction| transaction.transaction_start_time_ms);
-    let (part, displayed) = Part::of(&user.fields, all)?;
+    let (part, displayed) = Pagination::paginate(&user.fields, all)?;
     let rows = displayed.into_iter().map(|it| {
-        let topics = it.topics.into_iter().filter(|topic| user.sees(Kind::Topic, &topic.topic));
+        let topics = it.topics.into_iter().filter(|topic| user.can_describe(Kind::Topic, &topic.topic));
         Row {
             id: it.transactional_id.to_string(),
             state: it.transaction_state.to_string(),
@@ -59,7 +59,7 @@ pub(crate) async fn show(user: Visitor) -> Result<Transactions, Failure> {
     Ok(Transactions { part, transactions: rows.collect() })
 }
 
-async fn running(user: &Visitor, coordinator: NodeId) -> Result<Vec<TransactionState>, Failure> {
+async fn running(user: &ConsoleUser, coordinator: NodeId) -> Result<Vec<TransactionState>, Failure> {
     let connection = user.admin().broker(coordinator).await?;
     let request =
         ListTransactionsRequest { state_filters: RUNNING.map(Into::into).into(), ..Default::default() };
@@ -68,7 +68,7 @@ async fn running(user: &Visitor, coordinator: NodeId) -> Result<Vec<TransactionS
     let matches_search = user.fields.search();
     let mut transactional_ids: Vec<_> =
         listed.transaction_states.into_iter().map(|it| it.transactional_id).collect();
-    transactional_ids.retain(|id| matches_search(id) && user.sees(Kind::TransactionalId, id));
+    transactional_ids.retain(|id| matches_search(id) && user.can_describe(Kind::TransactionalId, id));
     let mut described =
         connection.send(&DescribeTransactionsRequest { transactional_ids }).await?.transaction_states;
     described.retain(|it| RUNNING.contains(&&*it.transaction_state));
@@ -86,7 +86,7 @@ impl Page for Transactions {
                 tr {
                     td { (it.id) }
                     td { (it.state) }
-                    td { time { (moment(Timestamp(it.started))) } }
+                    td { time { (format_time(Timestamp(it.started))) } }
                     (number(Some(it.timeout_ms)))
                     (number(Some(it.producer_id)))
                     (number(Some(it.epoch)))

@@ -8,7 +8,7 @@ use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::NodeId;
 use serde::Serialize;
 
-use crate::stats::PartitionFigures;
+use crate::stats::PartitionStats;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct UnavailableReplica {
@@ -59,7 +59,7 @@ impl UnavailableReplica {
 pub(crate) fn replicas(
     image: &MetadataImage,
     partition: &PartitionImage,
-    stats: Option<&PartitionFigures>,
+    stats: Option<&PartitionStats>,
 ) -> Vec<UnavailableReplica> {
     let unavailable = |node: &NodeId| {
         let reason = if stats.is_some_and(|stats| stats.on_full_disk.contains(node)) {

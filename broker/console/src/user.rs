@@ -14,28 +14,28 @@ use crate::failure::Failure;
 use crate::fields::Fields;
 use crate::form::Forms;
 use crate::sessions::Session;
-use crate::{Console, Rights};
+use crate::{Console, Permissions};
 
 /// The user and request context that every handler receives.
-pub(crate) struct Visitor {
+pub(crate) struct ConsoleUser {
     pub(crate) console: Arc<Console>,
     pub(crate) fields: Fields,
     /// The metadata image at the time of the request. It is not filtered by the user's permissions.
     pub(crate) image: Arc<MetadataImage>,
     session: Session,
-    rights: Option<Box<dyn Rights>>,
+    permissions: Option<Box<dyn Permissions>>,
 }
 
-impl Visitor {
-    pub(crate) async fn of(console: Arc<Console>, head: &Parts) -> Result<Self, Failure> {
+impl ConsoleUser {
+    pub(crate) async fn from_request(console: Arc<Console>, head: &Parts) -> Result<Self, Failure> {
         let session = console.sessions.find(&console, &head.headers).await?;
         let principal =
             session.user.as_deref().map_or_else(|| Principal::anonymous().clone(), Principal::user);
         let peer = *head.extensions.get::<SocketAddr>().expect("the server adds the address");
-        let (image, permissions) = (console.view.image(), console.view.rights(principal, peer));
-        let fields = Fields::of(&head.uri);
+        let (image, permissions) = (console.view.image(), console.view.permissions(principal, peer));
+        let fields = Fields::from_uri(&head.uri);
         fields.check_lengths()?;
-        Ok(Self { console, fields, image, session, rights: permissions })
+        Ok(Self { console, fields, image, session, permissions })
     }
 
     /// Returns an admin client that is authenticated as this user.
@@ -50,22 +50,26 @@ impl Visitor {
     }
 
     /// Returns true if the ACLs allow the operation. Does not write to the audit log.
-    pub(crate) fn has(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
-        self.rights.as_ref().is_none_or(|permissions| permissions.sees(operation, kind, name))
+    pub(crate) fn is_allowed(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+        self.permissions.as_ref().is_none_or(|permissions| permissions.is_allowed(operation, kind, name))
     }
 
     /// Returns true if the user may describe the resource, so that a list may show it.
-    pub(crate) fn sees(&self, kind: Kind, name: &ByteString) -> bool {
-        self.has(Operation::Describe, kind, name)
+    pub(crate) fn can_describe(&self, kind: Kind, name: &ByteString) -> bool {
+        self.is_allowed(Operation::Describe, kind, name)
     }
 
-    pub(crate) fn sees_cluster(&self) -> bool {
-        self.sees(Kind::Cluster, &CLUSTER)
+    pub(crate) fn can_describe_cluster(&self) -> bool {
+        self.can_describe(Kind::Cluster, &CLUSTER)
     }
 
     /// Fails unless the user is authorized. Checks the browser's address, because the brokers see only the console's address.
     pub(crate) fn require(&self, operation: Operation, kind: Kind, name: &str) -> Result<(), Failure> {
-        if self.rights.as_ref().is_none_or(|permissions| permissions.may(operation, kind, &name.into())) {
+        if self
+            .permissions
+            .as_ref()
+            .is_none_or(|permissions| permissions.authorize(operation, kind, &name.into()))
+        {
             return Ok(());
         }
         Err(Failure::forbidden(format!("You need the permission {operation:?} on {kind:?} {name}.")))
@@ -79,11 +83,11 @@ impl Visitor {
     pub(crate) fn topic(&self, field: &str, operation: Operation) -> Result<&TopicImage, Failure> {
         let name: String = self.fields.required(field)?;
         self.require(operation, Kind::Topic, &name)?;
-        self.image.topic(&name).ok_or_else(|| Failure::missing(format!("There is no topic {name}.")))
+        self.image.topic(&name).ok_or_else(|| Failure::not_found(format!("There is no topic {name}.")))
     }
 
     /// Returns the topics that the user may describe, sorted by name.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicImage> {
-        self.image.topics().filter(|topic| self.sees(Kind::Topic, &topic.name))
+        self.image.topics().filter(|topic| self.can_describe(Kind::Topic, &topic.name))
     }
 }

@@ -7,18 +7,18 @@ use milena_client::security::scram::{Hash, ITERATIONS_MIN, SaltedPassword};
 use milena_core::acl::Operation;
 use serde::Serialize;
 
-use crate::failure::{Failure, all_done};
+use crate::failure::{Failure, check_results};
 use crate::form::Forms;
-use crate::page::{Page, Part, link, number, table};
+use crate::page::{Page, Pagination, link, number, table};
 use crate::route::Done;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 const MECHANISMS: [&str; 2] = ["SCRAM-SHA-512", "SCRAM-SHA-256"];
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Users {
     #[serde(flatten)]
-    part: Part,
+    part: Pagination,
     users: Vec<Row>,
 }
 
@@ -29,11 +29,11 @@ struct Row {
     iterations: i32,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Users, Failure> {
+pub(crate) async fn show(user: ConsoleUser) -> Result<Users, Failure> {
     user.require_cluster(Operation::Describe)?;
     let matches_search = user.fields.search();
     let (part, displayed) =
-        Part::of(&user.fields, user.image.credentials().filter(|it| matches_search(&it.name)))?;
+        Pagination::paginate(&user.fields, user.image.credentials().filter(|it| matches_search(&it.name)))?;
     let rows = displayed.into_iter().map(|it| Row {
         name: it.name.to_string(),
         mechanism: Hash::from_code(it.mechanism).map_or("unknown", |hash| Mechanism::Scram(hash).name()),
@@ -42,20 +42,19 @@ pub(crate) async fn show(user: Visitor) -> Result<Users, Failure> {
     Ok(Users { part, users: rows.collect() })
 }
 
-pub(crate) async fn set(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
     user.fields.required::<String>("password")?;
-    let salted = |hash| {
-        PasswordChange::Set(SaltedPassword::new(hash, user.fields.exact("password"), ITERATIONS_MIN))
-    };
+    let salted =
+        |hash| PasswordChange::Set(SaltedPassword::new(hash, user.fields.exact("password"), ITERATIONS_MIN));
     change(&user, user.fields.required("name")?, salted).await
 }
 
-pub(crate) async fn delete(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
     change(&user, user.fields.exact("name").to_owned(), PasswordChange::Delete).await
 }
 
 async fn change(
-    console_user: &Visitor,
+    console_user: &ConsoleUser,
     user: String,
     change: impl FnOnce(Hash) -> PasswordChange,
 ) -> Result<Done, Failure> {
@@ -65,7 +64,7 @@ async fn change(
     } else {
         Hash::Sha256
     };
-    all_done(console_user.admin().alter_passwords(&[(user, change(hash))].into()).await?.into_values())?;
+    check_results(console_user.admin().alter_passwords(&[(user, change(hash))].into()).await?.into_values())?;
     Ok(Done { see: link("users", &[]) })
 }
 

@@ -8,7 +8,7 @@ use milena_client::security::{Mechanism, SecurityError, Tls};
 use milena_core::acl::{Kind, Operation};
 use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
-use milena_core::share::{ShareKey, Tally};
+use milena_core::share::{RecordCounts, ShareKey};
 use milena_protocol::{ByteString, FileSlice, Offset, PartitionIndex};
 
 /// The state of the broker that serves the console.
@@ -35,7 +35,7 @@ pub trait View: Send + Sync {
     fn has_authorizer(&self) -> bool;
 
     /// Returns the permissions of a principal that connects from `peer`, or `None` if everything is allowed.
-    fn rights(&self, principal: Principal, peer: SocketAddr) -> Option<Box<dyn Rights>>;
+    fn permissions(&self, principal: Principal, peer: SocketAddr) -> Option<Box<dyn Permissions>>;
 
     /// Returns the `min.insync.replicas` of a topic.
     fn min_in_sync(&self, image: &MetadataImage, topic: &str) -> usize;
@@ -45,19 +45,19 @@ pub trait View: Send + Sync {
     fn batch(&self, topic: &str, partition: PartitionIndex, offset: Offset) -> Option<FileSlice>;
 
     /// Returns the record counts of the share partitions that this broker leads.
-    fn tallies(&self) -> Vec<(ShareKey, Tally)>;
+    fn share_record_counts(&self) -> Vec<(ShareKey, RecordCounts)>;
 
     /// Returns the current values of the broker's metrics.
     fn sample(&self) -> Sample;
 }
 
 /// Authorization checks for one principal, decided by the broker's authorizer.
-pub trait Rights: Send + Sync {
+pub trait Permissions: Send + Sync {
     /// Returns true if the principal may perform the operation, and records the decision in the audit log.
-    fn may(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool;
+    fn authorize(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool;
 
     /// Returns true if the principal may perform the operation, without writing to the audit log. Used to filter lists.
-    fn sees(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool;
+    fn is_allowed(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool;
 }
 
 /// Broker metrics: counters since the broker started, and two gauges.

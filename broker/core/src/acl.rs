@@ -16,11 +16,11 @@ use milena_protocol::messages::metadata_records::AccessControlEntryRecord;
 mod resource_index;
 pub mod text;
 
-use resource_index::Places;
-pub use text::RuleText;
+use resource_index::ResourceIndex;
+pub use text::AclText;
 
 /// The principal that matches all users.
-const EVERYBODY: ByteString = ByteString::from_static("User:*");
+const WILDCARD_PRINCIPAL: ByteString = ByteString::from_static("User:*");
 /// The wildcard that matches any resource name or host.
 const ANY: &str = "*";
 /// Kafka's codes for the Deny permission, the literal and prefixed pattern types, and the All operation.
@@ -106,12 +106,12 @@ pub enum Verdict {
     /// An ACL denies the request, or the resource has ACLs and none of them allows the request.
     Denied,
     /// The resource has no ACLs.
-    Unruled,
+    NoAcls,
 }
 
 /// The index key of an ACL: its principal and resource pattern.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct AclKey {
     principal: ByteString,
     kind: i8,
     pattern: i8,
@@ -119,7 +119,7 @@ struct Place {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Rule {
+struct AclEntry {
     operation: i8,
     permission: i8,
     host: Host,
@@ -150,7 +150,7 @@ impl Host {
         }
     }
 
-    fn is(&self, address: IpAddr) -> bool {
+    fn matches(&self, address: IpAddr) -> bool {
         match self {
             Self::Any => true,
             Self::Address(known) => *known == address,
@@ -161,23 +161,23 @@ impl Host {
 
 /// The ACLs of the cluster. Clones share the data.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Rules {
-    by_place: Places<Vec<Rule>>,
+pub struct Acls {
+    by_key: ResourceIndex<Vec<AclEntry>>,
     /// The number of ACLs per resource pattern, summed over all principals. The keys have an empty principal.
-    by_resource: Places<usize>,
+    by_resource: ResourceIndex<usize>,
 }
 
-impl Rules {
+impl Acls {
     pub(crate) fn add(&mut self, record: &AccessControlEntryRecord) {
-        let (acl_key, acl) = place_and_rule(record);
-        self.by_resource.change(&of_everybody(&acl_key), |count| *count += 1);
-        self.by_place.change(&acl_key, |acls| acls.push(acl));
+        let (acl_key, acl) = key_and_entry(record);
+        self.by_resource.change(&without_principal(&acl_key), |count| *count += 1);
+        self.by_key.change(&acl_key, |acls| acls.push(acl));
     }
 
     pub(crate) fn remove(&mut self, record: &AccessControlEntryRecord) {
-        let (acl_key, acl) = place_and_rule(record);
-        self.by_resource.change(&of_everybody(&acl_key), |count| *count = count.saturating_sub(1));
-        self.by_place.change(&acl_key, |acls| {
+        let (acl_key, acl) = key_and_entry(record);
+        self.by_resource.change(&without_principal(&acl_key), |count| *count = count.saturating_sub(1));
+        self.by_key.change(&acl_key, |acls| {
             if let Some(at) = acls.iter().position(|known| *known == acl) {
                 acls.swap_remove(at);
             }
@@ -185,7 +185,7 @@ impl Rules {
     }
 
     /// Checks whether `principal` (such as `User:alice`), connected from `address`, may perform `operation` on the resource.
-    pub fn judge(
+    pub fn authorize(
         &self,
         (principal, address): (&ByteString, IpAddr),
         operation: Operation,
@@ -193,9 +193,9 @@ impl Rules {
     ) -> Verdict {
         let address = address.to_canonical();
         let mut is_allowed = false;
-        for principal in [principal, &EVERYBODY] {
-            for (_, acls) in self.by_place.covering(principal, kind, name) {
-                for acl in acls.iter().filter(|acl| acl.host.is(address)) {
+        for principal in [principal, &WILDCARD_PRINCIPAL] {
+            for (_, acls) in self.by_key.covering(principal, kind, name) {
+                for acl in acls.iter().filter(|acl| acl.host.matches(address)) {
                     if acl.permission == DENY && operation.is_denied_by(acl.operation) {
                         return Verdict::Denied;
                     }
@@ -206,7 +206,7 @@ impl Rules {
         match is_allowed {
             true => Verdict::Allowed,
             false if self.by_resource.covering(&ByteString::new(), kind, name).next().is_none() => {
-                Verdict::Unruled
+                Verdict::NoAcls
             }
             false => Verdict::Denied,
         }
@@ -221,11 +221,11 @@ impl Rules {
         (kind, name): (Kind, &ByteString),
     ) -> Option<String> {
         let address = address.to_canonical();
-        let denies = |acl: &&Rule| {
-            acl.permission == DENY && operation.is_denied_by(acl.operation) && acl.host.is(address)
+        let denies = |acl: &&AclEntry| {
+            acl.permission == DENY && operation.is_denied_by(acl.operation) && acl.host.matches(address)
         };
-        [principal, &EVERYBODY].into_iter().find_map(|principal| {
-            let mut entries = self.by_place.covering(principal, kind, name);
+        [principal, &WILDCARD_PRINCIPAL].into_iter().find_map(|principal| {
+            let mut entries = self.by_key.covering(principal, kind, name);
             entries.find_map(|(acl_key, acls)| Some(acl_key.text(acls.iter().find(denies)?)))
         })
     }
@@ -239,28 +239,28 @@ impl Rules {
         kind: Kind,
     ) -> bool {
         let address = address.to_canonical();
-        let has = |acls: &[Rule], is_denial: bool| {
+        let has = |acls: &[AclEntry], is_denial: bool| {
             acls.iter().any(|acl| {
                 let applies = match is_denial {
                     true => operation.is_denied_by(acl.operation),
                     false => operation.is_allowed_by(acl.operation),
                 };
-                (acl.permission == DENY) == is_denial && applies && acl.host.is(address)
+                (acl.permission == DENY) == is_denial && applies && acl.host.matches(address)
             })
         };
-        let acls = || self.by_place.all(principal, kind).chain(self.by_place.all(&EVERYBODY, kind));
+        let acls = || self.by_key.all(principal, kind).chain(self.by_key.all(&WILDCARD_PRINCIPAL, kind));
         acls().filter(|(_, entries)| has(entries, false)).any(|(allowed, _)| {
             !acls().any(|(denied, entries)| has(entries, true) && denied.covers_all_of(allowed))
         })
     }
 }
 
-impl Place {
-    fn text(&self, acl: &Rule) -> String {
+impl AclKey {
+    fn text(&self, acl: &AclEntry) -> String {
         let Self { principal, kind, pattern, name } = self;
         let (permission, operation) = (acl.permission, acl.operation);
         let host = &acl.host.text();
-        RuleText { permission, principal, host, operation, kind: *kind, pattern: *pattern, name }.to_string()
+        AclText { permission, principal, host, operation, kind: *kind, pattern: *pattern, name }.to_string()
     }
 
     /// Returns true if this pattern matches every resource that `other` matches.
@@ -272,19 +272,19 @@ impl Place {
     }
 }
 
-fn place_and_rule(record: &AccessControlEntryRecord) -> (Place, Rule) {
-    let acl_key = Place {
+fn key_and_entry(record: &AccessControlEntryRecord) -> (AclKey, AclEntry) {
+    let acl_key = AclKey {
         principal: record.principal.clone(),
         kind: record.resource_type,
         pattern: record.pattern_type,
         name: record.resource_name.clone(),
     };
     let (operation, permission) = (record.operation, record.permission_type);
-    (acl_key, Rule { operation, permission, host: Host::new(&record.host) })
+    (acl_key, AclEntry { operation, permission, host: Host::new(&record.host) })
 }
 
-fn of_everybody(acl_key: &Place) -> Place {
-    Place { principal: ByteString::new(), ..acl_key.clone() }
+fn without_principal(acl_key: &AclKey) -> AclKey {
+    AclKey { principal: ByteString::new(), ..acl_key.clone() }
 }
 
 #[cfg(test)]

@@ -157,7 +157,7 @@ fn java_double(number: f64) -> String {
 
 impl Key {
     /// Returns the value as Apache Kafka displays it: parsed and formatted again. Invalid text is returned unchanged.
-    pub fn shown(&self, text: &str) -> String {
+    pub fn display_value(&self, text: &str) -> String {
         match self.parse(text) {
             Ok(Value::Boolean(flag)) => flag.to_string(),
             Ok(Value::Integer(number)) => number.to_string(),

@@ -35,10 +35,10 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::{NodeId, Offset, Timestamp};
 
-use crate::machine::{Machine, Outcome, Ticket};
+use crate::machine::{CallId, Machine, Outcome};
 use crate::metadata::MetadataImage;
 
-use self::election::Rounds;
+use self::election::ElectionSchedule;
 use self::mutations::Mutations;
 use self::sessions::Sessions;
 use self::view::View;
@@ -70,14 +70,14 @@ mod topic_names;
 mod topics;
 mod view;
 
-pub use acls::RuleFilter;
+pub use acls::AclFilter;
 pub use activation::{bootstrap_records, feature_records};
 pub use request::{
     AllocateProducerIds, AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, BrokerRegistration,
-    Client, ControllerReply, ControllerRequest, CreatePartitions, CreateRules, CreateToken, CreateTopics,
-    CreatedTopic, CredentialRemoval, DeleteRules, DeleteTopics, DeletedTopic, ElectLeaders, ExpireToken,
-    ForClient, Heartbeat, IncrementalAlterConfigs, OfDirectory, OfTopic, OfTopicId, ProcessGone, Refusal,
-    RenewToken, TopicReference, UnregisterBroker, UpdateFeatures,
+    Client, ControllerReply, ControllerRequest, CreateAcls, CreatePartitions, CreateToken, CreateTopics,
+    CreatedTopic, CredentialRemoval, DeleteAcls, DeleteTopics, DeletedTopic, DirectoryResults, ElectLeaders,
+    ExpireToken, ForClient, Heartbeat, IncrementalAlterConfigs, ProcessGone, Rejection, RenewToken,
+    TopicIdResults, TopicReference, TopicResults, UnregisterBroker, UpdateFeatures,
 };
 pub use settings::Settings;
 pub use topic_names::TopicNames;
@@ -98,14 +98,14 @@ pub struct Controller {
     settings: Settings,
     image: MetadataImage,
     sessions: Sessions,
-    rounds: Rounds,
+    rounds: ElectionSchedule,
     mutations: Mutations,
     /// Brokers that have registered but are still fenced. Some of them may still be in an ISR.
     returning: BTreeSet<NodeId>,
     /// The time of the next check for expired delegation tokens.
-    tokens_swept_next: Timestamp,
+    next_token_sweep_at: Timestamp,
     /// When the last record was written.
-    written: Timestamp,
+    last_write_at: Timestamp,
     random: random::Random,
 }
 
@@ -114,7 +114,7 @@ impl Controller {
     /// `seed` seeds the generator for topic ids and replica placement.
     pub fn new(settings: Settings, image: MetadataImage, now: Timestamp, seed: u128) -> Self {
         let sessions = Sessions::new(settings.session_timeout_ms(), &image, now);
-        let rounds = Self::first_rounds(&settings, now);
+        let rounds = Self::initial_schedule(&settings, now);
         let returning = image.brokers().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
         let random = random::Random::new(seed);
         let mutations = Mutations::new(&settings);
@@ -126,8 +126,8 @@ impl Controller {
             rounds,
             mutations,
             returning,
-            tokens_swept_next,
-            written: now,
+            next_token_sweep_at: tokens_swept_next,
+            last_write_at: now,
             random,
         }
     }
@@ -193,19 +193,19 @@ impl Controller {
 
     fn next_no_op(&self) -> Option<Timestamp> {
         let interval = self.settings.idle_interval_ms()?;
-        Some(Timestamp(self.written.0.saturating_add(interval)))
+        Some(Timestamp(self.last_write_at.0.saturating_add(interval)))
     }
 
     fn outcome(
         &mut self,
         now: Timestamp,
         records: Vec<MetadataRecord>,
-        replies: Vec<(Ticket, ControllerReply)>,
+        replies: Vec<(CallId, ControllerReply)>,
     ) -> Outcome<MetadataRecord, ControllerReply> {
         if !records.is_empty() {
-            self.written = now;
+            self.last_write_at = now;
         }
-        Outcome { records: at_once(records), replies, ..Outcome::default() }
+        Outcome { records: make_atomic(records), replies, ..Outcome::default() }
     }
 
     fn decide(&mut self, now: Timestamp, request: ControllerRequest) -> Decision {
@@ -248,8 +248,8 @@ impl Controller {
             }
             ControllerRequest::AssignReplicasToDirs(request) => self.assign_replicas(&request),
             ControllerRequest::AlterUserScramCredentials(change) => self.alter_credentials(change),
-            ControllerRequest::CreateRules(CreateRules { rules }) => self.create_rules(rules),
-            ControllerRequest::DeleteRules(DeleteRules { filters }) => self.delete_rules(&filters),
+            ControllerRequest::CreateAcls(CreateAcls { rules }) => self.create_acls(rules),
+            ControllerRequest::DeleteAcls(DeleteAcls { filters }) => self.delete_acls(&filters),
             ControllerRequest::AlterClientQuotas(change) => self.alter_quotas(change),
             ControllerRequest::ForClient(client, request) => {
                 self.mutations.begin(now, &self.image, &client);
@@ -272,7 +272,7 @@ impl Machine for Controller {
     fn handle(
         &mut self,
         now: Timestamp,
-        ticket: Ticket,
+        ticket: CallId,
         request: ControllerRequest,
     ) -> Outcome<MetadataRecord, ControllerReply> {
         let (records, reply) = self.decide(now, request);
@@ -284,7 +284,7 @@ impl Machine for Controller {
         self.image.replay(offset, record).expect("the controller's own records are valid");
         self.sessions.replay(offset, record);
         if matches!(record, MetadataRecord::ClientQuotaRecord(_)) {
-            self.mutations.forget_limits();
+            self.mutations.invalidate_limits();
         }
     }
 
@@ -304,8 +304,8 @@ impl Machine for Controller {
             self.sessions.renew(now);
         }
         // Only one task may produce records per call, because each must see the changes of the previous one.
-        let mut records = self.fence_silent(now);
-        self.dismiss_returning(&mut records);
+        let mut records = self.fence_expired(now);
+        self.remove_restarted_from_isrs(&mut records);
         for round in [Self::balance, Self::elect_unclean, Self::sweep_tokens] {
             if records.is_empty() {
                 records = round(self, now);
@@ -326,7 +326,7 @@ fn is_large<'a>(records: impl Iterator<Item = &'a MetadataRecord>) -> bool {
 }
 
 /// Makes the records atomic. If they do not fit into one batch, wraps them in a metadata transaction (KIP-868).
-fn at_once(records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
+fn make_atomic(records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
     if !is_large(records.iter()) {
         return records;
     }

@@ -1,7 +1,7 @@
 //! Incremental fetch sessions (KIP-227). A client lists its partitions once. After that, requests and responses contain only what
 //! has changed.
 //!
-//! A Fetch handler calls [`Sessions::begin`], reads the partitions of the [`Turn`] in order, optionally waits, and calls
+//! A Fetch handler calls [`Sessions::begin`], reads the partitions of the [`SessionFetch`] in order, optionally waits, and calls
 //! [`Sessions::finish`] to decide which partitions the response includes. Epochs and transitions:
 //!
 //! | request | session | outcome |
@@ -70,13 +70,13 @@ pub struct PartitionKey {
 
 /// A partition to read, with its fetch parameters.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Wanted {
+pub struct FetchTarget {
     /// The partition.
     pub key: PartitionKey,
     /// The topic name, resolved once and then cached. `None` while the topic id is unknown.
     pub name: Option<ByteString>,
     /// The fetch offset and size limit.
-    pub asked: FetchPartition,
+    pub params: FetchPartition,
 }
 
 /// The part of a Fetch request that concerns its session.
@@ -98,9 +98,9 @@ pub struct SessionRequest {
 
 /// A fetch request in progress.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Turn {
+pub struct SessionFetch {
     /// The partitions to read, in order. Partitions that returned records most recently are last.
-    pub partitions: Vec<Wanted>,
+    pub partitions: Vec<FetchTarget>,
     kind: Kind,
 }
 
@@ -128,13 +128,13 @@ pub struct Outcome {
 
 /// The session fields of a fetch response, and the partitions to include.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finished {
+pub struct SessionResponse {
     /// An error for the whole session. If set, the response includes no partitions.
     pub error: ErrorCode,
     /// The session id for the client's next request, or 0.
     pub session_id: i32,
     /// For each partition of the fetch, whether the response includes it.
-    pub is_told: Vec<bool>,
+    pub is_included: Vec<bool>,
 }
 
 /// All fetch sessions of a broker.
@@ -176,7 +176,7 @@ impl Sessions {
         now: Timestamp,
         request: SessionRequest,
         name_of: impl Fn(TopicId) -> Option<ByteString>,
-    ) -> Result<Turn, ErrorCode> {
+    ) -> Result<SessionFetch, ErrorCode> {
         let SessionRequest { session_id, epoch, uses_topic_ids, is_follower, .. } = request;
         if matches!(epoch, EPOCH_INITIAL | EPOCH_FINAL) {
             self.cache.remove(session_id);
@@ -184,7 +184,7 @@ impl Sessions {
                 EPOCH_FINAL => Kind::Sessionless,
                 _ => Kind::Full { uses_topic_ids, is_follower },
             };
-            return Ok(Turn { partitions: named(request.partitions, name_of), kind });
+            return Ok(SessionFetch { partitions: targets_from_request(request.partitions, name_of), kind });
         }
         let session = self.cache.session_mut(session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != epoch {
@@ -193,49 +193,52 @@ impl Sessions {
         if session.uses_topic_ids != uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        self.go_on(now, request, name_of)
+        self.begin_incremental(now, request, name_of)
     }
 
     /// Starts an incremental fetch. The caller has checked the epoch and the use of topic ids.
-    fn go_on(
+    fn begin_incremental(
         &mut self,
         now: Timestamp,
         request: SessionRequest,
         name_of: impl Fn(TopicId) -> Option<ByteString>,
-    ) -> Result<Turn, ErrorCode> {
+    ) -> Result<SessionFetch, ErrorCode> {
         let session_id = request.session_id;
         let is_bounded = request.partitions.iter().all(|(key, _)| is_bounded(key));
         let session = self.cache.session_mut(session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         for (key, params) in &request.partitions {
-            session.partitions.ask(key, params);
+            session.partitions.upsert(key, params);
         }
         for key in &request.forgotten {
-            session.partitions.forget(key);
+            session.partitions.remove(key);
         }
         if session.partitions.is_empty() {
             self.cache.remove(session_id);
-            return Ok(Turn { partitions: named(request.partitions, name_of), kind: Kind::Sessionless });
+            return Ok(SessionFetch {
+                partitions: targets_from_request(request.partitions, name_of),
+                kind: Kind::Sessionless,
+            });
         }
         session.epoch = epoch_after(session.epoch);
-        let (epoch_next, partitions) = (session.epoch, session.partitions.wanted(name_of));
+        let (epoch_next, partitions) = (session.epoch, session.partitions.targets(name_of));
         self.cache.touch(session_id, now);
         if !is_bounded || self.cache.partitions() > PARTITIONS_MAX {
             self.cache.remove(session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
-        Ok(Turn { partitions, kind: Kind::Incremental { session_id, epoch_next } })
+        Ok(SessionFetch { partitions, kind: Kind::Incremental { session_id, epoch_next } })
     }
 
     /// Ends a request with an empty response because the client exceeded its quota. The results are sent by a later fetch. An
     /// existing session continues, but no new session is created.
-    pub fn postpone(&mut self, fetch: &Turn) -> Finished {
+    pub fn postpone(&mut self, fetch: &SessionFetch) -> SessionResponse {
         let is_included = vec![false; fetch.partitions.len()];
         let Kind::Incremental { session_id, epoch_next } = fetch.kind else {
-            return Finished { error: ErrorCode::None, session_id: SESSION_NONE, is_told: is_included };
+            return SessionResponse { error: ErrorCode::None, session_id: SESSION_NONE, is_included };
         };
         let has_moved = self.cache.session_mut(session_id).is_some_and(|session| session.epoch != epoch_next);
         let error = if has_moved { ErrorCode::InvalidFetchSessionEpoch } else { ErrorCode::None };
-        Finished { error, session_id, is_told: is_included }
+        SessionResponse { error, session_id, is_included }
     }
 
     /// Ends a request. `outcomes` has the read result of each partition of the fetch, in the same order. `random` is used for the
@@ -243,10 +246,19 @@ impl Sessions {
     ///
     /// # Panics
     /// If there is not one outcome for each partition.
-    pub fn finish(&mut self, now: Timestamp, random: u32, fetch: &Turn, outcomes: &[Outcome]) -> Finished {
+    pub fn finish(
+        &mut self,
+        now: Timestamp,
+        random: u32,
+        fetch: &SessionFetch,
+        outcomes: &[Outcome],
+    ) -> SessionResponse {
         assert_eq!(fetch.partitions.len(), outcomes.len(), "one outcome for each partition");
-        let everything =
-            |session_id| Finished { error: ErrorCode::None, session_id, is_told: vec![true; outcomes.len()] };
+        let everything = |session_id| SessionResponse {
+            error: ErrorCode::None,
+            session_id,
+            is_included: vec![true; outcomes.len()],
+        };
         match fetch.kind {
             Kind::Sessionless => everything(SESSION_NONE),
             Kind::Full { uses_topic_ids, is_follower } => {
@@ -267,12 +279,13 @@ impl Sessions {
                 // The session was evicted in the meantime. The response is still correct, and the next request gets the error.
                 None => everything(session_id),
                 Some(session) if session.epoch != epoch_next => {
-                    let (error, is_included) = (ErrorCode::InvalidFetchSessionEpoch, vec![false; outcomes.len()]);
-                    Finished { error, session_id, is_told: is_included }
+                    let (error, is_included) =
+                        (ErrorCode::InvalidFetchSessionEpoch, vec![false; outcomes.len()]);
+                    SessionResponse { error, session_id, is_included }
                 }
                 Some(session) => {
-                    let is_included = session.partitions.learn(&fetch.partitions, outcomes);
-                    Finished { error: ErrorCode::None, session_id, is_told: is_included }
+                    let is_included = session.partitions.record_results(&fetch.partitions, outcomes);
+                    SessionResponse { error: ErrorCode::None, session_id, is_included }
                 }
             },
         }
@@ -298,21 +311,21 @@ fn is_bounded(key: &PartitionKey) -> bool {
 }
 
 /// Converts the partitions of a request to fetch targets and removes duplicates.
-fn named(
+fn targets_from_request(
     partitions: Vec<(PartitionKey, FetchPartition)>,
     name_of: impl Fn(TopicId) -> Option<ByteString>,
-) -> Vec<Wanted> {
-    let mut targets: Vec<Wanted> = Vec::with_capacity(partitions.len());
+) -> Vec<FetchTarget> {
+    let mut targets: Vec<FetchTarget> = Vec::with_capacity(partitions.len());
     let mut positions = HashMap::with_capacity(partitions.len());
     for (key, params) in partitions {
         if let Some(place) = positions.get(&key) {
-            let twice: &mut Wanted = &mut targets[*place];
-            twice.asked = params;
+            let twice: &mut FetchTarget = &mut targets[*place];
+            twice.params = params;
             continue;
         }
         positions.insert(key.clone(), targets.len());
         let name = name(&key, &name_of);
-        targets.push(Wanted { key, name, asked: params });
+        targets.push(FetchTarget { key, name, params });
     }
     targets
 }

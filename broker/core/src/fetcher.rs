@@ -1,6 +1,6 @@
 //! A replica fetcher, which copies many partitions from one leader into this broker's logs with a single request.
 //!
-//! The caller sends the request from [`Fetcher::next_fetch`] and passes the response to [`Fetcher::on_answer`]. It applies each
+//! The caller sends the request from [`Fetcher::next_fetch`] and passes the response to [`Fetcher::on_response`]. It applies each
 //! [`Step`] to the partition's log and reports the new log position to [`Fetcher::on_position`]. Only one request is in flight at
 //! a time. Partitions may be added or removed meanwhile, so a partition's response is used only if the request still matches the
 //! partition's current offset and epoch.
@@ -11,12 +11,12 @@
 //! | fetching | records | append, then fetching from the new log end offset |
 //! | fetching | a diverging epoch (KIP-595) | [`truncation`], or an empty log if it diverges below the leader's start; then fetching |
 //! | fetching | OFFSET_OUT_OF_RANGE | resetting, which requests the leader's log start and end offsets |
-//! | resetting | [`Fetcher::on_ends`] | truncate or restart with an empty log, then fetching |
+//! | resetting | [`Fetcher::on_leader_offsets`] | truncate or restart with an empty log, then fetching |
 //! | fetching, resetting | FENCED_LEADER_EPOCH for the current epoch | failed |
 //! | fetching, resetting | another error, or a corrupt batch | retry after a backoff that starts at [`DELAY_MS_MIN`] and doubles |
 //! | any | the log failed | failed |
 //! | any | [`Fetcher::follow`] with another epoch | fetching |
-//! | any | [`Fetcher::forget`] | removed |
+//! | any | [`Fetcher::unfollow`] | removed |
 //!
 //! Every record in the log has a leader epoch, so truncation is exact from the first fetch (KIP-101, 279, 320). A log that has
 //! records without epochs is truncated to its high watermark before fetching starts. Source: `AbstractFetcherThread` and
@@ -37,7 +37,7 @@ mod step;
 pub mod truncation;
 
 use session::Session;
-pub use step::{Action, Fetched, Step, StepError};
+pub use step::{Action, FetchedRecords, Step, StepError};
 use truncation::{EpochEnd, Reset, reset};
 
 /// The initial backoff of a partition after an error. It is short because a leader that has not seen its new epoch yet will see
@@ -88,28 +88,28 @@ pub trait Logs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum FetchState {
     Fetching,
     Resetting,
     Failed,
 }
 
 #[derive(Debug, Clone)]
-struct Followed {
+struct FollowedPartition {
     topic: ByteString,
     leader_epoch: LeaderEpoch,
     position: Position,
-    stage: Stage,
+    state: FetchState,
     delayed_until: Option<Timestamp>,
     /// The number of errors since the last successful step.
     errors: u32,
     /// The leader's high watermark from the last response.
     leader_high_watermark: Option<Offset>,
     /// The sequence number of the last request that returned records for this partition.
-    served: u64,
+    last_served: u64,
 }
 
-impl Followed {
+impl FollowedPartition {
     fn is_in_sync(&self) -> bool {
         self.leader_high_watermark.is_some_and(|reached| self.position.log_end >= reached)
     }
@@ -120,8 +120,8 @@ impl Followed {
         self.errors = self.errors.saturating_add(1);
     }
 
-    fn is_due(&self, state: Stage, now: Timestamp) -> bool {
-        self.stage == state && self.delayed_until.is_none_or(|until| until <= now)
+    fn is_due(&self, state: FetchState, now: Timestamp) -> bool {
+        self.state == state && self.delayed_until.is_none_or(|until| until <= now)
     }
 }
 
@@ -129,7 +129,7 @@ impl Followed {
 #[derive(Debug)]
 pub struct Fetcher {
     settings: FetcherSettings,
-    partitions: BTreeMap<Key, Followed>,
+    partitions: BTreeMap<Key, FollowedPartition>,
     session: Session,
     requests: u64,
 }
@@ -145,15 +145,15 @@ impl Fetcher {
         if self.follows(key, leader_epoch) {
             return;
         }
-        let followed = Followed {
+        let followed = FollowedPartition {
             topic,
             leader_epoch,
             position,
-            stage: Stage::Fetching,
+            state: FetchState::Fetching,
             delayed_until: None,
             errors: 0,
             leader_high_watermark: None,
-            served: 0,
+            last_served: 0,
         };
         self.partitions.insert(key, followed);
     }
@@ -164,7 +164,7 @@ impl Fetcher {
     }
 
     /// Stops following a partition.
-    pub fn forget(&mut self, key: Key) {
+    pub fn unfollow(&mut self, key: Key) {
         self.partitions.remove(&key);
     }
 
@@ -180,12 +180,13 @@ impl Fetcher {
 
     /// Returns the number of partitions that wait for a newer epoch or whose log has failed.
     pub fn failed(&self) -> usize {
-        self.partitions.values().filter(|followed| followed.stage == Stage::Failed).count()
+        self.partitions.values().filter(|followed| followed.state == FetchState::Failed).count()
     }
 
     /// Returns the largest lag of any partition behind the leader's high watermark, in records.
     pub fn lag_max(&self) -> i64 {
-        let lag = |followed: &Followed| Some(followed.leader_high_watermark? - followed.position.log_end);
+        let lag =
+            |followed: &FollowedPartition| Some(followed.leader_high_watermark? - followed.position.log_end);
         self.partitions.values().filter_map(lag).max().unwrap_or(0).max(0)
     }
 
@@ -196,7 +197,7 @@ impl Fetcher {
         for (key, followed) in &self.partitions {
             let is_throttled = !followed.is_in_sync() && logs.is_throttled(*key);
             let Some(log_start) = logs.log_start(*key) else { continue };
-            if !followed.is_due(Stage::Fetching, now) || is_throttled {
+            if !followed.is_due(FetchState::Fetching, now) || is_throttled {
                 continue;
             }
             let requested = FetchPartition {
@@ -209,11 +210,13 @@ impl Fetcher {
                 replica_directory_id: Uuid::nil(),
                 high_watermark: i64::MAX,
             };
-            partitions.push((followed.served, *key, requested));
+            partitions.push((followed.last_served, *key, requested));
         }
         // Put the least recently served partitions first. This keeps fetching fair when there is no session.
         partitions.sort_by_key(|(served, key, _)| (*served, *key));
-        let requested = self.session.next(partitions.into_iter().map(|(_, key, requested)| (key, requested)).collect())?;
+        let requested = self
+            .session
+            .next(partitions.into_iter().map(|(_, key, requested)| (key, requested)).collect())?;
         self.requests += 1;
         Some(FetchRequest {
             cluster_id: None,
@@ -240,15 +243,15 @@ impl Fetcher {
 
     /// Returns the time at which the next backoff expires.
     pub fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
-        let alive = self.partitions.values().filter(|followed| followed.stage != Stage::Failed);
+        let alive = self.partitions.values().filter(|followed| followed.state != FetchState::Failed);
         alive.filter_map(|followed| followed.delayed_until).filter(|until| *until > now).min()
     }
 
     /// Returns true if every partition of the last request has reached the leader's high watermark. Only then does the leader
     /// delay its response to wait for new records.
     pub fn is_caught_up(&self) -> bool {
-        let is_requested = |(key, followed): &(&Key, &Followed)| {
-            let requested = self.session.asked(**key);
+        let is_requested = |(key, followed): &(&Key, &FollowedPartition)| {
+            let requested = self.session.requested(**key);
             requested.is_some_and(|requested| requested.current_leader_epoch == followed.leader_epoch.0)
         };
         self.partitions.iter().filter(is_requested).all(|(_, followed)| followed.is_in_sync())
@@ -260,9 +263,9 @@ impl Fetcher {
     }
 
     /// Handles the response to the last request and returns the steps to apply to the logs.
-    pub fn on_answer(&mut self, now: Timestamp, response: FetchResponse) -> Vec<Step> {
-        if let Err(code) = self.session.on_answer(&response) {
-            if !session::is_of_session(code) {
+    pub fn on_response(&mut self, now: Timestamp, response: FetchResponse) -> Vec<Step> {
+        if let Err(code) = self.session.on_response(&response) {
+            if !session::is_session_error(code) {
                 self.delay_all(now);
             }
             return Vec::new();
@@ -279,9 +282,9 @@ impl Fetcher {
     }
 
     fn on_partition(&mut self, now: Timestamp, key: Key, data: PartitionData) -> Option<Step> {
-        let requested = self.session.asked(key)?.clone();
+        let requested = self.session.requested(key)?.clone();
         let followed = self.partitions.get_mut(&key)?;
-        let fits = followed.stage == Stage::Fetching
+        let fits = followed.state == FetchState::Fetching
             && requested.fetch_offset == followed.position.log_end.0
             && requested.current_leader_epoch == followed.leader_epoch.0;
         if !fits {
@@ -307,9 +310,9 @@ impl Fetcher {
         followed.leader_high_watermark = Some(Offset(data.high_watermark));
         let records = data.records.unwrap_or(Records::EMPTY);
         if !records.is_empty() {
-            followed.served = self.requests;
+            followed.last_served = self.requests;
         }
-        let fetched = Fetched {
+        let fetched = FetchedRecords {
             offset: followed.position.log_end,
             records,
             high_watermark: Offset(data.high_watermark),
@@ -321,9 +324,9 @@ impl Fetcher {
     fn on_error(&mut self, now: Timestamp, key: Key, code: ErrorCode) {
         let Some(followed) = self.partitions.get_mut(&key) else { return };
         match code {
-            ErrorCode::OffsetOutOfRange => followed.stage = Stage::Resetting,
+            ErrorCode::OffsetOutOfRange => followed.state = FetchState::Resetting,
             // The leader has a newer epoch. Wait for a metadata update to deliver it.
-            ErrorCode::FencedLeaderEpoch => followed.stage = Stage::Failed,
+            ErrorCode::FencedLeaderEpoch => followed.state = FetchState::Failed,
             _ => followed.delay(now, self.settings.backoff_ms),
         }
     }
@@ -348,36 +351,36 @@ impl Fetcher {
                 followed.position = position;
                 (followed.delayed_until, followed.errors) = (None, 0);
             }
-            Err(StepError::Refused(position)) => {
+            Err(StepError::Rejected(position)) => {
                 followed.position = position;
                 followed.delay(now, backoff_ms);
             }
-            Err(StepError::Failed) => followed.stage = Stage::Failed,
+            Err(StepError::Failed) => followed.state = FetchState::Failed,
         }
     }
 
     /// Returns the partitions that need the leader's log start and end offsets, each with its topic name and leader epoch.
     pub fn resetting(&self, now: Timestamp) -> Vec<(Key, ByteString, LeaderEpoch)> {
-        let due = self.partitions.iter().filter(|(_, followed)| followed.is_due(Stage::Resetting, now));
+        let due = self.partitions.iter().filter(|(_, followed)| followed.is_due(FetchState::Resetting, now));
         due.map(|(key, followed)| (*key, followed.topic.clone(), followed.leader_epoch)).collect()
     }
 
     /// Handles the leader's log start and end offsets. A partition that needs no step is fetched again after a backoff.
-    pub fn on_ends(
+    pub fn on_leader_offsets(
         &mut self,
         now: Timestamp,
         (key, leader_epoch): (Key, LeaderEpoch),
         ends: Result<std::ops::Range<Offset>, ErrorCode>,
     ) -> Option<Step> {
         let followed = self.partitions.get_mut(&key)?;
-        if followed.leader_epoch != leader_epoch || followed.stage != Stage::Resetting {
+        if followed.leader_epoch != leader_epoch || followed.state != FetchState::Resetting {
             return None;
         }
         let ends = match ends {
             Ok(ends) => ends,
             // The offset was back in range when the other end of the log was requested.
             Err(ErrorCode::OffsetOutOfRange) => {
-                followed.stage = Stage::Fetching;
+                followed.state = FetchState::Fetching;
                 return None;
             }
             Err(code) => {
@@ -385,7 +388,7 @@ impl Fetcher {
                 return None;
             }
         };
-        followed.stage = Stage::Fetching;
+        followed.state = FetchState::Fetching;
         followed.leader_high_watermark = None;
         let action = match reset(followed.position.log_end, ends) {
             Reset::Truncate(offset) => Action::Truncate(offset),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_protocol::Timestamp;
 
-use crate::machine::{Machine, Outcome, Ticket};
+use crate::machine::{CallId, Machine, Outcome};
 use crate::metadata::MetadataImage;
 
 mod classic;
@@ -38,7 +38,9 @@ mod sync;
 mod table;
 
 pub use modern::request::*;
-pub use modern::{Assignor, ModernRecord, ModernType, Partitions, TopicPartition, by_topic, of_topic};
+pub use modern::{
+    Assignor, ModernRecord, ModernType, Partitions, TopicPartition, by_topic, topic_partitions,
+};
 pub use re2::compile_pattern;
 pub use record::GroupRecord;
 pub use request::*;
@@ -65,7 +67,7 @@ pub struct Coordinator {
 }
 
 /// The context of one step: the current time, shared state, and the outcome being built.
-struct Turn<'a> {
+struct StepContext<'a> {
     now: Timestamp,
     settings: &'a GroupSettings,
     deadlines: &'a mut Deadlines,
@@ -73,8 +75,8 @@ struct Turn<'a> {
     out: GroupOutcome,
 }
 
-impl Turn<'_> {
-    fn reply(&mut self, call_id: Ticket, reply: Reply) {
+impl StepContext<'_> {
+    fn reply(&mut self, call_id: CallId, reply: Reply) {
         self.out.replies.push((call_id, reply));
     }
 
@@ -97,8 +99,8 @@ impl Coordinator {
 
     /// Ends the replay of the log and starts the members' session timers.
     pub fn loaded(&mut self, now: Timestamp) -> GroupOutcome {
-        self.groups.members_until = now.plus_ms(settings::FOREIGN_SESSION_MS_MAX);
-        self.turn(now, |groups, _, context| expiry::watch_loaded(groups, context))
+        self.groups.members_until = now.plus_ms(settings::STREAMS_SESSION_MS_MAX);
+        self.run_step(now, |groups, _, context| expiry::start_loaded_timers(groups, context))
     }
 
     /// Sets the offset of the wall clock from the monotonic clock, so that timers are not affected when the wall clock is
@@ -109,17 +111,17 @@ impl Coordinator {
 
     /// Sets the metadata image that is used to assign partitions. Call this before each step.
     pub fn set_image(&mut self, image: Arc<MetadataImage>) {
-        self.topics.follow(image);
+        self.topics.set_image(image);
     }
 
     /// Runs one step with the fields borrowed separately, so that it can change both groups and timers.
-    fn turn(
+    fn run_step(
         &mut self,
         now: Timestamp,
-        step: impl FnOnce(&mut Groups, &Offsets, &mut Turn<'_>),
+        step: impl FnOnce(&mut Groups, &Offsets, &mut StepContext<'_>),
     ) -> GroupOutcome {
         let Self { settings, groups, offsets, deadlines, topics } = self;
-        let mut context = Turn { now, settings, deadlines, topics, out: Outcome::default() };
+        let mut context = StepContext { now, settings, deadlines, topics, out: Outcome::default() };
         step(groups, offsets, &mut context);
         context.out
     }
@@ -128,13 +130,13 @@ impl Coordinator {
 impl Coordinator {
     /// Creates an empty group if committed offsets remain, so that offsets survive a change of the group type.
     fn keep_offsets(&mut self, group: &ByteString) {
-        if self.offsets.of_group(group).next().is_some() {
-            self.hold_offsets(group);
+        if self.offsets.for_group(group).next().is_some() {
+            self.ensure_group(group);
         }
     }
 
     /// Creates an empty classic group if the group does not exist, because offsets must belong to a group.
-    fn hold_offsets(&mut self, group: &ByteString) {
+    fn ensure_group(&mut self, group: &ByteString) {
         if !self.groups.contains(group) {
             self.groups.insert(ClassicGroup::new(group.clone()));
         }
@@ -147,8 +149,8 @@ impl Machine for Coordinator {
     type Reply = Reply;
     type Effect = Infallible;
 
-    fn handle(&mut self, now: Timestamp, call_id: Ticket, request: Request) -> GroupOutcome {
-        self.turn(now, |groups, offsets, context| {
+    fn handle(&mut self, now: Timestamp, call_id: CallId, request: Request) -> GroupOutcome {
+        self.run_step(now, |groups, offsets, context| {
             let is_consumer = |group: &str| groups.consumer(group).is_some();
             let reply = match request {
                 Request::Join(request) => return join::join(groups, context, call_id, request),
@@ -192,7 +194,7 @@ impl Machine for Coordinator {
                     Reply::Progress(describe::progress(groups, offsets, context.topics, max))
                 }
                 Request::TopicsDeleted(topics) => {
-                    context.out.records = offsets.of_deleted(&topics);
+                    context.out.records = offsets.tombstones_for_deleted(&topics);
                     share_partitions::topics_deleted(groups, context, &topics);
                     Reply::TopicsDeleted
                 }
@@ -204,12 +206,12 @@ impl Machine for Coordinator {
     fn replay(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::Offset { key, value: Some(value) } => {
-                self.hold_offsets(&key.group);
+                self.ensure_group(&key.group);
                 self.offsets.put(key, value);
             }
             GroupRecord::Offset { key, value: None } => self.offsets.remove(key),
             GroupRecord::Pending { producer, key, value, .. } => {
-                self.hold_offsets(&key.group);
+                self.ensure_group(&key.group);
                 self.offsets.put_pending(*producer, key, value);
             }
             GroupRecord::Ended(ended) => self.offsets.end(ended.producer, ended.is_commit),
@@ -218,14 +220,14 @@ impl Machine for Coordinator {
                     self.groups.insert(ClassicGroup::new(key.group.clone()));
                 }
                 let Some(group) = self.groups.classic_mut(&key.group) else { return };
-                group.adopt(value);
+                group.apply_record(value);
                 if group.members.is_empty() {
                     self.deadlines.cancel(&Timer::Join(key.group.clone()));
                 }
             }
             GroupRecord::Group { key, value: None } => {
                 if let Some(group) = self.groups.remove(&key.group) {
-                    expiry::forget(&group, &mut self.deadlines);
+                    expiry::cancel_timers(&group, &mut self.deadlines);
                 }
             }
             GroupRecord::Modern(record) => {
@@ -233,8 +235,8 @@ impl Machine for Coordinator {
                     self.keep_offsets(&record.group);
                 }
             }
-            GroupRecord::Foreign { group, key, value } => {
-                if self.groups.replay_foreign(group, key, value.is_some()) {
+            GroupRecord::Streams { group, key, value } => {
+                if self.groups.replay_streams(group, key, value.is_some()) {
                     self.keep_offsets(group);
                 }
             }
@@ -247,12 +249,12 @@ impl Machine for Coordinator {
 
     fn on_deadline(&mut self, now: Timestamp) -> GroupOutcome {
         let Some(timer) = self.deadlines.pop_due(now) else { return Outcome::default() };
-        self.turn(now, |groups, offsets, context| match timer {
+        self.run_step(now, |groups, offsets, context| match timer {
             Timer::Session(group, member) if groups.modern(&group).is_some() => {
                 removal::session_ended(groups, context, &group, member)
             }
             Timer::Rebalance(group, member) => removal::rebalance_ended(groups, context, &group, member),
-            Timer::Converted(group) => expiry::watch_converted(groups, context, &group),
+            Timer::Converted(group) => expiry::start_converted_timers(groups, context, &group),
             Timer::Session(group, member) => expiry::session(groups, context, &group, &member),
             Timer::Join(group) => expiry::join(groups, context, &group),
             Timer::Sync(group) => expiry::sync(groups, context, &group),

@@ -68,10 +68,10 @@ pub enum Input {
     /// A log directory has failed permanently.
     LogDirFailed(Uuid),
     /// The broker's registration data has changed.
-    Amended,
+    RegistrationChanged,
     /// The active controller needs a heartbeat from this broker now. Either the controller is new, or another broker's controlled
     /// shutdown waits until all brokers have seen the new leaders.
-    Awaited,
+    HeartbeatNeeded,
     /// The process was asked to stop.
     Stop {
         /// Whether other brokers could take over the leaderships.
@@ -80,16 +80,16 @@ pub enum Input {
     /// The response to a registration: the broker epoch or an error.
     Registered(Result<i64, ErrorCode>),
     /// The response to a heartbeat.
-    Heartbeat(Result<Answer, ErrorCode>),
+    Heartbeat(Result<HeartbeatResponse, ErrorCode>),
     /// The request got no response.
-    Unanswered,
+    NoResponse,
     /// The deadline was reached.
     Deadline,
 }
 
 /// The controller's response to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answer {
+pub struct HeartbeatResponse {
     /// The broker must not lead partitions and is not advertised to clients.
     pub is_fenced: bool,
     /// The broker's leaderships have moved, and the other brokers have seen the changes.
@@ -99,12 +99,12 @@ pub struct Answer {
 /// An action that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Sends a registration. Report the result with [`Input::Registered`] or [`Input::Unanswered`].
+    /// Sends a registration. Report the result with [`Input::Registered`] or [`Input::NoResponse`].
     Register {
         /// The epoch of this incarnation if it was registered before.
         epoch_before: Option<i64>,
     },
-    /// Sends a heartbeat. Report the result with [`Input::Heartbeat`] or [`Input::Unanswered`].
+    /// Sends a heartbeat. Report the result with [`Input::Heartbeat`] or [`Input::NoResponse`].
     Heartbeat(Heartbeat),
     /// Exits the process, because the broker could not register.
     Fail,
@@ -136,10 +136,10 @@ pub struct Lifecycle {
     offline_log_dirs: BTreeSet<Uuid>,
     in_flight: bool,
     /// The state changed while a request was in flight, so the next request is sent immediately.
-    has_news: bool,
-    next_exchange: Option<Timestamp>,
+    has_changes: bool,
+    next_request_at: Option<Timestamp>,
     /// The deadline of the first registration, and later of the controlled shutdown.
-    patience_end: Option<Timestamp>,
+    timeout_at: Option<Timestamp>,
 }
 
 impl Lifecycle {
@@ -153,9 +153,9 @@ impl Lifecycle {
             is_ready: false,
             offline_log_dirs: BTreeSet::new(),
             in_flight: false,
-            has_news: false,
-            next_exchange: None,
-            patience_end: None,
+            has_changes: false,
+            next_request_at: None,
+            timeout_at: None,
         }
     }
 
@@ -171,8 +171,8 @@ impl Lifecycle {
 
     /// Returns the time at which [`Input::Deadline`] is due.
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let request_at = self.next_exchange.filter(|_| !self.in_flight);
-        request_at.into_iter().chain(self.patience_end).min()
+        let request_at = self.next_request_at.filter(|_| !self.in_flight);
+        request_at.into_iter().chain(self.timeout_at).min()
     }
 
     /// Handles one input and returns the next action, if any.
@@ -183,38 +183,38 @@ impl Lifecycle {
             Input::CaughtUp => {}
             Input::Ready => {
                 self.is_ready = true;
-                self.hurry(now);
+                self.send_soon(now);
             }
             Input::LogDirFailed(id) => {
                 if self.offline_log_dirs.insert(id) {
-                    self.hurry(now);
+                    self.send_soon(now);
                 }
             }
-            Input::Amended => {
+            Input::RegistrationChanged => {
                 self.is_registered = false;
-                self.hurry(now);
+                self.send_soon(now);
             }
-            Input::Awaited => self.hurry(now),
+            Input::HeartbeatNeeded => self.send_soon(now),
             Input::Stop { has_others } => self.stop(now, has_others),
             Input::Registered(result) => self.on_registered(now, result),
             Input::Heartbeat(result) => self.on_heartbeat(now, result),
             // When the whole cluster shuts down, the last brokers may have no controller left.
-            Input::Unanswered if self.state == State::PendingControlledShutdown => self.shut_down(),
-            Input::Unanswered => self.fail(now),
+            Input::NoResponse if self.state == State::PendingControlledShutdown => self.shut_down(),
+            Input::NoResponse => self.fail(now),
             Input::Deadline => {}
         }
-        if self.is_out_of_patience(now) {
+        if self.has_timed_out(now) {
             let never_registered = self.epoch.is_none();
             self.shut_down();
             return never_registered.then_some(Output::Fail);
         }
-        self.exchange(now)
+        self.next_request(now)
     }
 
     fn start(&mut self, now: Timestamp) {
         self.state = State::Starting;
-        self.patience_end = Some(Timestamp(now.0.saturating_add(self.settings.registration_timeout_ms)));
-        self.next_exchange = Some(now);
+        self.timeout_at = Some(Timestamp(now.0.saturating_add(self.settings.registration_timeout_ms)));
+        self.next_request_at = Some(now);
     }
 
     fn stop(&mut self, now: Timestamp, has_others: bool) {
@@ -223,30 +223,30 @@ impl Lifecycle {
         }
         self.state = State::PendingControlledShutdown;
         let timeout_ms = self.settings.controlled_shutdown_timeout_ms;
-        self.patience_end = Some(Timestamp(now.0.saturating_add(timeout_ms)));
-        self.hurry(now);
+        self.timeout_at = Some(Timestamp(now.0.saturating_add(timeout_ms)));
+        self.send_soon(now);
     }
 
     fn shut_down(&mut self) {
         self.state = State::ShuttingDown;
-        (self.next_exchange, self.patience_end) = (None, None);
+        (self.next_request_at, self.timeout_at) = (None, None);
     }
 
     fn on_registered(&mut self, now: Timestamp, result: Result<i64, ErrorCode>) {
         match result {
             Ok(epoch) => {
                 if self.epoch.is_none() {
-                    self.patience_end = None;
+                    self.timeout_at = None;
                 }
                 self.epoch = Some(epoch);
                 self.is_registered = true;
-                self.answered(now, 0);
+                self.schedule_next(now, 0);
             }
             Err(_) => self.fail(now),
         }
     }
 
-    fn on_heartbeat(&mut self, now: Timestamp, result: Result<Answer, ErrorCode>) {
+    fn on_heartbeat(&mut self, now: Timestamp, result: Result<HeartbeatResponse, ErrorCode>) {
         let response = match result {
             Ok(response) => response,
             Err(code) => {
@@ -265,43 +265,43 @@ impl Lifecycle {
             State::PendingControlledShutdown => CONTROLLED_SHUTDOWN_PAUSE_MS,
             _ => self.settings.heartbeat_interval_ms,
         };
-        self.answered(now, pause_ms);
+        self.schedule_next(now, pause_ms);
     }
 
     /// Schedules a retry after a failed request. Pending changes do not shorten the backoff.
     fn fail(&mut self, now: Timestamp) {
-        self.has_news = false;
+        self.has_changes = false;
         let interval_ms = self.settings.heartbeat_interval_ms;
         let is_quick = !self.is_registered || self.state == State::PendingControlledShutdown;
-        self.answered(now, if is_quick { interval_ms.min(RETRY_PAUSE_MS) } else { interval_ms });
+        self.schedule_next(now, if is_quick { interval_ms.min(RETRY_PAUSE_MS) } else { interval_ms });
     }
 
-    fn answered(&mut self, now: Timestamp, pause_ms: i64) {
-        let pause_ms = if std::mem::take(&mut self.has_news) { 0 } else { pause_ms };
+    fn schedule_next(&mut self, now: Timestamp, pause_ms: i64) {
+        let pause_ms = if std::mem::take(&mut self.has_changes) { 0 } else { pause_ms };
         self.in_flight = false;
         if self.state != State::ShuttingDown {
-            self.next_exchange = Some(Timestamp(now.0.saturating_add(pause_ms)));
+            self.next_request_at = Some(Timestamp(now.0.saturating_add(pause_ms)));
         }
     }
 
     /// Makes the next request due immediately, or as soon as the request in flight completes.
-    fn hurry(&mut self, now: Timestamp) {
+    fn send_soon(&mut self, now: Timestamp) {
         if self.in_flight {
-            self.has_news = true;
-        } else if self.next_exchange.is_some() {
-            self.next_exchange = Some(now);
+            self.has_changes = true;
+        } else if self.next_request_at.is_some() {
+            self.next_request_at = Some(now);
         }
     }
 
-    fn is_out_of_patience(&self, now: Timestamp) -> bool {
-        self.patience_end.is_some_and(|end| now >= end)
+    fn has_timed_out(&self, now: Timestamp) -> bool {
+        self.timeout_at.is_some_and(|end| now >= end)
     }
 
-    fn exchange(&mut self, now: Timestamp) -> Option<Output> {
-        if self.in_flight || self.next_exchange.is_none_or(|at| now < at) {
+    fn next_request(&mut self, now: Timestamp) -> Option<Output> {
+        if self.in_flight || self.next_request_at.is_none_or(|at| now < at) {
             return None;
         }
-        (self.in_flight, self.next_exchange) = (true, None);
+        (self.in_flight, self.next_request_at) = (true, None);
         match self.epoch.filter(|_| self.is_registered) {
             None => Some(Output::Register { epoch_before: self.epoch }),
             Some(broker_epoch) => Some(Output::Heartbeat(Heartbeat {

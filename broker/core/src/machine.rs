@@ -14,7 +14,7 @@ use milena_protocol::Timestamp;
 
 /// Identifies a call, so that its reply can be delivered by a later step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Ticket(pub u64);
+pub struct CallId(pub u64);
 
 /// The result of a step: records to append, then replies to send and effects to execute.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct Outcome<Rec, Reply, Effect = Infallible> {
     /// The records to append atomically, in this order.
     pub records: Vec<Rec>,
     /// The replies to send once these records and all earlier ones are committed.
-    pub replies: Vec<(Ticket, Reply)>,
+    pub replies: Vec<(CallId, Reply)>,
     /// The effects to execute when the replies are sent.
     pub effects: Vec<Effect>,
 }
@@ -35,7 +35,7 @@ impl<Rec, Reply, Effect> Default for Outcome<Rec, Reply, Effect> {
 
 impl<Rec, Reply, Effect> Outcome<Rec, Reply, Effect> {
     /// Creates an outcome with one reply and no records.
-    pub fn reply(call_id: Ticket, reply: Reply) -> Self {
+    pub fn reply(call_id: CallId, reply: Reply) -> Self {
         Self { replies: vec![(call_id, reply)], ..Self::default() }
     }
 }
@@ -55,7 +55,7 @@ pub trait Machine {
     fn handle(
         &mut self,
         now: Timestamp,
-        call_id: Ticket,
+        call_id: CallId,
         request: Self::Request,
     ) -> Outcome<Self::Record, Self::Reply, Self::Effect>;
 
@@ -72,32 +72,32 @@ pub trait Machine {
 }
 
 /// A request to a machine with a statically known response type.
-pub trait Question<M: Machine> {
+pub trait TypedRequest<M: Machine> {
     /// The response type.
-    type Answer;
+    type Response;
 
     /// Converts this value to the machine's request type.
     fn into_request(self) -> M::Request;
 
     /// Extracts the response from a reply. Returns `None` if the reply belongs to another request type.
-    fn answer(reply: M::Reply) -> Option<Self::Answer>;
+    fn from_reply(reply: M::Reply) -> Option<Self::Response>;
 }
 
-/// Implements [`Question`] for each listed type, from its request variant, its reply pattern and its response type.
-macro_rules! questions {
+/// Implements [`TypedRequest`] for each listed type, from its request variant, its reply pattern and its response type.
+macro_rules! typed_requests {
     ($machine:ty: $($question:ident($it:ident) => $request:expr, $reply:pat => $value:expr, $response:ty;)*) => {$(
-        impl $crate::machine::Question<$machine> for $question {
-            type Answer = $response;
+        impl $crate::machine::TypedRequest<$machine> for $question {
+            type Response = $response;
 
             fn into_request(self) -> <$machine as $crate::machine::Machine>::Request {
                 let $it = self;
                 $request
             }
 
-            fn answer(reply: <$machine as $crate::machine::Machine>::Reply) -> Option<$response> {
+            fn from_reply(reply: <$machine as $crate::machine::Machine>::Reply) -> Option<$response> {
                 if let $reply = reply { Some($value) } else { None }
             }
         }
     )*};
 }
-pub(crate) use questions;
+pub(crate) use typed_requests;

@@ -11,7 +11,7 @@
 //! | [`Replica::hold`], [`Replica::release`] | before and after a required sync | the high watermark waits for the sync |
 //! | [`Replica::plan_new_start`] | before records are deleted | none; returns the new log start offset |
 //! | [`Replica::fetched`], [`Replica::shrink`] ... | a follower fetches or lags | high watermark and ISR may change ([`isr`]) |
-//! | [`Replica::apply`], [`Replica::truncated`], [`Replica::learn_high_watermark`] | this follower fetched | its log is updated |
+//! | [`Replica::apply`], [`Replica::truncated`], [`Replica::update_high_watermark`] | this follower fetched | its log is updated |
 //!
 //! A leader's high watermark is the smallest log end offset in the ISR. It also waits for a follower that is about to join the
 //! ISR. It does not advance while the ISR is smaller than `min.insync.replicas` (KIP-966), so committed records are always on at
@@ -31,12 +31,12 @@ mod role;
 
 pub use cleaning::{CleaningPlan, CleaningPolicy, LogFacts, SegmentFacts, dirtiest, plan_cleaning};
 pub use followers::{FollowerFetch, LiveBroker};
-pub use isr::{IsrAnswer, IsrProposal};
-pub use producers::{BatchMetadata, Marker, Producers, Restored};
+pub use isr::{IsrProposal, IsrResponse};
+pub use producers::{BatchMetadata, Marker, ProducerSnapshotEntry, Producers};
 
 use followers::Follower;
-use isr::Pending;
-use producers::Sequenced;
+use isr::PendingIsrChange;
+use producers::SequenceCheck;
 
 /// The origin of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum AppendOrigin {
         /// True for `acks=all`, which requires `min.insync.replicas` replicas in the ISR.
         acks_all: bool,
         /// How to verify the batch's transaction.
-        transaction: TransactionTerms,
+        transaction: TransactionCheck,
     },
     /// A coordinator of this broker. Sequences are not checked; `min.insync.replicas` is.
     Coordinator,
@@ -61,7 +61,7 @@ pub enum AppendOrigin {
 
 /// The parameters for verifying a transactional batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct TransactionTerms {
+pub struct TransactionCheck {
     /// The verification guard from [`Replica::guard`], set after the coordinator has confirmed the transaction.
     pub guard: Option<u64>,
     /// True if verification is disabled by `transaction.partition.verification.enable`.
@@ -105,7 +105,7 @@ pub struct Leadership {
 
 /// The replication settings of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReplicaRules {
+pub struct ReplicaSettings {
     /// `min.insync.replicas`. It is capped at the number of replicas when used.
     pub min_insync_replicas: usize,
     /// `replica.lag.time.max.ms`.
@@ -116,7 +116,7 @@ pub struct ReplicaRules {
 #[derive(Debug, Clone)]
 pub struct Replica {
     node_id: NodeId,
-    rules: ReplicaRules,
+    settings: ReplicaSettings,
     leader_epoch: LeaderEpoch,
     partition_epoch: i32,
     leadership: Option<Leadership>,
@@ -129,7 +129,7 @@ pub struct Replica {
     /// Leader only: the other replicas.
     followers: Vec<Follower>,
     /// Leader only: an ISR change that awaits the controller's response.
-    pending: Option<Pending>,
+    pending: Option<PendingIsrChange>,
     log_end: Offset,
     high_watermark: Offset,
     /// The first offset that is not synced to disk yet. The high watermark must not pass it.
@@ -139,10 +139,10 @@ pub struct Replica {
 
 impl Replica {
     /// Creates a replica on node `node_id` whose log ends at `log_end`. It is neither leader nor follower yet.
-    pub fn new(node_id: NodeId, log_end: Offset, settings: ReplicaRules) -> Self {
+    pub fn new(node_id: NodeId, log_end: Offset, settings: ReplicaSettings) -> Self {
         Self {
             node_id,
-            rules: settings,
+            settings,
             leader_epoch: LeaderEpoch(-1),
             partition_epoch: -1,
             leadership: None,
@@ -159,32 +159,32 @@ impl Replica {
     }
 
     /// Restores a producer from a snapshot.
-    pub fn restore(&mut self, entry: Restored) {
+    pub fn restore(&mut self, entry: ProducerSnapshotEntry) {
         self.producers.restore(entry);
     }
 
     /// Returns true if a batch that was rejected for its sequence may be a retry of a batch that is in the log but not in the
-    /// snapshot. The caller must then pass the newest batches of the log to [`Replica::recall`]. This happens at most once, for
+    /// snapshot. The caller must then pass the newest batches of the log to [`Replica::reload_batch`]. This happens at most once, for
     /// all producers together.
-    pub fn may_recall(&mut self, header: &BatchHeader) -> bool {
-        self.producers.may_recall(header)
+    pub fn needs_batch_reload(&mut self, header: &BatchHeader) -> bool {
+        self.producers.needs_batch_reload(header)
     }
 
     /// Caches a batch from the log if it is among the last batches of its producer. Pass the newest batches first.
-    pub fn recall(&mut self, header: &BatchHeader) {
-        self.producers.recall(header);
+    pub fn reload_batch(&mut self, header: &BatchHeader) {
+        self.producers.reload_batch(header);
     }
 
     /// Scans batches from before a snapshot for transactions whose markers are not committed yet. `headers` must be in log order.
-    pub fn recall_endings(&mut self, headers: &[BatchHeader]) {
-        self.producers.recall_endings(headers);
-        self.producers.committed(self.high_watermark);
+    pub fn reload_unreplicated_markers(&mut self, headers: &[BatchHeader]) {
+        self.producers.reload_unreplicated_markers(headers);
+        self.producers.on_high_watermark(self.high_watermark);
     }
 
     /// Restores the high watermark from before a restart. It is capped at the log end offset, which may be lower after a crash.
     pub fn restore_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = self.high_watermark.max(offset.min(self.log_end));
-        self.producers.committed(self.high_watermark);
+        self.producers.on_high_watermark(self.high_watermark);
     }
 
     /// Returns true if this replica is the leader.
@@ -279,7 +279,7 @@ impl Replica {
         match origin {
             AppendOrigin::Client { transaction, .. } if header.has_producer_id() => {
                 let sequenced = self.producers.check(header);
-                if let Ok(Sequenced::Duplicate(batch)) = sequenced {
+                if let Ok(SequenceCheck::Duplicate(batch)) = sequenced {
                     return Ok(AppendPlan::Duplicate(batch));
                 }
                 let is_transactional = header.attributes.is_transactional();
@@ -306,8 +306,8 @@ impl Replica {
 
     /// Records that the batch was rejected with `NOT_ENOUGH_REPLICAS` and will be retried. Later batches of the same producer
     /// must not be accepted before it.
-    pub fn expect(&mut self, header: &BatchHeader, now: Timestamp) {
-        self.producers.expect(header, now);
+    pub fn expect_retry(&mut self, header: &BatchHeader, now: Timestamp) {
+        self.producers.expect_retry(header, now);
     }
 
     /// Returns the verification guard for the first batch of a transaction, which starts at `sequence`. The append must present
@@ -322,8 +322,8 @@ impl Replica {
     }
 
     /// Records the coordinator epoch of a marker that was appended.
-    pub fn marked(&mut self, header: &BatchHeader, marker: Marker) {
-        self.producers.marked(header, marker);
+    pub fn on_marker(&mut self, header: &BatchHeader, marker: Marker) {
+        self.producers.on_marker(header, marker);
     }
 
     /// Applies a batch that is in the log at `base_offset`, after a leader or follower append or during replay. `now` is recorded
@@ -331,7 +331,7 @@ impl Replica {
     pub fn apply(&mut self, header: &BatchHeader, base_offset: Offset, now: Timestamp) {
         self.producers.apply(header, base_offset, now);
         if header.attributes.is_control() && base_offset < self.high_watermark {
-            self.producers.committed(self.high_watermark);
+            self.producers.on_high_watermark(self.high_watermark);
         }
         self.log_end = self.log_end.max(base_offset + (i64::from(header.last_offset_delta) + 1));
         self.move_high_watermark(now);
@@ -400,7 +400,7 @@ impl Replica {
     }
 
     fn min_isr(&self, leadership: &Leadership) -> usize {
-        self.rules.min_insync_replicas.min(leadership.replicas.len())
+        self.settings.min_insync_replicas.min(leadership.replicas.len())
     }
 
     /// Removes the producers that have been idle for at least the given time.
@@ -416,7 +416,8 @@ impl Replica {
         let mut reached = self.held_from.unwrap_or(self.log_end);
         for follower in &self.followers {
             let is_about_to_join = || {
-                follower.is_caught_up(self.log_end, now, self.rules.lag_ms_max) && follower.may_be_in_sync()
+                follower.is_caught_up(self.log_end, now, self.settings.lag_ms_max)
+                    && follower.may_be_in_sync()
             };
             if follower.log_end < reached
                 && (self.is_in_maximal_isr(leadership, follower.node) || is_about_to_join())
@@ -426,7 +427,7 @@ impl Replica {
         }
         assert!(reached <= self.log_end, "the high watermark must not pass the log end offset");
         self.high_watermark = self.high_watermark.max(reached);
-        self.producers.committed(self.high_watermark);
+        self.producers.on_high_watermark(self.high_watermark);
     }
 }
 

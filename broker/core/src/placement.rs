@@ -27,22 +27,22 @@ pub struct Candidate {
 pub enum PlacementError {
     /// There are fewer brokers than replicas.
     #[error(
-        "Unable to replicate the partition {wanted} time(s): The target replication factor of {wanted} cannot be reached \
+        "Unable to replicate the partition {requested} time(s): The target replication factor of {requested} cannot be reached \
          because only {registered} broker(s) are registered or some brokers have all their log directories cordoned."
     )]
     TooFewBrokers {
         /// The requested replication factor.
-        wanted: usize,
+        requested: usize,
         /// The number of brokers that accept replicas.
         registered: usize,
     },
     /// No broker could lead.
     #[error(
-        "Unable to replicate the partition {wanted} time(s): All brokers are currently fenced, or have all their log directories cordoned."
+        "Unable to replicate the partition {requested} time(s): All brokers are currently fenced, or have all their log directories cordoned."
     )]
     AllFenced {
         /// The requested replication factor.
-        wanted: usize,
+        requested: usize,
     },
 }
 
@@ -60,10 +60,10 @@ pub fn place(
     random: u64,
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
     if candidates.iter().all(|candidate| candidate.fenced) {
-        return Err(PlacementError::AllFenced { wanted: replicas });
+        return Err(PlacementError::AllFenced { requested: replicas });
     }
     if candidates.len() < replicas {
-        return Err(PlacementError::TooFewBrokers { wanted: replicas, registered: candidates.len() });
+        return Err(PlacementError::TooFewBrokers { requested: replicas, registered: candidates.len() });
     }
     let order = interleaved(candidates, random);
     let mut loads = vec![Load::default(); order.len()];

@@ -10,6 +10,6 @@ pub mod replication;
 
 pub use accounts::{Account, Accounts};
 pub use bucket::{Bucket, Limit};
-pub use limits::{Kind, Limits, Payer};
+pub use limits::{Kind, Limits, QuotaKey};
 pub use rate::{Rate, Windows};
-pub use replication::{ByteRate, Throttled};
+pub use replication::{ByteRate, ThrottledReplicas};

@@ -35,7 +35,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-use crate::machine::Ticket;
+use crate::machine::CallId;
 
 mod ballot;
 mod election;
@@ -51,14 +51,16 @@ mod tests;
 mod voters;
 
 pub use leader::{Progress, QuorumView};
-pub use message::{Answer, FetchContent, FetchRequest, PeerAnswer, PeerRequest, SnapshotChunk, VoteRequest};
+pub use message::{
+    FetchContent, FetchRequest, PeerRequest, PeerResponse, ResponseStatus, SnapshotChunk, VoteRequest,
+};
 pub use voters::{Address, Endpoint, Voter, VoterHistory, VoterSet};
 
 use ballot::Ballot;
-use follower::Following;
+use follower::FollowerState;
 use leader::Leadership;
 use peers::Peers;
-use recovering::Newcomer;
+use recovering::RecoveringVoter;
 
 /// The highest epoch. It is rejected because no epoch could follow it, and a real quorum never reaches it.
 const EPOCH_NEVER: LeaderEpoch = LeaderEpoch(i32::MAX);
@@ -159,7 +161,7 @@ pub struct RequestId(pub u64);
 
 /// The reason why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lost {
+pub enum RequestFailure {
     /// The connection failed or was closed.
     Closed,
     /// No response arrived in time.
@@ -175,19 +177,19 @@ pub enum Input {
     Start,
     /// The deadline was reached.
     Deadline,
-    /// A request from another node. An [`Output::Answer`] with the same call id responds to it, in this step or a later one.
+    /// A request from another node. An [`Output::Respond`] with the same call id responds to it, in this step or a later one.
     Request {
         /// Identifies the call.
-        ticket: Ticket,
+        call_id: CallId,
         /// The request.
         request: PeerRequest,
     },
     /// An outgoing request has completed or failed.
-    Answered {
+    Response {
         /// The id from [`Output::Send`].
         id: RequestId,
         /// The response, or the reason why there is none.
-        answer: Result<PeerAnswer, Lost>,
+        response: Result<PeerResponse, RequestFailure>,
     },
     /// The log is flushed to disk up to here. Sent after appends, truncations and the installation of a snapshot.
     Flushed(LogEnd),
@@ -214,7 +216,7 @@ pub enum Input {
 pub enum Output {
     /// Write `quorum-state` and sync it.
     Persist(ElectionState),
-    /// Send a request, and report its result as [`Input::Answered`].
+    /// Send a request, and report its result as [`Input::Response`].
     Send {
         /// Identifies the request.
         id: RequestId,
@@ -224,11 +226,11 @@ pub enum Output {
         request: PeerRequest,
     },
     /// Respond to a request.
-    Answer {
+    Respond {
         /// The call id of the request.
-        ticket: Ticket,
+        call_id: CallId,
         /// The response.
-        answer: PeerAnswer,
+        response: PeerResponse,
     },
     /// This node became leader. Append a LeaderChangeMessage as the first batch of the epoch, append the voters if the log does
     /// not have them yet, and flush.
@@ -267,7 +269,7 @@ enum Role {
     Candidate { ballot: Ballot, deadline: Timestamp },
     Leader(Box<Leadership>),
     Resigned { unacknowledged: Vec<ReplicaKey>, successors: Vec<ReplicaKey>, deadline: Timestamp },
-    Follower(Following),
+    Follower(FollowerState),
 }
 
 /// One replica of the quorum.
@@ -287,7 +289,7 @@ pub struct Raft {
     /// The number of consecutive elections that ended without a leader.
     failed_elections: u32,
     /// Set while the log is new and has not caught up.
-    newcomer: Option<Newcomer>,
+    recovering: Option<RecoveringVoter>,
     is_stopping: bool,
     deadline: Option<Timestamp>,
 }
@@ -314,7 +316,7 @@ impl Raft {
             peers: Peers::default(),
             random: seed,
             failed_elections: 0,
-            newcomer: settings.has_new_log.then(Newcomer::default),
+            recovering: settings.has_new_log.then(RecoveringVoter::default),
             is_stopping: false,
             deadline: None,
             settings,
@@ -353,7 +355,7 @@ impl Raft {
 
     /// Returns true if this node may start an election. That includes a voter whose removal is not known to be committed, because
     /// it may be the only node whose log has the new voter set.
-    fn may_stand(&self) -> bool {
+    fn may_campaign(&self) -> bool {
         self.settings.can_vote && self.voters.any_contains(&self.settings.local)
     }
 
@@ -388,13 +390,13 @@ impl Raft {
 
     /// Handles one input and returns the actions to execute.
     pub fn step(&mut self, now: Timestamp, log: &dyn LogView, input: Input) -> Vec<Output> {
-        let mut context = Turn { now, log, outputs: Vec::new() };
+        let mut context = StepContext { now, log, outputs: Vec::new() };
         let before = (self.election.leader, self.election.epoch, self.leader_address());
         match input {
             Input::Start => self.start(&mut context),
             Input::Deadline => {}
-            Input::Request { ticket: call_id, request } => self.on_request(&mut context, call_id, request),
-            Input::Answered { id, answer: response } => self.on_answer(&mut context, id, response),
+            Input::Request { call_id, request } => self.on_request(&mut context, call_id, request),
+            Input::Response { id, response } => self.on_response(&mut context, id, response),
             Input::Flushed(end) => self.on_flushed(&mut context, end),
             Input::Rejected => self.on_rejected(&context),
             Input::Voters { offset, voters } => self.on_voters(&mut context, offset, voters),
@@ -412,18 +414,18 @@ impl Raft {
         context.outputs
     }
 
-    fn start(&mut self, context: &mut Turn<'_>) {
+    fn start(&mut self, context: &mut StepContext<'_>) {
         let known = self.election.leader.filter(|leader| *leader != self.settings.local.id);
         let endpoints = known.and_then(|id| self.voters.current().by_id(id)).map(|voter| &voter.endpoints);
         match (known, endpoints.cloned()) {
             (Some(_), Some(endpoints)) => self.follow_known(context, endpoints),
-            _ if self.may_stand() => self.become_prospective(context),
+            _ if self.may_campaign() => self.become_prospective(context),
             _ => self.role = Role::Unattached { deadline: None },
         }
     }
 
     /// Handles expired timers, sends pending requests and computes the next deadline.
-    fn poll(&mut self, context: &mut Turn<'_>) {
+    fn poll(&mut self, context: &mut StepContext<'_>) {
         self.deadline = None;
         self.peers.expire(context.now);
         let due = match &self.role {
@@ -440,7 +442,7 @@ impl Raft {
         self.deadline = [due, self.peers.next_deadline(context.now)].into_iter().flatten().min();
     }
 
-    fn on_rejected(&mut self, context: &Turn<'_>) {
+    fn on_rejected(&mut self, context: &StepContext<'_>) {
         if let Role::Follower(follower) = &mut self.role {
             follower.is_appending = false;
         }
@@ -449,30 +451,30 @@ impl Raft {
         }
     }
 
-    fn on_voters(&mut self, context: &mut Turn<'_>, offset: Offset, voters: VoterSet) {
+    fn on_voters(&mut self, context: &mut StepContext<'_>, offset: Offset, voters: VoterSet) {
         self.voters.record(offset, voters);
         self.voters_changed(context, offset);
     }
 
-    fn on_flushed(&mut self, context: &mut Turn<'_>, end: LogEnd) {
+    fn on_flushed(&mut self, context: &mut StepContext<'_>, end: LogEnd) {
         self.log_end = end;
         if matches!(self.role, Role::Leader(_)) {
             self.advance_high_watermark(context);
-            self.serve_parked(context);
+            self.serve_pending_fetches(context);
         } else {
             self.appended(context);
         }
     }
 
-    fn commit(&mut self, context: &mut Turn<'_>, offset: Offset) {
+    fn commit(&mut self, context: &mut StepContext<'_>, offset: Offset) {
         if offset > self.committed {
             self.committed = offset;
-            self.voters.forget_before(offset);
+            self.voters.prune_before(offset);
             context.outputs.push(Output::Commit(offset));
         }
     }
 
-    fn on_stop(&mut self, context: &mut Turn<'_>) {
+    fn on_stop(&mut self, context: &mut StepContext<'_>) {
         self.is_stopping = true;
         if matches!(self.role, Role::Leader(_)) {
             self.resign(context);
@@ -480,8 +482,8 @@ impl Raft {
     }
 
     /// Returns the common part of a response: the error code and the current leader.
-    fn answer(&self, error: ErrorCode) -> Answer {
-        Answer {
+    fn status(&self, error: ErrorCode) -> ResponseStatus {
+        ResponseStatus {
             error,
             leader: self.election.leader,
             epoch: self.election.epoch,
@@ -493,7 +495,7 @@ impl Raft {
         }
     }
 
-    fn persist(&self, context: &mut Turn<'_>) {
+    fn persist(&self, context: &mut StepContext<'_>) {
         context.outputs.push(Output::Persist(self.election));
     }
 
@@ -513,7 +515,7 @@ impl Raft {
 }
 
 /// The context of one step: the current time, the log, and the outputs so far.
-struct Turn<'a> {
+struct StepContext<'a> {
     now: Timestamp,
     log: &'a dyn LogView,
     outputs: Vec<Output>,

@@ -18,7 +18,7 @@ mod sessions;
 mod settings;
 mod states;
 
-pub use partition::{Acknowledgement, BatchSpan, Demand, SharePartition, Tally};
+pub use partition::{Acknowledgement, AcquireRequest, BatchSpan, RecordCounts, SharePartition};
 pub use record::{ShareRecord, StateBatch, Stored};
 pub use sessions::{CLOSING_EPOCH, OPENING_EPOCH, SessionKey, Sessions};
 pub use settings::{OffsetReset, ShareSettings};

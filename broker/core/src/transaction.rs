@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
-use crate::machine::{Machine, Outcome, Ticket};
+use crate::machine::{CallId, Machine, Outcome};
 
 mod end;
 mod init;
@@ -65,7 +65,7 @@ struct Step {
 }
 
 impl Step {
-    fn answer(reply: Reply) -> Self {
+    fn reply_only(reply: Reply) -> Self {
         Self { next: None, reply }
     }
 }
@@ -105,7 +105,7 @@ impl Transactions {
     }
 
     /// Returns the transaction of `id` after checking that the producer id and epoch match `producer`.
-    fn owned(&self, id: &ByteString, producer: Producer) -> Result<&Transaction, ErrorCode> {
+    fn checked_transaction(&self, id: &ByteString, producer: Producer) -> Result<&Transaction, ErrorCode> {
         let transaction = self.ids.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
         if transaction.producer_id != producer.id {
             return Err(ErrorCode::InvalidProducerIdMapping);
@@ -117,25 +117,25 @@ impl Transactions {
     }
 
     fn add(&self, now: Timestamp, request: AddPartitions) -> Step {
-        let reject = |code| Step::answer(Reply::Add(Err(code)));
+        let reject = |code| Step::reply_only(Reply::Add(Err(code)));
         if self.ids.get(&request.id).is_some_and(|transaction| transaction.state.is_decided()) {
             return reject(ErrorCode::ConcurrentTransactions);
         }
-        let transaction = match self.owned(&request.id, request.producer) {
+        let transaction = match self.checked_transaction(&request.id, request.producer) {
             Ok(transaction) => transaction,
             Err(code) => return reject(code),
         };
         if transaction.state == State::Ongoing && request.partitions.is_subset(&transaction.partitions) {
-            return Step::answer(Reply::Add(Ok(())));
+            return Step::reply_only(Reply::Add(Ok(())));
         }
         Step {
-            next: Some(transaction.with(request.partitions, request.version, now)),
+            next: Some(transaction.with_partitions(request.partitions, request.version, now)),
             reply: Reply::Add(Ok(())),
         }
     }
 
     fn verify(&self, request: &AddPartitions) -> Result<Vec<(TopicPartition, ErrorCode)>, ErrorCode> {
-        let transaction = self.owned(&request.id, request.producer)?;
+        let transaction = self.checked_transaction(&request.id, request.producer)?;
         if transaction.state.is_decided() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
@@ -148,13 +148,13 @@ impl Transactions {
 
     /// Returns the aborted state if the transaction is open and has exceeded its timeout.
     fn time_out(&self, now: Timestamp, request: &TimeOut) -> Option<Transaction> {
-        let transaction = self.owned(&request.id, request.producer).ok()?;
+        let transaction = self.checked_transaction(&request.id, request.producer).ok()?;
         let is_timed_out = transaction.state == State::Ongoing && transaction.is_timed_out(now);
         is_timed_out.then(|| transaction.fenced(request.level, request.fresh, now))
     }
 
     fn complete(&self, now: Timestamp, id: &ByteString, producer: Producer) -> Option<Transaction> {
-        let transaction = self.owned(id, producer).ok()?;
+        let transaction = self.checked_transaction(id, producer).ok()?;
         transaction.state.is_decided().then(|| transaction.completed(now))
     }
 
@@ -166,7 +166,7 @@ impl Transactions {
         out.records.push(TransactionRecord { id, value: Some(next) });
     }
 
-    fn find_late(&mut self, now: Timestamp) -> TransactionOutcome {
+    fn find_timed_out(&mut self, now: Timestamp) -> TransactionOutcome {
         self.next_search = now.plus_ms(self.settings.search_interval_ms);
         let late =
             |transaction: &Transaction| transaction.state == State::Ongoing && transaction.is_timed_out(now);
@@ -197,14 +197,14 @@ impl Machine for Transactions {
     type Reply = Reply;
     type Effect = Effect;
 
-    fn handle(&mut self, now: Timestamp, ticket: Ticket, request: Request) -> TransactionOutcome {
+    fn handle(&mut self, now: Timestamp, ticket: CallId, request: Request) -> TransactionOutcome {
         let mut out = Outcome::default();
         let (id, step) = match request {
             Request::Init(request) => (request.id.clone(), self.init(now, &request)),
             Request::Add(request) => (request.id.clone(), self.add(now, request)),
             Request::End(request) => (request.id.clone(), self.end(now, &request)),
             Request::Verify(request) => {
-                (request.id.clone(), Step::answer(Reply::Verify(self.verify(&request))))
+                (request.id.clone(), Step::reply_only(Reply::Verify(self.verify(&request))))
             }
             Request::TimeOut(request) => {
                 let next = self.time_out(now, &request);
@@ -216,9 +216,11 @@ impl Machine for Transactions {
             }
             Request::Describe(id) => {
                 let found = self.ids.get(&id).cloned();
-                (id, Step::answer(Reply::Describe(found)))
+                (id, Step::reply_only(Reply::Describe(found)))
             }
-            Request::List(filter) => (ByteString::new(), Step::answer(Reply::List(self.list(now, &filter)))),
+            Request::List(filter) => {
+                (ByteString::new(), Step::reply_only(Reply::List(self.list(now, &filter))))
+            }
         };
         if let Some(next) = step.next {
             let is_idle = next.state.is_decided() && next.partitions.is_empty();
@@ -247,12 +249,12 @@ impl Machine for Transactions {
     }
 
     fn on_deadline(&mut self, now: Timestamp) -> TransactionOutcome {
-        if now >= self.next_search { self.find_late(now) } else { self.expire(now) }
+        if now >= self.next_search { self.find_timed_out(now) } else { self.expire(now) }
     }
 }
 
 /// Fails with COORDINATOR_NOT_AVAILABLE if the limit on transactional ids is reached.
-fn has_room(ids: usize) -> Result<(), ErrorCode> {
+fn check_id_limit(ids: usize) -> Result<(), ErrorCode> {
     if ids < IDS_MAX { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) }
 }
 

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_an_unknown_type_is_kept_as_it_came() {
+    fn a_record_of_an_unknown_type_is_preserved() {
         let bytes = Bytes::from_static(&[1, 99, 3, 7, 8, 9]);
         let record = MetadataRecord::from_bytes(bytes.clone()).unwrap();
         assert_eq!((record.key(), record.version()), (99, 3));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_record_is_refused() {
+    fn malformed_records_are_rejected() {
         let reason =
             |bytes: &'static [u8]| MetadataRecord::from_bytes(Bytes::from_static(bytes)).unwrap_err().reason;
         assert_eq!(reason(&[2, 20, 0, 0]), DecodeReason::Type(2));

@@ -23,16 +23,16 @@ use tokio_util::task::TaskTracker;
 use crate::config::{Config, Listener, LiveProperties};
 use crate::coordinator::{self, Coordinators};
 use crate::membership::controller_registration;
-use crate::membership::failure_detector::Prober;
+use crate::membership::failure_detector::FailureDetector;
 use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::quorum::{self, QuorumHandle};
 use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttles;
 use crate::replication::alter_partition::IsrChanges;
-use crate::replication::fetcher::{Followers, Surroundings};
-use crate::replication::leader_liveness::Suspects;
-use crate::request::Own;
+use crate::replication::fetcher::{FetcherContext, Followers};
+use crate::replication::leader_liveness::LeaderLiveness;
+use crate::request::LocalChannel;
 use crate::request::connection_limits::Connections;
 use crate::request::memory::{RequestMemory, ResponseMemory};
 use crate::request::quotas::Quotas;
@@ -75,8 +75,8 @@ pub(crate) struct Broker {
     /// Separate connections for transaction markers. Their responses wait for replication and would delay all later responses.
     pub(crate) marker_channel: BrokerChannel,
     pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) prober: Prober,
-    pub(crate) suspects: Arc<Suspects>,
+    pub(crate) failure_detector: FailureDetector,
+    pub(crate) leader_liveness: Arc<LeaderLiveness>,
     pub(crate) metrics: Metrics,
     pub(crate) request_memory: RequestMemory,
     pub(crate) response_memory: Arc<ResponseMemory>,
@@ -104,32 +104,32 @@ impl Broker {
         let partitions = Partitions::open(&config, directories, disk, live.clone(), metrics.storage.clone())?;
         let leader = quorum.leader();
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
-            let local = Own::controller(broker.clone(), &config);
+            let local = LocalChannel::controller(broker.clone(), &config);
             let controller = ControllerChannel::new(local, leader, &config);
             let (images, local_partitions) = (quorum.clone(), partitions.clone());
-            let context = coordinator::Surroundings {
+            let context = coordinator::CoordinatorContext {
                 node_id: config.node_id,
                 image: Arc::new(move || images.image()),
                 applied: quorum.applied_ends(),
                 partitions: local_partitions,
             };
             let connect =
-                || BrokerChannel::new(Own::broker(broker.clone(), &config), quorum.clone(), &config);
+                || BrokerChannel::new(LocalChannel::broker(broker.clone(), &config), quorum.clone(), &config);
             let (channel, marker_channel) = (connect(), connect());
             Self {
-                forwarding: controller.lane(),
+                forwarding: controller.with_separate_connection(),
                 controller,
                 node_id: config.node_id,
                 cluster_id: quorum.identity().cluster_id.clone(),
-                coordinators: Coordinators::of_groups(context.clone(), &config.properties),
-                share_states: Coordinators::of_shares(context.clone(), &config.properties),
+                coordinators: Coordinators::for_groups(context.clone(), &config.properties),
+                share_states: Coordinators::for_shares(context.clone(), &config.properties),
                 shares: Shares::new(
-                    Own::broker(broker.clone(), &config),
+                    LocalChannel::broker(broker.clone(), &config),
                     quorum.clone(),
                     partitions.clone(),
                     config.clone(),
                 ),
-                transactions: Coordinators::of_transactions(
+                transactions: Coordinators::for_transactions(
                     context,
                     &config.properties,
                     effect_executor(broker.clone()),
@@ -137,8 +137,8 @@ impl Broker {
                 channel,
                 marker_channel,
                 lifecycle: Arc::new(Lifecycle::new(config.node_id)),
-                prober: Prober::new(),
-                suspects: Arc::default(),
+                failure_detector: FailureDetector::new(),
+                leader_liveness: Arc::default(),
                 throttles: Throttles::new(&live),
                 quotas: Quotas::new(&config.properties),
                 live,
@@ -164,30 +164,30 @@ impl Broker {
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
-        task::keep("connection limits", follow_limits(self.clone(), stop.clone()));
+        task::spawn_essential("connection limits", follow_limits(self.clone(), stop.clone()));
         let (broker, stopped) = (self.clone(), stop.clone());
-        task::keep("fetch sessions", async move {
+        task::spawn_essential("fetch sessions", async move {
             stopped.run_until_cancelled(expire_sessions(&broker.fetch_sessions)).await;
         });
-        if self.config.access.is_none() && self.image().rule_records().next().is_some() {
+        if self.config.access.is_none() && self.image().acl_records().next().is_some() {
             tracing::warn!(
                 "the cluster has ACLs, but they are not enforced because authorizer.class.name is not set"
             );
         }
         let (security, live, stopped) = (self.config.security.clone(), self.live.subscribe(), stop.clone());
-        task::keep("certificates", async move {
-            stopped.run_until_cancelled(security.follow(live)).await;
+        task::spawn_essential("certificates", async move {
+            stopped.run_until_cancelled(security.watch_for_changes(live)).await;
         });
         if self.config.roles.is_controller {
-            let probing = self.prober.run(self.quorum.clone(), self.config.clone(), stop.clone());
-            task::keep("prober", probing);
+            let probing = self.failure_detector.run(self.quorum.clone(), self.config.clone(), stop.clone());
+            task::spawn_essential("prober", probing);
             let registered = controller_registration::keep_registered(
                 self.config.clone(),
                 self.quorum.clone(),
                 self.controller.clone(),
             );
             let stop = stop.clone();
-            task::keep("controller registration", async move {
+            task::spawn_essential("controller registration", async move {
                 stop.run_until_cancelled(registered).await;
             });
         }
@@ -196,9 +196,9 @@ impl Broker {
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
             self.partitions.recover(&image).await?;
         }
-        self.follow(stop);
+        self.start_metadata_listener(stop);
         if self.config.roles.is_broker {
-            self.exchange_isr(tasks, stop);
+            self.start_controller_updates(tasks, stop);
             self.partitions.await_loss_reports(&self.quorum).await;
             self.lifecycle.ready(&self.quorum).await?;
             self.partitions.maintain(tasks, stop);
@@ -209,31 +209,31 @@ impl Broker {
 
     fn maintain_coordinators(self: &Arc<Self>, stop: &CancellationToken) {
         let (broker, stopped) = (self.clone(), stop.clone());
-        task::keep("logs of share coordinators", async move {
+        task::spawn_essential("logs of share coordinators", async move {
             stopped.run_until_cancelled(broker.share_states.keep_pruning(&broker.config.properties)).await;
         });
         let (broker, stopped) = (self.clone(), stop.clone());
-        task::keep("missing coordinators", async move {
+        task::spawn_essential("missing coordinators", async move {
             stopped.run_until_cancelled(broker.transactions.keep_running()).await;
         });
     }
 
     /// Starts the task that applies each new metadata image.
-    fn follow(self: &Arc<Self>, stop: &CancellationToken) {
+    fn start_metadata_listener(self: &Arc<Self>, stop: &CancellationToken) {
         let follower = self.clone();
         let followers = Followers::new(
             &self.config,
-            Surroundings {
+            FetcherContext {
                 quorum: self.quorum.clone(),
                 lifecycle: self.lifecycle.clone(),
                 partitions: self.partitions.clone(),
                 throttle: self.throttles.follower.clone(),
-                suspects: self.suspects.clone(),
+                leader_liveness: self.leader_liveness.clone(),
                 stop: stop.clone(),
             },
         );
         let (reopened, stop) = (followers.clone().follow_reopened(), stop.clone());
-        task::keep("reopened replicas", async move {
+        task::spawn_essential("reopened replicas", async move {
             stop.run_until_cancelled(reopened).await;
         });
         let follow = self.quorum.clone().follow(move |delta, image| {
@@ -257,19 +257,19 @@ impl Broker {
     }
 
     /// Starts the tasks that report ISR changes of locally led partitions, and log directory assignments, to the controller.
-    fn exchange_isr(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
+    fn start_controller_updates(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
         let lag_ms = self.config.properties.long(&server::REPLICA_LAG_TIME_MAX_MS);
         let lag = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
         let shrink = self.isr_changes.clone().shrink(self.partitions.clone(), lag, stop.clone());
-        task::keep("replicas that lag", tasks.track_future(shrink));
+        task::spawn_essential("replicas that lag", tasks.track_future(shrink));
         let (node_id, lifecycle) = (self.node_id, self.lifecycle.clone());
         let this = move || (node_id, lifecycle.epoch());
         let changes = self.isr_changes.clone();
-        let changes = changes.run(self.controller.asker(), this.clone(), stop.clone());
-        task::keep("in-sync replicas", tasks.track_future(changes));
+        let changes = changes.run(self.controller.sender(), this.clone(), stop.clone());
+        task::spawn_essential("in-sync replicas", tasks.track_future(changes));
         let assignments = self.partitions.assignments().clone();
-        let assignments = assignments.run(self.controller.asker(), this, stop.clone());
-        task::keep("log directories", tasks.track_future(assignments));
+        let assignments = assignments.run(self.controller.sender(), this, stop.clone());
+        task::spawn_essential("log directories", tasks.track_future(assignments));
     }
 
     /// Runs the controlled shutdown: moves leaderships to other brokers while still serving clients. Has a time limit.
@@ -278,7 +278,7 @@ impl Broker {
     }
 
     /// Stops the coordinators and the quorum.
-    pub(crate) async fn end_quorum(&self) {
+    pub(crate) async fn stop_quorum(&self) {
         self.shares.stop();
         self.share_states.stop().await;
         self.transactions.stop().await;
@@ -296,14 +296,14 @@ impl Broker {
         tokio::select! {
             failure = self.quorum.failed() => failure,
             failure = self.lifecycle.failed() => failure,
-            failure = self.partitions.watch_dirs(&self.lifecycle, &self.quorum) => failure,
+            failure = self.partitions.watch_dirs(|id| self.lifecycle.dir_failed(id), &self.quorum) => failure,
             () = self.follower_panicked.cancelled() => anyhow!("the task that applies metadata changes panicked"),
         }
     }
 
     /// Returns the connection table whose limits apply to `listener`.
-    pub(crate) fn connections_of(&self, listener: &Listener) -> &Arc<Connections> {
-        if listener.is_controller { &self.connections.of_controller } else { &self.connections.of_clients }
+    pub(crate) fn connections_for(&self, listener: &Listener) -> &Arc<Connections> {
+        if listener.is_controller { &self.connections.controller } else { &self.connections.clients }
     }
 
     /// Returns true if the cluster id of a request is absent or matches this cluster.
@@ -312,7 +312,7 @@ impl Broker {
     }
 
     /// Returns the error message for a request with the wrong cluster id.
-    pub(crate) fn other_cluster(&self, cluster_id: Option<&str>) -> String {
+    pub(crate) fn cluster_id_mismatch_message(&self, cluster_id: Option<&str>) -> String {
         let cluster_id = cluster_id.unwrap_or_default();
         format!("The given id \"{cluster_id}\" doesn't match the cluster id \"{}\"", self.cluster_id)
     }
@@ -352,8 +352,8 @@ impl Broker {
 
 /// Controller listeners have separate connection limits, as in Kafka, where they belong to a separate server.
 struct ConnectionTables {
-    of_clients: Arc<Connections>,
-    of_controller: Arc<Connections>,
+    clients: Arc<Connections>,
+    controller: Arc<Connections>,
 }
 
 impl ConnectionTables {
@@ -364,7 +364,7 @@ impl ConnectionTables {
                 config.connection_limits(&config.properties, &ClientQuotas::default(), is_controller);
             Connections::new(limits, config.connection_windows())
         };
-        Self { of_clients: table(false), of_controller: table(true) }
+        Self { clients: table(false), controller: table(true) }
     }
 }
 
@@ -428,11 +428,12 @@ async fn follow_limits(broker: Arc<Broker>, stop: CancellationToken) {
         let quotas = quotas.borrow_and_update().clone();
         // Runs on a blocking thread because it resolves host names.
         let limits = task::spawn_blocking(move || {
-            [false, true].map(|controller_limits| config.connection_limits(&properties, &quotas, controller_limits))
+            [false, true]
+                .map(|controller_limits| config.connection_limits(&properties, &quotas, controller_limits))
         });
         let Ok([client_limits, controller_limits]) = limits.await else { continue };
-        broker.connections.of_clients.limit(client_limits);
-        broker.connections.of_controller.limit(controller_limits);
+        broker.connections.clients.limit(client_limits);
+        broker.connections.controller.limit(controller_limits);
     }
 }
 

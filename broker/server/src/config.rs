@@ -18,7 +18,7 @@ use milena_core::controller::TopicNames;
 use milena_protocol::NodeId;
 
 use crate::logging::AuditLog;
-use crate::security::{Security, Wanted};
+use crate::security::{ListenerSpec, Security};
 
 mod authorizer;
 mod bitnami;
@@ -40,8 +40,8 @@ mod voters;
 pub(crate) use authorizer::AccessSettings;
 pub use console::ConsoleSettings;
 pub(crate) use dynamic::LiveProperties;
-pub(crate) use initial_topics::FirstTopic;
-pub(crate) use initial_users::FirstUser;
+pub(crate) use initial_topics::InitialTopic;
+pub(crate) use initial_users::InitialUser;
 pub(crate) use listeners::Listener;
 pub(crate) use roles::Roles;
 pub(crate) use voters::{InitialController, Voters};
@@ -64,9 +64,9 @@ pub struct Config {
     /// The initial voters of a dynamic quorum. Used only when a directory is formatted.
     pub(crate) initial_controllers: Vec<InitialController>,
     /// Topics to create, if they do not exist, when the broker starts serving.
-    pub(crate) create_topics: Vec<FirstTopic>,
+    pub(crate) create_topics: Vec<InitialTopic>,
     /// Users to create in a new cluster. Used only when a directory is formatted.
-    pub(crate) create_users: Vec<FirstUser>,
+    pub(crate) create_users: Vec<InitialUser>,
     /// The path from which advertised addresses are read, if they can change at runtime.
     pub(crate) addresses: Option<PathBuf>,
     /// Listeners that accept both TLS and plaintext while a cluster migrates between the two.
@@ -80,7 +80,7 @@ pub struct Config {
     /// Authorization settings. `None` if no authorizer is configured, so that all operations are allowed.
     pub(crate) access: Option<Arc<AccessSettings>>,
     /// The sections of the JAAS file that `KAFKA_OPTS` refers to.
-    logins: Sections,
+    jaas_sections: Sections,
     /// The audit log.
     pub audit: AuditLog,
     /// Console settings. The console is disabled if it has no address.
@@ -97,8 +97,10 @@ impl Config {
     ///
     /// # Errors
     /// Returns a one-line error for an invalid or unsupported variable.
-    pub fn file_of_environment(variables: impl Iterator<Item = (String, String)>) -> anyhow::Result<String> {
-        source::file_of(variables)
+    pub fn properties_from_environment(
+        variables: impl Iterator<Item = (String, String)>,
+    ) -> anyhow::Result<String> {
+        source::properties_from_environment(variables)
     }
 
     /// Reads the configuration from its three sources.
@@ -111,7 +113,7 @@ impl Config {
         environment: impl Iterator<Item = (String, String)>,
     ) -> anyhow::Result<Self> {
         let source_config = source::read(file, overrides, environment)?;
-        unsupported::refuse(&source_config.properties)?;
+        unsupported::check(&source_config.properties)?;
         constraints::check(&source_config.properties)?;
         let mut properties = source_config.properties;
         let roles = roles::parse(&properties)?;
@@ -123,8 +125,8 @@ impl Config {
         let voters = voters::parse(&properties)?;
         let parsed = listeners::parse(&properties, voters.address_of(node_id), source_config.is_sample)?;
         roles::check(roles, &properties, node_id, &voters, &parsed)?;
-        let log_dirs = directories::of_logs(&properties)?;
-        let metadata_dir = directories::of_metadata(&properties, &log_dirs);
+        let log_dirs = directories::parse_log_dirs(&properties)?;
+        let metadata_dir = directories::parse_metadata_dir(&properties, &log_dirs);
         Ok(Self {
             node_id,
             roles,
@@ -144,7 +146,7 @@ impl Config {
             rack: properties.text(&quorum::BROKER_RACK).filter(|it| !it.is_empty()).map(ByteString::from),
             properties,
             access: source_config.access,
-            logins: source_config.logins,
+            jaas_sections: source_config.jaas_sections,
             audit: AuditLog::default(),
             console: ConsoleSettings::default(),
             is_sample: source_config.is_sample,
@@ -153,22 +155,23 @@ impl Config {
     }
 
     /// Reads the keys and certificates of every listener that this process serves or connects to.
-    pub(crate) fn secure(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn load_security(&mut self) -> anyhow::Result<()> {
         let (brokers, controllers) =
             (self.inter_broker_listener(), listeners::controller_names(&self.properties));
-        let connects_to = |name: &str| name == brokers || controllers.first().is_some_and(|first| first == name);
-        let mut specs: Vec<Wanted> = Vec::new();
+        let connects_to =
+            |name: &str| name == brokers || controllers.first().is_some_and(|first| first == name);
+        let mut specs: Vec<ListenerSpec> = Vec::new();
         for listener in &self.listeners {
             let (name, protocol) = (listener.name.clone(), listener.protocol);
             let (is_outbound, is_controller) = (connects_to(&name), listener.is_controller);
             let is_tls_optional = self.tls_optional.contains(&name);
-            specs.push(Wanted {
+            specs.push(ListenerSpec {
                 name,
                 protocol,
                 is_served: true,
-                is_dialled: is_outbound,
-                is_of_controllers: is_controller,
-                takes_both: is_tls_optional,
+                is_outbound,
+                is_controller,
+                is_tls_optional,
             });
         }
         // Add the controller listener if this process is not a controller.
@@ -176,16 +179,16 @@ impl Config {
         {
             let protocol = listeners::protocol(&self.properties, name, &controllers)?;
             let name = name.clone();
-            specs.push(Wanted {
+            specs.push(ListenerSpec {
                 name,
                 protocol,
                 is_served: false,
-                is_dialled: true,
-                is_of_controllers: true,
-                takes_both: false,
+                is_outbound: true,
+                is_controller: true,
+                is_tls_optional: false,
             });
         }
-        self.security = Security::load(&self.properties, specs, self.logins.clone())?;
+        self.security = Security::load(&self.properties, specs, self.jaas_sections.clone())?;
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use bytestring::ByteString;
 use milena_core::config::Properties;
 use milena_core::group::Coordinator;
-use milena_core::machine::Question;
+use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage, topic_name};
 use milena_core::transaction::{Effect, Transactions};
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
@@ -23,15 +23,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use context::Surroundings;
+pub(crate) use context::CoordinatorContext;
 use context::Term;
 pub(crate) use kind::Kind;
 use kind::Settings;
-use leader::Led;
-use log::Journal;
-use task::{CALLS_MAX, Call, Effects, Terms};
+use leader::LeaderLog;
+use log::CoordinatorLog;
+use task::{CALLS_MAX, Call, Effects, TaskContext};
 
-pub(crate) use groups::end as end_batch;
+pub(crate) use groups::end_txn_batch as end_batch;
 
 mod context;
 mod groups;
@@ -47,7 +47,7 @@ pub(crate) const OFFSETS_TOPIC: &str = topic_name::CONSUMER_OFFSETS;
 /// The topic that stores transaction state.
 pub(crate) const TRANSACTIONS_TOPIC: &str = topic_name::TRANSACTION_STATE;
 /// How long a caller waits for a loading coordinator before it gets COORDINATOR_LOAD_IN_PROGRESS.
-const LOAD_PATIENCE: Duration = Duration::from_millis(500);
+const LOAD_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Minimum time between two starts of a coordinator that stopped by itself. Its log may be unreadable.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
@@ -57,10 +57,10 @@ const CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The coordinators of one kind that run on this broker.
 pub(crate) struct Coordinators<K: Kind> {
-    surroundings: Surroundings,
+    context: CoordinatorContext,
     settings: Settings<K::Settings>,
     effects: Effects<K>,
-    running: Mutex<BTreeMap<PartitionIndex, Running<K>>>,
+    running: Mutex<BTreeMap<PartitionIndex, CoordinatorHandle<K>>>,
     /// Counts the changes of `running`.
     changes: watch::Sender<u64>,
     creation: tokio::sync::Mutex<()>,
@@ -69,7 +69,7 @@ pub(crate) struct Coordinators<K: Kind> {
 }
 
 /// Handle to a running coordinator.
-struct Running<K: Kind> {
+struct CoordinatorHandle<K: Kind> {
     term: Term,
     calls: mpsc::Sender<Call<K>>,
     ready: watch::Receiver<bool>,
@@ -82,7 +82,7 @@ struct Running<K: Kind> {
 
 type DeletedTopics = Arc<Mutex<Vec<(ByteString, TopicId)>>>;
 
-impl<K: Kind> Running<K> {
+impl<K: Kind> CoordinatorHandle<K> {
     fn may_start_again(&self) -> bool {
         self.task.is_finished() && self.started.elapsed() >= RESTART_PAUSE
     }
@@ -90,7 +90,7 @@ impl<K: Kind> Running<K> {
 
 impl Coordinators<Coordinator> {
     /// Creates an empty set of group coordinators.
-    pub(crate) fn of_groups(context: Surroundings, properties: &Properties) -> Self {
+    pub(crate) fn for_groups(context: CoordinatorContext, properties: &Properties) -> Self {
         let settings = groups::settings(context.node_id, properties);
         Self::new(context, settings, Arc::new(|never, _| match never {}))
     }
@@ -98,8 +98,8 @@ impl Coordinators<Coordinator> {
 
 impl Coordinators<Transactions> {
     /// Creates an empty set of transaction coordinators. `execute` writes markers and aborts transactions that time out.
-    pub(crate) fn of_transactions(
-        context: Surroundings,
+    pub(crate) fn for_transactions(
+        context: CoordinatorContext,
         properties: &Properties,
         execute: impl Fn(Effect, CancellationToken) + Send + Sync + 'static,
     ) -> Self {
@@ -108,9 +108,9 @@ impl Coordinators<Transactions> {
 }
 
 impl<K: Kind> Coordinators<K> {
-    fn new(context: Surroundings, settings: Settings<K::Settings>, effects: Effects<K>) -> Self {
+    fn new(context: CoordinatorContext, settings: Settings<K::Settings>, effects: Effects<K>) -> Self {
         Self {
-            surroundings: context,
+            context,
             settings,
             effects,
             running: Mutex::default(),
@@ -133,41 +133,47 @@ impl<K: Kind> Coordinators<K> {
     }
 
     /// Sends a request to the coordinator of `key`.
-    pub(crate) async fn call<Q: Question<K>>(&self, key: &str, request: Q) -> Result<Q::Answer, ErrorCode> {
+    pub(crate) async fn call<Q: TypedRequest<K>>(
+        &self,
+        key: &str,
+        request: Q,
+    ) -> Result<Q::Response, ErrorCode> {
         let partition = Self::partition_of(&self.image(), key).ok_or(ErrorCode::NotCoordinator)?;
         self.call_at(partition, request).await
     }
 
     /// Sends a request to the coordinator of `partition`.
-    pub(crate) async fn call_at<Q: Question<K>>(
+    pub(crate) async fn call_at<Q: TypedRequest<K>>(
         &self,
         partition: PartitionIndex,
         request: Q,
-    ) -> Result<Q::Answer, ErrorCode> {
+    ) -> Result<Q::Response, ErrorCode> {
         let image = self.image();
-        let leader_partition = image.partition(K::TOPIC, partition).filter(|leader_partition| leader_partition.leader == self.surroundings.node_id);
+        let leader_partition = image
+            .partition(K::TOPIC, partition)
+            .filter(|leader_partition| leader_partition.leader == self.context.node_id);
         leader_partition.ok_or(ErrorCode::NotCoordinator)?;
         drop(image);
-        self.revive(partition);
+        self.ensure_started(partition);
         let calls = self.ready(partition).await?;
-        answer::<K, Q>(ask(&calls, request.into_request()).await)
+        into_response::<K, Q>(send_request(&calls, request.into_request()).await)
     }
 
     /// Sends a request to every coordinator on this broker.
-    pub(crate) async fn call_all<Q: Question<K> + Clone>(
+    pub(crate) async fn call_all<Q: TypedRequest<K> + Clone>(
         &self,
         request: &Q,
-    ) -> Vec<Result<Q::Answer, ErrorCode>> {
+    ) -> Vec<Result<Q::Response, ErrorCode>> {
         let partitions: Vec<_> = self.table().keys().copied().collect();
         let pending = partitions.into_iter().map(|partition| async move {
             let calls = self.ready(partition).await?;
-            answer::<K, Q>(ask(&calls, request.clone().into_request()).await)
+            into_response::<K, Q>(send_request(&calls, request.clone().into_request()).await)
         });
         futures::future::join_all(pending).await
     }
 
     fn image(&self) -> Arc<MetadataImage> {
-        (self.surroundings.image)()
+        (self.context.image)()
     }
 
     /// Returns the token that is cancelled when the coordinators stop.
@@ -180,7 +186,8 @@ impl<K: Kind> Coordinators<K> {
         let serving = async {
             let mut changes = self.changes.subscribe();
             loop {
-                let running = self.table().get(&partition).map(|handle| (handle.calls.clone(), handle.ready.clone()));
+                let running =
+                    self.table().get(&partition).map(|handle| (handle.calls.clone(), handle.ready.clone()));
                 if let Some((calls, mut ready)) = running {
                     return ready
                         .wait_for(|ready| *ready)
@@ -191,7 +198,7 @@ impl<K: Kind> Coordinators<K> {
                 changes.changed().await.map_err(|_| ErrorCode::NotCoordinator)?;
             }
         };
-        tokio::time::timeout(LOAD_PATIENCE, serving)
+        tokio::time::timeout(LOAD_WAIT_TIMEOUT, serving)
             .await
             .unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))
     }
@@ -201,8 +208,8 @@ impl<K: Kind> Coordinators<K> {
     pub(crate) fn apply(&self, delta: &MetadataDelta, image: &MetadataImage) {
         let all = image.topic(K::TOPIC).into_iter().flat_map(|topic| topic.partitions());
         let mut leader_logs = BTreeMap::new();
-        for (index, _) in all.filter(|(_, partition)| partition.leader == self.surroundings.node_id) {
-            match self.surroundings.led_here(K::TOPIC, index) {
+        for (index, _) in all.filter(|(_, partition)| partition.leader == self.context.node_id) {
+            match self.context.leader_log(K::TOPIC, index) {
                 Ok(here) => drop(leader_logs.insert(index, here)),
                 Err(code) => tracing::warn!(%code, %index, "coordinator partition is not available yet"),
             }
@@ -211,7 +218,7 @@ impl<K: Kind> Coordinators<K> {
         for (index, (term, leader_logs)) in leader_logs {
             self.start_unless(index, term, leader_logs, |running| running.term == term);
         }
-        self.forget_topics(delta);
+        self.clean_up_deleted_topics(delta);
     }
 
     /// Periodically starts missing coordinators, because open transactions must complete even if no client sends a request.
@@ -219,18 +226,26 @@ impl<K: Kind> Coordinators<K> {
         loop {
             tokio::time::sleep(RESTART_PAUSE).await;
             let count = self.image().topic(K::TOPIC).map_or(0, |topic| topic.partition_count());
-            (0..count).for_each(|index| self.revive(PartitionIndex(index)));
+            (0..count).for_each(|index| self.ensure_started(PartitionIndex(index)));
         }
     }
 
     /// Starts the coordinator of a locally led partition whose log was missing or had failed at the start of the term.
-    fn revive(&self, index: PartitionIndex) {
-        if let Ok((term, leader_log)) = self.surroundings.led_here(K::TOPIC, index) {
-            self.start_unless(index, term, leader_log, |running| running.term != term || !running.may_start_again());
+    fn ensure_started(&self, index: PartitionIndex) {
+        if let Ok((term, leader_log)) = self.context.leader_log(K::TOPIC, index) {
+            self.start_unless(index, term, leader_log, |running| {
+                running.term != term || !running.may_start_again()
+            });
         }
     }
 
-    fn start_unless(&self, index: PartitionIndex, term: Term, leader_log: Led, keep: impl Fn(&Running<K>) -> bool) {
+    fn start_unless(
+        &self,
+        index: PartitionIndex,
+        term: Term,
+        leader_log: LeaderLog,
+        keep: impl Fn(&CoordinatorHandle<K>) -> bool,
+    ) {
         let mut table = self.table();
         if !table.get(&index).is_some_and(keep) && !self.stopped.is_cancelled() {
             table.insert(index, self.start(index, term, leader_log));
@@ -238,28 +253,41 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    fn start(&self, index: PartitionIndex, term: Term, coordinator_log: impl Journal) -> Running<K> {
+    fn start(
+        &self,
+        index: PartitionIndex,
+        term: Term,
+        coordinator_log: impl CoordinatorLog,
+    ) -> CoordinatorHandle<K> {
         let (calls, received) = mpsc::channel(CALLS_MAX);
         let (serves, ready) = watch::channel(false);
         let stop = CancellationToken::new();
-        let context = Terms {
+        let context = TaskContext {
             settings: self.settings.clone(),
             effects: self.effects.clone(),
-            image: self.surroundings.image.clone(),
+            image: self.context.image.clone(),
             epoch: term.1,
         };
         let run = task::run(coordinator_log, context, received, serves, stop.clone());
-        let reached = stop.clone().run_until_cancelled_owned(self.surroundings.clone().reached(index, term));
-        let task = crate::runtime::task::keep("coordinator", async move {
+        let reached = stop.clone().run_until_cancelled_owned(self.context.clone().wait_for_term(index, term));
+        let task = crate::runtime::task::spawn_essential("coordinator", async move {
             if reached.await.is_some() {
                 run.await;
             }
         });
         tracing::debug!(topic = K::TOPIC, %index, "coordinator started");
-        Running { term, calls, ready, stop, task, started: Instant::now(), deleted_topics: Arc::default() }
+        CoordinatorHandle {
+            term,
+            calls,
+            ready,
+            stop,
+            task,
+            started: Instant::now(),
+            deleted_topics: Arc::default(),
+        }
     }
 
-    fn stop_others(&self, leader_logs: &BTreeMap<PartitionIndex, (Term, Led)>) {
+    fn stop_others(&self, leader_logs: &BTreeMap<PartitionIndex, (Term, LeaderLog)>) {
         self.table().retain(|index, running| {
             // A task that stopped by itself has lost its log. It is restarted if this broker leads the partition again.
             let is_led = leader_logs.get(index).is_some_and(|(term, _)| *term == running.term);
@@ -272,7 +300,7 @@ impl<K: Kind> Coordinators<K> {
         });
     }
 
-    fn forget_topics(&self, delta: &MetadataDelta) {
+    fn clean_up_deleted_topics(&self, delta: &MetadataDelta) {
         let deleted: Vec<_> =
             delta.deleted_topics.iter().map(|topic| (topic.name.clone(), topic.id)).collect();
         if deleted.is_empty() {
@@ -303,7 +331,7 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, Running<K>>> {
+    fn table(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, CoordinatorHandle<K>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -315,7 +343,7 @@ async fn remove_state<K: Kind>(calls: mpsc::Sender<Call<K>>, pending: DeletedTop
         let topics = lock().clone();
         let count = topics.len();
         if let Some(request) = K::topics_deleted(topics)
-            && let Err(code) = ask(&calls, request).await
+            && let Err(code) = send_request(&calls, request).await
         {
             tracing::debug!(%code, topic = K::TOPIC, "cannot remove the state of deleted topics yet");
             tokio::time::sleep(CLEANUP_RETRY_PAUSE).await;
@@ -329,13 +357,18 @@ async fn remove_state<K: Kind>(calls: mpsc::Sender<Call<K>>, pending: DeletedTop
     }
 }
 
-fn answer<K: Kind, Q: Question<K>>(reply: Result<K::Reply, ErrorCode>) -> Result<Q::Answer, ErrorCode> {
-    Q::answer(reply?).ok_or(ErrorCode::UnknownServerError)
+fn into_response<K: Kind, Q: TypedRequest<K>>(
+    reply: Result<K::Reply, ErrorCode>,
+) -> Result<Q::Response, ErrorCode> {
+    Q::from_reply(reply?).ok_or(ErrorCode::UnknownServerError)
 }
 
-async fn ask<K: Kind>(calls: &mpsc::Sender<Call<K>>, request: K::Request) -> Result<K::Reply, ErrorCode> {
+async fn send_request<K: Kind>(
+    calls: &mpsc::Sender<Call<K>>,
+    request: K::Request,
+) -> Result<K::Reply, ErrorCode> {
     let (reply_sender, reply_receiver) = oneshot::channel();
-    calls.send(Call { request, answer: reply_sender }).await.map_err(|_| ErrorCode::NotCoordinator)?;
+    calls.send(Call { request, reply_sender }).await.map_err(|_| ErrorCode::NotCoordinator)?;
     reply_receiver.await.unwrap_or(Err(ErrorCode::NotCoordinator))
 }
 

@@ -27,7 +27,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::prometheus::{Dialect, Ends};
+use self::prometheus::{Dialect, EndOffsetCache};
 use crate::broker::Broker;
 use crate::metrics::Metrics;
 use crate::runtime::task;
@@ -53,18 +53,18 @@ pub enum HttpListen {
 
 /// The data behind the HTTP endpoints. `broker` is set once the broker's quorum is running.
 #[derive(Clone)]
-pub(crate) struct Pages {
+pub(crate) struct HttpState {
     pub(crate) metrics: Metrics,
-    pub(crate) ends: Arc<Ends>,
+    pub(crate) ends: Arc<EndOffsetCache>,
     pub(crate) broker: Arc<std::sync::OnceLock<Arc<Broker>>>,
 }
 
-const EVERYWHERE: &str = "0.0.0.0";
+const WILDCARD_HOST: &str = "0.0.0.0";
 
 /// Listens on `host:port`. The wildcard host includes IPv6, because Kubernetes probes a pod on its IP address, which can be IPv4
 /// or IPv6.
 async fn listen(address: &str) -> io::Result<TcpListener> {
-    let port = address.strip_prefix(EVERYWHERE).and_then(|rest| rest.strip_prefix(':')?.parse().ok());
+    let port = address.strip_prefix(WILDCARD_HOST).and_then(|rest| rest.strip_prefix(':')?.parse().ok());
     if let Some(port) = port {
         match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
             // The machine has no IPv6.
@@ -79,14 +79,14 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
 pub(crate) async fn bind(http_listen: &HttpListen) -> anyhow::Result<Option<TcpListener>> {
     let address = match http_listen {
         HttpListen::At(address) => address.clone(),
-        HttpListen::Anywhere => format!("{EVERYWHERE}:{PORT}"),
+        HttpListen::Anywhere => format!("{WILDCARD_HOST}:{PORT}"),
     };
     let (socket, bind_error) = match (listen(&address).await, http_listen) {
         (Ok(socket), _) => (socket, None),
         (Err(error), HttpListen::At(_)) => {
             return Err(error).with_context(|| format!("bind {address} for metrics and health"));
         }
-        (Err(error), HttpListen::Anywhere) => match listen(&format!("{EVERYWHERE}:0")).await {
+        (Err(error), HttpListen::Anywhere) => match listen(&format!("{WILDCARD_HOST}:0")).await {
             Ok(socket) => (socket, Some(error)),
             Err(_) => {
                 tracing::warn!(%error, "cannot bind port {PORT}; metrics and health endpoints are disabled");
@@ -105,7 +105,7 @@ pub(crate) async fn bind(http_listen: &HttpListen) -> anyhow::Result<Option<TcpL
 }
 
 /// Serves the HTTP endpoints on `socket` until `stop` is cancelled.
-pub(crate) async fn serve(socket: TcpListener, state: Pages, stop: CancellationToken) {
+pub(crate) async fn serve(socket: TcpListener, state: HttpState, stop: CancellationToken) {
     let router = Router::new()
         .route("/livez", get(live))
         .route("/readyz", get(ready))
@@ -142,14 +142,14 @@ async fn live() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, panicked.join("\n") + "\n").into_response()
 }
 
-async fn ready(State(state): State<Pages>) -> Response {
+async fn ready(State(state): State<HttpState>) -> Response {
     match state.broker.get().map_or(Err("recovering"), |broker| broker.readiness()) {
         Ok(()) => "ok\n".into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
 }
 
-async fn metrics(State(state): State<Pages>, dialect: Dialect) -> Response {
+async fn metrics(State(state): State<HttpState>, dialect: Dialect) -> Response {
     let broker = state.broker.get().cloned();
     match prometheus::render(state.metrics, &state.ends, broker, dialect).await {
         Ok(text) => ([(CONTENT_TYPE, OPENMETRICS)], text).into_response(),
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn every_address_includes_those_of_ipv6() {
+    async fn wildcard_address_includes_ipv6() {
         let socket = listen("0.0.0.0:0").await.expect("a port");
         let port = socket.local_addr().expect("bound").port();
         for host in ["127.0.0.1", "::1"] {
@@ -187,8 +187,11 @@ mod tests {
 
         let socket = listen("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let state =
-            Pages { metrics: Metrics::new(std::iter::empty()), ends: Arc::default(), broker: Arc::default() };
+        let state = HttpState {
+            metrics: Metrics::new(std::iter::empty()),
+            ends: Arc::default(),
+            broker: Arc::default(),
+        };
         tokio::spawn(serve(socket, state, CancellationToken::new()));
         let mut idle = Vec::new();
         for _ in 0..100 {
@@ -211,7 +214,7 @@ mod tests {
 
     #[tokio::test]
     async fn livez_names_background_work_that_panicked() {
-        let swept = task::keep("sweeper", async { panic!("too much dust") });
+        let swept = task::spawn_essential("sweeper", async { panic!("too much dust") });
         assert!(swept.await.expect_err("it panicked").is_panic());
         let response = live().await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);

@@ -17,7 +17,7 @@ thread_local! {
 }
 
 /// Read-only access to a running broker.
-pub struct Sight(Arc<Broker>);
+pub struct BrokerProbe(Arc<Broker>);
 
 /// This broker's view of the metadata quorum leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,18 +54,18 @@ pub struct Replica {
 }
 
 /// Returns the broker that runs on `host`.
-pub fn broker(host: HostId) -> Option<Sight> {
-    BROKERS.with_borrow(|brokers| brokers.get(&host).and_then(Weak::upgrade)).map(Sight)
+pub fn broker(host: HostId) -> Option<BrokerProbe> {
+    BROKERS.with_borrow(|brokers| brokers.get(&host).and_then(Weak::upgrade)).map(BrokerProbe)
 }
 
 /// Registers a started broker under the simulated host of the calling task.
-pub(crate) fn begun(broker: &Arc<Broker>) {
+pub(crate) fn register(broker: &Arc<Broker>) {
     if let Some(host) = task::current() {
         BROKERS.with_borrow_mut(|brokers| brokers.insert(host, Arc::downgrade(broker)));
     }
 }
 
-impl Sight {
+impl BrokerProbe {
     /// Returns this broker's view of the metadata quorum leader.
     pub fn quorum(&self) -> Quorum {
         let leader = self.0.quorum.leader();

@@ -54,7 +54,7 @@ use crate::http::console;
 use crate::membership::cluster_id;
 use crate::metrics::Metrics;
 use crate::network::listener;
-use crate::network::listener::Bound;
+use crate::network::listener::BoundListener;
 use crate::runtime::task;
 
 pub use crate::command::command;
@@ -75,31 +75,33 @@ pub async fn run(
     mut stop: impl AsyncFnMut(),
 ) -> anyhow::Result<()> {
     let started_at = Instant::now();
-    config.secure()?;
+    config.load_security()?;
     let bound = listener::bind(&mut config).await?;
     let metrics = Metrics::new(dispatch::advertised().iter().map(|api| (api.key, api.name)));
-    let pages = http::Pages { metrics, ends: Arc::default(), broker: Arc::new(OnceLock::new()) };
+    let pages = http::HttpState { metrics, ends: Arc::default(), broker: Arc::new(OnceLock::new()) };
     let pages_stop = CancellationToken::new();
     if let Some(listen) = http_listen
         && let Some(socket) = http::bind(listen).await?
     {
-        task::keep("pages", http::serve(socket, pages.clone(), pages_stop.clone()));
+        task::spawn_essential("pages", http::serve(socket, pages.clone(), pages_stop.clone()));
     }
     if cluster_id::is_missing(&config, &*disk) {
         let learned = tokio::select! {
             () = stop() => return Ok(()),
-            failure = late(&config, started_at) => return Err(failure),
+            failure = startup_timeout(&config, started_at) => return Err(failure),
             learned = cluster_id::learn(&config) => learned,
         };
         config.cluster_id = Some(learned);
     }
-    let broker = Broker::open(Arc::new(config), disk, pages.metrics.clone(), transactions::carry_out).await?;
+    let broker =
+        Broker::open(Arc::new(config), disk, pages.metrics.clone(), transactions::effect_executor).await?;
     #[cfg(feature = "simulation")]
-    inspect::begun(&broker);
+    inspect::register(&broker);
     // Set before any request is served, so that the HTTP endpoints reflect every served request.
     pages.broker.set(broker.clone()).ok();
-    let (controller_listeners, client_listeners): (Vec<_>, Vec<_>) = bound.into_iter().partition(Bound::is_controller);
-    let (controllers, clients) = (Served::default(), Served::default());
+    let (controller_listeners, client_listeners): (Vec<_>, Vec<_>) =
+        bound.into_iter().partition(BoundListener::is_controller);
+    let (controllers, clients) = (ListenerTasks::default(), ListenerTasks::default());
     listener::accept(&broker, controller_listeners, &controllers.tasks, &controllers.stop);
     let failure = tokio::select! {
         () = stop() => None,
@@ -114,9 +116,9 @@ pub async fn run(
             () = stop() => {}
         }
     }
-    clients.end().await;
-    broker.end_quorum().await;
-    controllers.end().await;
+    clients.shut_down().await;
+    broker.stop_quorum().await;
+    controllers.shut_down().await;
     broker.close().await?;
     pages_stop.cancel();
     tracing::info!("broker stopped");
@@ -124,11 +126,16 @@ pub async fn run(
 }
 
 /// Serves clients until the broker fails, and returns the cause.
-async fn serve(broker: &Arc<Broker>, bound: Vec<Bound>, clients: &Served, started_at: Instant) -> anyhow::Error {
+async fn serve(
+    broker: &Arc<Broker>,
+    bound: Vec<BoundListener>,
+    clients: &ListenerTasks,
+    started_at: Instant,
+) -> anyhow::Error {
     let joined = tokio::select! {
         joined = broker.join(&clients.tasks, &clients.stop) => joined,
         failure = broker.failed() => Err(failure),
-        failure = late(&broker.config, started_at) => Err(failure),
+        failure = startup_timeout(&broker.config, started_at) => Err(failure),
     };
     if let Err(failure) = joined {
         return failure;
@@ -145,7 +152,7 @@ async fn serve(broker: &Arc<Broker>, bound: Vec<Bound>, clients: &Served, starte
 }
 
 /// Returns an error once startup has taken longer than `server.max.startup.time.ms`.
-async fn late(config: &Config, started_at: Instant) -> anyhow::Error {
+async fn startup_timeout(config: &Config, started_at: Instant) -> anyhow::Error {
     let limit_ms = config.properties.long(&SERVER_MAX_STARTUP_TIME_MS);
     if limit_ms == i64::MAX {
         std::future::pending::<()>().await;
@@ -157,14 +164,14 @@ async fn late(config: &Config, started_at: Instant) -> anyhow::Error {
 
 /// The tasks that serve one kind of listener, and the token that stops them.
 #[derive(Default)]
-struct Served {
+struct ListenerTasks {
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
-impl Served {
+impl ListenerTasks {
     /// Completes in-flight requests and closes every connection.
-    async fn end(&self) {
+    async fn shut_down(&self) {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(DRAIN_TIMEOUT, self.tasks.wait()).await.is_err() {

@@ -20,7 +20,7 @@ pub use audit_log::AuditLog;
 use output::Output;
 
 /// Maximum time that the process waits at exit for buffered lines to be written.
-const LAST_WORDS_PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static OUTPUT: OnceLock<Output> = OnceLock::new();
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
@@ -38,16 +38,16 @@ pub enum LogFormat {
 /// Flushes the buffered log lines when dropped. Keep it until the process exits.
 #[derive(Debug)]
 #[must_use]
-pub struct LastWords(());
+pub struct FlushGuard(());
 
 /// Installs the global tracing subscriber, which writes to standard error. Call it only once.
 ///
 /// # Errors
 /// Fails if the writer thread cannot be started.
-pub fn install(format: LogFormat) -> io::Result<LastWords> {
+pub fn install(format: LogFormat) -> io::Result<FlushGuard> {
     let output = Output::to(StandardError)?;
     OUTPUT.set(output.clone()).ok();
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level_of_log4j()));
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(log4j_level()));
     FORMAT.set(format).ok();
     let writer = move || output.clone();
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_target(false);
@@ -56,11 +56,11 @@ pub fn install(format: LogFormat) -> io::Result<LastWords> {
         LogFormat::Json => builder.json().flatten_event(true).init(),
     }
     std::panic::set_hook(Box::new(log_panic));
-    Ok(LastWords(()))
+    Ok(FlushGuard(()))
 }
 
 /// Converts the log4j level variable of Confluent's images to a tracing level.
-fn level_of_log4j() -> &'static str {
+fn log4j_level() -> &'static str {
     let level = std::env::var("KAFKA_LOG4J_ROOT_LOGLEVEL").unwrap_or_default().to_uppercase();
     match level.as_str() {
         "TRACE" | "ALL" => "trace",
@@ -96,10 +96,10 @@ pub(crate) fn panics() -> u64 {
     PANICS.load(Ordering::Relaxed)
 }
 
-impl Drop for LastWords {
+impl Drop for FlushGuard {
     fn drop(&mut self) {
         if let Some(output) = OUTPUT.get() {
-            output.drain(LAST_WORDS_PATIENCE);
+            output.drain(FLUSH_TIMEOUT);
         }
     }
 }

@@ -58,7 +58,7 @@ impl Metrics {
             connections: Connections::default(),
             storage: StorageMetrics::default(),
             changes: Changes::default(),
-            sync_time: Arc::new(Histogram::of_times()),
+            sync_time: Arc::new(Histogram::for_times()),
             process: process::Process::started_now(),
         }))
     }

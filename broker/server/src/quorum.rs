@@ -17,10 +17,10 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
-use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Refusal};
-use milena_core::machine::Question;
+use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
+use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage};
-use milena_core::raft::{Input, Lost, PeerAnswer, PeerRequest, QuorumView, RequestId, VoterSet};
+use milena_core::raft::{Input, PeerRequest, PeerResponse, QuorumView, RequestFailure, RequestId, VoterSet};
 use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 use milena_storage::Disk;
@@ -58,8 +58,8 @@ const REQUESTS_MAX: usize = 1024;
 /// A command for the quorum thread.
 enum Command {
     Submit { request: ControllerRequest, reply: oneshot::Sender<(ControllerReply, Offset)> },
-    Ask { request: PeerRequest, answer: oneshot::Sender<PeerAnswer> },
-    Answered { id: RequestId, answer: Result<PeerAnswer, Lost> },
+    PeerRequest { request: PeerRequest, response: oneshot::Sender<PeerResponse> },
+    PeerResponse { id: RequestId, response: Result<PeerResponse, RequestFailure> },
     View { view: oneshot::Sender<Option<(QuorumView, VoterSet)>> },
     Stop { stopped: oneshot::Sender<()> },
 }
@@ -112,7 +112,7 @@ pub(crate) async fn start(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::R
     let (leader_sender, leader) = watch::channel(QuorumLeader::default());
     let (fail, failure) = watch::channel(None);
     let (ready, started) = oneshot::channel();
-    let publishers = worker::Outlets { images, leader: leader_sender, mailbox: commands.downgrade() };
+    let publishers = worker::Publishers { images, leader: leader_sender, mailbox: commands.downgrade() };
     let run = async move {
         let worker = match open(config, disk, publishers) {
             Ok((worker, identity)) => {
@@ -126,7 +126,7 @@ pub(crate) async fn start(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::R
             fail.send_replace(Some(format!("{error:#}")));
         }
     };
-    task::run_apart("quorum", run).context("start the quorum's thread")?;
+    task::run_on_dedicated_thread("quorum", run).context("start the quorum's thread")?;
     let identity = started.await.context("the quorum thread exited during startup")??;
     let (applied, _) = watch::channel(Offset(0));
     let image = ArcSwap::default();
@@ -140,7 +140,7 @@ pub(crate) async fn start(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::R
 fn open(
     config: Arc<Config>,
     disk: Arc<dyn Disk>,
-    publishers: worker::Outlets,
+    publishers: worker::Publishers,
 ) -> anyhow::Result<(worker::Worker, Identity)> {
     let dir = LogDir::open(&config, &disk, worker::now())?;
     let seed = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
@@ -152,7 +152,7 @@ fn open(
     let mut node = Node::open(config, disk, dir, (seed, worker::now()))?;
     node.step(worker::now(), Input::Start)?;
     let mut worker = worker::Worker::new(node, publishers);
-    worker.act();
+    worker.execute_actions();
     Ok((worker, identity))
 }
 
@@ -168,20 +168,20 @@ pub(crate) fn format(
     if levels.is_empty() && credentials.is_empty() {
         return Ok(());
     }
-    format::begin_with(&**disk, &dir, (levels, credentials), now)
+    format::write_bootstrap(&**disk, &dir, (levels, credentials), now)
 }
 
 /// Returns true if the file may use the reserved disk space, because the process would exit if it could not write it. A failure
 /// to write a local snapshot is not fatal.
 pub(crate) fn may_use_reserve(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.parent().is_some_and(|parent| parent.ends_with(format::METADATA_FOLDER))
+    path.parent().is_some_and(|parent| parent.ends_with(format::METADATA_PARTITION_DIR))
         && (!name.ends_with(".part") || name.ends_with(download::EXTENSION))
 }
 
 /// Returns the end offset and the file metadata of the latest metadata snapshot on disk.
 pub(crate) fn newest_snapshot(config: &Config) -> Option<(Offset, std::fs::Metadata)> {
-    let (id, file) = snapshot::newest_in(&config.metadata_dir.join(format::METADATA_FOLDER))?;
+    let (id, file) = snapshot::newest_in(&config.metadata_dir.join(format::METADATA_PARTITION_DIR))?;
     Some((id.offset, file))
 }
 
@@ -257,24 +257,27 @@ impl QuorumHandle {
 
     /// Submits a request to the controller. Completes when the result is committed and, if this broker already applies images,
     /// when it has applied the image that contains the result.
-    pub(crate) async fn submit<Q: Question<Controller>>(&self, request: Q) -> Result<Q::Answer, Refusal> {
-        let (reply, offset) = self.ask(request.into_request()).await;
+    pub(crate) async fn submit<Q: TypedRequest<Controller>>(
+        &self,
+        request: Q,
+    ) -> Result<Q::Response, Rejection> {
+        let (reply, offset) = self.send_to_controller(request.into_request()).await;
         if self.0.is_followed.load(Ordering::Acquire) {
             self.applied(offset).await;
         }
-        answer::<Q>(reply)
+        into_response::<Q>(reply)
     }
 
     /// Submits a request to the controller on behalf of another node. Completes when the result is committed.
-    pub(crate) async fn submit_for_peer<Q: Question<Controller>>(
+    pub(crate) async fn submit_for_peer<Q: TypedRequest<Controller>>(
         &self,
         request: Q,
-    ) -> Result<Q::Answer, Refusal> {
-        answer::<Q>(self.ask(request.into_request()).await.0)
+    ) -> Result<Q::Response, Rejection> {
+        into_response::<Q>(self.send_to_controller(request.into_request()).await.0)
     }
 
     /// Returns the controller's response and the end offset of the records that it depends on.
-    async fn ask(&self, request: ControllerRequest) -> (ControllerReply, Offset) {
+    async fn send_to_controller(&self, request: ControllerRequest) -> (ControllerReply, Offset) {
         let (reply, response) = oneshot::channel();
         if self.0.commands.send(Command::Submit { request, reply }).await.is_err() {
             return (unavailable(), Offset::ZERO);
@@ -283,9 +286,9 @@ impl QuorumHandle {
     }
 
     /// Passes a Raft request from another node to the local replica. Returns `None` during shutdown.
-    pub(crate) async fn ask_replica(&self, request: PeerRequest) -> Option<PeerAnswer> {
+    pub(crate) async fn handle_peer_request(&self, request: PeerRequest) -> Option<PeerResponse> {
         let (response, receiver) = oneshot::channel();
-        self.0.commands.send(Command::Ask { request, answer: response }).await.ok()?;
+        self.0.commands.send(Command::PeerRequest { request, response }).await.ok()?;
         receiver.await.ok()
     }
 
@@ -298,12 +301,12 @@ impl QuorumHandle {
 
     /// Submits a client's request to the controller and waits at most `timeout_ms`. The request may still take effect after the
     /// timeout. If `timeout_ms` is 0 or less, the request is not submitted.
-    pub(crate) async fn submit_within<Q: Question<Controller>>(
+    pub(crate) async fn submit_within<Q: TypedRequest<Controller>>(
         &self,
         request: Q,
         timeout_ms: i32,
-    ) -> Result<Q::Answer, Refusal> {
-        let timed_out = || Err(Refusal::from(ErrorCode::RequestTimedOut));
+    ) -> Result<Q::Response, Rejection> {
+        let timed_out = || Err(Rejection::from(ErrorCode::RequestTimedOut));
         let Some(timeout_ms) = u64::try_from(timeout_ms).ok().filter(|&ms| ms > 0) else {
             return timed_out();
         };
@@ -331,14 +334,14 @@ impl QuorumHandle {
     }
 }
 
-fn answer<Q: Question<Controller>>(reply: ControllerReply) -> Result<Q::Answer, Refusal> {
+fn into_response<Q: TypedRequest<Controller>>(reply: ControllerReply) -> Result<Q::Response, Rejection> {
     match reply {
-        ControllerReply::Refused(rejection) => Err(rejection),
-        reply => Q::answer(reply).ok_or(Refusal::from(ErrorCode::UnknownServerError)),
+        ControllerReply::Rejected(rejection) => Err(rejection),
+        reply => Q::from_reply(reply).ok_or(Rejection::from(ErrorCode::UnknownServerError)),
     }
 }
 
 /// Returns the response for requests that cannot reach the controller.
 fn unavailable() -> ControllerReply {
-    ControllerReply::Refused(Refusal::from(ErrorCode::NotController))
+    ControllerReply::Rejected(Rejection::from(ErrorCode::NotController))
 }

@@ -24,7 +24,7 @@ pub(crate) mod quotas;
 pub(crate) mod session;
 
 pub(crate) use meter::Meter;
-pub(crate) use pipeline::{Turn, Turns};
+pub(crate) use pipeline::{Pipeline, PipelinePosition};
 
 /// The peer, listener and state of the connection on which a request arrived.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub(crate) struct Origin {
     /// The client's authentication state.
     pub(crate) session: Session,
     /// The broker whose heartbeats arrive on this connection.
-    pub(crate) heard: Heard,
+    pub(crate) heartbeat_source: HeartbeatSource,
     pub(crate) meter: Meter,
 }
 
@@ -45,7 +45,7 @@ impl Origin {
             peer,
             listener,
             session: Session::anonymous(),
-            heard: Heard::default(),
+            heartbeat_source: HeartbeatSource::default(),
             meter: Meter::default(),
         }
     }
@@ -55,7 +55,7 @@ impl Origin {
     fn local(config: &Config, is_controller: bool) -> Self {
         let role = config.listeners.iter().find(|listener| listener.is_controller == is_controller);
         let listener = Arc::new(role.or(config.listeners.first()).expect("a process has a listener").clone());
-        let session = Session::own();
+        let session = Session::local();
         Self { session, ..Self::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), listener) }
     }
 }
@@ -71,15 +71,19 @@ pub(crate) struct RequestContext {
     pub(crate) session: Session,
     pub(crate) listener: Arc<Listener>,
     /// The broker whose heartbeats arrive on this request's connection.
-    pub(crate) heard: Heard,
+    pub(crate) heartbeat_source: HeartbeatSource,
     /// Tracks the resource usage of the connection for quotas.
     pub(crate) meter: Meter,
     /// Lets the handler wait until the earlier requests of its connection have completed.
-    pub(crate) turn: Turn,
+    pub(crate) position: PipelinePosition,
 }
 
 impl RequestContext {
-    pub(crate) fn new(origin: &Origin, (version, client_id): (i16, ByteString), position: Turn) -> Self {
+    pub(crate) fn new(
+        origin: &Origin,
+        (version, client_id): (i16, ByteString),
+        position: PipelinePosition,
+    ) -> Self {
         Self {
             version,
             client_id,
@@ -87,9 +91,9 @@ impl RequestContext {
             principal: origin.session.principal(),
             session: origin.session.clone(),
             listener: origin.listener.clone(),
-            heard: origin.heard.clone(),
+            heartbeat_source: origin.heartbeat_source.clone(),
             meter: origin.meter.clone(),
-            turn: position,
+            position,
         }
     }
 
@@ -99,7 +103,7 @@ impl RequestContext {
     }
 
     /// Returns the client to charge for a controller mutation. From `strict_version`, a request above the quota is rejected.
-    pub(crate) fn payer(&self, strict_version: i16) -> Client {
+    pub(crate) fn quota_client(&self, strict_version: i16) -> Client {
         let (user, client_id) = (self.principal.name.clone(), self.client_id.clone());
         Client { user, client_id, is_strict: self.version >= strict_version }
     }
@@ -108,34 +112,34 @@ impl RequestContext {
 impl RequestContext {
     /// Returns true if the client may send delegation token requests: it is authenticated, and not with a token. For a forwarded
     /// request, the forwarding broker has already checked the authentication.
-    pub(crate) fn may_have_tokens(&self) -> bool {
+    pub(crate) fn may_use_tokens(&self) -> bool {
         let is_authenticated = match self.listener.protocol {
             SecurityProtocol::Plaintext => false,
             SecurityProtocol::Ssl => *self.principal != *Principal::anonymous(),
             SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => true,
         };
-        !self.principal.by_token && (is_authenticated || !self.session.is_of_client())
+        !self.principal.by_token && (is_authenticated || !self.session.is_direct())
     }
 }
 
 /// Identifies one registration of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Registered {
+pub(crate) struct RegistrationId {
     pub(crate) broker: NodeId,
     pub(crate) epoch: i64,
 }
 
 /// The broker whose heartbeats arrive on a connection. Clones share the value.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Heard(Arc<Mutex<Option<Registered>>>);
+pub(crate) struct HeartbeatSource(Arc<Mutex<Option<RegistrationId>>>);
 
-impl Heard {
+impl HeartbeatSource {
     /// Records a heartbeat from this broker registration.
-    pub(crate) fn of(&self, registered: Registered) {
+    pub(crate) fn record(&self, registered: RegistrationId) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(registered);
     }
 
-    pub(crate) fn last(&self) -> Option<Registered> {
+    pub(crate) fn last(&self) -> Option<RegistrationId> {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -145,11 +149,11 @@ impl Heard {
 pub(crate) struct Close(Option<String>);
 
 impl Close {
-    pub(crate) fn because(reason: String) -> Self {
+    pub(crate) fn with_reason(reason: String) -> Self {
         Self(Some(reason))
     }
 
-    pub(crate) fn from_end(end: Option<String>) -> Self {
+    pub(crate) fn new(end: Option<String>) -> Self {
         Self(end)
     }
 
@@ -159,40 +163,40 @@ impl Close {
 }
 
 /// The result of a handler. A plain response converts into `Send`.
-pub(crate) enum Answer<R> {
+pub(crate) enum HandlerResult<R> {
     Send(R),
     /// The request needs no response.
-    Silent,
+    NoResponse,
     /// The connection must be closed with this reason.
     Close(String),
 }
 
-impl<R> From<R> for Answer<R> {
+impl<R> From<R> for HandlerResult<R> {
     fn from(response: R) -> Self {
         Self::Send(response)
     }
 }
 
 /// A future for the encoded response. It returns `None` if the request needs no response (Produce with `acks=0`).
-pub(crate) type Response = BoxFuture<'static, Result<Option<Encoder>, Close>>;
+pub(crate) type ResponseFuture = BoxFuture<'static, Result<Option<Encoder>, Close>>;
 
 /// Handles all requests to this process, both from the network and from its own components.
 pub(crate) trait Handler: Send + Sync {
     /// Returns the highest supported version of an API.
-    fn newest(&self, key: i16) -> i16;
+    fn max_version(&self, key: i16) -> i16;
 
     /// Starts the handler for `frame`. Work that must happen in request order runs in the first poll of the returned future.
-    fn start(self: Arc<Self>, origin: &Origin, frame: RequestFrame) -> Result<Response, Close>;
+    fn start(self: Arc<Self>, origin: &Origin, frame: RequestFrame) -> Result<ResponseFuture, Close>;
 }
 
 /// Sends requests from a component of this process directly to its own handlers.
 #[derive(Clone)]
-pub(crate) struct Own {
+pub(crate) struct LocalChannel {
     handler: Weak<dyn Handler>,
     origin: Origin,
 }
 
-impl Own {
+impl LocalChannel {
     pub(crate) fn broker(handler: Weak<dyn Handler>, config: &Config) -> Self {
         Self { handler, origin: Origin::local(config, false) }
     }
@@ -202,7 +206,7 @@ impl Own {
     }
 
     /// Sends a request to the same handler that serves network requests, and returns the response.
-    pub(crate) async fn ask<R: Request>(
+    pub(crate) async fn send<R: Request>(
         &self,
         client_id: ByteString,
         request: &R,
@@ -212,7 +216,7 @@ impl Own {
             reason: reason.to_owned(),
         };
         let handler = self.handler.upgrade().ok_or_else(|| ended("the broker is not running"))?;
-        let version = handler.newest(R::KEY);
+        let version = handler.max_version(R::KEY);
         let unreadable = |_| ended("the request cannot be framed");
         let bytes =
             frames::request_frame(0, Some(client_id), version, request).into_bytes().map_err(unreadable)?;

@@ -34,38 +34,38 @@ mod sasl_server;
 
 pub(crate) use delegation::{KnownToken, TokenSecrets};
 use listener::ListenerTls;
-pub(crate) use sasl_config::Logins;
-pub(crate) use sasl_server::{Accounts, Exchange, Failed, Step};
+pub(crate) use sasl_config::SaslConfig;
+pub(crate) use sasl_server::{Accounts, AuthFailure, SaslServer, Step};
 
 /// Interval at which the files are checked. Kubernetes replaces the files of a Secret without notifying the process.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A listener whose security settings must be loaded. It can belong to this process or to other nodes.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct ListenerSpec {
     pub(crate) name: String,
     pub(crate) protocol: SecurityProtocol,
     /// True if this process accepts connections on the listener.
     pub(crate) is_served: bool,
     /// True if this process connects to the listener on other nodes.
-    pub(crate) is_dialled: bool,
-    pub(crate) is_of_controllers: bool,
+    pub(crate) is_outbound: bool,
+    pub(crate) is_controller: bool,
     /// True if the listener accepts both plaintext and TLS, regardless of its protocol.
-    pub(crate) takes_both: bool,
+    pub(crate) is_tls_optional: bool,
 }
 
-impl Wanted {
+impl ListenerSpec {
     fn has_tls(&self) -> bool {
-        self.protocol.has_tls() || self.takes_both && self.is_served
+        self.protocol.has_tls() || self.is_tls_optional && self.is_served
     }
 }
 
 /// The TLS and SASL settings of one listener.
 #[derive(Debug)]
-struct Secured {
-    wanted: Wanted,
+struct ListenerSecurity {
+    spec: ListenerSpec,
     tls: Option<ListenerTls>,
-    logins: Option<ArcSwap<Logins>>,
+    sasl: Option<ArcSwap<SaslConfig>>,
 }
 
 /// The security settings of all listeners. Clones share the state.
@@ -74,7 +74,7 @@ pub(crate) struct Security(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    listeners: BTreeMap<String, Secured>,
+    listeners: BTreeMap<String, ListenerSecurity>,
     /// The sections of the JAAS file that Java's `java.security.auth.login.config` refers to.
     sections: Sections,
     /// `None` if delegation tokens are disabled.
@@ -83,25 +83,25 @@ struct Inner {
 
 /// A listener's certificates, for the metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Shown<'a> {
+pub(crate) struct CertificateInfo<'a> {
     pub(crate) listener: &'a str,
-    pub(crate) certificate: Known,
+    pub(crate) certificate: LoadedCertificate,
     /// The trusted certificates. Empty if the system's trust store is used.
-    pub(crate) trusted: Vec<Known>,
+    pub(crate) trusted: Vec<LoadedCertificate>,
     /// True if the files have changed but cannot be loaded.
     pub(crate) is_stale: bool,
 }
 
 /// A certificate that this process has loaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct LoadedCertificate {
     pub(crate) fingerprint: String,
     /// Seconds since the epoch.
     pub(crate) expires_at: i64,
 }
 
-impl Known {
-    fn of(der: &CertificateDer<'_>) -> Option<Self> {
+impl LoadedCertificate {
+    fn from_der(der: &CertificateDer<'_>) -> Option<Self> {
         Some(Self { fingerprint: fingerprint(der), expires_at: Certificate::parse(der)?.expires_at })
     }
 }
@@ -110,14 +110,15 @@ impl Security {
     /// Loads the keys, certificates and SASL settings of every listener that uses TLS or SASL.
     pub(crate) fn load(
         properties: &Properties,
-        specs: Vec<Wanted>,
+        specs: Vec<ListenerSpec>,
         sections: Sections,
     ) -> anyhow::Result<Self> {
         let mut listeners = BTreeMap::new();
-        let is_open = |specs: &Wanted| specs.protocol == SecurityProtocol::Plaintext && !specs.has_tls();
+        let is_open =
+            |specs: &ListenerSpec| specs.protocol == SecurityProtocol::Plaintext && !specs.has_tls();
         for specs in specs.into_iter().filter(|specs| !is_open(specs)) {
             let name = specs.name.clone();
-            let settings = Secured::load(properties, specs, &sections);
+            let settings = ListenerSecurity::load(properties, specs, &sections);
             listeners.insert(name.clone(), settings.with_context(|| format!("listener {name}"))?);
         }
         let key = properties.text(&security::DELEGATION_TOKEN_SECRET_KEY).filter(|key| !key.is_empty());
@@ -134,7 +135,7 @@ impl Security {
     }
 
     /// Returns true if `listener` uses TLS or SASL.
-    pub(crate) fn is_guarded(&self, listener: &str) -> bool {
+    pub(crate) fn is_secured(&self, listener: &str) -> bool {
         self.0.listeners.contains_key(listener)
     }
 
@@ -145,12 +146,12 @@ impl Security {
 
     /// Returns the current TLS settings for connections to `listener` that are made on behalf of a user.
     pub(crate) fn for_users(&self, listener: &str) -> Result<Option<Tls>, SecurityError> {
-        self.dialled(listener).map(ListenerTls::for_users).transpose()
+        self.outbound_tls(listener).map(ListenerTls::for_users).transpose()
     }
 
     /// Returns the SASL settings of `listener`, or `None` if it does not use SASL.
-    pub(crate) fn logins(&self, listener: &str) -> Option<Arc<Logins>> {
-        self.0.listeners.get(listener)?.logins.as_ref().map(ArcSwap::load_full)
+    pub(crate) fn sasl(&self, listener: &str) -> Option<Arc<SaslConfig>> {
+        self.0.listeners.get(listener)?.sasl.as_ref().map(ArcSwap::load_full)
     }
 
     /// Returns the TLS server configuration of `listener`, or `None` for plaintext.
@@ -159,26 +160,26 @@ impl Security {
     }
 
     /// Returns true if `listener` accepts plaintext in addition to TLS.
-    pub(crate) fn takes_plain_text(&self, listener: &str) -> bool {
-        self.0.listeners.get(listener).is_some_and(|settings| settings.wanted.takes_both)
+    pub(crate) fn accepts_plaintext(&self, listener: &str) -> bool {
+        self.0.listeners.get(listener).is_some_and(|settings| settings.spec.is_tls_optional)
     }
 
     /// Returns the TLS settings for connections to `listener`, if its protocol uses TLS.
-    fn dialled(&self, listener: &str) -> Option<&ListenerTls> {
+    fn outbound_tls(&self, listener: &str) -> Option<&ListenerTls> {
         let settings = self.0.listeners.get(listener)?;
-        settings.tls.as_ref().filter(|_| settings.wanted.protocol.has_tls())
+        settings.tls.as_ref().filter(|_| settings.spec.protocol.has_tls())
     }
 
     /// Returns the client settings for connections to `listener` on other nodes.
     pub(crate) fn to(&self, listener: &str) -> milena_client::Security {
-        let login = self.logins(listener).and_then(|sasl| sasl.to_others());
-        milena_client::Security { tls: self.dialled(listener).and_then(ListenerTls::to_others), login }
+        let login = self.sasl(listener).and_then(|sasl| sasl.to_others());
+        milena_client::Security { tls: self.outbound_tls(listener).and_then(ListenerTls::to_others), login }
     }
 
     /// Returns the client settings for connections to this process's own `listener`, valid for any of its addresses.
     pub(crate) fn to_itself(&self, listener: &str) -> milena_client::Security {
-        let login = self.logins(listener).and_then(|sasl| sasl.to_others());
-        milena_client::Security { tls: self.dialled(listener).and_then(ListenerTls::to_itself), login }
+        let login = self.sasl(listener).and_then(|sasl| sasl.to_others());
+        milena_client::Security { tls: self.outbound_tls(listener).and_then(ListenerTls::to_itself), login }
     }
 
     /// Maps a client certificate to a principal and its expiry time. Returns `None` if there is no certificate.
@@ -200,50 +201,54 @@ impl Security {
     }
 
     /// Returns the certificates that this process presents.
-    pub(crate) fn shown(&self) -> impl Iterator<Item = Shown<'_>> {
-        self.0.listeners.values().filter_map(|listener| listener.tls.as_ref()?.shown())
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = CertificateInfo<'_>> {
+        self.0.listeners.values().filter_map(|listener| listener.tls.as_ref()?.certificate_info())
     }
 
     /// Reloads the settings whenever the configuration or the files change. Runs until the process exits.
-    pub(crate) async fn follow(self, mut properties: watch::Receiver<Arc<Properties>>) {
+    pub(crate) async fn watch_for_changes(self, mut properties: watch::Receiver<Arc<Properties>>) {
         if self.0.listeners.is_empty() {
             return;
         }
         loop {
-            for sasl in self.0.listeners.values().filter_map(|listener| listener.logins.as_ref()) {
-                sasl.load().tend();
+            for sasl in self.0.listeners.values().filter_map(|listener| listener.sasl.as_ref()) {
+                sasl.load().refresh_keys_if_due();
             }
             // The sender lives as long as the process.
-            let is_changed = tokio::time::timeout(LOOK_INTERVAL, properties.changed()).await.is_ok();
+            let is_changed = tokio::time::timeout(CHECK_INTERVAL, properties.changed()).await.is_ok();
             let (security, properties) = (self.clone(), properties.borrow_and_update().clone());
-            let reload = move || security.look(&properties, is_changed);
+            let reload = move || security.reload_if_changed(&properties, is_changed);
             task::spawn_blocking(reload).await.ok();
         }
     }
 
-    fn look(&self, properties: &Properties, is_changed: bool) {
+    fn reload_if_changed(&self, properties: &Properties, is_changed: bool) {
         for settings in self.0.listeners.values() {
             if let Some(tls) = &settings.tls {
-                tls.look(properties, is_changed);
+                tls.reload_if_changed(properties, is_changed);
             }
-            let Some(sasl) = settings.logins.as_ref().filter(|_| is_changed) else { continue };
+            let Some(sasl) = settings.sasl.as_ref().filter(|_| is_changed) else { continue };
             let previous = sasl.load();
-            match Logins::read(properties, &settings.wanted, &self.0.sections, Some(&previous)) {
+            match SaslConfig::read(properties, &settings.spec, &self.0.sections, Some(&previous)) {
                 Ok(next) => sasl.store(Arc::new(next)),
                 Err(error) => {
-                    let (listener, error) = (&settings.wanted.name, format!("{error:#}"));
-                    tracing::error!(listener, error, "cannot reload SASL settings; keeping the previous ones");
+                    let (listener, error) = (&settings.spec.name, format!("{error:#}"));
+                    tracing::error!(
+                        listener,
+                        error,
+                        "cannot reload SASL settings; keeping the previous ones"
+                    );
                 }
             }
         }
     }
 }
 
-impl Secured {
-    fn load(properties: &Properties, spec: Wanted, sections: &Sections) -> anyhow::Result<Self> {
-        let (has_tls, has_login) = (spec.has_tls(), spec.protocol.has_login());
+impl ListenerSecurity {
+    fn load(properties: &Properties, spec: ListenerSpec, sections: &Sections) -> anyhow::Result<Self> {
+        let (has_tls, has_login) = (spec.has_tls(), spec.protocol.has_sasl());
         let tls = has_tls.then(|| ListenerTls::load(properties, spec.clone())).transpose()?;
-        let sasl = has_login.then(|| Logins::read(properties, &spec, sections, None)).transpose()?;
-        Ok(Self { wanted: spec, tls, logins: sasl.map(ArcSwap::from_pointee) })
+        let sasl = has_login.then(|| SaslConfig::read(properties, &spec, sections, None)).transpose()?;
+        Ok(Self { spec, tls, sasl: sasl.map(ArcSwap::from_pointee) })
     }
 }

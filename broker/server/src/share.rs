@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use milena_core::config::broker::coordinators as keys;
 use milena_core::config::group::GroupConfig;
 use milena_core::group::{Partitions as PartitionSet, TopicPartition};
-use milena_core::share::{Acknowledgement, SessionKey, Sessions, ShareKey, ShareSettings, Tally};
+use milena_core::share::{Acknowledgement, RecordCounts, SessionKey, Sessions, ShareKey, ShareSettings};
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +19,7 @@ use crate::config::{Config, Listener};
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
-use crate::request::{Own, RequestContext};
+use crate::request::{LocalChannel, RequestContext};
 use crate::runtime::task;
 
 mod fetch;
@@ -27,11 +27,11 @@ mod leader;
 mod persister;
 
 pub(crate) use fetch::{Delivery, Fetch};
-use leader::Led;
+use leader::LeaderSharePartition;
 pub(crate) use persister::Persister;
 
 /// Maximum number of share partitions on one broker.
-const LED_MAX: usize = 100_000;
+const SHARE_PARTITIONS_MAX: usize = 100_000;
 
 /// A client's address and the listener port that it connected to.
 type ConnectionId = (SocketAddr, u16);
@@ -48,12 +48,12 @@ pub(crate) struct Shares {
 
 struct Table {
     sessions: Sessions<ConnectionId>,
-    led: BTreeMap<ShareKey, Arc<Led>>,
+    share_partitions: BTreeMap<ShareKey, Arc<LeaderSharePartition>>,
 }
 
 impl Shares {
     pub(crate) fn new(
-        local: Own,
+        local: LocalChannel,
         quorum: QuorumHandle,
         partitions: Partitions,
         config: Arc<Config>,
@@ -62,7 +62,7 @@ impl Shares {
             usize::try_from(config.properties.int(&keys::GROUP_SHARE_MAX_SHARE_SESSIONS)).unwrap_or_default();
         Arc::new(Self {
             persister: Persister::new(local, quorum.clone(), &config),
-            table: Mutex::new(Table { sessions: Sessions::new(max), led: BTreeMap::new() }),
+            table: Mutex::new(Table { sessions: Sessions::new(max), share_partitions: BTreeMap::new() }),
             stopped: CancellationToken::new(),
             config,
             quorum,
@@ -101,15 +101,17 @@ impl Shares {
         let mut table = self.table();
         table.sessions.close(session);
         let first = ShareKey { group: session.group.clone(), partition: (TopicId::ZERO, PartitionIndex(0)) };
-        let group_partitions = table.led.range(first..).take_while(|(key, _)| key.group == session.group);
-        let group_partitions: Vec<_> = group_partitions.map(|(_, share_partition)| share_partition.clone()).collect();
+        let group_partitions =
+            table.share_partitions.range(first..).take_while(|(key, _)| key.group == session.group);
+        let group_partitions: Vec<_> =
+            group_partitions.map(|(_, share_partition)| share_partition.clone()).collect();
         drop(table);
         group_partitions.iter().for_each(|share_partition| share_partition.release(&session.member));
     }
 
     /// Closes the sessions of a closed connection.
     pub(crate) fn disconnected(&self, peer: SocketAddr, listener: &Listener) {
-        let sessions = self.table().sessions.of_connection(&(peer, listener.port));
+        let sessions = self.table().sessions.for_connection(&(peer, listener.port));
         sessions.iter().for_each(|session| self.close(session));
     }
 
@@ -122,7 +124,8 @@ impl Shares {
         may_renew: bool,
     ) -> Result<impl Future<Output = Result<(), ErrorCode>> + use<>, ErrorCode> {
         self.log(partition)?;
-        let share_partition = self.table().led.get(&ShareKey { group: session.group.clone(), partition }).cloned();
+        let share_partition =
+            self.table().share_partitions.get(&ShareKey { group: session.group.clone(), partition }).cloned();
         let share_partition = share_partition.ok_or(ErrorCode::InvalidRecordState)?;
         let result = share_partition.change(|state, now| {
             state.acknowledge(now, &session.member, batches, may_renew).map(|()| state.changes())
@@ -132,9 +135,13 @@ impl Shares {
     }
 
     /// Returns the record counts of every share partition that this broker leads.
-    pub(crate) fn tallies(&self) -> Vec<(ShareKey, Tally)> {
-        let all: Vec<_> = self.table().led.values().cloned().collect();
-        all.iter().filter_map(|share_partition| Some((share_partition.key.clone(), share_partition.change(|state, _| state.tally())?))).collect()
+    pub(crate) fn record_counts(&self) -> Vec<(ShareKey, RecordCounts)> {
+        let all: Vec<_> = self.table().share_partitions.values().cloned().collect();
+        all.iter()
+            .filter_map(|share_partition| {
+                Some((share_partition.key.clone(), share_partition.change(|state, _| state.record_counts())?))
+            })
+            .collect()
     }
 
     /// Stops every share partition.
@@ -143,23 +150,23 @@ impl Shares {
     }
 
     fn log(&self, (topic, index): TopicPartition) -> Result<Arc<Partition>, ErrorCode> {
-        let log = self.partitions.of_id(topic, index)?;
+        let log = self.partitions.by_id(topic, index)?;
         log.check_reader(LeaderEpoch::NONE, true).map(|()| log)
     }
 
     /// Returns the share partition. If it does not exist yet, creates it and starts loading its state.
-    fn led(self: &Arc<Self>, key: ShareKey) -> Result<Arc<Led>, ErrorCode> {
+    fn share_partition(self: &Arc<Self>, key: ShareKey) -> Result<Arc<LeaderSharePartition>, ErrorCode> {
         let log = self.log(key.partition)?;
         let mut table = self.table();
-        if let Some(share_partition) = table.led.get(&key) {
+        if let Some(share_partition) = table.share_partitions.get(&key) {
             return Ok(share_partition.clone());
         }
-        if table.led.len() >= LED_MAX {
+        if table.share_partitions.len() >= SHARE_PARTITIONS_MAX {
             return Err(ErrorCode::UnknownServerError);
         }
-        let share_partition = Arc::new(Led::new(key.clone(), log));
-        table.led.insert(key, share_partition.clone());
-        task::keep("share partition", share_partition.clone().run(self.clone()));
+        let share_partition = Arc::new(LeaderSharePartition::new(key.clone(), log));
+        table.share_partitions.insert(key, share_partition.clone());
+        task::spawn_essential("share partition", share_partition.clone().run(self.clone()));
         Ok(share_partition)
     }
 

@@ -40,7 +40,7 @@ pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
     let mut overrides = vec![format!("cluster.id={}", request.cluster_id)];
     overrides.extend(request.initial_controllers.iter().map(|it| format!("initial.controllers={it}")));
     let mut config = Config::load(Some(&request.properties), &overrides, std::iter::empty())?;
-    name_controllers(request, &mut config)?;
+    resolve_initial_controllers(request, &mut config)?;
     for (name, level) in &request.features {
         let is_known = if name == METADATA_VERSION {
             *level == METADATA_VERSION_LEVEL
@@ -78,7 +78,7 @@ pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
 }
 
 /// Validates the quorum options and sets the initial controllers if the configuration has no static voters.
-fn name_controllers(request: &FormatRequest, config: &mut Config) -> anyhow::Result<()> {
+fn resolve_initial_controllers(request: &FormatRequest, config: &mut Config) -> anyhow::Result<()> {
     let has_initial_controllers = request.standalone || request.initial_controllers.is_some();
     if config.voters.is_static() {
         ensure!(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use bytestring::ByteString;
-use milena_core::machine::Question;
+use milena_core::machine::TypedRequest;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::features::TRANSACTION_VERSION;
 use milena_core::transaction::{AddPartitions, Effect, Producer, TimeOut, TopicPartition, Transactions};
@@ -18,7 +18,7 @@ use crate::runtime::task;
 mod markers;
 mod verification;
 
-pub(crate) use verification::{Asked, verify};
+pub(crate) use verification::{VerificationRequest, verify};
 
 /// Returns the finalized level of `transaction.version`.
 pub(crate) fn level(image: &MetadataImage) -> i16 {
@@ -26,11 +26,11 @@ pub(crate) fn level(image: &MetadataImage) -> i16 {
 }
 
 /// Sends a request to the coordinator of `id`, which must run on this broker.
-pub(crate) async fn ask<Q: Question<Transactions>>(
+pub(crate) async fn call_coordinator<Q: TypedRequest<Transactions>>(
     broker: &Broker,
     id: &str,
     request: Q,
-) -> Result<Q::Answer, ErrorCode> {
+) -> Result<Q::Response, ErrorCode> {
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -39,21 +39,23 @@ pub(crate) async fn ask<Q: Question<Transactions>>(
 
 /// Sends a request that returns the producer of a transactional id. If the producer's epochs are exhausted, repeats it with a new
 /// producer id.
-pub(crate) async fn producer<Q: Question<Transactions, Answer = Result<Option<Producer>, ErrorCode>>>(
+pub(crate) async fn producer<
+    Q: TypedRequest<Transactions, Response = Result<Option<Producer>, ErrorCode>>,
+>(
     broker: &Broker,
     id: &str,
     make_request: impl Fn(Option<ProducerId>) -> Q,
 ) -> Result<Producer, ErrorCode> {
-    if let Some(producer) = ask(broker, id, make_request(None)).await.flatten()? {
+    if let Some(producer) = call_coordinator(broker, id, make_request(None)).await.flatten()? {
         return Ok(producer);
     }
     let fresh = Some(fresh_id(broker).await?);
-    ask(broker, id, make_request(fresh)).await.flatten()?.ok_or(ErrorCode::UnknownServerError)
+    call_coordinator(broker, id, make_request(fresh)).await.flatten()?.ok_or(ErrorCode::UnknownServerError)
 }
 
 /// Adds partitions to a transaction.
 pub(crate) async fn add(broker: &Broker, request: AddPartitions) -> Result<(), ErrorCode> {
-    ask(broker, &request.id.clone(), request).await.flatten()
+    call_coordinator(broker, &request.id.clone(), request).await.flatten()
 }
 
 /// Allocates an unused producer id.
@@ -79,7 +81,9 @@ pub(crate) fn by_topic<'a>(
 
 /// Returns the function that executes the effects of transaction coordinators. Each effect runs in a task that is cancelled when
 /// its coordinator stops.
-pub(crate) fn carry_out(broker: Weak<Broker>) -> impl Fn(Effect, CancellationToken) + Send + Sync + 'static {
+pub(crate) fn effect_executor(
+    broker: Weak<Broker>,
+) -> impl Fn(Effect, CancellationToken) + Send + Sync + 'static {
     move |effect, cancel| {
         let Some(broker) = broker.upgrade() else { return };
         task::spawn(async move {
@@ -99,7 +103,7 @@ async fn time_out(broker: &Arc<Broker>, id: ByteString, producer: Producer) {
     let aborted = async {
         let (fresh, level) = (fresh_id(broker).await?, level(&broker.image()));
         let request = TimeOut { id: id.clone(), producer, fresh, level };
-        ask(broker, &id, request).await
+        call_coordinator(broker, &id, request).await
     };
     match aborted.await {
         Ok(()) => tracing::info!(%id, producer_id = producer.id.0, "transaction aborted after its timeout"),

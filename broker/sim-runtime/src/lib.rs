@@ -52,13 +52,13 @@ struct Host {
     tasks: Vec<AbortHandle>,
     live_tasks: usize,
     /// Tasks that were woken while the host was stopped.
-    parked: Vec<Waker>,
+    pending_wakers: Vec<Waker>,
     skew_ms: i64,
 }
 
 #[derive(Debug)]
 struct World {
-    began: Instant,
+    started_at: Instant,
     hosts: Vec<Host>,
     network: Network,
     random: Random,
@@ -76,7 +76,7 @@ thread_local! {
 }
 
 /// The wall-clock time at which every simulation starts: 2026-01-01 12:00 UTC.
-const DAWN: Duration = Duration::from_secs(1_767_268_800);
+const START_TIME: Duration = Duration::from_secs(1_767_268_800);
 
 fn with<R>(act: impl FnOnce(&mut World) -> R) -> R {
     WORLD.with_borrow_mut(|world| act(world.as_mut().expect("the simulation has been started")))
@@ -86,7 +86,7 @@ fn with<R>(act: impl FnOnce(&mut World) -> R) -> R {
 pub fn begin(seed: u64) {
     let network = Network::default();
     let world = World {
-        began: Instant::now(),
+        started_at: Instant::now(),
         hosts: Vec::new(),
         random: Random::new(seed),
         events: 0,
@@ -122,7 +122,7 @@ pub fn add_host(name: &str) -> HostId {
             process: 0,
             tasks: Vec::new(),
             live_tasks: 0,
-            parked: Vec::new(),
+            pending_wakers: Vec::new(),
             skew_ms: 0,
         });
         HostId(number)
@@ -144,7 +144,7 @@ pub fn resume(host: HostId) {
     let wakers = with(|world| {
         let host = &mut world.hosts[host.0];
         host.state = State::Running;
-        std::mem::take(&mut host.parked)
+        std::mem::take(&mut host.pending_wakers)
     });
     wakers.into_iter().for_each(Waker::wake);
 }
@@ -152,17 +152,17 @@ pub fn resume(host: HostId) {
 /// Kills the host's process: its tasks are dropped and its sockets are closed. Resolves when all tasks are dropped.
 pub async fn kill(host: HostId) {
     end_process(host);
-    gone(host).await;
+    wait_for_tasks(host).await;
 }
 
 /// Powers the host off. The process ends without notifying its peers.
 pub async fn power_off(host: HostId) {
     with(|world| {
         world.hosts[host.0].state = State::Off;
-        world.network.forget(host);
+        world.network.drop_host(host);
     });
     end_process(host);
-    gone(host).await;
+    wait_for_tasks(host).await;
 }
 
 /// Powers the host on. Peers that still send on the old connections get a reset.
@@ -180,13 +180,13 @@ fn end_process(host: HostId) {
         if host.state == State::Stopped {
             host.state = State::Running;
         }
-        host.parked.clear();
+        host.pending_wakers.clear();
         std::mem::take(&mut host.tasks)
     });
     tasks.iter().for_each(AbortHandle::abort);
 }
 
-async fn gone(host: HostId) {
+async fn wait_for_tasks(host: HostId) {
     while with(|world| world.hosts[host.0].live_tasks > 0) {
         tokio::task::yield_now().await;
     }
@@ -237,24 +237,24 @@ pub fn trace() -> u64 {
 
 /// Returns the time since the simulation started.
 pub fn elapsed() -> Duration {
-    with(|world| world.began.elapsed())
+    with(|world| world.started_at.elapsed())
 }
 
 /// Returns the wall-clock time of the current task's host, given the time elapsed since the simulation started.
 pub fn time_of_day(since_start: Duration) -> Duration {
     let skew_ms = SKEW_MS.try_with(Cell::get).unwrap_or_default();
     let skew = Duration::from_millis(skew_ms.unsigned_abs());
-    let true_time = DAWN + since_start;
+    let true_time = START_TIME + since_start;
     if skew_ms < 0 { true_time - skew } else { true_time + skew }
 }
 
 impl World {
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Counts an event and adds it to the trace.
-    fn happened(&mut self, kind: u64, detail: u64) {
+    fn record_event(&mut self, kind: u64, detail: u64) {
         self.events += 1;
         for word in [self.now_ms(), kind, detail] {
             self.trace = (self.trace ^ word).wrapping_mul(0x0100_0000_01b3).rotate_left(23);

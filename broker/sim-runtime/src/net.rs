@@ -47,11 +47,11 @@ enum Segment {
 
 /// One end of a connection.
 #[derive(Debug)]
-struct End {
+struct Socket {
     host: HostId,
     address: SocketAddr,
     /// True while a stream, a backlog or a pending connect owns this socket.
-    is_held: bool,
+    is_open: bool,
     /// Outgoing segments in flight, oldest first.
     sent: VecDeque<Segment>,
     /// The arrival time of the last outgoing segment, in milliseconds.
@@ -60,29 +60,29 @@ struct End {
     stalled: usize,
     /// Bytes that were sent but that the peer has not read yet.
     unread_bytes: usize,
-    has_finished: bool,
+    has_sent_fin: bool,
     arrived: VecDeque<Bytes>,
     is_established: bool,
-    is_ended: bool,
+    has_received_fin: bool,
     is_reset: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
-impl End {
+impl Socket {
     fn new(host: HostId, address: SocketAddr) -> Self {
         Self {
             host,
             address,
-            is_held: true,
+            is_open: true,
             sent: VecDeque::new(),
             last_at: 0,
             stalled: 0,
             unread_bytes: 0,
-            has_finished: false,
+            has_sent_fin: false,
             arrived: VecDeque::new(),
             is_established: false,
-            is_ended: false,
+            has_received_fin: false,
             is_reset: false,
             reader: None,
             writer: None,
@@ -98,7 +98,7 @@ impl End {
 type Side = (u64, usize);
 
 #[derive(Debug, Default)]
-struct Listening {
+struct ListenerState {
     backlog: VecDeque<u64>,
     waiting: Option<Waker>,
 }
@@ -108,14 +108,14 @@ pub(crate) struct Network {
     pub(crate) latency_ms: (u64, u64),
     pub(crate) cuts: BTreeSet<(HostId, HostId)>,
     pub(crate) deliveries: u64,
-    connections: BTreeMap<u64, [End; 2]>,
-    listening: BTreeMap<(HostId, u16), Listening>,
+    connections: BTreeMap<u64, [Socket; 2]>,
+    listening: BTreeMap<(HostId, u16), ListenerState>,
     /// The arrival times of the segments in flight, earliest first.
     due: BinaryHeap<Reverse<(u64, u64, Side)>>,
     /// A sequence number that keeps segments with the same arrival time in order.
     count: u64,
     next_port: u16,
-    moved: Arc<Notify>,
+    schedule_changed: Arc<Notify>,
 }
 
 impl Default for Network {
@@ -129,24 +129,24 @@ impl Default for Network {
             due: BinaryHeap::new(),
             count: 0,
             next_port: 40_000,
-            moved: Arc::default(),
+            schedule_changed: Arc::default(),
         }
     }
 }
 
 impl Network {
     /// Drops the sockets, outgoing segments and listeners of a host that lost power.
-    pub(crate) fn forget(&mut self, host: HostId) {
+    pub(crate) fn drop_host(&mut self, host: HostId) {
         for ends in self.connections.values_mut() {
             for end in ends.iter_mut().filter(|end| end.host == host) {
-                (end.is_held, end.stalled) = (false, 0);
+                (end.is_open, end.stalled) = (false, 0);
                 end.sent.clear();
                 end.arrived.clear();
             }
         }
         self.listening.retain(|(at, _), _| *at != host);
         self.connections
-            .retain(|_, [a, b]| a.is_held || b.is_held || !a.sent.is_empty() || !b.sent.is_empty());
+            .retain(|_, [a, b]| a.is_open || b.is_open || !a.sent.is_empty() || !b.sent.is_empty());
     }
 
     fn schedule(&mut self, at: u64, side: Side) {
@@ -154,7 +154,7 @@ impl Network {
         self.count += 1;
         self.due.push(Reverse((at, self.count, side)));
         if is_next {
-            self.moved.notify_one();
+            self.schedule_changed.notify_one();
         }
     }
 }
@@ -173,7 +173,7 @@ impl World {
         self.network.schedule(at, (id, side));
     }
 
-    fn may_pass(&self, from: HostId, to: HostId) -> bool {
+    fn is_reachable(&self, from: HostId, to: HostId) -> bool {
         !self.network.cuts.contains(&(from, to)) && self.hosts[to.0].state != State::Off
     }
 
@@ -182,7 +182,7 @@ impl World {
         let (now, mut passing) = (self.now_ms(), Vec::new());
         for (id, ends) in &self.network.connections {
             let may = |from: usize, to: usize| {
-                ends[from].stalled > 0 && self.may_pass(ends[from].host, ends[to].host)
+                ends[from].stalled > 0 && self.is_reachable(ends[from].host, ends[to].host)
             };
             passing.extend([(0, 1), (1, 0)].into_iter().filter(|(f, t)| may(*f, *t)).map(|(f, _)| (*id, f)));
         }
@@ -225,8 +225,8 @@ impl World {
         network.next_port = network.next_port.checked_add(1).unwrap_or(40_000);
         let id = network.count;
         let own = SocketAddr::new(IpAddr::V4(self.hosts[from.0].address), network.next_port);
-        let mut ends = [End::new(from, own), End::new(to_host, to)];
-        ends[1].is_held = false;
+        let mut ends = [Socket::new(from, own), Socket::new(to_host, to)];
+        ends[1].is_open = false;
         network.connections.insert(id, ends);
         self.send((id, 0), Segment::Syn);
         Ok(id)
@@ -236,23 +236,23 @@ impl World {
     fn close(&mut self, (id, side): Side) {
         let Some(ends) = self.network.connections.get_mut(&id) else { return };
         let end = &mut ends[side];
-        if !end.is_held {
+        if !end.is_open {
             return;
         }
-        end.is_held = false;
+        end.is_open = false;
         let is_unread = !end.arrived.is_empty();
         end.arrived.clear();
-        let (has_finished, is_reset) = (std::mem::replace(&mut end.has_finished, true), end.is_reset);
+        let (has_finished, is_reset) = (std::mem::replace(&mut end.has_sent_fin, true), end.is_reset);
         if is_unread {
             self.send((id, side), Segment::Rst);
         } else if !has_finished && !is_reset {
             self.send((id, side), Segment::Fin);
         }
-        self.forget_if_over(id);
+        self.remove_if_closed(id);
     }
 
-    fn forget_if_over(&mut self, id: u64) {
-        let is_over = |ends: &[End; 2]| ends.iter().all(|end| !end.is_held && end.sent.is_empty());
+    fn remove_if_closed(&mut self, id: u64) {
+        let is_over = |ends: &[Socket; 2]| ends.iter().all(|end| !end.is_open && end.sent.is_empty());
         if self.network.connections.get(&id).is_some_and(is_over) {
             self.network.connections.remove(&id);
         }
@@ -262,7 +262,7 @@ impl World {
     fn arrive(&mut self, (id, side): Side) {
         let Some(ends) = self.network.connections.get(&id) else { return };
         let (from, to) = (ends[side].host, ends[1 - side].host);
-        let reachable = self.may_pass(from, to);
+        let reachable = self.is_reachable(from, to);
         let Some(ends) = self.network.connections.get_mut(&id) else { return };
         let end = &mut ends[side];
         if end.sent.is_empty() {
@@ -275,12 +275,12 @@ impl World {
         let Some(segment) = end.sent.pop_front() else { return };
         self.network.deliveries += 1;
         let length = if let Segment::Data(bytes) = &segment { bytes.len() as u64 } else { 0 };
-        self.happened(1000 + side as u64, (id << 20) | length);
-        self.take((id, 1 - side), segment);
-        self.forget_if_over(id);
+        self.record_event(1000 + side as u64, (id << 20) | length);
+        self.receive((id, 1 - side), segment);
+        self.remove_if_closed(id);
     }
 
-    fn take(&mut self, (id, side): Side, segment: Segment) {
+    fn receive(&mut self, (id, side): Side, segment: Segment) {
         let Some(ends) = self.network.connections.get_mut(&id) else { return };
         let end = &mut ends[side];
         match segment {
@@ -288,7 +288,7 @@ impl World {
                 let key = (end.host, end.address.port());
                 match self.network.listening.get_mut(&key) {
                     Some(listening) => {
-                        (end.is_held, end.is_established) = (true, true);
+                        (end.is_open, end.is_established) = (true, true);
                         listening.backlog.push_back(id);
                         listening.waiting.take().into_iter().for_each(Waker::wake);
                         self.send((id, side), Segment::SynAck);
@@ -300,13 +300,13 @@ impl World {
                 end.is_established = true;
                 end.wake();
             }
-            Segment::Data(_) if !end.is_held => self.send((id, side), Segment::Rst),
+            Segment::Data(_) if !end.is_open => self.send((id, side), Segment::Rst),
             Segment::Data(bytes) => {
                 end.arrived.push_back(bytes);
                 end.wake();
             }
             Segment::Fin => {
-                end.is_ended = true;
+                end.has_received_fin = true;
                 end.wake();
             }
             Segment::Rst => {
@@ -332,7 +332,7 @@ impl World {
 
 /// Delivers segments when they are due, until the simulation ends.
 pub(crate) async fn deliver() {
-    let (began, moved) = with(|world| (world.began, world.network.moved.clone()));
+    let (began, moved) = with(|world| (world.started_at, world.network.schedule_changed.clone()));
     let mut last_step_at = None;
     loop {
         let now = Some(Instant::now());

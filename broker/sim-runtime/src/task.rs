@@ -51,7 +51,7 @@ where
         }
         (at.process, number)
     });
-    let task = tokio::spawn(Hosted { host, process, number, future: Some(Box::pin(future)) });
+    let task = tokio::spawn(HostTask { host, process, number, future: Some(Box::pin(future)) });
     with(|world| world.hosts[host.0].tasks.push(task.abort_handle()));
     task
 }
@@ -74,7 +74,7 @@ pub fn set_blocking_runner(runner: BlockingRunner) {
 
 /// Calls `work` as a task of `host`, with that host's clock.
 pub fn enter<R>(host: HostId, work: impl FnOnce() -> R) -> R {
-    let _guard = Here::at(host, with(|world| world.hosts[host.0].skew_ms));
+    let _guard = HostGuard::at(host, with(|world| world.hosts[host.0].skew_ms));
     work()
 }
 
@@ -98,14 +98,14 @@ pub fn current() -> Option<HostId> {
     CURRENT.get()
 }
 
-struct Hosted<F> {
+struct HostTask<F> {
     host: HostId,
     process: u64,
     number: u64,
     future: Option<Pin<Box<F>>>,
 }
 
-impl<F: Future> Future for Hosted<F> {
+impl<F: Future> Future for HostTask<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
@@ -116,7 +116,7 @@ impl<F: Future> Future for Hosted<F> {
                 return None;
             }
             if at.state != State::Running {
-                at.parked.push(context.waker().clone());
+                at.pending_wakers.push(context.waker().clone());
                 return None;
             }
             let skew_ms = at.skew_ms;
@@ -124,33 +124,33 @@ impl<F: Future> Future for Hosted<F> {
                 context.waker().wake_by_ref();
                 return None;
             }
-            world.happened(host.0 as u64, number);
+            world.record_event(host.0 as u64, number);
             Some(skew_ms)
         });
         let Some(skew_ms) = skew_ms else { return Poll::Pending };
-        let _guard = Here::at(host, skew_ms);
+        let _guard = HostGuard::at(host, skew_ms);
         self.future.as_mut().map_or(Poll::Pending, |future| future.as_mut().poll(context))
     }
 }
 
-impl<F> Drop for Hosted<F> {
+impl<F> Drop for HostTask<F> {
     fn drop(&mut self) {
-        let _guard = Here::at(self.host, 0);
+        let _guard = HostGuard::at(self.host, 0);
         self.future = None;
         with(|world| world.hosts[self.host.0].live_tasks -= 1);
     }
 }
 
 /// Sets the current host and its clock skew, and restores the previous ones on drop.
-struct Here(Option<HostId>, i64);
+struct HostGuard(Option<HostId>, i64);
 
-impl Here {
+impl HostGuard {
     fn at(host: HostId, skew_ms: i64) -> Self {
         Self(CURRENT.replace(Some(host)), SKEW_MS.replace(skew_ms))
     }
 }
 
-impl Drop for Here {
+impl Drop for HostGuard {
     fn drop(&mut self) {
         CURRENT.set(self.0);
         SKEW_MS.set(self.1);

@@ -25,7 +25,7 @@ use milena_protocol::ids::{base64, from_base64};
 use milena_protocol::{NodeId, Offset, PartitionIndex, TopicId, Uuid};
 
 use crate::checkpoint;
-use crate::disk::{Disk, Open, remove_if_there};
+use crate::disk::{Disk, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 
 /// The leader epochs, in the directory of a log.
@@ -43,7 +43,7 @@ pub(crate) const PARTIAL_SHUTDOWN: &str = ".milena_partial_shutdown";
 /// Suffix of the directory of a log that is being deleted.
 pub const DELETED_SUFFIX: &str = "-delete";
 /// Maximum length of a directory name, in bytes.
-const FOLDER_NAME_BYTES_MAX: usize = 255;
+const DIR_NAME_BYTES_MAX: usize = 255;
 
 /// A topic name and partition index, as used in directory names and checkpoint files.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ pub struct PartitionKey {
 
 impl PartitionKey {
     /// Parses the name of a partition's directory. Returns `None` for any other name.
-    pub fn of_folder(name: &str) -> Option<Self> {
+    pub fn from_dir_name(name: &str) -> Option<Self> {
         let (topic, index) = name.rsplit_once('-')?;
         let is_number = !index.is_empty() && index.bytes().all(|byte| byte.is_ascii_digit());
         let index = PartitionIndex(index.parse().ok().filter(|_| is_number && !topic.is_empty())?);
@@ -64,11 +64,11 @@ impl PartitionKey {
     }
 
     /// Returns the directory name to use while the log is being deleted. `unique` prevents name collisions.
-    pub fn deleted_folder(&self, unique: Uuid) -> String {
+    pub fn deleted_dir_name(&self, unique: Uuid) -> String {
         let suffix = format!(".{}{DELETED_SUFFIX}", unique.simple());
         let mut name = self.to_string();
         // Topic names are ASCII.
-        name.truncate(FOLDER_NAME_BYTES_MAX - suffix.len());
+        name.truncate(DIR_NAME_BYTES_MAX - suffix.len());
         name + &suffix
     }
 }
@@ -215,7 +215,7 @@ pub type Offsets = BTreeMap<PartitionKey, Offset>;
 /// # Errors
 /// Disk errors.
 pub fn read_recovery_points(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
-    read_offsets_if_there(disk, &dir.join(RECOVERY_POINTS))
+    read_offsets_if_exists(disk, &dir.join(RECOVERY_POINTS))
 }
 
 /// Writes `recovery-point-offset-checkpoint` durably.
@@ -247,7 +247,7 @@ pub fn write_start_offsets(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Re
 /// # Errors
 /// Disk errors.
 pub fn read_high_watermarks(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
-    read_offsets_if_there(disk, &dir.join(HIGH_WATERMARKS))
+    read_offsets_if_exists(disk, &dir.join(HIGH_WATERMARKS))
 }
 
 /// Writes `replication-offset-checkpoint` durably.
@@ -301,7 +301,9 @@ pub fn write_log_sizes(
 /// # Errors
 /// Disk errors.
 pub fn read_topic_id(disk: &dyn Disk, partition_dir: &Path) -> Result<Option<TopicId>, StorageError> {
-    let Some(contents) = read_optional(disk, &partition_dir.join(PARTITION_METADATA))? else { return Ok(None) };
+    let Some(contents) = read_optional(disk, &partition_dir.join(PARTITION_METADATA))? else {
+        return Ok(None);
+    };
     let text = String::from_utf8_lossy(&contents);
     let mut ids = text.lines().filter_map(|line| line.strip_prefix("topic_id:"));
     Ok(ids.next().and_then(|id| from_base64(id.trim())).map(TopicId))
@@ -347,18 +349,18 @@ pub(crate) fn read_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u
 ///
 /// # Errors
 /// Disk errors.
-pub fn remove_derived_files(disk: &dyn Disk, log_folder: &Path) -> Result<(), StorageError> {
+pub fn remove_derived_files(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
     let is_derived = |name: &str| [".index", ".timeindex", EPOCHS_FILE].iter().any(|end| name.ends_with(end));
-    let entries = disk.list(log_folder).context("list", log_folder)?;
+    let entries = disk.list(log_dir).context("list", log_dir)?;
     let mut derived = entries.iter().filter(|entry| is_derived(&entry.name));
-    derived.try_for_each(|entry| remove_if_there(disk, &log_folder.join(&entry.name)))
+    derived.try_for_each(|entry| remove_if_exists(disk, &log_dir.join(&entry.name)))
 }
 
 fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, StorageError> {
-    Ok(read_offsets_if_there(disk, path)?.unwrap_or_default())
+    Ok(read_offsets_if_exists(disk, path)?.unwrap_or_default())
 }
 
-fn read_offsets_if_there(disk: &dyn Disk, path: &Path) -> Result<Option<Offsets>, StorageError> {
+fn read_offsets_if_exists(disk: &dyn Disk, path: &Path) -> Result<Option<Offsets>, StorageError> {
     let Some(lines) = checkpoint::read(disk, path)? else { return Ok(None) };
     let parse = |line: String| {
         let mut words = line.split(' ');
@@ -407,9 +409,9 @@ mod tests {
     }
 
     #[test]
-    fn offsets_survive_a_round_trip_and_damage_is_empty() {
+    fn offsets_round_trip_and_a_damaged_file_reads_as_none() {
         let (disk, dir) = mk_disk();
-        let key = PartitionKey::of_folder("truck-gps.v1-12").unwrap();
+        let key = PartitionKey::from_dir_name("truck-gps.v1-12").unwrap();
         assert_eq!((key.topic.as_str(), key.index.0), ("truck-gps.v1", 12));
         let offsets = Offsets::from([(key, Offset(7))]);
         write_recovery_points(&disk, dir, &offsets).unwrap();
@@ -420,12 +422,12 @@ mod tests {
     }
 
     #[test]
-    fn only_partition_folders_have_a_key() {
+    fn only_partition_directories_have_a_key() {
         for name in ["a", "a-", "-1", "a-b", "a-1.0123-delete", "a-+1"] {
-            assert_eq!(PartitionKey::of_folder(name), None, "{name}");
+            assert_eq!(PartitionKey::from_dir_name(name), None, "{name}");
         }
         let long = PartitionKey { topic: "t".repeat(249), index: PartitionIndex(1_000) };
-        assert_eq!(long.deleted_folder(Uuid::nil()).len(), FOLDER_NAME_BYTES_MAX);
+        assert_eq!(long.deleted_dir_name(Uuid::nil()).len(), DIR_NAME_BYTES_MAX);
     }
 
     #[test]

@@ -161,12 +161,12 @@ impl<E: Entry> Index<E> {
     /// Writes the buffered entries, truncates any excess bytes, and syncs the file.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         self.write()?;
-        self.cut_excess()?;
+        self.truncate_excess()?;
         self.sync_written()
     }
 
     /// Truncates any bytes that a failed write left after the last entry.
-    pub(crate) fn cut_excess(&self) -> Result<(), StorageError> {
+    pub(crate) fn truncate_excess(&self) -> Result<(), StorageError> {
         let length = u64::from(self.read_tail().written) * E::SIZE as u64;
         if self.file.len().context("measure index", &self.path)? != length {
             self.file.set_len(length).context("truncate index", &self.path)?;
@@ -183,12 +183,12 @@ impl<E: Entry> Index<E> {
     pub(crate) fn truncate(&self, keep: impl Fn(&E) -> bool) -> Result<(), StorageError> {
         self.write_tail().entries.retain(&keep);
         let retained = self.prefix_len(&keep)?;
-        self.cut_to(retained)
+        self.truncate_to_len(retained)
     }
 
     /// Truncates the index at the first entry that fails `keep` or is out of order, and returns the last remaining entry. Use it
     /// after a crash, when the file may be damaged and a binary search would be unreliable.
-    pub(crate) fn keep_sound(&self, keep: impl Fn(&E) -> bool) -> Result<Option<E>, StorageError> {
+    pub(crate) fn truncate_to_valid(&self, keep: impl Fn(&E) -> bool) -> Result<Option<E>, StorageError> {
         let written = self.read_tail().written;
         let (mut retained, mut last): (u32, Option<E>) = (0, None);
         'blocks: while retained < written {
@@ -203,12 +203,12 @@ impl<E: Entry> Index<E> {
                 (retained, last) = (retained + 1, Some(entry));
             }
         }
-        self.cut_to(retained)?;
+        self.truncate_to_len(retained)?;
         Ok(last)
     }
 
     /// Truncates the file to the given number of entries.
-    fn cut_to(&self, retained: u32) -> Result<(), StorageError> {
+    fn truncate_to_len(&self, retained: u32) -> Result<(), StorageError> {
         if self.read_tail().written > retained {
             self.file.set_len(u64::from(retained) * E::SIZE as u64).context("truncate index", &self.path)?;
             self.write_tail().written = retained;

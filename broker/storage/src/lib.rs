@@ -26,9 +26,10 @@ pub use dir::{CleanShutdown, LogDirLock, MetaProperties, PartitionKey};
 pub use disk::{Call, Disk, DiskFile, FsDisk, LazyDisk, MemDisk, Open, ReservingDisk, Survival};
 pub use error::StorageError;
 pub use log::{
-    Appended, CleanRules, Cleaned, Cleaning, EpochStart, Group, LastBatch, Log, LogConfig, Opening, Pace,
-    Placed, ReadLimits, Retention, SegmentSummary, SegmentTimes, TimestampedOffset,
+    AppendResult, AssignedBatch, CleanRules, CleanedSegment, CleanerThrottle, Cleaning, EpochStart,
+    LastBatch, Log, LogConfig, LogOpenOptions, ReadLimits, Retention, SegmentGroup, SegmentSummary,
+    SegmentTimes, TimestampedOffset,
 };
 pub use producers::{ProducerEntry, ProducerState};
-pub use run_marker::{Run, has_earlier_power_loss, machine_has_ended, may_be_snapshot};
+pub use run_marker::{BrokerRun, has_earlier_power_loss, machine_has_rebooted, may_be_snapshot};
 pub use transactions::Marker;

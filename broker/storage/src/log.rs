@@ -6,7 +6,7 @@
 //! | [`Log::read`], [`Log::offset_for_timestamp`], offsets, epochs | any thread | only the disk |
 //! | [`Log::flush`], [`Log::checkpoint`] | any thread; the metadata log before every acknowledgement | the disk |
 //!
-//! The caller assigns offsets: it passes each batch with its base offset and leader epoch ([`Placed`]). The log derives
+//! The caller assigns offsets: it passes each batch with its base offset and leader epoch ([`AssignedBatch`]). The log derives
 //! everything else from the batches: the sparse indexes, the aborted index, the leader epochs and the producer state.
 //!
 //! A change that fails has one of two results:
@@ -33,7 +33,7 @@ use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::segment::{Indexer, Segment};
 use crate::transactions::OpenTransactions;
-use pending_deletes::Condemned;
+use pending_deletes::PendingDeletes;
 
 mod append;
 mod clean;
@@ -53,7 +53,7 @@ mod snapshots;
 mod summary;
 mod truncate;
 
-pub use clean::{CleanRules, Cleaned, Cleaning, Group, LastBatch, Pace};
+pub use clean::{CleanRules, CleanedSegment, CleanerThrottle, Cleaning, LastBatch, SegmentGroup};
 pub use epochs::EpochStart;
 pub use read::{ReadLimits, TimestampedOffset};
 pub use retain::Retention;
@@ -94,7 +94,7 @@ impl Default for LogConfig {
 
 /// The information that [`Log::open`] needs about the log's previous state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Opening {
+pub struct LogOpenOptions {
     /// The last shutdown was clean, so the files are intact and only the log end must be looked up.
     pub clean: bool,
     /// The last [`Log::recovery_point`] before the crash. `None` means that nothing is known to be durable.
@@ -123,7 +123,7 @@ pub struct Opening {
 
 /// A batch with its assigned offset and leader epoch, which replace the batch's first 16 bytes when it is written.
 #[derive(Debug, Clone, Copy)]
-pub struct Placed<'a> {
+pub struct AssignedBatch<'a> {
     /// A complete batch with a valid CRC.
     pub batch: &'a RecordBatch,
     /// Must be at or after the log end offset.
@@ -134,7 +134,7 @@ pub struct Placed<'a> {
 
 /// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendResult {
     /// The new log end offset.
     pub end_offset: Offset,
 }
@@ -158,7 +158,7 @@ pub struct Repair {
 #[derive(Debug)]
 pub struct Log {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
     /// Sorted by base offset and never empty. The last one is the active segment.
     segments: ArcSwap<Vec<Arc<Segment>>>,
     start_offset: AtomicI64,
@@ -182,7 +182,7 @@ pub struct Log {
     scanned_bytes: u64,
     repair: Option<Repair>,
     has_lost_batches: AtomicBool,
-    condemned: Mutex<Condemned>,
+    pending_deletes: Mutex<PendingDeletes>,
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,
     is_closed: AtomicBool,
@@ -212,19 +212,19 @@ impl Log {
     /// read, everything from the first damaged batch on moves to side files, and the indexes are rebuilt.
     ///
     /// # Errors
-    /// Disk errors. Damaged data is repaired, except that it can cause `Corrupt` with [`Opening::one_unsynced_batch`].
+    /// Disk errors. Damaged data is repaired, except that it can cause `Corrupt` with [`LogOpenOptions::one_unsynced_batch`].
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
         config: LogConfig,
-        options: Opening,
+        options: LogOpenOptions,
     ) -> Result<Self, StorageError> {
         open::open(disk, dir, config, options)
     }
 
     /// Returns the directory in which the log was opened.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Returns the truncation that recovery performed when the log was opened, if any.
@@ -294,7 +294,7 @@ impl Log {
     }
 
     fn check_open(&self) -> Result<(), StorageError> {
-        if self.is_closed() { Err(StorageError::Closed { path: self.folder.clone() }) } else { Ok(()) }
+        if self.is_closed() { Err(StorageError::Closed { path: self.dir.clone() }) } else { Ok(()) }
     }
 
     /// Runs a change that leaves the log as it was after a transient error. Any other error closes the log.
@@ -328,7 +328,7 @@ impl Log {
 
     fn out_of_range(&self, offset: Offset) -> StorageError {
         let (start, end) = (self.start_offset(), self.end_offset());
-        StorageError::OutOfRange { path: self.folder.clone(), offset, start, end }
+        StorageError::OutOfRange { path: self.dir.clone(), offset, start, end }
     }
 }
 

@@ -14,7 +14,7 @@
 //! a reboot, in a directory that was restored from a copy, and on a remounted volume. In those cases the marker is not valid.
 //! Markers written by version 0.1.0 end after the second or third field.
 //!
-//! The first marker of a directory is written durably, so that a later start can detect a reboot ([`machine_has_ended`]). After a
+//! The first marker of a directory is written durably, so that a later start can detect a reboot ([`machine_has_rebooted`]). After a
 //! reboot, a log that was created but never written to may be missing.
 
 use std::path::Path;
@@ -31,13 +31,13 @@ const RUN: &str = ".milena_run";
 const REVOKED: &str = ".milena_run.revoked";
 const POWER_LOSS: &str = "power-loss";
 /// The marker is padded with spaces to this size, so that it fits in one sector and can be overwritten in place.
-const MARK_BYTES: usize = 256;
+const MARKER_BYTES: usize = 256;
 /// The placeholder for an empty field.
-const NOTHING: &str = "-";
+const EMPTY_FIELD: &str = "-";
 
 /// The broker's registration state, as stored in the run marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Run {
+pub struct BrokerRun {
     /// The broker epoch. During registration it is the previous epoch, or -1.
     pub broker_epoch: i64,
     /// The incarnation id, set only during registration.
@@ -45,37 +45,43 @@ pub struct Run {
 }
 
 /// The parsed fields of the marker file.
-struct Mark<'a> {
+struct MarkerFields<'a> {
     boot_id: &'a str,
-    run: Run,
+    run: BrokerRun,
     file_id: Option<&'a str>,
     mount_id: Option<&'a str>,
     has_power_loss: bool,
 }
 
-impl<'a> Mark<'a> {
+impl<'a> MarkerFields<'a> {
     fn parse(contents: &'a [u8]) -> Option<Self> {
         let mut line = std::str::from_utf8(contents).ok()?.strip_suffix('\n')?;
-        if contents.len() == MARK_BYTES {
+        if contents.len() == MARKER_BYTES {
             let (words, stored) = line.trim_end().rsplit_once(' ')?;
             line = Some(words).filter(|words| crc(words) == stored)?;
         }
         let mut words = line.split_ascii_whitespace();
         let (boot_id, broker_epoch) = (words.next()?, words.next()?.parse().ok()?);
         let registers_as = match words.next() {
-            None | Some(NOTHING) => None,
+            None | Some(EMPTY_FIELD) => None,
             Some(id) => Some(id.parse().ok()?),
         };
         let (file_id, mount_id) = (words.next(), words.next());
         let has_power_loss = words.next() == Some(POWER_LOSS);
-        Some(Self { boot_id, run: Run { broker_epoch, registers_as }, file_id, mount_id, has_power_loss })
+        Some(Self {
+            boot_id,
+            run: BrokerRun { broker_epoch, registers_as },
+            file_id,
+            mount_id,
+            has_power_loss,
+        })
     }
 
     fn is_in_copy(&self, disk: &dyn Disk, dir: &Path) -> bool {
         self.file_id.is_some_and(|id| id != file_id(disk, dir))
     }
 
-    fn is_of_this_boot(&self, disk: &dyn Disk) -> bool {
+    fn is_from_this_boot(&self, disk: &dyn Disk) -> bool {
         disk.boot_id().is_some_and(|present| present == self.boot_id)
     }
 
@@ -84,19 +90,19 @@ impl<'a> Mark<'a> {
     }
 }
 
-impl Run {
+impl BrokerRun {
     /// Returns the marker of the previous run, if the directory is known to contain all writes of that run.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Option<Self> {
         let contents = disk.read(&dir.join(RUN)).ok()?;
-        let marker = Mark::parse(&contents)?;
+        let marker = MarkerFields::parse(&contents)?;
         let is_in_place = !marker.is_in_copy(disk, dir) && !marker.is_on_other_mount(disk, dir);
-        (is_in_place && marker.is_of_this_boot(disk)).then_some(marker.run)
+        (is_in_place && marker.is_from_this_boot(disk)).then_some(marker.run)
     }
 
-    /// Like [`Run::write_as`], for a directory whose logs are all recovered.
+    /// Like [`BrokerRun::write_as`], for a directory whose logs are all recovered.
     ///
     /// # Errors
-    /// The same as [`Run::write_as`].
+    /// The same as [`BrokerRun::write_as`].
     pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         self.write_as(disk, dir, false)
     }
@@ -107,11 +113,11 @@ impl Run {
     /// Disk errors. The file may then contain the marker of an earlier run, or a mix of both.
     pub fn write_as(self, disk: &dyn Disk, dir: &Path, has_power_loss: bool) -> Result<(), StorageError> {
         let Some(boot_id) = disk.boot_id() else { return Ok(()) };
-        let incarnation = self.registers_as.map_or_else(|| NOTHING.to_owned(), |id| id.to_string());
+        let incarnation = self.registers_as.map_or_else(|| EMPTY_FIELD.to_owned(), |id| id.to_string());
         let (file, mount) = (file_id(disk, dir), mount_id(disk, dir));
-        let power_loss = if has_power_loss { POWER_LOSS } else { NOTHING };
+        let power_loss = if has_power_loss { POWER_LOSS } else { EMPTY_FIELD };
         let words = format!("{boot_id} {} {incarnation} {file} {mount} {power_loss}", self.broker_epoch);
-        let line = format!("{:<width$}\n", format!("{words} {}", crc(&words)), width = MARK_BYTES - 1);
+        let line = format!("{:<width$}\n", format!("{words} {}", crc(&words)), width = MARKER_BYTES - 1);
         let path = dir.join(RUN);
         let overwrite = || {
             let file = disk.open(&path, Open::Existing)?;
@@ -148,13 +154,13 @@ fn read_contents(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<u8>>, Storage
 ///
 /// # Errors
 /// Disk errors.
-pub fn machine_has_ended(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+pub fn machine_has_rebooted(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let Some(contents) = read_contents(disk, dir)? else { return Ok(false) };
-    let has_rebooted = |marker: Mark<'_>| {
+    let has_rebooted = |marker: MarkerFields<'_>| {
         !marker.is_in_copy(disk, dir) && disk.boot_id().is_some_and(|present| present != marker.boot_id)
     };
     // A power loss or a revocation leaves a marker that cannot be parsed.
-    Ok(Mark::parse(&contents).is_none_or(has_rebooted))
+    Ok(MarkerFields::parse(&contents).is_none_or(has_rebooted))
 }
 
 /// Whether the last run may have left logs that are not recovered yet from an earlier power loss.
@@ -163,15 +169,17 @@ pub fn machine_has_ended(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageErr
 /// Disk errors.
 pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let contents = read_contents(disk, dir)?;
-    Ok(contents.is_some_and(|contents| Mark::parse(&contents).is_none_or(|marker| marker.has_power_loss)))
+    Ok(contents
+        .is_some_and(|contents| MarkerFields::parse(&contents).is_none_or(|marker| marker.has_power_loss)))
 }
 
 /// Returns whether the directory may be a snapshot of a running broker: there was no clean shutdown, and the volume was remounted
 /// without a reboot. Call this before the clean shutdown marker is removed.
 pub fn may_be_snapshot(disk: &dyn Disk, dir: &Path) -> bool {
     let Ok(contents) = disk.read(&dir.join(RUN)) else { return false };
-    let is_remounted = |marker: Mark<'_>| marker.is_of_this_boot(disk) && marker.is_on_other_mount(disk, dir);
-    Mark::parse(&contents).is_some_and(is_remounted)
+    let is_remounted =
+        |marker: MarkerFields<'_>| marker.is_from_this_boot(disk) && marker.is_on_other_mount(disk, dir);
+    MarkerFields::parse(&contents).is_some_and(is_remounted)
         && [CLEAN_SHUTDOWN, PARTIAL_SHUTDOWN].iter().all(|name| disk.read(&dir.join(name)).is_err())
 }
 
@@ -180,11 +188,11 @@ fn crc(words: &str) -> String {
 }
 
 fn mount_id(disk: &dyn Disk, dir: &Path) -> String {
-    disk.mount_id(dir).unwrap_or_else(|| NOTHING.to_owned())
+    disk.mount_id(dir).unwrap_or_else(|| EMPTY_FIELD.to_owned())
 }
 
 fn file_id(disk: &dyn Disk, dir: &Path) -> String {
-    disk.file_id(&dir.join(META_PROPERTIES)).unwrap_or_else(|| NOTHING.to_owned())
+    disk.file_id(&dir.join(META_PROPERTIES)).unwrap_or_else(|| EMPTY_FIELD.to_owned())
 }
 
 #[cfg(test)]
@@ -193,105 +201,109 @@ mod tests {
     use crate::CleanShutdown;
     use crate::disk::{MemDisk, Survival};
 
-    const FOLDER: &str = "/data";
+    const LOG_DIR: &str = "/data";
 
     fn mk_disk() -> MemDisk {
         let disk = MemDisk::new();
-        disk.create_dir_all(Path::new(FOLDER)).unwrap();
-        disk.replace(&Path::new(FOLDER).join(META_PROPERTIES), b"", true).unwrap();
+        disk.create_dir_all(Path::new(LOG_DIR)).unwrap();
+        disk.replace(&Path::new(LOG_DIR).join(META_PROPERTIES), b"", true).unwrap();
         disk
     }
 
     #[test]
-    fn mark_is_overwritten_if_the_disk_has_no_space_for_a_new_file() {
+    fn marker_is_overwritten_if_the_disk_has_no_space_for_a_new_file() {
         const NO_SPACE: i32 = 28;
-        let (disk, dir) = (mk_disk(), Path::new(FOLDER));
-        Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, dir).unwrap();
-        disk.refuse(crate::Call::Rename, Some(NO_SPACE));
-        let registered = Run { broker_epoch: 8, registers_as: None };
+        let (disk, dir) = (mk_disk(), Path::new(LOG_DIR));
+        BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, dir).unwrap();
+        disk.inject_error(crate::Call::Rename, Some(NO_SPACE));
+        let registered = BrokerRun { broker_epoch: 8, registers_as: None };
         registered.write(&disk, dir).unwrap();
         assert_eq!(read(&disk), Some(registered));
         let after_power_loss = disk.crash(Survival::None);
-        assert_eq!(after_power_loss.read(&dir.join(RUN)).unwrap().len(), MARK_BYTES, "the file keeps its size");
+        assert_eq!(
+            after_power_loss.read(&dir.join(RUN)).unwrap().len(),
+            MARKER_BYTES,
+            "the file keeps its size"
+        );
     }
 
     #[test]
-    fn mark_tells_the_next_start_of_a_power_loss() {
-        let (disk, dir) = (mk_disk(), Path::new(FOLDER));
+    fn marker_reports_a_power_loss_to_the_next_start() {
+        let (disk, dir) = (mk_disk(), Path::new(LOG_DIR));
         assert!(!has_earlier_power_loss(&disk, dir).unwrap());
-        let run = Run { broker_epoch: 7, registers_as: None };
+        let run = BrokerRun { broker_epoch: 7, registers_as: None };
         for has_power_loss in [true, false] {
             run.write_as(&disk, dir, has_power_loss).unwrap();
             assert_eq!(has_earlier_power_loss(&disk, dir).unwrap(), has_power_loss);
             assert_eq!(read(&disk), Some(run));
         }
-        Run::revoke(&disk, dir).unwrap();
-        assert!(read(&disk).is_none() && machine_has_ended(&disk, dir).unwrap());
+        BrokerRun::revoke(&disk, dir).unwrap();
+        assert!(read(&disk).is_none() && machine_has_rebooted(&disk, dir).unwrap());
     }
 
     #[test]
-    fn power_loss_is_recognised_whatever_it_leaves_of_an_overwritten_mark() {
-        let dir = Path::new(FOLDER);
+    fn power_loss_is_detected_after_any_partial_overwrite() {
+        let dir = Path::new(LOG_DIR);
         for is_emptied in [false, true] {
             let disk = mk_disk();
-            Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, dir).unwrap();
+            BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) }.write(&disk, dir).unwrap();
             if is_emptied {
                 disk.replace(&dir.join(RUN), b"", true).unwrap();
             }
-            Run { broker_epoch: 8, registers_as: None }.write(&disk, dir).unwrap();
+            BrokerRun { broker_epoch: 8, registers_as: None }.write(&disk, dir).unwrap();
             assert!(
-                (0..1_000).all(|seed| machine_has_ended(&disk.crash(Survival::Some(seed)), dir).unwrap())
+                (0..1_000).all(|seed| machine_has_rebooted(&disk.crash(Survival::Some(seed)), dir).unwrap())
             );
         }
     }
 
-    fn read(disk: &MemDisk) -> Option<Run> {
-        Run::read(disk, Path::new(FOLDER))
+    fn read(disk: &MemDisk) -> Option<BrokerRun> {
+        BrokerRun::read(disk, Path::new(LOG_DIR))
     }
 
     #[test]
-    fn mark_counts_until_the_machine_ends() {
+    fn marker_is_valid_until_a_reboot() {
         let disk = mk_disk();
         for registers_as in [None, Some(Uuid::max())] {
-            let run = Run { broker_epoch: 7, registers_as };
-            run.write(&disk, Path::new(FOLDER)).unwrap();
+            let run = BrokerRun { broker_epoch: 7, registers_as };
+            run.write(&disk, Path::new(LOG_DIR)).unwrap();
             assert_eq!(read(&disk.crash(Survival::All)), Some(run));
             let after = disk.crash(Survival::None);
             assert_eq!(read(&after), None);
-            assert!(machine_has_ended(&after, Path::new(FOLDER)).unwrap());
-            assert!(!machine_has_ended(&disk, Path::new(FOLDER)).unwrap());
+            assert!(machine_has_rebooted(&after, Path::new(LOG_DIR)).unwrap());
+            assert!(!machine_has_rebooted(&disk, Path::new(LOG_DIR)).unwrap());
         }
     }
 
     #[test]
-    fn mark_does_not_count_in_a_copy_of_the_directory() {
+    fn marker_is_invalid_in_a_copy_of_the_directory() {
         let disk = mk_disk();
-        Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(FOLDER)).unwrap();
-        disk.replace(&Path::new(FOLDER).join(META_PROPERTIES), b"", true).unwrap();
+        BrokerRun { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(LOG_DIR)).unwrap();
+        disk.replace(&Path::new(LOG_DIR).join(META_PROPERTIES), b"", true).unwrap();
         assert_eq!(read(&disk), None);
     }
 
     #[test]
-    fn mark_does_not_count_in_a_snapshot_of_the_volume() {
-        let (disk, dir) = (mk_disk(), Path::new(FOLDER));
-        Run { broker_epoch: 7, registers_as: None }.write(&disk, dir).unwrap();
+    fn marker_is_invalid_in_a_snapshot_of_the_volume() {
+        let (disk, dir) = (mk_disk(), Path::new(LOG_DIR));
+        BrokerRun { broker_epoch: 7, registers_as: None }.write(&disk, dir).unwrap();
         assert!(!may_be_snapshot(&disk, dir));
         disk.mount(dir, Some(&disk.volume(dir)));
         assert_eq!(read(&disk), None);
-        assert!(may_be_snapshot(&disk, dir) && !machine_has_ended(&disk, dir).unwrap());
+        assert!(may_be_snapshot(&disk, dir) && !machine_has_rebooted(&disk, dir).unwrap());
         assert!(!may_be_snapshot(&disk.crash(Survival::None), dir), "every boot remounts the volume");
         CleanShutdown { broker_epoch: 7 }.write(&disk, dir).unwrap();
         assert!(!may_be_snapshot(&disk, dir), "a pod's volume is remounted after a clean shutdown");
     }
 
     #[test]
-    fn marks_of_version_0_1_0_count() {
+    fn markers_of_version_0_1_0_are_valid() {
         let disk = mk_disk();
         for (line, registers_as) in
             [("0 7\n".to_owned(), None), (format!("0 7 {}\n", Uuid::max()), Some(Uuid::max()))]
         {
-            disk.replace(&Path::new(FOLDER).join(RUN), line.as_bytes(), true).unwrap();
-            assert_eq!(read(&disk), Some(Run { broker_epoch: 7, registers_as }));
+            disk.replace(&Path::new(LOG_DIR).join(RUN), line.as_bytes(), true).unwrap();
+            assert_eq!(read(&disk), Some(BrokerRun { broker_epoch: 7, registers_as }));
         }
     }
 }

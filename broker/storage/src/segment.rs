@@ -11,7 +11,7 @@ use milena_protocol::records::{BatchHeader, RecordBatch};
 use milena_protocol::{Offset, Records, Timestamp};
 
 use crate::aborted::{self, AbortedIndex};
-use crate::disk::{Disk, DiskFile, Open, remove_if_there};
+use crate::disk::{Disk, DiskFile, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::index::{Entry as _, Index, OffsetEntry, TimeEntry};
 
@@ -72,14 +72,12 @@ impl Segment {
         base_offset: Offset,
         suffix: Option<&str>,
     ) -> Result<Self, StorageError> {
-        let name = |extension| {
-            segment_path(dir, base_offset, extension).with_added_extension(suffix.unwrap_or(""))
-        };
+        let name =
+            |extension| segment_path(dir, base_offset, extension).with_added_extension(suffix.unwrap_or(""));
         let file = disk.open(&name("log"), Open::Create).context("create segment", &name("log"))?;
         let offsets = Index::open(disk, name(OffsetEntry::EXTENSION))?;
         let times = Index::open(disk, name(TimeEntry::EXTENSION))?;
-        let mut segment =
-            Self::new(base_offset, segment_path(dir, base_offset, "log"), file, offsets, times);
+        let mut segment = Self::new(base_offset, segment_path(dir, base_offset, "log"), file, offsets, times);
         if suffix.is_some() {
             segment.aborted = AbortedIndex::empty(name(aborted::EXTENSION));
         }
@@ -88,11 +86,7 @@ impl Segment {
 
     /// Opens a segment from a directory listing. Its files are not accessed until they are used. A missing sparse index is
     /// created empty.
-    pub(crate) fn listed(
-        disk: &dyn Disk,
-        dir: &Path,
-        listed: &ListedSegment,
-    ) -> Result<Self, StorageError> {
+    pub(crate) fn listed(disk: &dyn Disk, dir: &Path, listed: &ListedSegment) -> Result<Self, StorageError> {
         let name = |extension| segment_path(dir, listed.base_offset, extension);
         let file = disk.open(&name("log"), Open::Listed).context("open segment", &name("log"))?;
         let offsets = match listed.index_bytes {
@@ -154,7 +148,7 @@ impl Segment {
     }
 
     /// Marks the largest timestamp as not loaded, so that it is read from the time index on first use.
-    pub(crate) fn leave_max_timestamp(&self) {
+    pub(crate) fn defer_max_timestamp(&self) {
         self.max_timestamp.store(TIMESTAMP_UNREAD, Ordering::Release);
     }
 
@@ -182,13 +176,13 @@ impl Segment {
     }
 
     /// Truncates the file to the end that is visible to readers.
-    pub(crate) fn cut_to_end(&self) -> Result<(), StorageError> {
+    pub(crate) fn truncate_to_end(&self) -> Result<(), StorageError> {
         self.file.set_len(self.end().position.into()).context("truncate", &self.path)
     }
 
     /// Truncates any bytes that a failed append left, because the file size of an inactive segment is used as its end.
-    pub(crate) fn cut_excess(&self) -> Result<(), StorageError> {
-        if self.file_size()? > self.end().position.into() { self.cut_to_end() } else { Ok(()) }
+    pub(crate) fn truncate_excess(&self) -> Result<(), StorageError> {
+        if self.file_size()? > self.end().position.into() { self.truncate_to_end() } else { Ok(()) }
     }
 
     pub(crate) fn file_size(&self) -> Result<u64, StorageError> {
@@ -321,7 +315,7 @@ impl Segment {
     pub(crate) fn truncate(&self, end: SegmentEnd) -> Result<(), StorageError> {
         self.set_end(end);
         self.checkpointed.fetch_min(end.position, Ordering::Relaxed);
-        self.cut_to_end()?;
+        self.truncate_to_end()?;
         self.sync()?;
         self.offsets.truncate(|entry| entry.position < end.position)?;
         self.times.truncate(|entry| i64::from(entry.relative_offset) < end.offset - self.base_offset)?;
@@ -337,7 +331,7 @@ impl Segment {
 
 /// Removes the files of the segment whose log file is `path`. Missing files are ignored.
 pub(crate) fn remove_files(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-    EXTENSIONS.iter().try_for_each(|extension| remove_if_there(disk, &path.with_extension(extension)))
+    EXTENSIONS.iter().try_for_each(|extension| remove_if_exists(disk, &path.with_extension(extension)))
 }
 
 /// Returns the size of a batch, which never exceeds the 2 GiB limit of a segment.
@@ -351,7 +345,7 @@ pub(crate) fn segment_path(dir: &Path, base_offset: Offset, extension: &str) -> 
 }
 
 /// Parses the base offset from a file name such as `00000000000000000042.log`, if the name has this extension.
-pub(crate) fn offset_of_name(name: &str, extension: &str) -> Option<Offset> {
+pub(crate) fn parse_base_offset(name: &str, extension: &str) -> Option<Offset> {
     let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
     let is_offset = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_offset.then(|| digits.parse().ok().map(Offset)).flatten()

@@ -12,26 +12,29 @@ use milena_storage::dir::{
     write_topic_id,
 };
 use milena_storage::{
-    CleanShutdown, Disk, Log, LogConfig, MemDisk, MetaProperties, Opening, PartitionKey, Placed,
-    ProducerEntry, ReadLimits,
+    AssignedBatch, CleanShutdown, Disk, Log, LogConfig, LogOpenOptions, MemDisk, MetaProperties,
+    PartitionKey, ProducerEntry, ReadLimits,
 };
 use proptest::prelude::*;
 
 const DIRECTORY: &str = "/data";
-const FOLDER: &str = "/data/truck_gps-0";
+const LOG_DIR: &str = "/data/truck_gps-0";
 
 /// Builds a log directory as it is after a clean shutdown, with every kind of file.
 fn mk_directory() -> MemDisk {
     let disk = MemDisk::new();
-    let (directory, dir) = (Path::new(DIRECTORY), Path::new(FOLDER));
+    let (directory, dir) = (Path::new(DIRECTORY), Path::new(LOG_DIR));
     disk.create_dir_all(directory).unwrap();
     let log = open(&disk, false).unwrap();
     for epoch in 0..12 {
         let mut builder = BatchBuilder::default();
         builder.push(NewRecord { timestamp: Timestamp(1), value: Some(&[7; 200]), ..NewRecord::default() });
         let batch = builder.build();
-        let assigned =
-            Placed { batch: &batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(epoch / 3) };
+        let assigned = AssignedBatch {
+            batch: &batch,
+            base_offset: log.end_offset(),
+            leader_epoch: LeaderEpoch(epoch / 3),
+        };
         log.append(&[assigned], Timestamp(1)).unwrap();
     }
     let producer = ProducerEntry {
@@ -47,7 +50,7 @@ fn mk_directory() -> MemDisk {
     log.write_snapshot(&vec![producer]).unwrap();
     log.close().unwrap();
     write_topic_id(&disk, dir, TopicId(Uuid::from_u128(9))).unwrap();
-    let offsets = [(PartitionKey::of_folder("truck_gps-0").unwrap(), Offset(4))].into_iter().collect();
+    let offsets = [(PartitionKey::from_dir_name("truck_gps-0").unwrap(), Offset(4))].into_iter().collect();
     write_recovery_points(&disk, directory, &offsets).unwrap();
     write_start_offsets(&disk, directory, &offsets).unwrap();
     CleanShutdown { broker_epoch: 7 }.write(&disk, directory).unwrap();
@@ -59,12 +62,17 @@ fn mk_directory() -> MemDisk {
 
 fn open(disk: &MemDisk, clean: bool) -> Result<Log, milena_storage::StorageError> {
     let config = LogConfig { segment_bytes: 1_000, index_interval_bytes: 100, ..LogConfig::default() };
-    Log::open(Arc::new(disk.clone()), Path::new(FOLDER), config, Opening { clean, ..Opening::default() })
+    Log::open(
+        Arc::new(disk.clone()),
+        Path::new(LOG_DIR),
+        config,
+        LogOpenOptions { clean, ..LogOpenOptions::default() },
+    )
 }
 
 /// Reads every file and ignores the results. Only a panic fails the test.
 fn read_everything(disk: &MemDisk, clean: bool) {
-    let (directory, dir) = (Path::new(DIRECTORY), Path::new(FOLDER));
+    let (directory, dir) = (Path::new(DIRECTORY), Path::new(LOG_DIR));
     let _ = MetaProperties::read(disk, directory);
     let _ = CleanShutdown::take(disk, directory);
     let _ = read_recovery_points(disk, directory);
@@ -87,7 +95,7 @@ fn files(disk: &MemDisk) -> Vec<std::path::PathBuf> {
             .map(|entry| Path::new(dir).join(entry.name))
             .collect::<Vec<_>>()
     };
-    [inside(DIRECTORY), inside(FOLDER)].concat()
+    [inside(DIRECTORY), inside(LOG_DIR)].concat()
 }
 
 #[test]
@@ -115,7 +123,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn damaged_files_are_answered_or_refused(
+    fn damaged_files_never_cause_a_panic(
         which in any::<prop::sample::Index>(),
         at in any::<prop::sample::Index>(),
         bytes in prop::collection::vec(any::<u8>(), 1..16),
@@ -140,7 +148,7 @@ proptest! {
     }
 
     #[test]
-    fn foreign_files_are_answered_or_refused(
+    fn foreign_files_never_cause_a_panic(
         which in any::<prop::sample::Index>(),
         contents in prop_oneof![
             prop::collection::vec(any::<u8>(), 0..200),

@@ -92,7 +92,7 @@ struct Resource {
 }
 
 impl Resource {
-    fn shown(&self, class: &str) -> String {
+    fn format_as(&self, class: &str) -> String {
         let name = |names: &[&'static str], number: i8| {
             usize::try_from(number).ok().and_then(|at| names.get(at).copied()).unwrap_or("UNKNOWN")
         };
@@ -121,13 +121,13 @@ impl std::fmt::Display for Entry {
     }
 }
 
-type Rules = BTreeMap<Resource, BTreeSet<Entry>>;
+type Acls = BTreeMap<Resource, BTreeSet<Entry>>;
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
     let action = options.one_of(&["list", "add", "remove"])?;
     check(&options)?;
-    let cluster = Cluster::of_either(&options, "kafka-acls")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-acls")?;
     let done = match action {
         "add" => add(&options, &cluster, out).await,
         "remove" => remove(&options, &cluster, out).await,
@@ -136,7 +136,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     match done {
         Err(Failure::Failed(reason)) => {
             writeln!(out, "Error while executing ACL command: {reason}")?;
-            Err(Failure::Said)
+            Err(Failure::Reported)
         }
         done => done,
     }
@@ -228,7 +228,8 @@ fn entries(options: &Options, operations: &[i8]) -> Result<BTreeSet<Entry>, Fail
 fn operations(options: &Options) -> Result<Vec<i8>, Failure> {
     let number = |name: &str| {
         let normalized = name.trim().replace('_', "");
-        let known = OPERATIONS.iter().position(|known| known.replace('_', "").eq_ignore_ascii_case(&normalized));
+        let known =
+            OPERATIONS.iter().position(|known| known.replace('_', "").eq_ignore_ascii_case(&normalized));
         let number = known.filter(|at| *at > 1).and_then(|at| i8::try_from(at).ok());
         number.ok_or_else(|| Failure::Usage(format!("{name} is not an operation")))
     };
@@ -237,7 +238,7 @@ fn operations(options: &Options) -> Result<Vec<i8>, Failure> {
 }
 
 /// Returns the ACLs to add or remove, by resource.
-fn wanted(options: &Options) -> Result<Rules, Failure> {
+fn requested_acls(options: &Options) -> Result<Acls, Failure> {
     let resources = resources(options)?;
     if resources.is_empty() {
         let message = "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or \
@@ -248,7 +249,7 @@ fn wanted(options: &Options) -> Result<Rules, Failure> {
         let entries = entries(options, &operations(options)?)?;
         return Ok(resources.into_iter().map(|resource| (resource, entries.clone())).collect());
     }
-    let mut acls = Rules::new();
+    let mut acls = Acls::new();
     let mut add = |resource: &Resource, operations: &[i8]| -> Result<(), Failure> {
         acls.entry(resource.clone()).or_default().extend(entries(options, operations)?);
         Ok(())
@@ -275,7 +276,7 @@ fn exception(error: impl Into<ClientError>) -> Failure {
 }
 
 /// Returns the existing ACLs of a resource, or all ACLs if `resource` is `None`.
-async fn existing(cluster: &Cluster, resource: Option<&Resource>) -> Result<Rules, Failure> {
+async fn existing(cluster: &Cluster, resource: Option<&Resource>) -> Result<Acls, Failure> {
     let request = DescribeAclsRequest {
         resource_type_filter: resource.map_or(ANY, |it| it.kind),
         resource_name_filter: resource.map(|it| it.name.as_str().into()),
@@ -285,7 +286,7 @@ async fn existing(cluster: &Cluster, resource: Option<&Resource>) -> Result<Rule
         operation: ANY,
         permission_type: ANY,
     };
-    let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await;
+    let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await;
     let response = response.map_err(exception)?;
     Refused::check(response.error_code, response.error_message.as_ref()).map_err(exception)?;
     let by_resource = response.resources.into_iter().map(|found| {
@@ -308,14 +309,14 @@ async fn add(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), 
         let message = format!("A '--resource-pattern-type' value of '{name}' is not valid when adding acls.");
         return Err(Failure::Usage(message));
     }
-    for (resource, entries) in wanted(options)? {
+    for (resource, entries) in requested_acls(options)? {
         if entries.is_empty() {
             let message =
                 "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.";
             return Err(Failure::Usage(message.to_owned()));
         }
         let known = existing(cluster, Some(&resource)).await?.remove(&resource).unwrap_or_default();
-        let formatted = resource.shown("ResourcePattern");
+        let formatted = resource.format_as("ResourcePattern");
         for entry in entries.intersection(&known) {
             writeln!(out, "Acl (pattern={formatted}, entry={entry}) already exists.")?;
         }
@@ -347,10 +348,12 @@ fn lines<'a>(entries: impl Iterator<Item = &'a Entry>) -> String {
 }
 
 async fn remove(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    for (resource, entries) in wanted(options)? {
-        let formatted = resource.shown("ResourcePattern");
+    for (resource, entries) in requested_acls(options)? {
+        let formatted = resource.format_as("ResourcePattern");
         let question = match entries.is_empty() {
-            true => format!("Are you sure you want to delete all ACLs for resource filter `{formatted}`? (y/n)"),
+            true => {
+                format!("Are you sure you want to delete all ACLs for resource filter `{formatted}`? (y/n)")
+            }
             false => format!(
                 "Are you sure you want to remove ACLs: \n {}\n from resource filter `{formatted}`? (y/n)",
                 lines(entries.iter())
@@ -389,7 +392,7 @@ fn is_confirmed(question: &str, out: &mut Out) -> Result<bool, Failure> {
 }
 
 async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let mut acls = Rules::new();
+    let mut acls = Acls::new();
     let resources = resources(options)?;
     if resources.is_empty() {
         acls = existing(cluster, None).await?;
@@ -410,11 +413,11 @@ async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(),
     Ok(())
 }
 
-fn print(acls: &Rules, is_shown: impl Fn(&Entry) -> bool, out: &mut Out) -> Result<(), Failure> {
+fn print(acls: &Acls, is_shown: impl Fn(&Entry) -> bool, out: &mut Out) -> Result<(), Failure> {
     for (resource, entries) in acls {
         let matching: Vec<&Entry> = entries.iter().filter(|entry| is_shown(entry)).collect();
         if !matching.is_empty() {
-            let resource = resource.shown("ResourcePattern");
+            let resource = resource.format_as("ResourcePattern");
             writeln!(out, "Current ACLs for resource `{resource}`:\n{}\n", lines(matching.into_iter()))?;
         }
     }

@@ -18,8 +18,10 @@ use crate::options::{self, Options};
 const BETWEEN_NODES: [i16; 12] = [52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82];
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
-    let options = Options::parse(arguments, "Show the API versions that each broker supports.", &options::CLUSTER)?;
-    let cluster = Cluster::of(&options, "kafka-broker-api-versions")?.within(Duration::ZERO);
+    let options =
+        Options::parse(arguments, "Show the API versions that each broker supports.", &options::CLUSTER)?;
+    let cluster =
+        Cluster::from_options(&options, "kafka-broker-api-versions")?.with_retry_timeout(Duration::ZERO);
     let brokers = cluster.admin.describe_cluster().await?.brokers;
     for broker in brokers.iter().filter(|broker| !broker.fenced) {
         let rack = broker.rack.as_ref().map_or("null".to_owned(), ToString::to_string);

@@ -10,11 +10,12 @@ use crate::failure::Failure;
 
 fn number(properties: &Properties, name: &str, default: usize) -> Result<usize, Failure> {
     let Some(value) = properties.get(name) else { return Ok(default) };
-    let not_a_number = |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
+    let not_a_number =
+        |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
     value.trim().parse().map_err(not_a_number)
 }
 
-fn wrong(name: &str, value: &str, allowed: &str) -> Failure {
+fn invalid_value(name: &str, value: &str, allowed: &str) -> Failure {
     Failure::Failed(format!("Invalid value {value} for configuration {name}: one of {allowed}"))
 }
 
@@ -32,7 +33,7 @@ pub(crate) fn producer(properties: &Properties) -> Result<ProducerOptions, Failu
         "0" => Acks::None,
         "1" => Acks::Leader,
         "all" | "-1" => Acks::All,
-        other => return Err(wrong("acks", other, "0, 1, all")),
+        other => return Err(invalid_value("acks", other, "0, 1, all")),
     };
     let compression = match &*text("compression.type", "none") {
         "none" => Compression::None,
@@ -40,7 +41,7 @@ pub(crate) fn producer(properties: &Properties) -> Result<ProducerOptions, Failu
         "snappy" => Compression::Snappy,
         "lz4" => Compression::Lz4,
         "zstd" => Compression::Zstd,
-        other => return Err(wrong("compression.type", other, "none, gzip, snappy, lz4, zstd")),
+        other => return Err(invalid_value("compression.type", other, "none, gzip, snappy, lz4, zstd")),
     };
     Ok(ProducerOptions {
         acks,
@@ -61,12 +62,14 @@ pub(crate) fn consumer(properties: &Properties, reset: Reset) -> Result<Consumer
         Some("earliest") => Reset::Earliest,
         Some("latest") => Reset::Latest,
         Some("none") => Reset::None,
-        Some(other) => return Err(wrong("auto.offset.reset", other, "earliest, latest, none")),
+        Some(other) => return Err(invalid_value("auto.offset.reset", other, "earliest, latest, none")),
     };
     let read_committed = match properties.get("isolation.level").map(String::as_str) {
         None | Some("read_uncommitted") => false,
         Some("read_committed") => true,
-        Some(other) => return Err(wrong("isolation.level", other, "read_committed, read_uncommitted")),
+        Some(other) => {
+            return Err(invalid_value("isolation.level", other, "read_committed, read_uncommitted"));
+        }
     };
     let defaults = ConsumerOptions::default();
     let bytes = |name: &str, default: i32| {

@@ -86,7 +86,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
             (Some(brokers), _) => brokers.clone(),
             (None, profile) => profile::brokers(profile.as_deref())?,
         };
-        Cluster::at(&brokers, &connect::of_environment()?, "milena")
+        Cluster::new(&brokers, &connect::properties_from_env()?, "milena")
     };
     match command {
         Command::Broker => Err(Failure::Usage("broker must be the first argument of milena".to_owned())),

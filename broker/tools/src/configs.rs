@@ -138,7 +138,7 @@ impl Entity {
         }
     }
 
-    fn say_updated(&self, out: &mut Out) -> Result<(), Failure> {
+    fn print_updated(&self, out: &mut Out) -> Result<(), Failure> {
         match self.name.as_deref().unwrap_or_default() {
             "" => writeln!(out, "Completed updating default config for {} in the cluster.", self.kind)?,
             name => writeln!(out, "Completed updating config for {} {name}.", self.singular())?,
@@ -163,7 +163,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let missing = "Either --bootstrap-server or --bootstrap-controller must be specified.";
     let servers = servers.ok_or_else(|| Failure::Usage(missing.to_owned()))?;
     let entities = entities(&options, action)?;
-    let cluster = Cluster::at(servers, &connect::properties(&options)?, "kafka-configs")?;
+    let cluster = Cluster::new(servers, &connect::properties(&options)?, "kafka-configs")?;
     if action == "alter" {
         alter(&options, &cluster, &entities, out).await
     } else {
@@ -192,7 +192,11 @@ fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, Failure> {
     match *kinds {
         [] => return usage_error("At least one entity type must be specified".to_owned()),
         [_] | ["users", "clients"] | ["clients", "users"] => {}
-        _ => return usage_error("Only 'users' and 'clients' entity types may be specified together".to_owned()),
+        _ => {
+            return usage_error(
+                "Only 'users' and 'clients' entity types may be specified together".to_owned(),
+            );
+        }
     }
     let by_type = options.in_order(&["entity-name", "entity-default"]);
     let by_flag = flags.iter().map(|(flag, _)| options.value(flag));
@@ -244,11 +248,11 @@ async fn alter(
         configs: deletions.chain(additions).collect(),
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let response = place(cluster, entity, &name).await?.send(&request).await?;
+    let response = connection_for(cluster, entity, &name).await?.send(&request).await?;
     for item in response.responses {
         check(item.error_code, item.error_message)?;
     }
-    entity.say_updated(out)
+    entity.print_updated(out)
 }
 
 fn check(code: i16, message: Option<ByteString>) -> Result<(), Refused> {
@@ -277,9 +281,9 @@ fn additions(text: &str) -> Result<Vec<(String, String)>, Failure> {
 }
 
 /// Returns the connection to use. A broker's configuration must be requested from that broker.
-async fn place(cluster: &Cluster, entity: &Entity, name: &str) -> Result<Connection, Failure> {
+async fn connection_for(cluster: &Cluster, entity: &Entity, name: &str) -> Result<Connection, Failure> {
     let broker = name.parse().ok().filter(|_| entity.kind.starts_with("broker")).map(NodeId);
-    let connection = cluster.ask(async || match broker {
+    let connection = cluster.retry(async || match broker {
         Some(broker) => cluster.admin.broker(broker).await,
         None => cluster.admin.connection().await,
     });
@@ -329,14 +333,16 @@ async fn describe(
 async fn existing(cluster: &Cluster, entity: &Entity) -> Result<BTreeSet<String>, Failure> {
     let mut names = BTreeSet::new();
     match entity.kind {
-        "topics" => names.extend(cluster.ask(async || cluster.admin.list_topics().await).await?.into_keys()),
+        "topics" => {
+            names.extend(cluster.retry(async || cluster.admin.list_topics().await).await?.into_keys())
+        }
         "brokers" | "broker-loggers" => {
-            let described = cluster.ask(async || cluster.admin.describe_cluster().await).await?;
+            let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
             names.extend(described.brokers.iter().map(|broker| broker.id.to_string()));
         }
         _ => {
             if entity.kind == "groups" {
-                let groups = cluster.ask(async || cluster.admin.list_groups().await).await?;
+                let groups = cluster.retry(async || cluster.admin.list_groups().await).await?;
                 names.extend(groups.into_iter().map(|group| group.id));
             }
             let request = ListConfigResourcesRequest { resource_types: vec![entity.code()] };
@@ -362,7 +368,7 @@ async fn entries(
         include_synonyms: true,
         include_documentation: false,
     };
-    let response = place(cluster, entity, name).await?.send(&request).await?;
+    let response = connection_for(cluster, entity, name).await?.send(&request).await?;
     let result = response.results.into_iter().next().unwrap_or_default();
     check(result.error_code, result.error_message)?;
     let mut entries = result.configs;

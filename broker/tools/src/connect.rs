@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::options::Options;
 
 /// The environment variable with the path of the default client properties file. The operator sets it in broker pods.
-const CONFIG: &str = "MILENA_CLIENT_CONFIG";
+const CONFIG_PATH_VARIABLE: &str = "MILENA_CLIENT_CONFIG";
 
 /// Properties of a client.
 pub(crate) type Properties = BTreeMap<String, String>;
@@ -25,14 +25,14 @@ pub(crate) fn read(path: &str) -> Result<Properties, Failure> {
 }
 
 /// Reads the properties file named by `MILENA_CLIENT_CONFIG`. Returns no properties if the variable is not set.
-pub(crate) fn of_environment() -> Result<Properties, Failure> {
-    let path = std::env::var(CONFIG).ok().filter(|path| !path.is_empty());
+pub(crate) fn properties_from_env() -> Result<Properties, Failure> {
+    let path = std::env::var(CONFIG_PATH_VARIABLE).ok().filter(|path| !path.is_empty());
     path.as_deref().map(read).transpose().map(Option::unwrap_or_default)
 }
 
 /// Returns the properties of `--command-config`, overridden by those of `--command-property`.
 pub(crate) fn properties(options: &Options) -> Result<Properties, Failure> {
-    let mut properties = options.value("command-config").map_or_else(of_environment, read)?;
+    let mut properties = options.value("command-config").map_or_else(properties_from_env, read)?;
     properties.extend(pairs(options.values("command-property")));
     Ok(properties)
 }
@@ -46,7 +46,8 @@ pub(crate) fn pairs<'a>(entries: impl Iterator<Item = &'a str>) -> impl Iterator
 /// Reads a property in milliseconds.
 pub(crate) fn duration(properties: &Properties, name: &str, default_ms: u64) -> Result<Duration, Failure> {
     let Some(value) = properties.get(name) else { return Ok(Duration::from_millis(default_ms)) };
-    let invalid = |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
+    let invalid =
+        |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
     value.trim().parse().map(Duration::from_millis).map_err(invalid)
 }
 
@@ -62,29 +63,29 @@ pub(crate) fn api_versions() -> ApiVersionsRequest {
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     pub(crate) admin: Arc<Admin>,
-    patience: Duration,
+    retry_timeout: Duration,
     /// Whether the client connects to controllers instead of brokers.
-    is_of_controllers: bool,
+    uses_controllers: bool,
 }
 
 impl Cluster {
     /// Creates a client for `--bootstrap-server`. It does not connect yet.
-    pub(crate) fn of(options: &Options, client_id: &str) -> Result<Self, Failure> {
-        Self::at(options.required("bootstrap-server")?, &properties(options)?, client_id)
+    pub(crate) fn from_options(options: &Options, client_id: &str) -> Result<Self, Failure> {
+        Self::new(options.required("bootstrap-server")?, &properties(options)?, client_id)
     }
 
     /// Creates a client for `--bootstrap-server` or `--bootstrap-controller`.
-    pub(crate) fn of_either(options: &Options, client_id: &str) -> Result<Self, Failure> {
+    pub(crate) fn from_server_or_controller(options: &Options, client_id: &str) -> Result<Self, Failure> {
         options.exclude("bootstrap-server", &["bootstrap-controller"])?;
         let controllers = options.value("bootstrap-controller");
         let missing = "You must specify either --bootstrap-controller or --bootstrap-server.";
         let servers = options.value("bootstrap-server").or(controllers);
         let servers = servers.ok_or_else(|| Failure::Usage(missing.to_owned()))?;
-        let cluster = Self::at(servers, &properties(options)?, client_id)?;
-        Ok(Self { is_of_controllers: controllers.is_some(), ..cluster })
+        let cluster = Self::new(servers, &properties(options)?, client_id)?;
+        Ok(Self { uses_controllers: controllers.is_some(), ..cluster })
     }
 
-    pub(crate) fn at(bootstrap: &str, properties: &Properties, client_id: &str) -> Result<Self, Failure> {
+    pub(crate) fn new(bootstrap: &str, properties: &Properties, client_id: &str) -> Result<Self, Failure> {
         let security = Security::read(&|key| properties.get(key).cloned());
         let security = security.map_err(|error| Failure::Failed(error.to_string()))?;
         let client_id = properties.get("client.id").map_or(client_id, String::as_str);
@@ -97,14 +98,14 @@ impl Cluster {
         };
         Ok(Self {
             admin: Arc::new(Admin::new(addresses(bootstrap)?, options)),
-            patience: duration(properties, "default.api.timeout.ms", 60_000)?,
-            is_of_controllers: false,
+            retry_timeout: duration(properties, "default.api.timeout.ms", 60_000)?,
+            uses_controllers: false,
         })
     }
 
     /// Sets the time limit for retries.
-    pub(crate) fn within(self, retry_timeout: Duration) -> Self {
-        Self { patience: retry_timeout, ..self }
+    pub(crate) fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
+        Self { retry_timeout, ..self }
     }
 
     /// Describes the cluster with its brokers, or with its controllers if the client connects to controllers.
@@ -112,13 +113,13 @@ impl Cluster {
         &self,
         include_fenced_brokers: bool,
     ) -> Result<DescribeClusterResponse, Failure> {
-        let endpoint_type = if self.is_of_controllers { 2 } else { 1 };
+        let endpoint_type = if self.uses_controllers { 2 } else { 1 };
         let request = DescribeClusterRequest {
             endpoint_type,
             include_fenced_brokers,
             ..DescribeClusterRequest::default()
         };
-        let response = self.ask(async || {
+        let response = self.retry(async || {
             let response = self.admin.connection().await?.send(&request).await?;
             match ErrorCode::from(response.error_code) {
                 ErrorCode::None => Ok(response),
@@ -131,11 +132,11 @@ impl Cluster {
     }
 
     /// Runs a call and retries it after retriable errors, because brokers may still be starting.
-    pub(crate) async fn ask<T, F>(&self, call: impl FnMut() -> F) -> Result<T, ClientError>
+    pub(crate) async fn retry<T, F>(&self, call: impl FnMut() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        patiently(self.patience, call).await
+        patiently(self.retry_timeout, call).await
     }
 }
 
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_as_people_write_them() {
+    fn bootstrap_addresses_are_parsed() {
         let written = addresses("a:1, :9092,PLAINTEXT://b:2,[::1]:3").unwrap();
         assert_eq!(written, ["a:1", "localhost:9092", "b:2", "[::1]:3"]);
         assert!(addresses("a").is_err() && addresses("a:1,").is_err() && addresses("a:x").is_err());

@@ -56,17 +56,17 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     options.one_of(&["topic", "include"])?;
     let properties = properties(&options)?;
     let format = Format::new(&options)?;
-    let cluster = Cluster::at(options.required("bootstrap-server")?, &properties, "console-consumer")?;
+    let cluster = Cluster::new(options.required("bootstrap-server")?, &properties, "console-consumer")?;
     let reset = if options.has("from-beginning") { Reset::Earliest } else { Reset::Latest };
     let consumer = client_options::consumer(&properties, reset)?;
     let group =
         properties.get("group.id").map(|group| client_options::member(&properties, group)).transpose()?;
     let source = source(&options, group.is_some())?;
-    let limits = Limits::of(&options, "skip-message-on-error")?;
+    let limits = Limits::from_options(&options, "skip-message-on-error")?;
     // Fail if no broker is reachable. Apache Kafka's tool waits forever instead.
-    cluster.ask(async || cluster.admin.connection().await).await?;
+    cluster.retry(async || cluster.admin.connection().await).await?;
     let mut reader = Reader::new(&cluster.admin, source, (consumer, group));
-    let mut progress = Printed::default();
+    let mut progress = Progress::default();
     let result = tokio::select! {
         result = print(&mut reader, &format, &limits, (&mut progress, out)) => result,
         _ = tokio::signal::ctrl_c() => Ok(()),
@@ -135,21 +135,21 @@ fn source(options: &Options, has_group: bool) -> Result<Source, Failure> {
 /// The conditions under which the consumer exits.
 struct Limits {
     records: Option<u64>,
-    silence: Option<Duration>,
+    idle_timeout: Option<Duration>,
     skips_errors: bool,
 }
 
 impl Limits {
-    fn of(options: &Options, on_error: &str) -> Result<Self, Failure> {
+    fn from_options(options: &Options, on_error: &str) -> Result<Self, Failure> {
         let limit =
             |name| Ok::<_, Failure>(options.number::<i64>(name)?.and_then(|it| u64::try_from(it).ok()));
         let idle_timeout = limit("timeout-ms")?.map(Duration::from_millis);
-        Ok(Self { records: limit("max-messages")?, silence: idle_timeout, skips_errors: options.has(on_error) })
+        Ok(Self { records: limit("max-messages")?, idle_timeout, skips_errors: options.has(on_error) })
     }
 }
 
 #[derive(Default)]
-struct Printed {
+struct Progress {
     count: u64,
     /// For each partition, the offset of the first record that was fetched but not printed.
     unread: BTreeMap<(String, PartitionIndex), Offset>,
@@ -159,18 +159,20 @@ async fn print(
     reader: &mut Reader,
     format: &Format,
     limits: &Limits,
-    (progress, out): (&mut Printed, &mut Out),
+    (progress, out): (&mut Progress, &mut Out),
 ) -> Result<(), Failure> {
     let mut last = Instant::now();
     loop {
         if limits.records.is_some_and(|max| progress.count >= max) {
             return Ok(());
         }
-        let left = limits.silence.map_or(POLL, |idle_timeout| idle_timeout.saturating_sub(last.elapsed()).min(POLL));
+        let left = limits
+            .idle_timeout
+            .map_or(POLL, |idle_timeout| idle_timeout.saturating_sub(last.elapsed()).min(POLL));
         let records = reader.poll(left).await?;
         if records.is_empty() {
-            if limits.silence.is_some_and(|idle_timeout| last.elapsed() >= idle_timeout) {
-                eprintln!("no record arrived for {} ms", limits.silence.unwrap_or_default().as_millis());
+            if limits.idle_timeout.is_some_and(|idle_timeout| last.elapsed() >= idle_timeout) {
+                eprintln!("no record arrived for {} ms", limits.idle_timeout.unwrap_or_default().as_millis());
                 return Ok(());
             }
             continue;

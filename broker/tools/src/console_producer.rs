@@ -63,7 +63,7 @@ pub(crate) async fn run(arguments: Vec<String>, _: &mut Out) -> Result<(), Failu
     let mut format = options.value("reader-config").map(connect::read).transpose()?.unwrap_or_default();
     format.extend(connect::pairs(options.values("reader-property")));
     let format = LineFormat::new(&format)?;
-    let cluster = Cluster::at(options.required("bootstrap-server")?, &properties, "console-producer")?;
+    let cluster = Cluster::new(options.required("bootstrap-server")?, &properties, "console-producer")?;
     let producer = Producer::new(cluster.admin.clone(), client_options::producer(&properties)?);
     let failures = Arc::new(AtomicU64::new(0));
     let mut lines = read_lines();

@@ -71,15 +71,15 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         "reset-offsets" => reset::run(&options, &cluster, out).await,
         _ => delete_offsets(&options, &cluster, out).await,
     };
-    reported("consumer", done, out)
+    report_failure("consumer", done, out)
 }
 
 fn cluster(options: &Options, tool: &str) -> Result<Cluster, Failure> {
     let timeout = std::time::Duration::from_millis(options.number("timeout")?.unwrap_or(30_000));
-    Ok(Cluster::of(options, tool)?.within(timeout))
+    Ok(Cluster::from_options(options, tool)?.with_retry_timeout(timeout))
 }
 
-fn reported(kind: &str, done: Result<(), Failure>, out: &mut Out) -> Result<(), Failure> {
+fn report_failure(kind: &str, done: Result<(), Failure>, out: &mut Out) -> Result<(), Failure> {
     match done {
         Err(Failure::Failed(message)) => {
             Ok(writeln!(out, "\nError: Executing {kind} group command failed due to {message}")?)
@@ -121,7 +121,7 @@ fn validate(pattern: &str, out: &mut Out) -> Result<(), Failure> {
 
 /// Returns the consumer groups, including groups that only commit offsets.
 async fn consumer_groups(cluster: &Cluster) -> Result<Vec<GroupListing>, ClientError> {
-    let groups = cluster.ask(async || cluster.admin.list_groups().await).await?;
+    let groups = cluster.retry(async || cluster.admin.list_groups().await).await?;
     let is_consumer_group = |group: &GroupListing| {
         ["consumer", ""].contains(&&*group.protocol_type)
             && !["share", "streams"].contains(&&*group.kind.to_lowercase())
@@ -130,7 +130,7 @@ async fn consumer_groups(cluster: &Cluster) -> Result<Vec<GroupListing>, ClientE
 }
 
 /// Returns the groups that `--group` or `--all-groups` selects.
-async fn wanted(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>, ClientError> {
+async fn selected_groups(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>, ClientError> {
     if options.has("all-groups") {
         return Ok(consumer_groups(cluster).await?.into_iter().map(|group| group.id).collect());
     }
@@ -138,7 +138,7 @@ async fn wanted(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>
 }
 
 async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let groups = consumer_groups(cluster).await.map_err(described)?;
+    let groups = consumer_groups(cluster).await.map_err(java_failure)?;
     let filter = |name| {
         let values = options.value(name).unwrap_or_default().split(',').map(|it| it.trim().to_lowercase());
         values.filter(|value| !value.is_empty()).collect::<Vec<_>>()
@@ -178,14 +178,14 @@ async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(),
 }
 
 /// Converts an error to a failure whose message includes the Java exception class.
-fn described(error: ClientError) -> Failure {
+fn java_failure(error: ClientError) -> Failure {
     Failure::Failed(java::cause(&error))
 }
 
 async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let mut results = Vec::new();
-    for group in wanted(options, cluster).await.map_err(described)? {
-        let result = cluster.ask(async || cluster.admin.delete_group(&group).await).await;
+    for group in selected_groups(options, cluster).await.map_err(java_failure)? {
+        let result = cluster.retry(async || cluster.admin.delete_group(&group).await).await;
         results.push((group, result.map_err(|error| java::cause(&error))));
     }
     print_deleted("consumer", results, out)
@@ -231,10 +231,12 @@ async fn partitions(options: &Options, cluster: &Cluster) -> Result<BTreeSet<Top
             continue;
         }
         let names = [argument.to_owned()];
-        let topics =
-            cluster.ask(async || cluster.admin.describe_topics(&names).await).await.map_err(described)?;
+        let topics = cluster
+            .retry(async || cluster.admin.describe_topics(&names).await)
+            .await
+            .map_err(java_failure)?;
         for topic in topics.into_values() {
-            let topic = topic.map_err(|rejection| described(rejection.into()))?;
+            let topic = topic.map_err(|rejection| java_failure(rejection.into()))?;
             partitions.extend(topic.partitions.iter().map(|partition| (topic.name.clone(), partition.index)));
         }
     }
@@ -244,14 +246,14 @@ async fn partitions(options: &Options, cluster: &Cluster) -> Result<BTreeSet<Top
 async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let group = options.required("group")?;
     let partitions: Vec<_> = partitions(options, cluster).await?.into_iter().collect();
-    let deleted = cluster.ask(async || cluster.admin.delete_group_offsets(group, &partitions).await).await;
+    let deleted = cluster.retry(async || cluster.admin.delete_group_offsets(group, &partitions).await).await;
     let results = match deleted {
         Ok(results) => results,
         Err(ClientError::Refused(rejection)) => {
             writeln!(out, "\nError: {}", java::message(&rejection))?;
             partitions.iter().map(|partition| (partition.clone(), Err(rejection.clone()))).collect()
         }
-        Err(error) => return Err(described(error)),
+        Err(error) => return Err(java_failure(error)),
     };
     let failure = results.values().find_map(|result| result.as_ref().err()).map(|rejection| rejection.code);
     match failure {

@@ -51,7 +51,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     options.required("bootstrap-server")?;
     options.required("command-config")?;
     check(&options)?;
-    let cluster = Cluster::of(&options, "kafka-delegation-tokens")?;
+    let cluster = Cluster::from_options(&options, "kafka-delegation-tokens")?;
     match action {
         "create" => create(&options, &cluster, out).await,
         "renew" => renew(&options, &cluster, out).await,
@@ -80,15 +80,15 @@ async fn create(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
     let (owners, renewers) =
         (principals(options, "owner-principal")?, principals(options, "renewer-principal")?);
     let lifetime_ms = number(options, "max-life-time-period")?;
-    let formatted = listed(renewers.iter().cloned());
+    let formatted = format_list(renewers.iter().cloned());
     writeln!(
         out,
         "Calling create token operation with renewers :{formatted} , max-life-time-period :{lifetime_ms}"
     )?;
     let (owner_principal_type, owner_principal_name) = owners.into_iter().next().unzip();
     let request_renewers = renewers.iter().cloned();
-    let request_renewers =
-        request_renewers.map(|(principal_type, principal_name)| CreatableRenewers { principal_type, principal_name });
+    let request_renewers = request_renewers
+        .map(|(principal_type, principal_name)| CreatableRenewers { principal_type, principal_name });
     let request = CreateDelegationTokenRequest {
         owner_principal_type,
         owner_principal_name,
@@ -122,7 +122,7 @@ async fn renew(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<()
     let renew_period_ms = number(options, "renew-time-period")?;
     writeln!(out, "Calling renew token operation with hmac :{text} , renew-time-period :{renew_period_ms}")?;
     let request = RenewDelegationTokenRequest { hmac, renew_period_ms };
-    let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await;
+    let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await;
     let response = response.map_err(exception)?;
     Refused::check(response.error_code, None).map_err(exception)?;
     write!(out, "Completed renew operation. New expiry date : {}", date(response.expiry_timestamp_ms))?;
@@ -148,9 +148,11 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
     let owners = principals(options, "owner-principal")?;
     match owners.is_empty() {
         true => writeln!(out, "Calling describe token operation for current user.")?,
-        false => {
-            writeln!(out, "Calling describe token operation for owners: {}", listed(owners.iter().cloned()))?
-        }
+        false => writeln!(
+            out,
+            "Calling describe token operation for owners: {}",
+            format_list(owners.iter().cloned())
+        )?,
     }
     let owners = owners.into_iter().map(|(principal_type, principal_name)| DescribeDelegationTokenOwner {
         principal_type,
@@ -158,7 +160,7 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
     });
     let owners: Vec<_> = owners.collect();
     let request = DescribeDelegationTokenRequest { owners: (!owners.is_empty()).then_some(owners) };
-    let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await;
+    let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await;
     let response = response.map_err(exception)?;
     Refused::check(response.error_code, None).map_err(exception)?;
     write!(out, "Total number of tokens : {}", response.tokens.len())?;
@@ -182,7 +184,7 @@ fn print(tokens: &[DescribedDelegationToken], out: &mut Out) -> Result<(), Failu
             &BASE64_STANDARD.encode(&token.hmac),
             &format!("{}:{}", token.principal_type, token.principal_name),
             &format!("{kind}:{name}"),
-            &listed(renewers.map(|it| (it.principal_type.clone(), it.principal_name.clone()))),
+            &format_list(renewers.map(|it| (it.principal_type.clone(), it.principal_name.clone()))),
             &date(token.issue_timestamp),
             &date(token.expiry_timestamp),
             &date(token.max_timestamp),
@@ -207,7 +209,7 @@ fn principals(options: &Options, name: &str) -> Result<Vec<Principal>, Failure> 
 }
 
 /// Formats principals as Java prints a list.
-fn listed(principals: impl Iterator<Item = Principal>) -> String {
+fn format_list(principals: impl Iterator<Item = Principal>) -> String {
     let principals: Vec<String> = principals.map(|(kind, name)| format!("{kind}:{name}")).collect();
     format!("[{}]", principals.join(", "))
 }

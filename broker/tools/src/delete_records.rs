@@ -24,7 +24,7 @@ const SPECS: &[Spec] = &[
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
-    let cluster = Cluster::of(&options, "kafka-delete-records")?;
+    let cluster = Cluster::from_options(&options, "kafka-delete-records")?;
     let mut before = BTreeMap::new();
     for (partition, entry) in partitions::read(options.required("offset-json-file")?)? {
         let offset = entry.get("offset").and_then(Value::as_i64);
@@ -32,7 +32,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         before.insert(partition, Offset(offset));
     }
     writeln!(out, "Executing records delete operation")?;
-    let deleted = cluster.ask(async || cluster.admin.delete_records(&before).await).await?;
+    let deleted = cluster.retry(async || cluster.admin.delete_records(&before).await).await?;
     writeln!(out, "Records delete operation completed:")?;
     for ((topic, index), result) in deleted {
         match result {

@@ -14,7 +14,7 @@ pub(crate) enum Failure {
     /// The operation failed.
     Failed(String),
     /// The operation failed, and the tool has already printed the reason.
-    Said,
+    Reported,
     /// A usage error or help request in one of Milena's own commands.
     Clap(clap::Error),
     /// Standard output was closed by its reader.
@@ -31,7 +31,7 @@ impl Failure {
                 error.print().ok();
                 return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
             }
-            Self::Said | Self::Closed => {}
+            Self::Reported | Self::Closed => {}
         }
         ExitCode::FAILURE
     }
@@ -40,7 +40,7 @@ impl Failure {
     pub(crate) fn message(&self) -> &str {
         match self {
             Self::Usage(message) | Self::Failed(message) => message,
-            Self::Said | Self::Clap(_) | Self::Closed => "",
+            Self::Reported | Self::Clap(_) | Self::Closed => "",
         }
     }
 }

@@ -26,7 +26,7 @@ const SPECS: &[Spec] = &[
     ("unsafe", Takes::Nothing, "allow a downgrade even if metadata is lost"),
     ("dry-run", Takes::Nothing, "only validate the change"),
 ];
-const LIMIT_MS: i32 = 60_000;
+const TIMEOUT_MS: i32 = 60_000;
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
@@ -37,7 +37,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         "describe" | "upgrade" | "downgrade" | "disable" => {}
         _ => return Err(Failure::Usage(ABOUT.to_owned())),
     }
-    let cluster = Cluster::of_either(&options, "kafka-features")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-features")?;
     if command == "describe" {
         return describe(&options, &cluster, out).await;
     }
@@ -51,7 +51,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 
 async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let node: Option<i32> = options.number("node-id")?;
-    let response = cluster.ask(async || {
+    let response = cluster.retry(async || {
         let connection = match node {
             Some(node) => cluster.admin.broker(NodeId(node)).await?,
             None => cluster.admin.connection().await?,
@@ -86,7 +86,7 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
 }
 
 /// Returns the feature levels that the options request.
-fn wanted(options: &Options, command: &str) -> Result<BTreeMap<String, i16>, Failure> {
+fn requested_levels(options: &Options, command: &str) -> Result<BTreeMap<String, i16>, Failure> {
     let mut requested = BTreeMap::new();
     if let Some(release) = options.value("release-version") {
         if options.has("metadata") || options.has("feature") {
@@ -120,7 +120,7 @@ async fn update(
     (command, upgrade_type): (&str, i8),
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let requested = wanted(options, command)?;
+    let requested = requested_levels(options, command)?;
     let update = |(name, level): (&String, &i16)| FeatureUpdateKey {
         feature: name.as_str().into(),
         max_version_level: *level,
@@ -129,11 +129,11 @@ async fn update(
     };
     let is_dry = options.has("dry-run");
     let request = UpdateFeaturesRequest {
-        timeout_ms: LIMIT_MS,
+        timeout_ms: TIMEOUT_MS,
         feature_updates: requested.iter().map(update).collect(),
         validate_only: is_dry,
     };
-    let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await;
+    let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await;
     let rejection = match response {
         Ok(response) => match ErrorCode::from(response.error_code) {
             ErrorCode::None => None,

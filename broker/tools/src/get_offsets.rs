@@ -31,8 +31,8 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     }
     let spec = spec(options.value("time").unwrap_or("latest"))?;
     let rules = rules(&options)?;
-    let cluster = Cluster::of(&options, "GetOffsetShell")?;
-    let topics = cluster.ask(async || cluster.admin.list_topics().await).await?;
+    let cluster = Cluster::from_options(&options, "GetOffsetShell")?;
+    let topics = cluster.retry(async || cluster.admin.list_topics().await).await?;
     let is_selected = |(topic, index): &TopicPartition| {
         rules.iter().any(|rule| rule.matches(topic, *index))
             && !(options.has("exclude-internal-topics") && java::is_internal(topic))
@@ -41,7 +41,8 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         let name = topic.name;
         topic.partitions.into_iter().map(move |partition| (name.clone(), partition.index))
     });
-    let requested: BTreeMap<_, _> = partitions.filter(is_selected).map(|partition| (partition, spec)).collect();
+    let requested: BTreeMap<_, _> =
+        partitions.filter(is_selected).map(|partition| (partition, spec)).collect();
     if requested.is_empty() {
         let message = "Could not match any topic-partitions with the specified filters";
         return Err(Failure::Failed(message.to_owned()));
@@ -84,19 +85,19 @@ fn spec(time: &str) -> Result<OffsetSpec, Failure> {
 }
 
 /// Selects partitions by topic pattern and index ranges.
-struct Rule {
+struct PartitionFilter {
     topic: TopicPattern,
     /// Half-open ranges of partition indexes.
     indexes: Vec<(i32, i32)>,
 }
 
-impl Rule {
+impl PartitionFilter {
     fn matches(&self, topic: &str, PartitionIndex(index): PartitionIndex) -> bool {
         self.topic.matches(topic) && self.indexes.iter().any(|(first, end)| (*first..*end).contains(&index))
     }
 }
 
-fn rules(options: &Options) -> Result<Vec<Rule>, Failure> {
+fn rules(options: &Options) -> Result<Vec<PartitionFilter>, Failure> {
     const ALL: (i32, i32) = (0, i32::MAX);
     let Some(patterns) = options.value("topic-partitions") else {
         let numbers = options.value("partitions").filter(|numbers| !numbers.is_empty());
@@ -110,7 +111,10 @@ fn rules(options: &Options) -> Result<Vec<Rule>, Failure> {
             Failure::Failed(format!("{message}: {argument}"))
         };
         let topic = TopicPattern::new(options.value("topic").unwrap_or(".*"))?;
-        return Ok(vec![Rule { topic, indexes: indexes.map_err(invalid)?.unwrap_or_else(|| vec![ALL]) }]);
+        return Ok(vec![PartitionFilter {
+            topic,
+            indexes: indexes.map_err(invalid)?.unwrap_or_else(|| vec![ALL]),
+        }]);
     };
     let rule = |text: &str| {
         let (topic, range) = text.split_once(':').unwrap_or((text, ""));
@@ -124,7 +128,7 @@ fn rules(options: &Options) -> Result<Vec<Rule>, Failure> {
         let indexes =
             indexes.ok_or_else(|| Failure::Failed(format!("Invalid rule specification: {text}")))?;
         let topic = TopicPattern::new(if topic.is_empty() { ".*" } else { topic })?;
-        Ok(Rule { topic, indexes: vec![indexes] })
+        Ok(PartitionFilter { topic, indexes: vec![indexes] })
     };
     patterns.split(',').map(rule).collect()
 }

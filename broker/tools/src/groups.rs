@@ -26,7 +26,7 @@ const TYPES: [(&str, &str); 4] =
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
-    let cluster = Cluster::of(&options, "kafka-groups")?;
+    let cluster = Cluster::from_options(&options, "kafka-groups")?;
     options.one_of(&["list"])?;
     let is_type = |kind: &str| TYPES.iter().any(|(name, _)| name.eq_ignore_ascii_case(kind));
     if options.value("group-type").is_some_and(|kind| !is_type(kind)) {
@@ -35,10 +35,11 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     for filter in ["consumer", "share", "streams"] {
         options.exclude(filter, &["group-type", "protocol", "consumer", "share", "streams"])?;
     }
-    let groups = match cluster.ask(async || cluster.admin.list_groups().await).await.map_err(Failure::from) {
+    let groups = match cluster.retry(async || cluster.admin.list_groups().await).await.map_err(Failure::from)
+    {
         Err(failure) => {
             writeln!(out, "Error while executing groups command : {}", failure.message())?;
-            return Err(Failure::Said);
+            return Err(Failure::Reported);
         }
         Ok(groups) => groups,
     };
@@ -46,7 +47,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         let kind = TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&group.kind));
         [group.id.clone(), kind.map_or("", |(_, written)| written).to_owned(), group.protocol_type.clone()]
     };
-    let rows: Vec<_> = groups.iter().filter(|group| is_wanted(&options, group)).map(row).collect();
+    let rows: Vec<_> = groups.iter().filter(|group| matches_filters(&options, group)).map(row).collect();
     let width = rows.iter().flatten().map(|cell| cell.chars().count()).max().unwrap_or(0).max(20);
     writeln!(out, "{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL")?;
     for [group, kind, protocol] in rows {
@@ -55,7 +56,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     Ok(())
 }
 
-fn is_wanted(options: &Options, group: &GroupListing) -> bool {
+fn matches_filters(options: &Options, group: &GroupListing) -> bool {
     let is = |kind: &str| group.kind.eq_ignore_ascii_case(kind);
     let protocol = options.value("protocol").is_none_or(|protocol| group.protocol_type == protocol);
     match options.value("group-type") {

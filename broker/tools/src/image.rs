@@ -27,7 +27,7 @@ pub(crate) fn print_names(out: &mut Out) -> Result<(), Failure> {
 
 /// Prints the properties file that is equivalent to the environment variables.
 pub(crate) fn print_environment(out: &mut Out) -> Result<(), Failure> {
-    let file = Config::file_of_environment(std::env::vars());
+    let file = Config::properties_from_environment(std::env::vars());
     write!(out, "{}", file.map_err(|error| Failure::Failed(format!("{error:#}")))?)?;
     Ok(())
 }
@@ -66,5 +66,5 @@ pub(crate) async fn nc(arguments: &[String]) -> Result<(), Failure> {
         let outcome = result.as_ref().map_or_else(String::as_str, |_| "open");
         eprintln!("{host} {port}: {outcome}");
     }
-    result.map(drop).map_err(|_| Failure::Said)
+    result.map(drop).map_err(|_| Failure::Reported)
 }

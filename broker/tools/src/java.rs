@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn exceptions_have_the_names_of_java() {
-        let rejection = |code, message: Option<&str>| Refused { code, message: message.map(ToOwned::to_owned) };
+        let rejection =
+            |code, message: Option<&str>| Refused { code, message: message.map(ToOwned::to_owned) };
         let table = [
             (
                 rejection(ErrorCode::GroupIdNotFound, None),

@@ -21,17 +21,23 @@ const SPECS: &[Spec] = &[
     ("all-topic-partitions", Takes::Nothing, "elect leaders for all partitions"),
     ("topic", Takes::Value, "the topic of the partition"),
     ("partition", Takes::Value, "the partition number"),
-    ("path-to-json-file", Takes::Value, r#"file with the partitions: {"partitions": [{"topic": "foo", "partition": 1}]}"#),
+    (
+        "path-to-json-file",
+        Takes::Value,
+        r#"file with the partitions: {"partitions": [{"topic": "foo", "partition": 1}]}"#,
+    ),
 ];
-const LIMIT_MS: i32 = 30_000;
+const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
-    let cluster = Cluster::of(&options, "kafka-leader-election")?;
+    let cluster = Cluster::from_options(&options, "kafka-leader-election")?;
     let election_type = match &*options.required("election-type")?.to_lowercase() {
         "preferred" => 0,
         "unclean" => 1,
-        other => return Err(Failure::Usage(format!("{other} is not an election type: use preferred or unclean"))),
+        other => {
+            return Err(Failure::Usage(format!("{other} is not an election type: use preferred or unclean")));
+        }
     };
     let scope = options.one_of(&["topic", "all-topic-partitions", "path-to-json-file"])?;
     if (scope == "topic") != options.has("partition") {
@@ -39,10 +45,10 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     }
     let request = ElectLeadersRequest {
         election_type,
-        topic_partitions: wanted(&options, scope)?,
-        timeout_ms: LIMIT_MS,
+        topic_partitions: selected_partitions(&options, scope)?,
+        timeout_ms: TIMEOUT_MS,
     };
-    let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await?;
+    let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await?;
     let code = ErrorCode::from(response.error_code);
     if !code.is_none() {
         return Err(Refused { code, message: None }.into());
@@ -80,7 +86,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 }
 
 /// Returns the partitions that the options select. `None` means all partitions.
-fn wanted(options: &Options, scope: &str) -> Result<Option<Vec<TopicPartitions>>, Failure> {
+fn selected_partitions(options: &Options, scope: &str) -> Result<Option<Vec<TopicPartitions>>, Failure> {
     let one = |topic: &str, partitions: Vec<i32>| TopicPartitions { topic: topic.into(), partitions };
     Ok(match scope {
         "topic" => {

@@ -25,7 +25,7 @@ const SPECS: &[Spec] = &[
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
-    let cluster = Cluster::of(&options, "log-dirs-tool")?;
+    let cluster = Cluster::from_options(&options, "log-dirs-tool")?;
     if !options.has("describe") {
         return Err(Failure::Usage("Missing required argument \"[describe]\"".to_owned()));
     }
@@ -33,7 +33,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let topics: BTreeSet<&str> = listed("topic-list").collect();
     let requested: Result<BTreeSet<i32>, _> = listed("broker-list").map(str::parse).collect();
     let requested = requested.map_err(|error| Failure::Usage(format!("--broker-list: {error}")))?;
-    let described = cluster.ask(async || cluster.admin.describe_cluster().await).await?;
+    let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
     let existing: BTreeSet<i32> =
         described.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id.0).collect();
     let joined = |ids: &mut dyn Iterator<Item = &i32>| ids.map(i32::to_string).collect::<Vec<_>>().join(",");

@@ -92,7 +92,8 @@ fn main() -> ExitCode {
     let mut arguments =
         std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).peekable();
     let program = tool_name(&arguments.next().unwrap_or_default());
-    let is_subcommand = !is_tool(&program) && arguments.peek().is_some_and(|first| is_tool(&tool_name(first)));
+    let is_subcommand =
+        !is_tool(&program) && arguments.peek().is_some_and(|first| is_tool(&tool_name(first)));
     let name = if is_subcommand { tool_name(&arguments.next().unwrap_or_default()) } else { program };
     let arguments: Vec<String> = arguments.collect();
     if is_tool(&name) && arguments.iter().any(|argument| argument == "--version") {
@@ -172,9 +173,7 @@ async fn run(name: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Fa
             Some((class, rest)) if class.ends_with(".GetOffsetShell") => {
                 get_offsets::run(rest.to_vec(), out).await
             }
-            Some((class, _)) => {
-                Err(Failure::Failed(format!("{class} is not a supported Java class")))
-            }
+            Some((class, _)) => Err(Failure::Failed(format!("{class} is not a supported Java class"))),
             None => Err(Failure::Usage(
                 "usage: kafka-run-class kafka.tools.GetOffsetShell [option ...]".to_owned(),
             )),

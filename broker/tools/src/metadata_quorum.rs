@@ -37,7 +37,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         _ => argument,
     };
     let options = Options::parse(arguments.into_iter().map(short).collect(), ABOUT, SPECS)?;
-    let cluster = Cluster::of_either(&options, "kafka-metadata-quorum")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-metadata-quorum")?;
     let properties = connect::properties(&options)?;
     let failed = |message: &str| Err(Failure::Failed(message.to_owned()));
     match options.rest.first().map(String::as_str) {
@@ -67,7 +67,7 @@ async fn quorum(cluster: &Cluster) -> Result<(ResponsePartitionData, Vec<Node>),
     let partitions = vec![RequestPartitionData { partition_index: 0 }];
     let topic = RequestTopicData { topic_name: "__cluster_metadata".into(), partitions };
     let request = DescribeQuorumRequest { topics: vec![topic] };
-    let response = cluster.ask(async || {
+    let response = cluster.retry(async || {
         let response: DescribeQuorumResponse = cluster.admin.connection().await?.send(&request).await?;
         match ErrorCode::from(response.error_code) {
             ErrorCode::None => Ok(response),

@@ -30,7 +30,7 @@ pub(crate) const CLUSTER: [Spec; 2] = [
 ];
 
 /// Deprecated option names and their replacements.
-const FORMER: [(&str, &str); 10] = [
+const DEPRECATED_NAMES: [(&str, &str); 10] = [
     ("broker-list", "bootstrap-server"),
     ("consumer.config", "command-config"),
     ("producer.config", "command-config"),
@@ -48,7 +48,7 @@ const LOCAL: &str = "localhost:9092";
 /// The parsed options of a command line.
 #[derive(Debug, Default)]
 pub(crate) struct Options {
-    given: Vec<(&'static str, Option<String>)>,
+    entries: Vec<(&'static str, Option<String>)>,
     /// The positional arguments.
     pub(crate) rest: Vec<String>,
 }
@@ -75,7 +75,7 @@ impl Options {
                 "zookeeper" if find(specs, name).is_none() => {
                     let _ignored = value.or_else(|| arguments.next());
                     eprintln!("--zookeeper has no effect: there is no ZooKeeper. Use --bootstrap-server");
-                    options.given.push(("zookeeper", None));
+                    options.entries.push(("zookeeper", None));
                     continue;
                 }
                 _ => {}
@@ -99,32 +99,35 @@ impl Options {
                     format!("Found multiple arguments for option {name}, but you asked for only one");
                 return Err(Failure::Usage(message));
             }
-            options.given.push((name, value));
+            options.entries.push((name, value));
         }
         if has_none {
             return Err(Failure::Usage(usage(about, specs)));
         }
         if options.has("zookeeper") && !options.has("bootstrap-server") {
-            options.given.push(("bootstrap-server", Some(LOCAL.to_owned())));
+            options.entries.push(("bootstrap-server", Some(LOCAL.to_owned())));
         }
         Ok(options)
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.given.iter().any(|(option, _)| *option == name)
+        self.entries.iter().any(|(option, _)| *option == name)
     }
 
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
-        self.given.iter().rfind(|(option, _)| *option == name).and_then(|(_, value)| value.as_deref())
+        self.entries.iter().rfind(|(option, _)| *option == name).and_then(|(_, value)| value.as_deref())
     }
 
     pub(crate) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.given.iter().filter(move |(option, _)| *option == name).filter_map(|(_, value)| value.as_deref())
+        self.entries
+            .iter()
+            .filter(move |(option, _)| *option == name)
+            .filter_map(|(_, value)| value.as_deref())
     }
 
     /// Returns the values of the options in `names`, in command-line order. An option without a value yields `None`.
     pub(crate) fn in_order<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = Option<&'a str>> {
-        self.given.iter().filter(|(option, _)| names.contains(option)).map(|(_, value)| value.as_deref())
+        self.entries.iter().filter(|(option, _)| names.contains(option)).map(|(_, value)| value.as_deref())
     }
 
     /// Parses the option's value as a number. Returns `None` if the option is absent.
@@ -170,7 +173,9 @@ fn find(specs: &[Spec], name: &str) -> Option<(&'static str, Takes)> {
     let spec = |requested: &str| {
         specs.iter().find(|(name, ..)| *name == requested).map(|(name, takes, _)| (*name, *takes))
     };
-    spec(name).or_else(|| FORMER.iter().filter(|(former, _)| *former == name).find_map(|(_, new)| spec(new)))
+    spec(name).or_else(|| {
+        DEPRECATED_NAMES.iter().filter(|(former, _)| *former == name).find_map(|(_, new)| spec(new))
+    })
 }
 
 fn usage(about: &str, specs: &[Spec]) -> String {
@@ -229,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_calls_are_refused() {
+    fn invalid_arguments_are_rejected() {
         for line in ["", "--top t", "--topic", "--list=x", "--topic a --topic b", "--partitions x"] {
             let result = parse(line).and_then(|options| options.number::<i32>("partitions"));
             assert!(result.is_err(), "{line}");

@@ -27,7 +27,8 @@ pub(crate) fn read(path: &str) -> Result<Vec<(TopicPartition, Value)>, Failure> 
     let entry =
         |json: &Value| entry(json).ok_or_else(|| failed(format!("{json} must have a topic and a partition")));
     let entries: Vec<_> = partitions.iter().map(entry).collect::<Result<_, _>>()?;
-    let is_duplicate = |position: usize| entries[..position].iter().any(|(other, _)| *other == entries[position].0);
+    let is_duplicate =
+        |position: usize| entries[..position].iter().any(|(other, _)| *other == entries[position].0);
     match (0..entries.len()).find(|position| is_duplicate(*position)) {
         Some(position) => {
             let (topic, index) = &entries[position].0;

@@ -32,7 +32,13 @@ pub(crate) enum Source {
 
 pub(crate) enum Reader {
     Member(Box<GroupConsumer>),
-    Alone { consumer: Box<Consumer>, admin: Arc<Admin>, source: Source, reset: Reset, search_at: Instant },
+    Standalone {
+        consumer: Box<Consumer>,
+        admin: Arc<Admin>,
+        source: Source,
+        reset: Reset,
+        search_at: Instant,
+    },
 }
 
 impl Reader {
@@ -52,7 +58,7 @@ impl Reader {
                 if let Source::Partition(partition, position) = &source {
                     consumer.assign([(partition.clone(), *position)].into());
                 }
-                return Self::Alone { consumer, admin: admin.clone(), source, reset, search_at };
+                return Self::Standalone { consumer, admin: admin.clone(), source, reset, search_at };
             }
         };
         let (subscription, group) = subscription;
@@ -62,7 +68,7 @@ impl Reader {
     pub(crate) async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
         match self {
             Self::Member(member) => member.poll(timeout).await,
-            Self::Alone { consumer, admin, source, reset, search_at } => {
+            Self::Standalone { consumer, admin, source, reset, search_at } => {
                 let now = Instant::now();
                 if *search_at <= now && !matches!(source, Source::Partition(..)) {
                     *search_at = now + SEARCH_INTERVAL;

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 
 const CUB_USAGE: &str = "usage: cub kafka-ready -b HOST:PORT [-c FILE] BROKERS SECONDS";
 /// The default request and connection timeout. A slower broker counts as not ready.
-const ANSWER_MS: u64 = 5_000;
+const RESPONSE_TIMEOUT_MS: u64 = 5_000;
 
 pub(crate) async fn cub(arguments: &[String]) -> Result<(), Failure> {
     let usage = || Failure::Usage(CUB_USAGE.to_owned());
@@ -37,12 +37,12 @@ pub(crate) async fn wait_for(
 ) -> Result<(), Failure> {
     let mut properties = properties.clone();
     for name in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {
-        properties.entry(name.to_owned()).or_insert_with(|| ANSWER_MS.to_string());
+        properties.entry(name.to_owned()).or_insert_with(|| RESPONSE_TIMEOUT_MS.to_string());
     }
-    let cluster = Cluster::at(bootstrap, &properties, "ready")?.within(timeout);
+    let cluster = Cluster::new(bootstrap, &properties, "ready")?.with_retry_timeout(timeout);
     let end = tokio::time::Instant::now() + timeout;
     loop {
-        let described = cluster.ask(async || cluster.admin.describe_cluster().await).await?;
+        let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
         let serving = described.brokers.iter().filter(|broker| !broker.fenced).count();
         if u32::try_from(serving).is_ok_and(|serving| serving >= brokers) {
             return Ok(());

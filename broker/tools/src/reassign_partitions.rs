@@ -19,7 +19,7 @@ mod file;
 mod generate;
 mod throttles;
 
-use file::{Replica, Wanted};
+use file::{ReassignmentPlan, Replica};
 
 const ABOUT: &str = "Move partitions to other brokers and log directories.";
 const SPECS: &[Spec] = &[
@@ -44,7 +44,11 @@ const SPECS: &[Spec] = &[
     ("broker-list", Takes::Value, "for --generate, the brokers that get replicas: 0,1,2"),
     ("disable-rack-aware", Takes::Nothing, "do not spread replicas over racks"),
     ("throttle", Takes::Value, "limit for moves between brokers, in bytes per second"),
-    ("replica-alter-log-dirs-throttle", Takes::Value, "limit for moves between log directories, in bytes per second"),
+    (
+        "replica-alter-log-dirs-throttle",
+        Takes::Value,
+        "limit for moves between log directories, in bytes per second",
+    ),
     ("timeout", Takes::Value, "milliseconds to wait until moves between log directories begin [10000]"),
     ("additional", Takes::Nothing, "execute while other reassignments are active, or change the throttle"),
     ("preserve-throttles", Takes::Nothing, "do not remove the throttles"),
@@ -81,7 +85,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let options = Options::parse(arguments, ABOUT, SPECS)?;
     let action = options.one_of(&ACTIONS.map(|(action, _)| action))?;
     check(&options, action)?;
-    let cluster = Cluster::of_either(&options, "reassign-partitions-tool")?;
+    let cluster = Cluster::from_server_or_controller(&options, "reassign-partitions-tool")?;
     match action {
         "generate" => generate::run(&cluster, &options, out).await,
         "execute" => execute(&cluster, &options, out).await,
@@ -109,11 +113,11 @@ fn check(options: &Options, action: &str) -> Result<(), Failure> {
 }
 
 async fn execute(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(), Failure> {
-    let requested = Wanted::read(options.required("reassignment-json-file")?)?.checked()?;
-    let moving = cluster.ask(async || cluster.admin.list_reassignments().await).await?;
+    let requested = ReassignmentPlan::read(options.required("reassignment-json-file")?)?.checked()?;
+    let moving = cluster.retry(async || cluster.admin.list_reassignments().await).await?;
     if !options.has("additional") && !moving.is_empty() {
         writeln!(out, "{EXISTING}")?;
-        return Err(Failure::Said);
+        return Err(Failure::Reported);
     }
     let brokers = brokers(cluster).await?;
     if let Some(unknown) = requested.replicas.values().flatten().find(|id| !brokers.contains(id)) {
@@ -121,10 +125,12 @@ async fn execute(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<
     }
     let mut current = assignment_of(cluster, requested.replicas.keys().map(|(topic, _)| topic)).await?;
     current.retain(|partition, _| requested.replicas.contains_key(partition));
-    if let Some((topic, index)) = requested.replicas.keys().find(|partition| !current.contains_key(*partition)) {
+    if let Some((topic, index)) =
+        requested.replicas.keys().find(|partition| !current.contains_key(*partition))
+    {
         return Err(Failure::Failed(format!("Error: Unable to find partition: {topic}-{index}")));
     }
-    let dirs = dirs::of(cluster, &current).await?;
+    let dirs = dirs::current_dirs(cluster, &current).await?;
     writeln!(out, "Current partition replica assignment\n\n{}\n", file::json(&current, &dirs))?;
     writeln!(out, "Save this to use as the --reassignment-json-file option during rollback")?;
     throttles::set(cluster, options, &requested, (&moving, &current), out).await?;
@@ -134,7 +140,7 @@ async fn execute(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<
     let errors = alter(cluster, replicas.collect(), may_change).await?;
     if !errors.is_empty() {
         writeln!(out, "Error reassigning partition(s):\n{}", errors.join("\n"))?;
-        return Err(Failure::Said);
+        return Err(Failure::Reported);
     }
     let (s, names) = (plural(requested.replicas.len()), names(requested.replicas.keys()));
     writeln!(out, "Successfully started partition reassignment{s} for {names}")?;
@@ -142,8 +148,8 @@ async fn execute(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<
 }
 
 async fn verify(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(), Failure> {
-    let requested = Wanted::read(options.required("reassignment-json-file")?)?;
-    let moving = cluster.ask(async || cluster.admin.list_reassignments().await).await?;
+    let requested = ReassignmentPlan::read(options.required("reassignment-json-file")?)?;
+    let moving = cluster.retry(async || cluster.admin.list_reassignments().await).await?;
     let current =
         assignment_of(cluster, requested.replicas.keys().map(|(topic, _)| topic)).await.unwrap_or_default();
     writeln!(out, "Status of partition reassignment:")?;
@@ -170,8 +176,8 @@ async fn verify(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(
 }
 
 async fn cancel(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(), Failure> {
-    let requested = Wanted::read(options.required("reassignment-json-file")?)?;
-    let mut moving = cluster.ask(async || cluster.admin.list_reassignments().await).await?;
+    let requested = ReassignmentPlan::read(options.required("reassignment-json-file")?)?;
+    let mut moving = cluster.retry(async || cluster.admin.list_reassignments().await).await?;
     moving.retain(|partition, _| requested.replicas.contains_key(partition));
     if moving.is_empty() {
         writeln!(out, "None of the specified partition reassignments are active.")?;
@@ -181,7 +187,7 @@ async fn cancel(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(
         if !errors.is_empty() {
             let s = plural(errors.len());
             writeln!(out, "Error cancelling partition reassignment{s} for:\n{}", errors.join("\n"))?;
-            return Err(Failure::Said);
+            return Err(Failure::Reported);
         }
         let (s, names) = (plural(moving.len()), names(moving.keys()));
         writeln!(out, "Successfully cancelled partition reassignment{s} for: {names}")?;
@@ -194,7 +200,7 @@ async fn cancel(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(
 }
 
 async fn list(cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let moving = cluster.ask(async || cluster.admin.list_reassignments().await).await?;
+    let moving = cluster.retry(async || cluster.admin.list_reassignments().await).await?;
     if moving.is_empty() {
         return Ok(writeln!(out, "No partition reassignments found.")?);
     }
@@ -228,7 +234,7 @@ async fn alter(
         topics: topics.collect(),
         ..AlterPartitionReassignmentsRequest::default()
     };
-    let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await?;
+    let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await?;
     let rejection = |code, message: Option<milena_protocol::ByteString>| Refused {
         code: ErrorCode::from(code),
         message: message.map(|text| text.to_string()),
@@ -253,7 +259,7 @@ async fn assignment_of(
 ) -> Result<Assignment, Failure> {
     let topics: BTreeSet<&String> = topics.collect();
     let topics: Vec<String> = topics.into_iter().cloned().collect();
-    let described = cluster.ask(async || cluster.admin.describe_topics(&topics).await).await?;
+    let described = cluster.retry(async || cluster.admin.describe_topics(&topics).await).await?;
     let mut assignment = Assignment::new();
     for (topic, description) in described {
         let missing = |_| Failure::Failed(format!("Error: Topic {topic} not found."));
@@ -266,7 +272,7 @@ async fn assignment_of(
 }
 
 async fn brokers(cluster: &Cluster) -> Result<BTreeSet<NodeId>, Failure> {
-    let described = cluster.ask(async || cluster.admin.describe_cluster().await).await?;
+    let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
     Ok(described.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect())
 }
 

@@ -59,7 +59,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             let info = storage_tool::info(options.required("config")?.as_ref());
             let (lines, is_valid) = info.map_err(|error| Failure::Failed(format!("{error:#}")))?;
             lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
-            if is_valid { Ok(()) } else { Err(Failure::Said) }
+            if is_valid { Ok(()) } else { Err(Failure::Reported) }
         }
         Some("version-mapping") => releases::show_mapping(options.value("release-version"), out),
         Some("feature-dependencies") => releases::show_dependencies(options.values("feature"), out),

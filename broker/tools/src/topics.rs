@@ -57,12 +57,12 @@ const REPORTS: [&str; 4] = [
     "under-min-isr-partitions",
     "at-min-isr-partitions",
 ];
-const LIMIT_MS: i32 = 60_000;
+const TIMEOUT_MS: i32 = 60_000;
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
     let action = options.one_of(&ACTIONS)?;
-    let cluster = Cluster::of(&options, "kafka-topics")?;
+    let cluster = Cluster::from_options(&options, "kafka-topics")?;
     check(&options, action)?;
     let done = match action {
         "create" => create(&options, &cluster, out).await,
@@ -74,7 +74,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     match done {
         Err(Failure::Failed(message)) => {
             writeln!(out, "Error while executing topic command : {message}")?;
-            Err(Failure::Said)
+            Err(Failure::Reported)
         }
         done => done,
     }
@@ -139,12 +139,12 @@ async fn create(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
             .collect(),
         configs,
     };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: LIMIT_MS, validate_only: false };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, validate_only: false };
     let created = cluster
-        .ask(async || {
+        .retry(async || {
             let response = cluster.admin.connection().await?.send(&request).await?;
             let result = response.topics.into_iter().next().unwrap_or_default();
-            refusal(result.error_code, result.error_message)
+            check_error_code(result.error_code, result.error_message)
         })
         .await;
     match created {
@@ -160,7 +160,7 @@ async fn create(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
     }
 }
 
-fn refusal(code: i16, message: Option<ByteString>) -> Result<(), ClientError> {
+fn check_error_code(code: i16, message: Option<ByteString>) -> Result<(), ClientError> {
     match ErrorCode::from(code) {
         ErrorCode::None => Ok(()),
         code => Err(Refused { code, message: message.map(|message| message.to_string()) }.into()),
@@ -202,7 +202,7 @@ fn assignment(options: &Options) -> Result<Vec<Vec<i32>>, Failure> {
 /// Returns the topics that `--topic` selects.
 async fn selected(options: &Options, cluster: &Cluster) -> Result<Vec<TopicDescription>, Failure> {
     let pattern = options.value("topic").map(TopicPattern::new).transpose()?;
-    let topics = cluster.ask(async || cluster.admin.list_topics().await).await?;
+    let topics = cluster.retry(async || cluster.admin.list_topics().await).await?;
     let is_selected = |topic: &TopicDescription| {
         pattern.as_ref().is_none_or(|pattern| pattern.matches(&topic.name))
             && !(options.has("exclude-internal") && java::is_internal(&topic.name))
@@ -239,10 +239,10 @@ async fn alter(options: &Options, cluster: &Cluster) -> Result<(), Failure> {
     if topics.is_empty() {
         return Ok(());
     }
-    let request = CreatePartitionsRequest { topics, timeout_ms: LIMIT_MS, validate_only: false };
+    let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
     let response = cluster.admin.connection().await?.send(&request).await?;
     for result in response.results {
-        refusal(result.error_code, result.error_message)?;
+        check_error_code(result.error_code, result.error_message)?;
     }
     Ok(())
 }
@@ -270,7 +270,7 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
             topics
         }
         Some(id) => {
-            let topics = cluster.ask(async || cluster.admin.list_topics().await).await?;
+            let topics = cluster.retry(async || cluster.admin.list_topics().await).await?;
             let found = topics.into_values().filter_map(Result::ok).filter(|topic| base64(topic.id.0) == id);
             let found: Vec<_> = found.collect();
             if found.is_empty() && !options.has("if-exists") {

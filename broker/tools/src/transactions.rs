@@ -22,7 +22,11 @@ const ABOUT: &str =
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
-    ("duration-filter", Takes::Value, "list: only transactions that are open for longer than this, in milliseconds"),
+    (
+        "duration-filter",
+        Takes::Value,
+        "list: only transactions that are open for longer than this, in milliseconds",
+    ),
     ("transactional-id-pattern", Takes::Value, "list: a regular expression for the whole id"),
     ("transactional-id", Takes::Value, "describe: the id"),
     ("transactionalId", Takes::Value, "forceTerminateTransaction: the id"),
@@ -40,7 +44,7 @@ const FENCING_TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
-    let cluster = Cluster::of(&options, "kafka-transactions")?;
+    let cluster = Cluster::from_options(&options, "kafka-transactions")?;
     match options.rest.first().map(String::as_str) {
         Some("list") => list(&options, &cluster, out).await,
         Some("describe") => describe(options.required("transactional-id")?, &cluster, out).await,
@@ -62,13 +66,16 @@ fn failed(action: &str, error: &ClientError) -> Failure {
 }
 
 /// A transactional id with its coordinator, producer id and state.
-type Listed = (String, NodeId, i64, String);
+type TransactionListing = (String, NodeId, i64, String);
 
 /// Lists the transactions of all brokers that match the request's filters.
-async fn listed(cluster: &Cluster, request: &ListTransactionsRequest) -> Result<Vec<Listed>, ClientError> {
+async fn list_transactions(
+    cluster: &Cluster,
+    request: &ListTransactionsRequest,
+) -> Result<Vec<TransactionListing>, ClientError> {
     let mut listed = Vec::new();
     for broker in cluster.admin.describe_cluster().await?.brokers {
-        let response = cluster.ask(async || {
+        let response = cluster.retry(async || {
             let response = cluster.admin.broker(broker.id).await?.send(request).await?;
             Refused::check(response.error_code, None)?;
             Ok(response)
@@ -88,8 +95,9 @@ async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(),
         transactional_id_pattern: options.value("transactional-id-pattern").map(Into::into),
         ..ListTransactionsRequest::default()
     };
-    let listed =
-        listed(cluster, &request).await.map_err(|error| failed("Failed to list transactions", &error))?;
+    let listed = list_transactions(cluster, &request)
+        .await
+        .map_err(|error| failed("Failed to list transactions", &error))?;
     let rows = listed
         .into_iter()
         .map(|(id, broker, producer, state)| [id, broker.to_string(), producer.to_string(), state]);
@@ -99,7 +107,7 @@ async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(),
 /// Returns the node id of a transactional id's coordinator and a connection to it.
 async fn coordinator(cluster: &Cluster, id: &str) -> Result<(NodeId, Connection), ClientError> {
     let request = FindCoordinatorRequest { key: id.into(), key_type: 1, coordinator_keys: vec![id.into()] };
-    let found = cluster.ask(async || {
+    let found = cluster.retry(async || {
         let response = cluster.admin.connection().await?.send(&request).await?;
         let (code, node) = match response.coordinators.first() {
             Some(found) => (found.error_code, found.node_id),
@@ -114,7 +122,7 @@ async fn coordinator(cluster: &Cluster, id: &str) -> Result<(NodeId, Connection)
 
 async fn describe(id: &str, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
-    let described = cluster.ask(async || {
+    let described = cluster.retry(async || {
         let (node, connection) = coordinator(cluster, id).await?;
         let state =
             connection.send(&request).await?.transaction_states.into_iter().next().unwrap_or_default();
@@ -165,7 +173,7 @@ fn partition(options: &Options) -> Result<(String, i32), Failure> {
 async fn leader(cluster: &Cluster, (topic, partition): &(String, i32)) -> Result<NodeId, ClientError> {
     let absent = |code| ClientError::from(Refused { code, message: None });
     cluster
-        .ask(async || {
+        .retry(async || {
             let mut topics = cluster.admin.describe_topics(std::slice::from_ref(topic)).await?;
             let found = topics
                 .remove(topic)
@@ -289,7 +297,7 @@ async fn terminate(id: &str, cluster: &Cluster) -> Result<(), Failure> {
         transaction_timeout_ms: FENCING_TIMEOUT_MS,
         ..InitProducerIdRequest::default()
     };
-    let fenced = cluster.ask(async || {
+    let fenced = cluster.retry(async || {
         let (_, connection) = coordinator(cluster, id).await?;
         Refused::check(connection.send(&request).await?.error_code, None).map_err(ClientError::from)
     });

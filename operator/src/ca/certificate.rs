@@ -9,7 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::Pem;
 
-use super::Authority;
+use super::Ca;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Certificate {
@@ -67,7 +67,7 @@ impl Certificate {
     }
 
     /// Returns true if `ca` signed this certificate, judging by the key identifiers.
-    pub(crate) fn is_of(&self, ca: &Authority) -> bool {
+    pub(crate) fn is_signed_by(&self, ca: &Ca) -> bool {
         Self::read(ca.certificate())
             .is_some_and(|parsed| !parsed.key_id.is_empty() && parsed.key_id == self.authority_key_id)
     }

@@ -1,9 +1,11 @@
 //! Server-side apply of manifests. A manifest is applied only if it differs from the cached object.
 
+pub(crate) mod addresses;
 pub(crate) mod admin;
 pub(crate) mod evict;
 pub(crate) mod prune;
 pub(crate) mod pvcs;
+pub(crate) mod volumes;
 pub(crate) mod zone;
 
 use std::collections::HashMap;
@@ -16,9 +18,9 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 
 use super::resources::{CLUSTER_KIND, Kind, Manifest};
-use crate::ca::AuthorityError;
+use crate::ca::CaError;
 use crate::names::{ClusterKey, MANAGER};
-use crate::report::told;
+use crate::report::error_message;
 
 /// Why an object could not be applied. The variant's name is the reason in conditions, Events and metrics.
 #[derive(Debug, Error)]
@@ -27,17 +29,15 @@ pub(crate) enum ApplyError {
     ObjectConflict { kind: Kind, name: String, owner: String },
     #[error("{kind:?} {name} belongs to an earlier cluster with the same name and is about to be deleted")]
     EarlierCluster { kind: Kind, name: String },
-    #[error(
-        "the Secret {name} cannot be used: {source}. If you delete it, the operator creates a new CA"
-    )]
-    AuthorityUnusable { name: String, source: AuthorityError },
-    #[error("apply {kind:?} {name}: {}", told(source))]
+    #[error("the Secret {name} cannot be used: {source}. If you delete it, the operator creates a new CA")]
+    AuthorityUnusable { name: String, source: CaError },
+    #[error("apply {kind:?} {name}: {}", error_message(source))]
     ApplyFailed { kind: Kind, name: String, source: Box<kube::Error> },
 }
 
 impl ApplyError {
     /// Returns true if the apply failed because the namespace, and with it the cluster, is being deleted.
-    pub(crate) fn is_farewell(&self) -> bool {
+    pub(crate) fn is_namespace_terminating(&self) -> bool {
         let Self::ApplyFailed { source, .. } = self else { return false };
         let kube::Error::Api(status) = source.as_ref() else { return false };
         let causes = status.details.iter().flat_map(|details| &details.causes);
@@ -58,25 +58,25 @@ impl ApplyError {
 /// (a CPU value of `0.5` becomes `500m`). It also records writes that have not reached the cache yet, because the cached object
 /// is stale until then. Each map has at most one entry per object.
 #[derive(Debug, Default)]
-pub(crate) struct Normalised {
-    forms: Mutex<HashMap<Place, Form>>,
+pub(crate) struct ApplyTracker {
+    forms: Mutex<HashMap<ObjectKey, NormalisedForm>>,
     /// The resource version and manifest of the last write. Kept until the cache has that version.
-    written: Mutex<HashMap<Place, (u64, Value)>>,
+    written: Mutex<HashMap<ObjectKey, (u64, Value)>>,
 }
 
 /// Kind, namespace and name.
-type Place = (Kind, String, String);
+type ObjectKey = (Kind, String, String);
 /// A manifest, and the same fields as the API server stored them.
-type Form = (Value, Value);
+type NormalisedForm = (Value, Value);
 
-impl Normalised {
+impl ApplyTracker {
     fn matches(&self, key: &ClusterKey, manifest: &Manifest, cached: &Value) -> bool {
         let forms = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = forms.get(&(manifest.kind, key.namespace.clone(), manifest.name.clone()));
         entry.is_some_and(|(body, stored)| *body == manifest.body && project(cached, body) == *stored)
     }
 
-    fn learn(&self, key: &ClusterKey, manifest: &Manifest, stored: &Value) {
+    fn record_normalised_form(&self, key: &ClusterKey, manifest: &Manifest, stored: &Value) {
         let entry = (manifest.kind, key.namespace.clone(), manifest.name.clone());
         let mut forms = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
         if covers(stored, &manifest.body) {
@@ -88,22 +88,30 @@ impl Normalised {
 
     /// Removes the entries of a deleted cluster, matching object names by the cluster name prefix. This can also remove entries
     /// of another cluster with the same prefix; those are recorded again.
-    pub(crate) fn forget(&self, key: &ClusterKey) {
+    pub(crate) fn remove_cluster(&self, key: &ClusterKey) {
         let others =
-            |(_, namespace, name): &Place| *namespace != key.namespace || !name.starts_with(&key.name);
+            |(_, namespace, name): &ObjectKey| *namespace != key.namespace || !name.starts_with(&key.name);
         self.forms.lock().unwrap_or_else(PoisonError::into_inner).retain(|object_key, _| others(object_key));
-        self.written.lock().unwrap_or_else(PoisonError::into_inner).retain(|object_key, _| others(object_key));
+        self.written
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|object_key, _| others(object_key));
     }
 
     /// Records a write that the cache may not have yet.
-    fn wrote(&self, key: &ClusterKey, manifest: &Manifest, stored: &Value) {
+    fn record_write(&self, key: &ClusterKey, manifest: &Manifest, stored: &Value) {
         let object_key = (manifest.kind, key.namespace.clone(), manifest.name.clone());
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         written.extend(version(stored).map(|version| (object_key, (version, manifest.body.clone()))));
     }
 
     /// Returns whether the last write equals `manifest`, or `None` if no write is waiting to reach the cache.
-    fn wrote_same(&self, key: &ClusterKey, manifest: &Manifest, cached: Option<&Value>) -> Option<bool> {
+    fn matches_pending_write(
+        &self,
+        key: &ClusterKey,
+        manifest: &Manifest,
+        cached: Option<&Value>,
+    ) -> Option<bool> {
         let object_key = (manifest.kind, key.namespace.clone(), manifest.name.clone());
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         let (newest, body) = written.get(&object_key)?;
@@ -114,24 +122,24 @@ impl Normalised {
         None
     }
 
-    fn presence(&self, key: &ClusterKey, manifest: &Manifest, cached: Option<&Value>) -> Presence {
+    fn state(&self, key: &ClusterKey, manifest: &Manifest, cached: Option<&Value>) -> ApplyState {
         let is_up_to_date = |cached| covers(cached, &manifest.body) || self.matches(key, manifest, cached);
-        match self.wrote_same(key, manifest, cached) {
-            Some(true) => Presence::Written,
-            None if cached.is_some_and(is_up_to_date) => Presence::Seen,
-            _ => Presence::Missing,
+        match self.matches_pending_write(key, manifest, cached) {
+            Some(true) => ApplyState::Written,
+            None if cached.is_some_and(is_up_to_date) => ApplyState::Cached,
+            _ => ApplyState::Missing,
         }
     }
 }
 
 /// Whether a manifest has been applied and has reached the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Presence {
+enum ApplyState {
     /// The manifest still has to be applied.
     Missing,
     /// The manifest was applied but is not in the cache yet. Other cached objects may be equally stale.
     Written,
-    Seen,
+    Cached,
 }
 
 /// Applies `manifest` unless the object already matches it. Returns true if the object changed, and keeps returning true until
@@ -141,12 +149,12 @@ pub(crate) async fn apply(
     key: &ClusterKey,
     manifest: &Manifest,
     cached: Option<&Value>,
-    tracker: &Normalised,
+    tracker: &ApplyTracker,
 ) -> Result<bool, ApplyError> {
-    match tracker.presence(key, manifest, cached) {
-        Presence::Seen => return Ok(false),
-        Presence::Written => return Ok(true),
-        Presence::Missing => {}
+    match tracker.state(key, manifest, cached) {
+        ApplyState::Cached => return Ok(false),
+        ApplyState::Written => return Ok(true),
+        ApplyState::Missing => {}
     }
     let api: Api<DynamicObject> =
         Api::namespaced_with(client.clone(), &key.namespace, &manifest.kind.resource());
@@ -169,8 +177,8 @@ pub(crate) async fn apply(
     let stored = api.patch(&manifest.name, &params, &Patch::Apply(&manifest.body)).await.map_err(failed)?;
     tracing::info!(cluster = %key, kind = ?manifest.kind, name = manifest.name, "applied");
     let stored = serde_json::to_value(stored).unwrap_or_default();
-    tracker.learn(key, manifest, &stored);
-    tracker.wrote(key, manifest, &stored);
+    tracker.record_normalised_form(key, manifest, &stored);
+    tracker.record_write(key, manifest, &stored);
     // A write that changes nothing keeps the resource version.
     Ok(cached
         .is_none_or(|cached| cached["metadata"]["resourceVersion"] != stored["metadata"]["resourceVersion"]))
@@ -246,9 +254,9 @@ fn project(stored: &Value, desired: &Value) -> Value {
             };
             Value::Object(desired.iter().filter_map(part).collect::<Map<_, _>>())
         }
-        (Value::Array(stored), Value::Array(desired)) if stored.len() == desired.len() => {
-            Value::Array(stored.iter().zip(desired).map(|(stored, desired)| project(stored, desired)).collect())
-        }
+        (Value::Array(stored), Value::Array(desired)) if stored.len() == desired.len() => Value::Array(
+            stored.iter().zip(desired).map(|(stored, desired)| project(stored, desired)).collect(),
+        ),
         (stored, _) => stored.clone(),
     }
 }
@@ -279,37 +287,45 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_writes_differently_is_learned_and_its_drift_still_seen() {
+    fn normalised_values_match_and_drift_is_still_detected() {
         let key = ClusterKey::new("ns", "c");
         let desired = manifest(json!({"cpu": "0.5", "name": "x"}));
-        let tracker = Normalised::default();
+        let tracker = ApplyTracker::default();
         let stored = json!({"cpu": "500m", "name": "x", "extra": true});
         assert!(!tracker.matches(&key, &desired, &stored));
-        tracker.learn(&key, &desired, &stored);
+        tracker.record_normalised_form(&key, &desired, &stored);
         assert!(tracker.matches(&key, &desired, &json!({"cpu": "500m", "name": "x", "extra": false})));
         assert!(!tracker.matches(&key, &desired, &json!({"cpu": "900m", "name": "x"})));
         assert!(!tracker.matches(&key, &manifest(json!({"cpu": "0.7"})), &stored));
     }
 
     #[test]
-    fn a_change_is_under_way_until_the_cache_has_it() {
+    fn write_is_pending_until_the_cache_has_it() {
         let key = ClusterKey::new("ns", "c");
         let object =
             |version: &str, port: i32| json!({"metadata": {"resourceVersion": version}, "port": port});
         let (before, after) = (object("7", 1), object("9", 2));
         let desired = manifest(json!({"port": 2}));
-        let tracker = Normalised::default();
-        assert_eq!(tracker.presence(&key, &desired, Some(&before)), Presence::Missing);
-        tracker.wrote(&key, &desired, &after);
-        assert_eq!(tracker.presence(&key, &desired, Some(&before)), Presence::Written);
+        let tracker = ApplyTracker::default();
+        assert_eq!(tracker.state(&key, &desired, Some(&before)), ApplyState::Missing);
+        tracker.record_write(&key, &desired, &after);
+        assert_eq!(tracker.state(&key, &desired, Some(&before)), ApplyState::Written);
         let other = manifest(json!({"port": 1}));
-        assert_eq!(tracker.presence(&key, &other, Some(&before)), Presence::Missing, "the last write set port 2");
-        assert_eq!(tracker.presence(&key, &desired, Some(&after)), Presence::Seen);
-        assert_eq!(tracker.presence(&key, &desired, None), Presence::Missing, "the object was deleted after the write");
+        assert_eq!(
+            tracker.state(&key, &other, Some(&before)),
+            ApplyState::Missing,
+            "the last write set port 2"
+        );
+        assert_eq!(tracker.state(&key, &desired, Some(&after)), ApplyState::Cached);
+        assert_eq!(
+            tracker.state(&key, &desired, None),
+            ApplyState::Missing,
+            "the object was deleted after the write"
+        );
     }
 
     #[test]
-    fn an_object_is_taken_only_from_nobody_or_from_ourselves() {
+    fn only_own_or_unowned_labelled_objects_are_accepted() {
         let owner = |kind, name, uid| json!([{"apiVersion": "v1", "kind": kind, "name": name, "uid": uid, "controller": true}]);
         let desired = manifest(
             json!({"metadata": {"labels": {"a": "b"}, "ownerReferences": owner("KafkaCluster", "c", "1")}}),

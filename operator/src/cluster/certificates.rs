@@ -23,33 +23,33 @@ use super::observe::ObservedCluster;
 use super::resources::{self, Kind, hash_of};
 use crate::names::{ClusterKey, MANAGER, Role};
 use crate::operator::Operator;
-use crate::report::told;
-use plan::{AUTHORITY, CERTIFICATE, Files, Planned, Secrets, Wanted};
+use crate::report::error_message;
+use plan::{CA_CERTIFICATE, CERTIFICATE, CertificatePlan, DesiredCerts, Files, Secrets};
 
 /// Pod annotation with a hash of the certificates that the pod should have.
-const SHOWN_ANNOTATION: &str = "kafka.milena.dev/certificates";
+const CERTIFICATES_HASH_ANNOTATION: &str = "kafka.milena.dev/certificates";
 /// Name of the pod volume that holds the certificate of the pod's role.
 pub(crate) const VOLUME: &str = "certificates";
 
 /// Creates or updates the certificate Secrets of the cluster whose UID is `uid`.
-pub(super) async fn tend(
+pub(super) async fn ensure_secrets(
     operator: &Operator,
-    desired: &Wanted<'_>,
+    desired: &DesiredCerts<'_>,
     (uid, observed): (&str, &ObservedCluster),
-) -> Result<Planned, ApplyError> {
+) -> Result<CertificatePlan, ApplyError> {
     let now = Timestamp::now();
-    let name = desired.key.authority_secret();
+    let name = desired.key.ca_secret();
     let unusable = |source| ApplyError::AuthorityUnusable { name: name.clone(), source };
     let cached = cached(operator, desired);
     let mut certificate_plan = plan::plan(desired, &cached, None, now).map_err(unusable)?;
     let mut reports = None;
     if certificate_plan.waits_for.is_some() {
         let pods = observed.pods.values().map(|pod| &**pod).filter(|pod| has_certificates(pod));
-        reports = Some(reports::ask(pods, &desired.other_listeners).await);
+        reports = Some(reports::fetch(pods, &desired.provided_listeners).await);
         certificate_plan = plan::plan(desired, &cached, reports.as_ref(), now).map_err(unusable)?;
     }
     if certificate_plan.secrets.iter().all(|(name, files)| cached.get(name) == Some(files)) {
-        show(&operator.client, desired.key, observed, &cached).await;
+        refresh_pods(&operator.client, desired.key, observed, &cached).await;
         return Ok(certificate_plan);
     }
     let api: Api<Secret> = Api::namespaced(operator.client.clone(), &desired.key.namespace);
@@ -59,16 +59,17 @@ pub(super) async fn tend(
     // Write the CA Secret first, because a certificate is useless without the CA that signed it.
     let mut order: Vec<_> = certificate_plan.secrets.iter().collect();
     order.sort_by_key(|(secret, _)| **secret != name);
-    for (name, desired_files) in order.into_iter().filter(|(name, files)| contents.get(*name) != Some(files)) {
+    for (name, desired_files) in order.into_iter().filter(|(name, files)| contents.get(*name) != Some(files))
+    {
         write(&api, (desired.key, uid), (name, desired_files), present.get(name)).await?;
     }
     Ok(certificate_plan)
 }
 
-fn cached(operator: &Operator, desired: &Wanted<'_>) -> Secrets {
+fn cached(operator: &Operator, desired: &DesiredCerts<'_>) -> Secrets {
     let key = desired.key;
     let names = desired.pools.keys().map(|role| key.pods(*role));
-    let names = names.chain([key.authority_secret(), key.trust_secret()]);
+    let names = names.chain([key.ca_secret(), key.trust_secret()]);
     let secret = |name: String| {
         let secret = operator.caches.certificates.get(&key.namespace, &name)?;
         Some((name, files(&secret)))
@@ -144,20 +145,21 @@ fn has_certificates(pod: &Pod) -> bool {
 
 /// Annotates the pods so that kubelets refresh changed certificates immediately. A kubelet refreshes Secret volumes on every pod
 /// change, and otherwise within a minute or two.
-async fn show(client: &Client, key: &ClusterKey, observed: &ObservedCluster, secrets: &Secrets) {
+async fn refresh_pods(client: &Client, key: &ClusterKey, observed: &ObservedCluster, secrets: &Secrets) {
     let api: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
     for ((role, _), pod) in observed.pods.iter().filter(|(_, pod)| has_certificates(pod)) {
         let Some(files) = secrets.get(&key.pods(*role)) else { continue };
         let hash =
-            [CERTIFICATE, AUTHORITY].map(|name| files.get(name).map(String::as_str).unwrap_or_default());
+            [CERTIFICATE, CA_CERTIFICATE].map(|name| files.get(name).map(String::as_str).unwrap_or_default());
         let hash = hash_of(&hash.concat());
-        if pod.annotations().get(SHOWN_ANNOTATION) == Some(&hash) {
+        if pod.annotations().get(CERTIFICATES_HASH_ANNOTATION) == Some(&hash) {
             continue;
         }
-        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {SHOWN_ANNOTATION: hash}}});
+        let patch =
+            json!({"metadata": {"uid": pod.uid(), "annotations": {CERTIFICATES_HASH_ANNOTATION: hash}}});
         let name = pod.name_any();
         if let Err(error) = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            tracing::warn!(cluster = %key, name, error = told(&error), "cannot annotate pod; its certificates will be refreshed later");
+            tracing::warn!(cluster = %key, name, error = error_message(&error), "cannot annotate pod; its certificates will be refreshed later");
         }
     }
 }

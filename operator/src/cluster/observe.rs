@@ -18,9 +18,9 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::observe::kafka::ClusterView;
-use super::plan::nodes::Present;
+use super::plan::nodes::CurrentNodes;
 use super::plan::roll::is_ready;
-use super::resources::{ClaimTemplate, Kind, config};
+use super::resources::{Kind, PvcTemplate, config};
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
 use super::validate::{VOLUMES_MAX, ValidatedCluster};
 use crate::cache::{Cache, Caches};
@@ -45,7 +45,7 @@ pub(crate) struct ObservedCluster {
     /// By role and node id.
     pub(crate) pods: BTreeMap<(Role, i32), Arc<Pod>>,
     /// By node and volume index. Includes PVCs left by an earlier cluster with the same name.
-    pub(crate) claims: BTreeMap<(Node, i32), Arc<PersistentVolumeClaim>>,
+    pub(crate) pvcs: BTreeMap<(Node, i32), Arc<PersistentVolumeClaim>>,
 }
 
 /// Looks up the objects of a cluster, both for the nodes in `spec` and for any additional nodes that still exist.
@@ -54,8 +54,8 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
     let is_ours = |pvc: &PersistentVolumeClaim| {
         pvc.namespace().as_ref() == Some(&key.namespace) && node_of(key, pvc).is_some()
     };
-    let pvcs = caches.claims.filter(is_ours).into_iter();
-    observed.claims = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, pvc))).collect();
+    let pvcs = caches.pvcs.filter(is_ours).into_iter();
+    observed.pvcs = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, pvc))).collect();
     observed.add(Kind::ServiceAccount, &caches.service_accounts, key, key.brokers());
     observed.add(Kind::Service, &caches.services, key, key.bootstrap_service());
     observed.add(Kind::Service, &caches.services, key, key.console());
@@ -76,8 +76,8 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
                 observed.add(Kind::Service, &caches.services, key, key.broker(id));
             }
             observed.add(Kind::Service, &caches.services, key, key.quorum_service(role, id));
-            for listener in spec.listeners.iter().filter(|it| role == Role::Broker && it.is_outer()) {
-                let service = key.outer_service(id, &listener.name);
+            for listener in spec.listeners.iter().filter(|it| role == Role::Broker && it.is_external()) {
+                let service = key.external_service(id, &listener.name);
                 observed.add(Kind::Service, &caches.services, key, service);
             }
             let pod = caches.pods.get(&key.namespace, &key.pod(role, id));
@@ -88,7 +88,7 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
 }
 
 /// Returns the storage size that a PVC requests.
-pub(super) fn size_of(pvc: &PersistentVolumeClaim) -> Option<&str> {
+pub(super) fn requested_size(pvc: &PersistentVolumeClaim) -> Option<&str> {
     let resources = pvc.spec.as_ref()?.resources.as_ref()?;
     resources.requests.as_ref()?.get("storage").map(|quantity| quantity.0.as_str())
 }
@@ -96,8 +96,9 @@ pub(super) fn size_of(pvc: &PersistentVolumeClaim) -> Option<&str> {
 /// Returns the node and volume index of a PVC, or `None` if it does not belong to the cluster `key`.
 fn node_of(key: &ClusterKey, pvc: &PersistentVolumeClaim) -> Option<(Node, i32)> {
     let name = pvc.metadata.name.as_deref()?;
-    let id = |role: Role, volume| name.strip_prefix(&key.claim(volume, role, ""))?.parse().ok();
-    let candidates = Role::ALL.into_iter().flat_map(|role| (0..VOLUMES_MAX).map(move |volume| (role, volume)));
+    let id = |role: Role, volume| name.strip_prefix(&key.pvc(volume, role, ""))?.parse().ok();
+    let candidates =
+        Role::ALL.into_iter().flat_map(|role| (0..VOLUMES_MAX).map(move |volume| (role, volume)));
     candidates.into_iter().find_map(|(role, volume)| Some(((role, id(role, volume)?), volume)))
 }
 
@@ -121,16 +122,16 @@ impl ObservedCluster {
 
     /// Reads the PVCs directly from the API server. The settings that a cluster is created with cannot change later, and the
     /// cache may not yet have PVCs that were created together with the KafkaCluster.
-    pub(crate) async fn read_claims(&mut self, client: &Client, key: &ClusterKey) -> Result<(), kube::Error> {
+    pub(crate) async fn read_pvcs(&mut self, client: &Client, key: &ClusterKey) -> Result<(), kube::Error> {
         let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
         let ours = ListParams::default().labels(&format!("{MANAGED_BY_LABEL}={MANAGER}"));
         let pvcs = api.list(&ours).await?.items.into_iter();
-        self.claims = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, Arc::new(pvc)))).collect();
+        self.pvcs = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, Arc::new(pvc)))).collect();
         Ok(())
     }
 
     /// Reads the cert-manager Certificates and the Gateway routes. They are not cached, because their CRDs may not be installed.
-    pub(crate) async fn read_requests(
+    pub(crate) async fn read_uncached(
         &mut self,
         client: &Client,
         key: &ClusterKey,
@@ -169,14 +170,17 @@ impl ObservedCluster {
     /// orphaned pods.
     pub(crate) fn replicas(&self, role: Role) -> i32 {
         let spec = self.stateful_sets.get(&role).and_then(|set| set.spec.as_ref());
-        let orphaned = self.pods.iter().filter(|((of, _), pod)| *of == role && pod.owner_references().is_empty());
+        let orphaned = self
+            .pods
+            .iter()
+            .filter(|((node_role, _), pod)| *node_role == role && pod.owner_references().is_empty());
         let ids = orphaned.map(|((_, id), _)| id + 1 - role.first_id());
         spec.map_or_else(|| ids.max().unwrap_or(0), |spec| spec.replicas.unwrap_or(0))
     }
 
-    pub(crate) fn present(&self, key: &ClusterKey, status: Option<&ClusterStatus>) -> Present {
+    pub(crate) fn present(&self, key: &ClusterKey, status: Option<&ClusterStatus>) -> CurrentNodes {
         let config_map = self.objects.get(&(Kind::ConfigMap, key.brokers()));
-        Present {
+        CurrentNodes {
             pods: self.replicas(Role::Broker),
             volumes: self.volumes(Role::Broker),
             controllers: self.replicas(Role::Controller),
@@ -186,8 +190,8 @@ impl ObservedCluster {
     }
 
     /// Returns the PVCs of a node.
-    pub(crate) fn claims_of(&self, node: Node) -> impl Iterator<Item = &Arc<PersistentVolumeClaim>> {
-        self.claims.range((node, 0)..(node, VOLUMES_MAX)).map(|(_, pvc)| pvc)
+    pub(crate) fn pvcs_of(&self, node: Node) -> impl Iterator<Item = &Arc<PersistentVolumeClaim>> {
+        self.pvcs.range((node, 0)..(node, VOLUMES_MAX)).map(|(_, pvc)| pvc)
     }
 
     /// Returns the total replica count of all roles.
@@ -198,18 +202,20 @@ impl ObservedCluster {
     /// Returns the node count of a role as implied by its PVCs, whether or not those nodes have pods.
     pub(crate) fn volumes(&self, role: Role) -> i32 {
         let stays = |pvc: &PersistentVolumeClaim| pvc.metadata.deletion_timestamp.is_none();
-        let ids = self.claims.iter().filter(|(((of, _), _), pvc)| *of == role && stays(pvc));
+        let ids = self.pvcs.iter().filter(|(((node_role, _), _), pvc)| *node_role == role && stays(pvc));
         ids.map(|(((_, id), _), _)| id + 1 - role.first_id()).max().unwrap_or(0)
     }
 
     /// Returns true if the PodDisruptionBudgets allow evicting all of `pods` together. A raised budget takes a moment to update
     /// its status, and an eviction that is sent too early is retried only much later. The budget of a single broker is never
     /// raised.
-    pub(crate) fn lets_go(&self, key: &ClusterKey, pods: &[String]) -> bool {
+    pub(crate) fn allows_eviction(&self, key: &ClusterKey, pods: &[String]) -> bool {
         let is_single = self.pods.len() == 1;
         let of_role = |role: Role| {
-            let stopped =
-                self.pods.iter().filter(|((of, _), pod)| *of == role && pods.contains(&pod.name_any()));
+            let stopped = self
+                .pods
+                .iter()
+                .filter(|((node_role, _), pod)| *node_role == role && pods.contains(&pod.name_any()));
             stopped.filter(|(_, pod)| is_ready(pod)).count()
         };
         Role::ALL.into_iter().all(|role| {
@@ -224,7 +230,8 @@ impl ObservedCluster {
     /// the id in the status, and then the resource's UID.
     pub(crate) fn cluster_id(&self, cluster: &KafkaCluster) -> String {
         let before = || cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
-        let annotated = self.noted(Role::Broker, |annotations| annotations.get(CLUSTER_ID_ANNOTATION).cloned());
+        let annotated =
+            self.read_annotation(Role::Broker, |annotations| annotations.get(CLUSTER_ID_ANNOTATION).cloned());
         annotated.or_else(before).unwrap_or_else(|| kafka_uuid(&cluster.uid().unwrap_or_default()))
     }
 
@@ -248,7 +255,7 @@ impl ObservedCluster {
     /// Returns the number of controllers that the metadata quorum started with, as recorded on the PVCs.
     fn initial_controllers(&self, cluster: &ValidatedCluster) -> i32 {
         let desired = i32::try_from(cluster.voters().len()).unwrap_or(1);
-        self.noted(cluster.voting_role(), initial_controllers).unwrap_or(desired)
+        self.read_annotation(cluster.voting_role(), initial_controllers).unwrap_or(desired)
     }
 
     /// Returns the PVC templates of a role. They are immutable for the lifetime of the StatefulSet.
@@ -258,14 +265,14 @@ impl ObservedCluster {
     }
 
     /// Returns the PVC template of each role: the existing one, or else the one from the spec.
-    pub(crate) fn templates(&self, cluster: &ValidatedCluster) -> BTreeMap<Role, ClaimTemplate> {
+    pub(crate) fn templates(&self, cluster: &ValidatedCluster) -> BTreeMap<Role, PvcTemplate> {
         let template = |role| match self.claim_templates(role).next() {
-            Some(pvc) => ClaimTemplate {
-                size: size_of(pvc).unwrap_or_default().to_owned(),
+            Some(pvc) => PvcTemplate {
+                size: requested_size(pvc).unwrap_or_default().to_owned(),
                 class: pvc.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
                 initial_controllers: initial_controllers(pvc.annotations()).unwrap_or(1),
             },
-            None => ClaimTemplate {
+            None => PvcTemplate {
                 size: cluster.storage_of(role).size.clone(),
                 class: cluster.storage_of(role).storage_class_name.clone(),
                 initial_controllers: match role == cluster.voting_role() {
@@ -279,18 +286,23 @@ impl ObservedCluster {
 
     /// Returns the layout that was chosen when the cluster was created, or chooses one for a new cluster.
     pub(crate) fn layout(&self, listeners: &[Listener]) -> Layout {
-        let of_claims = |annotations: &BTreeMap<String, String>| Some(Layout::of_claims(annotations));
-        let annotated = Role::ALL.into_iter().find_map(|role| self.noted(role, of_claims));
-        annotated.unwrap_or_else(|| Layout::of_new(listeners))
+        let from_pvcs =
+            |annotations: &BTreeMap<String, String>| Some(Layout::from_pvc_annotations(annotations));
+        let annotated = Role::ALL.into_iter().find_map(|role| self.read_annotation(role, from_pvcs));
+        annotated.unwrap_or_else(|| Layout::for_new_cluster(listeners))
     }
 
     /// Reads a value from PVC annotations: first from the template, then from PVCs that an earlier cluster left.
-    fn noted<T>(&self, role: Role, read: impl Fn(&BTreeMap<String, String>) -> Option<T>) -> Option<T> {
+    fn read_annotation<T>(
+        &self,
+        role: Role,
+        read: impl Fn(&BTreeMap<String, String>) -> Option<T>,
+    ) -> Option<T> {
         let in_template = self.claim_templates(role).find_map(|pvc| read(pvc.annotations()));
-        let of_role = self.claims.iter().filter(|(((of, _), _), _)| *of == role);
+        let of_role = self.pvcs.iter().filter(|(((node_role, _), _), _)| *node_role == role);
         // Ephemeral volumes have no PVCs, so the annotations are on the StatefulSet.
         let on_set =
-            || self.stateful_sets.get(&role).filter(|_| self.claims.is_empty()).map(|set| set.annotations());
+            || self.stateful_sets.get(&role).filter(|_| self.pvcs.is_empty()).map(|set| set.annotations());
         in_template
             .or_else(|| of_role.map(|(_, pvc)| pvc).find_map(|pvc| read(pvc.annotations())))
             .or_else(|| on_set().filter(|it| it.contains_key(CONTROLLER_PORT_ANNOTATION)).and_then(read))
@@ -323,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_wait_for_a_budget_that_lets_all_of_them_go() {
+    fn eviction_waits_until_the_budget_allows_all_pods() {
         let key = ClusterKey::new("ns", "demo");
         let ready = serde_json::json!({"conditions": [{"type": "Ready", "status": "True"}]});
         let pod = |id: i32| {
@@ -342,17 +354,20 @@ mod tests {
                 ..ObservedCluster::default()
             }
         };
-        assert!(!with_budget(1).lets_go(&key, &pods));
-        assert!(with_budget(2).lets_go(&key, &pods));
-        assert!(with_budget(1).lets_go(&key, &pods[..1]));
-        assert!(!with_budget(0).lets_go(&key, &pods[..1]));
+        assert!(!with_budget(1).allows_eviction(&key, &pods));
+        assert!(with_budget(2).allows_eviction(&key, &pods));
+        assert!(with_budget(1).allows_eviction(&key, &pods[..1]));
+        assert!(!with_budget(0).allows_eviction(&key, &pods[..1]));
         let mut single = with_budget(0);
         single.pods.remove(&(Role::Broker, 1));
-        assert!(single.lets_go(&key, &pods[..1]), "a single broker's eviction is left to the API server");
+        assert!(
+            single.allows_eviction(&key, &pods[..1]),
+            "a single broker's eviction is left to the API server"
+        );
     }
 
     #[test]
-    fn pods_count_while_their_set_is_made_anew() {
+    fn orphaned_pods_count_while_their_stateful_set_is_recreated() {
         let pod = |owners: serde_json::Value| {
             let pod = serde_json::json!({"metadata": {"name": "p", "ownerReferences": owners}});
             Arc::new(serde_json::from_value(pod).unwrap())
@@ -378,14 +393,14 @@ mod tests {
         let mut observed = ObservedCluster::default();
         for name in ["data-demo-broker-0", "data-demo-broker-4", "data-demo-controller-1002"] {
             let node = node_of(&key, &pvc(name)).expect(name);
-            observed.claims.insert(node, Arc::new(pvc(name)));
+            observed.pvcs.insert(node, Arc::new(pvc(name)));
         }
         let second = (Role::Broker, 0);
         assert_eq!(node_of(&key, &pvc("data-1-demo-broker-0")), Some((second, 1)));
         assert_eq!(Role::ALL.map(|role| observed.volumes(role)), [5, 3]);
         let mut terminating = pvc("data-demo-broker-4");
         terminating.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
-        observed.claims.insert(((Role::Broker, 4), 0), Arc::new(terminating));
+        observed.pvcs.insert(((Role::Broker, 4), 0), Arc::new(terminating));
         assert_eq!(observed.volumes(Role::Broker), 1);
         for other in ["data-demo-broker-x", "data-demo-broker-broker-0", "other-demo-broker-0"] {
             assert_eq!(node_of(&key, &pvc(other)), None, "{other}");
@@ -400,7 +415,7 @@ mod tests {
         assert_eq!(observed.cluster_id(&cluster), "EjRWeJq83vASNFZ4mrze8A");
         let mut pvc = PersistentVolumeClaim::default();
         pvc.annotations_mut().insert(CLUSTER_ID_ANNOTATION.to_owned(), "old".to_owned());
-        observed.claims.insert(((Role::Broker, 0), 0), Arc::new(pvc));
+        observed.pvcs.insert(((Role::Broker, 0), 0), Arc::new(pvc));
         assert_eq!(observed.cluster_id(&cluster), "old");
     }
 }

@@ -1,133 +1,133 @@
-//! Makes a cluster what its spec says, a pass at a time: look, apply what differs, then go on with a roll and with what growth asks
-//! for.
+//! Reconciles a cluster with a valid spec: observes Kafka, plans the changes, applies them, and assesses the result.
+//!
+//! The order of the writes in [`Reconciler::apply`] matters. Objects come before evictions, and evictions before requests to Kafka.
 
 use std::time::Instant;
 
 use k8s_openapi::jiff::Timestamp;
 use milena_client::ClientError;
+use thiserror::Error;
 
-use super::apply::ApplyError;
-use super::apply::{admin, evict, prune, pvcs, zone};
-use super::certificates::reconcile::{self, Certified};
+use super::apply::{ApplyError, addresses, admin, evict, prune, pvcs, volumes, zone};
+use super::certificates::reconcile::{CertificatesOutcome, reconcile_certificates};
 use super::observe::ObservedCluster;
 use super::observe::kafka::{self, ClusterView};
 use super::observe::{log_dirs, pod_events, service_probe};
-use super::plan::external_access::{self, Addresses};
-use super::plan::nodes::{self, Present};
+use super::plan::external_access::Addresses;
+use super::plan::nodes::{self, CurrentNodes};
 use super::plan::roll::{self, PodView, Roll};
-use super::plan::scale_up::{self, Growth};
-use super::plan::volume_migration::{self, Refill};
+use super::plan::scale_up::{self, ScalingPlan};
+use super::plan::volume_migration::{self, VolumeMigration};
 use super::plan::{approval, tls_migration};
-use super::resources::{self, Kind, Surroundings};
+use super::resources::{self, BuildContext, Kind};
 use super::status::scale_down;
-use super::status::{self, Seen};
+use super::status::{self, StatusInputs};
 use super::validate::ValidatedCluster;
-use super::{Finding, LOOK_AGAIN, LOOK_AGAIN_MIN, LOOKS_SHARE_MAX, apply_one};
-use crate::conditions::{self, Outlook};
+use super::{REQUEUE_DELAY, REQUEUE_DELAY_FACTOR, REQUEUE_DELAY_MIN, ReconcileOutcome, apply_one};
+use crate::conditions::{self, Health};
 use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, Role};
 use crate::operator::Operator;
-use crate::queue::Again;
+use crate::queue::Requeue;
 
-/// What a pass over a cluster works with.
-struct Pass<'a> {
+/// The inputs of one reconcile.
+struct Reconciler<'a> {
     operator: &'a Operator,
     resource: &'a KafkaCluster,
     cluster: &'a ValidatedCluster,
     observed: &'a ObservedCluster,
     cluster_id: &'a str,
     pods: Vec<PodView>,
-    present: Present,
-    /// The cluster is one node, which nobody can stand in for and nobody is asked about.
-    single: bool,
-    /// What the cluster says; absent where nobody can be asked.
-    answer: Option<Result<ClusterView, ClientError>>,
-    /// What the operator waits for before it does more than repairs.
-    awaited: Option<String>,
+    /// Set while the StatefulSets have not caught up with the last change. It replaces the planned roll.
+    applying: Option<Roll>,
+    current: CurrentNodes,
+    /// The cluster has one node, so the operator restarts it without checking its state in Kafka.
+    is_single: bool,
+    /// The state that Kafka reported. `None` for a single node, or if no broker is ready.
+    response: Option<Result<ClusterView, ClientError>>,
+    /// The approval that the operator needs for any change other than a repair.
+    pending_approval: Option<String>,
 }
 
-/// What a pass did.
-struct Done {
+/// The changes that one reconcile plans.
+struct Changes {
+    /// The spec with the nodes and the encryption that the cluster can run at this stage.
+    running: ValidatedCluster,
+    addresses: Addresses,
     roll: Roll,
-    again: Again,
-    growth: Option<Growth>,
-    refill: Refill,
-    /// What the cluster has against a step of its growth.
-    failure: Option<String>,
-    /// The step was to let a node vote: the others reach it a moment after it has started.
-    was_early: bool,
-    /// Services that clients outside cannot reach yet.
-    without_address: Vec<String>,
-    certified: Certified,
+    scaling: Option<ScalingPlan>,
+    migration: VolumeMigration,
 }
 
-/// Why a pass ended early: reason and message.
-type Failure = (&'static str, String, Again);
+/// The result of applying the [`Changes`].
+struct Applied {
+    roll: Roll,
+    requeue: Requeue,
+    scaling: Option<ScalingPlan>,
+    migration: VolumeMigration,
+    /// Kafka's error for the scaling step.
+    step_error: Option<String>,
+    /// The failed step added a voter. This is expected shortly after the new node has started.
+    failed_to_add_voter: bool,
+    /// Services that have no external address yet.
+    without_address: Vec<String>,
+    certificates: CertificatesOutcome,
+}
 
-pub(super) async fn realise(
+/// Why a reconcile stopped before it had applied all changes.
+#[derive(Debug, Error)]
+enum Interruption {
+    #[error("recreating the StatefulSet; its pods keep running")]
+    Recreating,
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+    #[error(transparent)]
+    Eviction(#[from] evict::EvictionError),
+}
+
+impl Interruption {
+    /// Logs and counts a failure, and returns the outcome to report.
+    fn into_outcome(self, operator: &Operator, key: &ClusterKey) -> ReconcileOutcome {
+        let message = self.to_string();
+        let (reason, requeue) = match self {
+            Self::Recreating => {
+                return ReconcileOutcome::new(
+                    Health::progressing("Applying", message),
+                    Requeue::After(REQUEUE_DELAY),
+                );
+            }
+            Self::Apply(error) if error.is_namespace_terminating() => (error.reason(), Requeue::Never),
+            Self::Apply(error) => (error.reason(), Requeue::Backoff),
+            Self::Eviction(_) => ("EvictionFailed", Requeue::Backoff),
+        };
+        tracing::warn!(cluster = %key, reason, message, "reconcile failed");
+        operator.metrics.record_failure("cluster", reason);
+        ReconcileOutcome::new(Health::failing(reason, message), requeue)
+    }
+}
+
+pub(super) async fn reconcile_valid(
     operator: &Operator,
     resource: &KafkaCluster,
     cluster: ValidatedCluster,
     observed: &ObservedCluster,
-) -> Finding {
-    let began = Instant::now();
-    let too_small = pvcs::tend(&operator.client, &cluster, observed).await;
+) -> ReconcileOutcome {
+    let started_at = Instant::now();
+    let expansion_error = pvcs::ensure(&operator.client, &cluster, observed).await;
     if operator.copies_zones {
         zone::copy(&operator.client, &cluster.key, observed).await;
     }
     let cluster_id = observed.cluster_id(resource);
-    let (pass, applying) = look(operator, resource, (&cluster, &cluster_id), observed).await;
-    let finding = match pass.act(applying).await {
-        Err((reason, message, again)) => {
-            if reason != APPLYING {
-                tracing::warn!(cluster = %cluster.key, reason, message, "a pass ends early");
-                operator.metrics.failed("cluster", reason);
-            }
-            let outlook = match reason {
-                APPLYING => Outlook::progressing(reason, message),
-                reason => Outlook::failing(reason, message),
-            };
-            Finding::new(outlook, again)
-        }
-        Ok(done) => pass.conclude(done, too_small, began).await,
+    let reconciler = Reconciler::observe(operator, resource, &cluster, &cluster_id, observed).await;
+    let outcome = match reconciler.apply(reconciler.plan()).await {
+        Ok(applied) => reconciler.assess(applied, expansion_error, started_at).await,
+        Err(interruption) => interruption.into_outcome(operator, &cluster.key),
     };
-    Finding { cluster_id: Some(cluster_id), validated: Some(cluster), ..finding }
+    ReconcileOutcome { cluster_id: Some(cluster_id), validated: Some(cluster), ..outcome }
 }
 
-/// The reason of a pass that made way for new objects.
-const APPLYING: &str = "Applying";
-
-/// Looks at the pods and asks the cluster. Yields what stands in the way of a roll, too.
-async fn look<'a>(
-    operator: &'a Operator,
-    resource: &'a KafkaCluster,
-    (cluster, cluster_id): (&'a ValidatedCluster, &'a str),
-    observed: &'a ObservedCluster,
-) -> (Pass<'a>, Option<Roll>) {
-    let (pods, applying) = match roll::pods(observed) {
-        Ok(pods) => (pods, None),
-        Err(applying) => (Vec::new(), Some(applying)),
-    };
-    let present = observed.present(&cluster.key, resource.status.as_ref());
-    // Nodes that left may have left something to do.
-    let single = cluster.is_single() && observed.nodes() <= 1 && present.volumes <= 1;
-    let brokers = cluster.brokers.max(present.pods);
-    let mut answer = if single { None } else { ask(operator, &cluster.key, brokers, &pods).await };
-    // Where one address stands for all brokers, none can be asked for its own disks.
-    if let Some(Ok(view)) = &mut answer
-        && !operator.sessions.is_overridden()
-        && (present.pods > cluster.brokers || present.leaving_from.is_some())
-    {
-        log_dirs::look(&operator.admin(&cluster.key, brokers), view).await;
-    }
-    let awaited = approval::awaited(cluster, resource, observed);
-    let pass =
-        Pass { operator, resource, cluster, observed, cluster_id, pods, present, single, answer, awaited };
-    (pass, applying)
-}
-
-/// Asks a cluster of several nodes how it is, once there is somebody to answer.
-pub(super) async fn ask(
+/// Reads the state of a cluster from Kafka. Returns `None` if no broker is ready.
+pub(super) async fn describe(
     operator: &Operator,
     key: &ClusterKey,
     brokers: i32,
@@ -137,151 +137,224 @@ pub(super) async fn ask(
         return None;
     }
     let admin = operator.admin(key, brokers);
-    let mut view = kafka::look(&admin).await;
-    // The broker that was asked may be the one that has just stopped: the next connection finds another.
+    let mut view = kafka::observe(&admin).await;
+    // The connected broker may just have stopped. The next connection goes to another one.
     if matches!(view, Err(ClientError::Closed { .. })) {
-        view = kafka::look(&admin).await;
+        view = kafka::observe(&admin).await;
     }
     if let Err(error) = &view {
-        tracing::warn!(cluster = %key, %error, "the cluster does not answer");
+        tracing::warn!(cluster = %key, %error, "cannot describe the cluster");
         admin.move_on().await;
     }
     Some(view)
 }
 
-impl Pass<'_> {
-    fn view(&self) -> Option<&ClusterView> {
-        self.answer.as_ref().and_then(|view| view.as_ref().ok())
-    }
-
-    /// Applies what differs, evicts the pods whose turn it is, and takes the next step.
-    async fn act(&self, applying: Option<Roll>) -> Result<Done, Failure> {
-        let (operator, cluster, observed, view) = (self.operator, self.cluster, self.observed, self.view());
-        if volume_migration::renew_sets(&operator.client, cluster, observed).await {
-            let message = "the StatefulSet is made anew around its pods".to_owned();
-            return Err((APPLYING, message, Again::After(LOOK_AGAIN)));
-        }
-        let is_applying = applying.is_some();
-        let growth = view.map(|view| scale_up::plan(cluster, view, (&self.pods, self.present)));
-        let first = growth.as_ref().and_then(Growth::comes_first);
-        let planned = applying.unwrap_or_else(|| roll::next_pods(view, &self.pods, self.single, first));
-        let planned = approval::hold(planned, &self.pods, self.awaited.as_deref());
-        let planned = volume_migration::hold(planned, observed, view);
-        // Without an approval those that there are stay what they are.
-        let running = nodes::running(cluster, self.present, view.filter(|_| self.awaited.is_none()));
-        let encryption =
-            tls_migration::now(cluster.encryption, observed, Some(&*self.pods).filter(|_| !is_applying));
-        let running = ValidatedCluster { encryption, ..running };
-        let addresses = Addresses::of(&running, observed);
-        let certified = reconcile::certify(operator, &running, observed, &addresses).await;
-        let can_start = certified.missing.is_none();
-        // Whether pods have something new to come: then the caches are behind.
-        let changed = self.apply(&running, &planned, (&addresses, can_start)).await.map_err(|error| {
-            let again = if error.is_farewell() { Again::Never } else { Again::Backoff };
-            (error.reason(), error.to_string(), again)
-        })?;
-        external_access::show(&operator.client, &running, observed, &addresses).await;
-        let growth = growth.filter(|_| !changed);
-        if let Some(view) = view.filter(|_| !changed) {
-            pvcs::discard(&operator.client, cluster, observed, view).await;
-        }
-        // Evictions come first: a step takes its time, and what the cluster said before it may be true no more.
-        let (roll, again) = evict::roll_on(operator, &cluster.key, observed, planned, changed)
-            .await
-            .map_err(|error| ("EvictionFailed", error.to_string(), Again::Backoff))?;
-        let is_allowed = |step: &&scale_up::Step| {
-            self.awaited.is_none() || view.is_some_and(|view| approval::is_repair(step, cluster, view))
+impl<'a> Reconciler<'a> {
+    /// Adds the state of the pods and of Kafka to the observed objects.
+    async fn observe(
+        operator: &'a Operator,
+        resource: &'a KafkaCluster,
+        cluster: &'a ValidatedCluster,
+        cluster_id: &'a str,
+        observed: &'a ObservedCluster,
+    ) -> Self {
+        let (pods, applying) = match roll::pods(observed) {
+            Ok(pods) => (pods, None),
+            Err(applying) => (Vec::new(), Some(applying)),
         };
-        let next = growth.as_ref().and_then(|growth| growth.step_beside(&roll)).filter(is_allowed);
-        let admin = operator.admin(&cluster.key, cluster.brokers.max(self.present.pods));
-        let failure = admin::take(&admin, cluster, self.cluster_id, next).await;
-        let was_early = failure.is_some() && matches!(next, Some(scale_up::Step::AddVoter(_)));
-        let refill = volume_migration::plan(cluster, observed, view);
-        let is_calm = !changed && roll == Roll::Settled && growth.as_ref().is_some_and(Growth::is_done);
-        if let Refill::Next { role, id, .. } = refill
-            && is_calm
-            && self.awaited.is_none()
+        let current = observed.present(&cluster.key, resource.status.as_ref());
+        // The volumes of removed nodes may still need to be cleaned up.
+        let is_single = cluster.is_single() && observed.nodes() <= 1 && current.volumes <= 1;
+        let brokers = cluster.brokers.max(current.pods);
+        let mut response =
+            if is_single { None } else { describe(operator, &cluster.key, brokers, &pods).await };
+        // With one address for all brokers, the operator cannot read the log directories of a specific broker.
+        if let Some(Ok(view)) = &mut response
+            && !operator.sessions.is_overridden()
+            && (current.pods > cluster.brokers || current.leaving_from.is_some())
         {
-            volume_migration::give_up(&operator.client, cluster, observed, (role, id)).await;
+            log_dirs::observe(&operator.admin(&cluster.key, brokers), view).await;
         }
-        let without_address = addresses.missing(&running);
-        Ok(Done { roll, again, growth, refill, failure, was_early, without_address, certified })
+        let pending_approval = approval::pending_approval(cluster, resource, observed);
+        Self {
+            operator,
+            resource,
+            cluster,
+            observed,
+            cluster_id,
+            pods,
+            applying,
+            current,
+            is_single,
+            response,
+            pending_approval,
+        }
     }
 
-    /// Applies every object that differs; those of pods only where they `can_start`. True when the pods have something new to come.
-    async fn apply(
-        &self,
-        running: &ValidatedCluster,
-        planned: &Roll,
-        (addresses, can_start): (&Addresses, bool),
-    ) -> Result<bool, ApplyError> {
+    fn view(&self) -> Option<&ClusterView> {
+        self.response.as_ref().and_then(|view| view.as_ref().ok())
+    }
+
+    /// Decides which nodes run, which pods restart next, and the next steps of scaling and volume migration.
+    fn plan(&self) -> Changes {
+        let (cluster, observed, view) = (self.cluster, self.observed, self.view());
+        let scaling = view.map(|view| scale_up::plan(cluster, view, (&self.pods, self.current)));
+        let blocker = scaling.as_ref().and_then(ScalingPlan::blocks_roll);
+        let roll = self
+            .applying
+            .clone()
+            .unwrap_or_else(|| roll::next_pods(view, &self.pods, self.is_single, blocker));
+        let roll = approval::postpone_roll(roll, &self.pods, self.pending_approval.as_deref());
+        let roll = volume_migration::postpone_roll(roll, observed, view);
+        // Without an approval, the set of nodes stays as it is.
+        let running = nodes::running(cluster, self.current, view.filter(|_| self.pending_approval.is_none()));
+        let pods = Some(&*self.pods).filter(|_| self.applying.is_none());
+        let encryption = tls_migration::desired_stage(cluster.encryption, observed, pods);
+        let running = ValidatedCluster { encryption, ..running };
+        let addresses = Addresses::new(&running, observed);
+        Changes {
+            running,
+            addresses,
+            roll,
+            scaling,
+            migration: volume_migration::plan(cluster, observed, view),
+        }
+    }
+
+    /// Applies the objects, evicts the next pods, and executes the next step of scaling or volume migration.
+    async fn apply(&self, changes: Changes) -> Result<Applied, Interruption> {
+        let (operator, cluster, observed) = (self.operator, self.cluster, self.observed);
+        if volumes::recreate_stateful_sets(&operator.client, cluster, observed).await {
+            return Err(Interruption::Recreating);
+        }
+        let (running, addresses) = (&changes.running, &changes.addresses);
+        let certificates = reconcile_certificates(operator, running, observed, addresses).await;
+        // After a change to a StatefulSet the caches are out of date, so the steps below wait for the next reconcile.
+        let changed = self.apply_objects(&changes, certificates.missing.is_none()).await?;
+        addresses::refresh_pods(&operator.client, running, observed, addresses).await;
+        let without_address = addresses.missing(running);
+        let Changes { roll, scaling, migration, .. } = changes;
+        let scaling = scaling.filter(|_| !changed);
+        if let Some(view) = self.view().filter(|_| !changed) {
+            pvcs::delete_unused(&operator.client, cluster, observed, view).await;
+        }
+        // Evictions come first, because the observed state may be out of date after a slow scaling step.
+        let (roll, requeue) = evict::continue_roll(operator, &cluster.key, observed, roll, changed).await?;
+        let step = scaling
+            .as_ref()
+            .and_then(|scaling| scaling.step_during(&roll))
+            .filter(|step| self.is_approved(step));
+        let admin = operator.admin(&cluster.key, cluster.brokers.max(self.current.pods));
+        let step_error = admin::execute(&admin, cluster, self.cluster_id, step).await;
+        let failed_to_add_voter = step_error.is_some() && matches!(step, Some(scale_up::Step::AddVoter(_)));
+        let is_settled =
+            !changed && roll == Roll::Settled && scaling.as_ref().is_some_and(ScalingPlan::is_done);
+        if let VolumeMigration::Next { role, id, .. } = migration
+            && is_settled
+            && self.pending_approval.is_none()
+        {
+            volumes::replace_pvcs(&operator.client, cluster, observed, (role, id)).await;
+        }
+        Ok(Applied {
+            roll,
+            requeue,
+            scaling,
+            migration,
+            step_error,
+            failed_to_add_voter,
+            without_address,
+            certificates,
+        })
+    }
+
+    /// Repairs need no approval.
+    fn is_approved(&self, step: &scale_up::Step) -> bool {
+        self.pending_approval.is_none()
+            || self.view().is_some_and(|view| approval::is_repair(step, self.cluster, view))
+    }
+
+    /// Applies every object that differs. ConfigMaps and StatefulSets are applied only if the pods `can_start`.
+    /// Returns true if a StatefulSet changed.
+    async fn apply_objects(&self, changes: &Changes, can_start: bool) -> Result<bool, ApplyError> {
         let (operator, observed, view) = (self.operator, self.observed, self.view());
-        let around = Surroundings {
+        let context = BuildContext {
             cluster_id: self.cluster_id,
             first_voters: &observed.first_voters(self.cluster, view),
             templates: &observed.templates(self.cluster),
-            addresses,
-            budget: roll::budget(view, &self.pods, planned, self.single),
-            console_broker: observed.first_ready_broker().unwrap_or_default(),
+            addresses: &changes.addresses,
+            budget: roll::budget(view, &self.pods, &changes.roll, self.is_single),
+            console_broker: observed.first_ready_broker().unwrap_or(0),
             operator_namespace: &operator.options.namespace,
         };
         let mut changed = false;
-        let plan = resources::build(running, around);
-        let is_of_pods = |kind| matches!(kind, Kind::ConfigMap | Kind::StatefulSet);
-        for manifest in plan.iter().filter(|manifest| can_start || !is_of_pods(manifest.kind)) {
-            let written = apply_one(operator, &running.key, observed, manifest).await?;
+        let manifests = resources::build(&changes.running, context);
+        let affects_pods = |kind| matches!(kind, Kind::ConfigMap | Kind::StatefulSet);
+        for manifest in manifests.iter().filter(|manifest| can_start || !affects_pods(manifest.kind)) {
+            let written = apply_one(operator, &changes.running.key, observed, manifest).await?;
             changed |= written && manifest.kind == Kind::StatefulSet;
         }
-        prune::remove(operator, running, observed, &plan).await;
+        prune::remove(operator, &changes.running, observed, &manifests).await;
         Ok(changed)
     }
 
-    /// What is to be said of the cluster, and when it is looked at again.
-    async fn conclude(&self, done: Done, too_small: Option<String>, began: Instant) -> Finding {
+    /// Determines the health of the cluster and the time of the next reconcile.
+    async fn assess(
+        &self,
+        applied: Applied,
+        expansion_error: Option<String>,
+        started_at: Instant,
+    ) -> ReconcileOutcome {
         let (operator, cluster, observed, view) = (self.operator, self.cluster, self.observed, self.view());
-        let about = (view, done.growth.as_ref(), &done.refill);
-        let plan = approval::plan(cluster, observed, (&self.pods, self.present), about);
-        let seen = Seen {
-            roll: &done.roll,
-            view: self.answer.as_ref(),
-            growth: done.growth.as_ref(),
-            failure: done.failure,
-            forbidden: pod_events::reason(&operator.client, &cluster.key, observed).await,
-            refill: done.refill,
-            too_small,
-            without_address: done.without_address,
-            certified: &done.certified,
-            awaited: self.awaited.as_deref().filter(|_| plan.is_some()),
+        let progress =
+            approval::Progress { view, scaling: applied.scaling.as_ref(), migration: &applied.migration };
+        let plan = approval::plan(cluster, observed, (&self.pods, self.current), progress);
+        let inputs = StatusInputs {
+            roll: &applied.roll,
+            view: self.response.as_ref(),
+            scaling: applied.scaling.as_ref(),
+            failure: applied.step_error,
+            pod_creation_error: pod_events::reason(&operator.client, &cluster.key, observed).await,
+            migration: applied.migration,
+            expansion_error,
+            without_address: applied.without_address,
+            certificates: &applied.certificates,
+            pending_approval: self.pending_approval.as_deref().filter(|_| plan.is_some()),
         };
-        let outlook = status::assess(cluster, observed, &seen);
-        let outlook =
-            if was_ready(self.resource) { outlook } else { service_probe::confirm(outlook, cluster).await };
+        let health = status::assess(cluster, observed, &inputs);
+        let health =
+            if was_ready(self.resource) { health } else { service_probe::confirm(health, cluster).await };
         let before = self.resource.status.as_ref().and_then(|status| status.leaving.as_ref());
-        let leaving = done.growth.as_ref().and(view);
+        let leaving = applied.scaling.as_ref().and(view);
         let leaving = leaving
-            .and_then(|view| scale_down::status(cluster, view, self.present, (before, Timestamp::now())));
-        let is_calm = outlook.is_ready() && done.growth.as_ref().is_none_or(Growth::is_done);
-        let is_calm = is_calm || seen.awaited.is_some();
-        let soon = (began.elapsed() * LOOKS_SHARE_MAX).clamp(LOOK_AGAIN_MIN, LOOK_AGAIN);
-        let again = match done.again {
-            Again::Never if service_probe::is_awaited(&outlook) => Again::After(soon),
-            Again::Never if pod_events::is_possible(observed) => Again::After(LOOK_AGAIN),
-            Again::Never if self.single => Again::Never,
-            Again::Never if done.was_early => Again::After(LOOK_AGAIN),
-            Again::Never if seen.failure.is_some() => Again::Backoff,
-            Again::Never if matches!(outlook, Outlook::Refused { .. }) => {
-                Again::After(operator.options.drift_interval)
+            .and_then(|view| scale_down::status(cluster, view, self.current, (before, Timestamp::now())));
+        let is_settled = health.is_ready() && applied.scaling.as_ref().is_none_or(ScalingPlan::is_done);
+        let is_settled = is_settled || inputs.pending_approval.is_some();
+        let soon = (started_at.elapsed() * REQUEUE_DELAY_FACTOR).clamp(REQUEUE_DELAY_MIN, REQUEUE_DELAY);
+        let requeue = match applied.requeue {
+            Requeue::Never if service_probe::is_waiting_for_services(&health) => Requeue::After(soon),
+            Requeue::Never if pod_events::has_missing_pods(observed) => Requeue::After(REQUEUE_DELAY),
+            Requeue::Never if self.is_single => Requeue::Never,
+            Requeue::Never if applied.failed_to_add_voter => Requeue::After(REQUEUE_DELAY),
+            Requeue::Never if inputs.failure.is_some() => Requeue::Backoff,
+            Requeue::Never if matches!(health, Health::Rejected { .. }) => {
+                Requeue::After(operator.options.drift_interval)
             }
-            Again::Never => Again::After(if is_calm { operator.options.drift_interval } else { soon }),
-            again => again,
+            Requeue::Never => Requeue::After(if is_settled { operator.options.drift_interval } else { soon }),
+            requeue => requeue,
         };
-        let again = match done.certified.again {
-            _ if done.certified.failure.is_some() => Again::Backoff,
-            Some(rest) => again.within(rest),
-            None => again,
+        let requeue = match applied.certificates.requeue_after {
+            _ if applied.certificates.failure.is_some() => Requeue::Backoff,
+            Some(delay) => requeue.within(delay),
+            None => requeue,
         };
-        let certificates = done.certified.status;
-        Finding { growth: done.growth, leaving, plan, certificates, ..Finding::new(outlook, again) }
+        let certificates = applied.certificates.status;
+        ReconcileOutcome {
+            scaling: applied.scaling,
+            leaving,
+            plan,
+            certificates,
+            ..ReconcileOutcome::new(health, requeue)
+        }
     }
 }
 

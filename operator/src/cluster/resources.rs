@@ -84,13 +84,13 @@ pub(crate) struct Manifest {
 
 /// The inputs of `build` that do not come from the spec.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Surroundings<'a> {
+pub(crate) struct BuildContext<'a> {
     /// The Kafka cluster id.
     pub(crate) cluster_id: &'a str,
     /// The initial voters of a new metadata quorum.
     pub(crate) first_voters: &'a [i32],
     /// The PVC template of each role.
-    pub(crate) templates: &'a BTreeMap<Role, ClaimTemplate>,
+    pub(crate) templates: &'a BTreeMap<Role, PvcTemplate>,
     /// The external addresses of the brokers.
     pub(crate) addresses: &'a Addresses,
     /// How many healthy pods of each role may be stopped now.
@@ -103,7 +103,7 @@ pub(crate) struct Surroundings<'a> {
 
 /// The values in a role's PVC template. They are immutable for the lifetime of the StatefulSet, even if the spec changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClaimTemplate {
+pub(crate) struct PvcTemplate {
     pub(crate) size: String,
     /// The storage class, or `None` for the default class.
     pub(crate) class: Option<String>,
@@ -119,7 +119,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    fn of(self, role: Role) -> usize {
+    fn for_role(self, role: Role) -> usize {
         match role {
             Role::Broker => self.brokers,
             Role::Controller => self.controllers,
@@ -128,7 +128,7 @@ impl Budget {
 }
 
 /// Builds all objects of the cluster, in the order in which they are applied.
-pub(crate) fn build(cluster: &ValidatedCluster, context: Surroundings<'_>) -> Vec<Manifest> {
+pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Vec<Manifest> {
     let key = &cluster.key;
     let account = json!({"automountServiceAccountToken": false});
     let mut parts = vec![(Kind::ServiceAccount, Role::Broker, key.brokers(), account)];
@@ -136,13 +136,13 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: Surroundings<'_>) -> Ve
     for role in Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0) {
         parts.push((Kind::Service, role, key.headless_service(role), services::headless(cluster, role)));
         let policy = policies::network(cluster, role, context.operator_namespace);
-        let budget = policies::disruption_budget(key, role, context.budget.of(role));
+        let budget = policies::disruption_budget(key, role, context.budget.for_role(role));
         pods.push((Kind::NetworkPolicy, role, key.pods(role), policy));
         pods.push((Kind::PodDisruptionBudget, role, key.pods(role), budget));
     }
     for role in cluster.roles() {
         let properties = config::server_properties(cluster, role);
-        let file = properties.clone() + &config::of_start(cluster, context.first_voters);
+        let file = properties.clone() + &config::startup_properties(cluster, context.first_voters);
         let mut data = json!({config::FILE: file});
         if role == Role::Broker && !context.addresses.is_empty() {
             data[config::ADDRESSES] = json!(context.addresses.file());
@@ -159,16 +159,16 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: Surroundings<'_>) -> Ve
         parts.push((Kind::Service, Role::Broker, key.broker(id), services::broker(cluster, id)));
     }
     for listener in &cluster.listeners {
-        for id in cluster.ids(Role::Broker).filter(|_| listener.is_outer()) {
+        for id in cluster.ids(Role::Broker).filter(|_| listener.is_external()) {
             let (service, name) =
-                (services::outer(cluster, id, listener), key.outer_service(id, &listener.name));
+                (services::external(cluster, id, listener), key.external_service(id, &listener.name));
             parts.push((Kind::Service, Role::Broker, name.clone(), service));
             let route =
                 listener.gateway.as_ref().map(|gateway| services::route(cluster, id, listener, gateway));
             parts.extend(route.map(|route| (Kind::TLSRoute, Role::Broker, name, route)));
         }
     }
-    for (name, body) in security::requests(cluster, context.addresses) {
+    for (name, body) in security::cert_manager_certificates(cluster, context.addresses) {
         parts.push((Kind::Certificate, Role::Broker, name, body));
     }
     if !cluster.layout.is_first {
@@ -188,7 +188,7 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: Surroundings<'_>) -> Ve
 
 /// Builds the PodDisruptionBudget of a role. It does not depend on the spec.
 pub(crate) fn disruption_budget(owner: (&ClusterKey, &str), role: Role, budget: Budget) -> Manifest {
-    let body = policies::disruption_budget(owner.0, role, budget.of(role));
+    let body = policies::disruption_budget(owner.0, role, budget.for_role(role));
     manifest(owner, Kind::PodDisruptionBudget, (role, owner.0.pods(role)), body)
 }
 
@@ -196,10 +196,10 @@ pub(crate) fn disruption_budget(owner: (&ClusterKey, &str), role: Role, budget: 
 pub(crate) fn bootstrap_servers(cluster: &ValidatedCluster, external: &Addresses) -> Vec<ListenerStatus> {
     let host = cluster.key.service_host(&cluster.key.bootstrap_service());
     let address = |listener: &crate::crd::Listener| {
-        let addresses = external.of_listener(&listener.name);
+        let addresses = external.for_listener(&listener.name);
         let first: Vec<_> = addresses.iter().take(BOOTSTRAP_BROKERS).map(String::as_str).collect();
         let bootstrap_servers =
-            if listener.is_outer() { first.join(",") } else { format!("{host}:{}", listener.port) };
+            if listener.is_external() { first.join(",") } else { format!("{host}:{}", listener.port) };
         ListenerStatus { name: listener.name.clone(), bootstrap_servers, addresses }
     };
     cluster.listeners.iter().map(address).collect()

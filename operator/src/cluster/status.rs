@@ -9,19 +9,19 @@ use kube::ResourceExt;
 use milena_client::ClientError;
 use milena_protocol::NodeId;
 
-use super::certificates::reconcile::Certified;
+use super::certificates::reconcile::CertificatesOutcome;
 use super::observe::ObservedCluster;
 use super::observe::kafka::ClusterView;
 use super::plan::roll::{Roll, is_ready};
-use super::plan::scale_up::{Balance, Growth};
-use super::plan::volume_migration::Refill;
+use super::plan::scale_up::{Balance, ScalingPlan};
+use super::plan::volume_migration::VolumeMigration;
 use super::validate::ValidatedCluster;
-use crate::conditions::{self, Outlook};
+use crate::conditions::{self, Health};
 use crate::names::{Role, ZONE_LABEL};
 use crate::replicas::MOVING_MAX;
 
 /// Container waiting reasons that usually do not resolve by themselves.
-const TROUBLES: [&str; 6] = [
+const FAILURE_REASONS: [&str; 6] = [
     "CrashLoopBackOff",
     "CreateContainerConfigError",
     "CreateContainerError",
@@ -48,66 +48,78 @@ pub(crate) fn count(observed: &ObservedCluster) -> BrokerCount {
 
 /// The results of a reconcile that the status depends on, besides the observed objects.
 #[derive(Debug, Clone)]
-pub(super) struct Seen<'a> {
+pub(super) struct StatusInputs<'a> {
     pub(crate) roll: &'a Roll,
     /// `None` if the Kafka cluster was not queried.
     pub(crate) view: Option<&'a Result<ClusterView, ClientError>>,
-    pub(crate) growth: Option<&'a Growth>,
+    pub(crate) scaling: Option<&'a ScalingPlan>,
     /// The error of a failed scaling step.
     pub(crate) failure: Option<String>,
     /// The reason why Kubernetes does not create a pod.
-    pub(crate) forbidden: Option<String>,
+    pub(crate) pod_creation_error: Option<String>,
     /// The migration of volumes to another storage class.
-    pub(super) refill: Refill,
+    pub(super) migration: VolumeMigration,
     /// The message about a plan that is waiting for approval.
-    pub(crate) awaited: Option<&'a str>,
+    pub(crate) pending_approval: Option<&'a str>,
     /// External Services that have no address yet.
     pub(crate) without_address: Vec<String>,
-    pub(super) certified: &'a Certified,
+    pub(super) certificates: &'a CertificatesOutcome,
     /// The reason why a volume cannot be expanded to the size in the spec.
-    pub(crate) too_small: Option<String>,
+    pub(crate) expansion_error: Option<String>,
 }
 
-pub(super) fn assess(cluster: &ValidatedCluster, observed: &ObservedCluster, inputs: &Seen<'_>) -> Outlook {
+pub(super) fn assess(
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+    inputs: &StatusInputs<'_>,
+) -> Health {
     let health = assess_brokers(cluster, observed, inputs);
-    if let (Outlook::Ready { .. } | Outlook::Progressing { .. }, Some(awaited)) = (&health, inputs.awaited) {
-        return Outlook::progressing("ApprovalPending", awaited);
+    if let (Health::Ready { .. } | Health::Progressing { .. }, Some(awaited)) =
+        (&health, inputs.pending_approval)
+    {
+        return Health::progressing("ApprovalPending", awaited);
     }
     // If none of the checks below applies, this ready state is returned.
     let (message, ready) = match health {
-        Outlook::Ready { ref message } | Outlook::ReadyBut { ref message, .. } => (message.clone(), health),
+        Health::Ready { ref message } | Health::ReadyWithWarning { ref message, .. } => {
+            (message.clone(), health)
+        }
         health => return health,
     };
     if let Some(service) = inputs.without_address.first() {
         let message = format!("Kubernetes has not assigned an address to the Service {service} yet");
-        return Outlook::progressing("AddressesPending", message);
+        return Health::progressing("AddressesPending", message);
     }
-    match (&inputs.refill, &inputs.too_small) {
-        (Refill::Next { message, .. } | Refill::Waiting(message), _) => {
-            Outlook::progressing("ReplacingVolumes", message.clone())
+    match (&inputs.migration, &inputs.expansion_error) {
+        (VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message), _) => {
+            Health::progressing("ReplacingVolumes", message.clone())
         }
-        (Refill::Refused(concern), _) => {
-            Outlook::ReadyBut { message, reason: "VolumesNotReplaced", concern: concern.clone() }
+        (VolumeMigration::Blocked(concern), _) => {
+            Health::ReadyWithWarning { message, reason: "VolumesNotReplaced", warning: concern.clone() }
         }
         (_, Some(concern)) => {
-            Outlook::ReadyBut { message, reason: "VolumesTooSmall", concern: concern.clone() }
+            Health::ReadyWithWarning { message, reason: "VolumesTooSmall", warning: concern.clone() }
         }
         _ => ready,
     }
 }
 
-fn assess_brokers(cluster: &ValidatedCluster, observed: &ObservedCluster, inputs: &Seen<'_>) -> Outlook {
-    if let Some(failure) = &inputs.certified.failure {
-        return Outlook::failing(failure.reason(), failure.to_string());
+fn assess_brokers(
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+    inputs: &StatusInputs<'_>,
+) -> Health {
+    if let Some(failure) = &inputs.certificates.failure {
+        return Health::failing(failure.reason(), failure.to_string());
     }
-    if let Some(missing) = &inputs.certified.missing {
-        return Outlook::progressing("CertificatesPending", missing.clone());
+    if let Some(missing) = &inputs.certificates.missing {
+        return Health::progressing("CertificatesPending", missing.clone());
     }
-    if let Some((reason, message)) = observed.pods.values().find_map(|pod| trouble(pod)) {
-        return Outlook::failing(reason, message);
+    if let Some((reason, message)) = observed.pods.values().find_map(|pod| pod_failure(pod)) {
+        return Health::failing(reason, message);
     }
-    if let Some(message) = &inputs.forbidden {
-        return Outlook::failing("PodsNotCreated", message.clone());
+    if let Some(message) = &inputs.pod_creation_error {
+        return Health::failing("PodsNotCreated", message.clone());
     }
     let count = count(observed);
     let brokers = format!("{} of {} brokers ready", count.ready, cluster.brokers);
@@ -115,59 +127,64 @@ fn assess_brokers(cluster: &ValidatedCluster, observed: &ObservedCluster, inputs
         Roll::Stop { pods } => {
             let restart = if pods.len() == 1 { "restarts" } else { "restart" };
             let message = format!("{} {restart} for the changed spec", pods.join(", "));
-            Outlook::progressing("Rolling", message)
+            Health::progressing("Rolling", message)
         }
-        Roll::Waiting { reason, message } => Outlook::progressing(reason, message.clone()),
-        Roll::Settled if count.ready < cluster.brokers => Outlook::progressing("BrokersStarting", brokers),
+        Roll::Waiting { reason, message } => Health::progressing(reason, message.clone()),
+        Roll::Settled if count.ready < cluster.brokers => Health::progressing("BrokersStarting", brokers),
         Roll::Settled => match &inputs.view {
-            None => Outlook::Ready { message: brokers },
-            Some(Err(error)) => Outlook::failing("ClusterUnreachable", error.to_string()),
-            Some(Ok(view)) => in_kafka(cluster, view, inputs).unwrap_or_else(|| ready(brokers, observed, view)),
+            None => Health::Ready { message: brokers },
+            Some(Err(error)) => Health::failing("ClusterUnreachable", error.to_string()),
+            Some(Ok(view)) => {
+                assess_kafka(cluster, view, inputs).unwrap_or_else(|| ready(brokers, observed, view))
+            }
         },
     }
 }
 
 /// Returns the ready state, with a warning about brokers that have no rack although their pod has a zone label.
-fn ready(message: String, observed: &ObservedCluster, view: &ClusterView) -> Outlook {
+fn ready(message: String, observed: &ObservedCluster, view: &ClusterView) -> Health {
     let has_rack = |id: i32| view.brokers.get(&NodeId(id)).is_none_or(|broker| broker.rack.is_some());
     let in_zone = observed.pods.iter().filter(|(_, pod)| pod.labels().contains_key(ZONE_LABEL));
     let brokers = in_zone.filter(|((role, id), _)| *role == Role::Broker && !has_rack(*id));
     let ids: Vec<_> = brokers.map(|((_, id), _)| id.to_string()).collect();
     if ids.is_empty() {
-        return Outlook::Ready { message };
+        return Health::Ready { message };
     }
     let concern = format!(
         "brokers {} started before their pods were labelled with a zone, so replicas are not spread over zones; \
          Kubernetes 1.35 labels pods in time",
         ids.join(", ")
     );
-    Outlook::ReadyBut { message, reason: "RacksMissing", concern }
+    Health::ReadyWithWarning { message, reason: "RacksMissing", warning: concern }
 }
 
 /// Returns the work that is still pending inside Kafka once all pods are ready, if any.
-fn in_kafka(cluster: &ValidatedCluster, view: &ClusterView, inputs: &Seen<'_>) -> Option<Outlook> {
+fn assess_kafka(cluster: &ValidatedCluster, view: &ClusterView, inputs: &StatusInputs<'_>) -> Option<Health> {
     let absent = view.absent(cluster.ids(Role::Broker));
     if !absent.is_empty() {
         let ids: Vec<_> = absent.iter().map(i32::to_string).collect();
-        return Some(Outlook::progressing("BrokersJoining", format!("waiting for brokers {}", ids.join(", "))));
+        return Some(Health::progressing(
+            "BrokersJoining",
+            format!("waiting for brokers {}", ids.join(", ")),
+        ));
     }
     if let Some(failure) = &inputs.failure {
-        return Some(Outlook::failing("GrowthFailed", failure.clone()));
+        return Some(Health::failing("GrowthFailed", failure.clone()));
     }
-    if let Some(message) = inputs.growth.and_then(|scaling| scaling.refusal.clone()) {
-        return Some(Outlook::refused("ShrinkingRefused", message));
+    if let Some(message) = inputs.scaling.and_then(|scaling| scaling.blocker.clone()) {
+        return Some(Health::rejected("ShrinkingRefused", message));
     }
-    if let Some((reason, message)) = inputs.growth.and_then(|scaling| scaling.progress.clone()) {
-        return Some(Outlook::progressing(reason, message));
+    if let Some((reason, message)) = inputs.scaling.and_then(|scaling| scaling.progress.clone()) {
+        return Some(Health::progressing(reason, message));
     }
-    view.unsettled().map(|message| Outlook::progressing("CatchingUp", message))
+    view.sync_problem().map(|message| Health::progressing("CatchingUp", message))
 }
 
 /// An additional condition for clusters with several brokers. It is true if the replicas are spread evenly.
 pub(crate) const BALANCED: &str = "Balanced";
 
 pub(crate) fn balanced(
-    scaling: &Growth,
+    scaling: &ScalingPlan,
     before: &[Condition],
     generation: Option<i64>,
     now: Timestamp,
@@ -179,11 +196,11 @@ pub(crate) fn balanced(
         }
         Balance::Offered(count) => (false, "RebalanceOffered", offered(*count)),
     };
-    conditions::one(before, BALANCED, is_even, (reason, &message), (generation, now))
+    conditions::condition(before, BALANCED, is_even, (reason, &message), (generation, now))
 }
 
 /// Returns the message that is reported once when a rebalance is possible.
-pub(crate) fn offer(scaling: &Growth) -> Option<String> {
+pub(crate) fn offer(scaling: &ScalingPlan) -> Option<String> {
     match scaling.balance {
         Balance::Offered(count) => Some(offered(count)),
         Balance::Even | Balance::Moving(_) => None,
@@ -203,7 +220,7 @@ fn at_least(count: usize) -> String {
 }
 
 /// Returns the Kubernetes reason and message that explain why a pod cannot become ready.
-fn trouble(pod: &Pod) -> Option<(String, String)> {
+fn pod_failure(pod: &Pod) -> Option<(String, String)> {
     if is_ready(pod) {
         return None;
     }
@@ -213,7 +230,7 @@ fn trouble(pod: &Pod) -> Option<(String, String)> {
             continue;
         };
         let reason = waiting.reason.clone().unwrap_or_default();
-        if TROUBLES.contains(&reason.as_str()) {
+        if FAILURE_REASONS.contains(&reason.as_str()) {
             let message = waiting.message.clone().unwrap_or_default();
             return Some((reason, format!("{}: {message}", pod.name_any())));
         }
@@ -234,7 +251,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::observe::kafka::BrokerView;
-    use crate::cluster::plan::scale_up::Turn;
+    use crate::cluster::plan::scale_up::RollOrder;
     use crate::cluster::validate::layout::Layout;
     use crate::crd::KafkaCluster;
 
@@ -257,28 +274,29 @@ mod tests {
         }
     }
 
-    fn settled() -> Seen<'static> {
-        static NONE: Certified = Certified { status: None, again: None, missing: None, failure: None };
-        Seen {
-            certified: &NONE,
+    fn settled() -> StatusInputs<'static> {
+        static NONE: CertificatesOutcome =
+            CertificatesOutcome { status: None, requeue_after: None, missing: None, failure: None };
+        StatusInputs {
+            certificates: &NONE,
             roll: &Roll::Settled,
             view: None,
-            growth: None,
+            scaling: None,
             failure: None,
-            forbidden: None,
-            refill: Refill::Done,
-            too_small: None,
+            pod_creation_error: None,
+            migration: VolumeMigration::Done,
+            expansion_error: None,
             without_address: Vec::new(),
-            awaited: None,
+            pending_approval: None,
         }
     }
 
     #[test]
     fn a_cluster_is_ready_when_all_brokers_are() {
         let health = assess(&cluster(), &observed(1, json!({})), &settled());
-        assert_eq!(health, Outlook::Ready { message: "1 of 1 brokers ready".to_owned() });
+        assert_eq!(health, Health::Ready { message: "1 of 1 brokers ready".to_owned() });
         let health = assess(&cluster(), &observed(0, json!({})), &settled());
-        assert_eq!(health, Outlook::progressing("BrokersStarting", "0 of 1 brokers ready"));
+        assert_eq!(health, Health::progressing("BrokersStarting", "0 of 1 brokers ready"));
     }
 
     #[test]
@@ -289,7 +307,9 @@ mod tests {
         };
         let pod = |labels| observed(1, json!({"metadata": {"name": "c-broker-0", "labels": labels}}));
         let in_zone = pod(json!({ZONE_LABEL: "a"}));
-        let Outlook::ReadyBut { reason, concern, .. } = ready(String::new(), &in_zone, &view(None)) else {
+        let Health::ReadyWithWarning { reason, warning: concern, .. } =
+            ready(String::new(), &in_zone, &view(None))
+        else {
             panic!("expected ReadyBut")
         };
         assert_eq!((reason, concern.starts_with("brokers 0 started")), ("RacksMissing", true), "{concern}");
@@ -297,7 +317,7 @@ mod tests {
             ready(String::new(), &in_zone, &view(Some("a"))),
             ready(String::new(), &pod(json!({})), &view(None)),
         ] {
-            assert_eq!(health, Outlook::Ready { message: String::new() });
+            assert_eq!(health, Health::Ready { message: String::new() });
         }
     }
 
@@ -307,22 +327,26 @@ mod tests {
         let brokers = [(NodeId(0), broker)].into();
         let view = Ok(ClusterView { brokers, leader: Some(NodeId(0)), ..ClusterView::default() });
         let observed = observed(1, json!({"metadata": {"name": "c-broker-0", "labels": {ZONE_LABEL: "a"}}}));
-        let assessed =
-            |migration| assess(&cluster(), &observed, &Seen { view: Some(&view), refill: migration, ..settled() });
-        assert!(matches!(assessed(Refill::Done), Outlook::ReadyBut { reason: "RacksMissing", .. }));
-        let waiting = assessed(Refill::Waiting("nodes 0 have yet to get volumes".to_owned()));
-        assert_eq!(waiting, Outlook::progressing("ReplacingVolumes", "nodes 0 have yet to get volumes"));
+        let assessed = |migration| {
+            assess(&cluster(), &observed, &StatusInputs { view: Some(&view), migration, ..settled() })
+        };
+        assert!(matches!(
+            assessed(VolumeMigration::Done),
+            Health::ReadyWithWarning { reason: "RacksMissing", .. }
+        ));
+        let waiting = assessed(VolumeMigration::Waiting("nodes 0 have yet to get volumes".to_owned()));
+        assert_eq!(waiting, Health::progressing("ReplacingVolumes", "nodes 0 have yet to get volumes"));
     }
 
     #[test]
-    fn what_moves_is_counted_as_far_as_it_is_planned() {
+    fn move_count_is_a_lower_bound_at_the_limit() {
         let offer = |count| {
-            offer(&Growth {
+            offer(&ScalingPlan {
                 step: None,
                 progress: None,
-                refusal: None,
+                blocker: None,
                 balance: Balance::Offered(count),
-                turn: Turn::Whenever,
+                order: RollOrder::Any,
             })
         };
         assert!(offer(7).unwrap().ends_with(", 7 partitions move"));
@@ -337,14 +361,14 @@ mod tests {
             "status": {"containerStatuses": [{"name": "broker", "state": {"waiting": waiting}, "image": "", "imageID": "", "ready": false, "restartCount": 0}]},
         });
         let health = assess(&cluster(), &observed(0, pod), &settled());
-        assert_eq!(health, Outlook::failing("ErrImagePull", "c-broker-0: no such image"));
+        assert_eq!(health, Health::failing("ErrImagePull", "c-broker-0: no such image"));
     }
 
     #[test]
-    fn a_pod_without_a_node_says_why() {
+    fn unschedulable_pod_is_reported_with_its_message() {
         let condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/1 nodes"});
         let pod = json!({"metadata": {"name": "c-broker-0"}, "status": {"conditions": [condition]}});
         let health = assess(&cluster(), &observed(0, pod), &settled());
-        assert_eq!(health, Outlook::failing("Unschedulable", "c-broker-0: 0/1 nodes"));
+        assert_eq!(health, Health::failing("Unschedulable", "c-broker-0: 0/1 nodes"));
     }
 }

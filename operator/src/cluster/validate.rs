@@ -100,7 +100,7 @@ pub(crate) struct ValidatedCluster {
     pub(crate) encryption: Encryption,
     /// The super users. `None` if authorization is off.
     pub(crate) super_users: Option<Vec<String>>,
-    pub(crate) authority: ClusterCa,
+    pub(crate) ca: ClusterCa,
     /// The console settings, with the listener name filled in.
     pub(crate) console: Option<Console>,
     pub(crate) network_policy: NetworkAccess,
@@ -191,7 +191,7 @@ fn voting_brokers(brokers: i32) -> i32 {
 
 /// The reason why a spec is rejected. The variant's name is the reason in conditions, Events and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum Refusal {
+pub(crate) enum ValidationError {
     #[error("brokers: {brokers} is not between 1 and {BROKERS_MAX}")]
     InvalidBrokers { brokers: i32 },
     #[error("controllers: {0} is not an odd number between 1 and {CONTROLLERS_MAX}")]
@@ -226,7 +226,7 @@ pub(crate) enum Refusal {
     InvalidStorage(String),
 }
 
-impl Refusal {
+impl ValidationError {
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::InvalidBrokers { .. } => "InvalidBrokers",
@@ -252,25 +252,25 @@ pub(crate) fn validate(
     cluster: &KafkaCluster,
     default_image: &str,
     layout: Layout,
-) -> Result<ValidatedCluster, Refusal> {
+) -> Result<ValidatedCluster, ValidationError> {
     let spec = &cluster.spec;
     if !(1..=BROKERS_MAX).contains(&spec.brokers) {
-        return Err(Refusal::InvalidBrokers { brokers: spec.brokers });
+        return Err(ValidationError::InvalidBrokers { brokers: spec.brokers });
     }
     check_storage(&spec.storage)?;
     if let Some(controllers) = &spec.controllers {
         if !(1..=CONTROLLERS_MAX).contains(&controllers.replicas) || controllers.replicas % 2 == 0 {
-            return Err(Refusal::InvalidControllers(controllers.replicas));
+            return Err(ValidationError::InvalidControllers(controllers.replicas));
         }
         check_storage(&controllers.storage)?;
     }
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
-    for listener in spec.listeners.iter().filter(|listener| listener.is_outer()) {
-        let service = key.outer_service(spec.brokers - 1, &listener.name);
+    for listener in spec.listeners.iter().filter(|listener| listener.is_external()) {
+        let service = key.external_service(spec.brokers - 1, &listener.name);
         if service.len() > SERVICE_NAME_MAX {
             let message =
                 format!("{service} is too long for a Service: give {} a shorter name", listener.name);
-            return Err(Refusal::InvalidListener(message));
+            return Err(ValidationError::InvalidListener(message));
         }
     }
     let listeners = listeners(&spec.listeners, layout)?;
@@ -294,7 +294,7 @@ pub(crate) fn validate(
         listeners,
         encryption: security::encryption(spec, layout)?,
         super_users: security::super_users(spec)?,
-        authority: spec.cluster_ca.clone(),
+        ca: spec.cluster_ca.clone(),
         network_policy: spec.network_policy.clone(),
         config: config(cluster)?,
         topic_names: topic_names(spec.topic_names.as_ref())?,
@@ -306,44 +306,55 @@ pub(crate) fn validate(
 
 /// Checks that the cluster can adopt the PVCs of an earlier cluster with the same name. `left` returns their node count per role.
 /// The new cluster inherits the old metadata, so it would miss the data on any PVC that no node adopts.
-pub(crate) fn may_take_up(cluster: &ValidatedCluster, left: impl Fn(Role) -> i32) -> Result<(), Refusal> {
+pub(crate) fn check_adoption(
+    cluster: &ValidatedCluster,
+    left: impl Fn(Role) -> i32,
+) -> Result<(), ValidationError> {
     // In this case the metadata is on the brokers' volumes. New controllers would start without it, under the same cluster id.
     let is_without_quorum = left(cluster.voting_role()) == 0 && left(Role::Broker) > 0;
     for role in Role::ALL {
         let (has, wants) = (left(role), cluster.replicas(role));
         if has > wants || (role == cluster.voting_role() && is_without_quorum) {
-            return Err(Refusal::EarlierVolumes { cluster: cluster.key.name.clone(), role, has, wants });
+            return Err(ValidationError::EarlierVolumes {
+                cluster: cluster.key.name.clone(),
+                role,
+                has,
+                wants,
+            });
         }
     }
     Ok(())
 }
 
-fn move_rate(text: &str) -> Result<i64, Refusal> {
+fn move_rate(text: &str) -> Result<i64, ValidationError> {
     let bytes = quantity::bytes(text).filter(|bytes| (1.0..=1e18).contains(bytes));
     // Fractions of a byte are rounded down.
-    bytes.map(|bytes| bytes as i64).ok_or_else(|| Refusal::InvalidMoveRate(text.to_owned()))
+    bytes.map(|bytes| bytes as i64).ok_or_else(|| ValidationError::InvalidMoveRate(text.to_owned()))
 }
 
-fn check_storage(storage: &Storage) -> Result<(), Refusal> {
+fn check_storage(storage: &Storage) -> Result<(), ValidationError> {
     if !(1..=VOLUMES_MAX).contains(&storage.volumes) {
-        return Err(Refusal::InvalidVolumes(storage.volumes));
+        return Err(ValidationError::InvalidVolumes(storage.volumes));
     }
     if quantity::bytes(&storage.size).is_some_and(|bytes| bytes > 0.0) {
         return Ok(());
     }
-    Err(Refusal::InvalidStorage(storage.size.clone()))
+    Err(ValidationError::InvalidStorage(storage.size.clone()))
 }
 
-fn listeners(listeners: &[Listener], layout: Layout) -> Result<Vec<Listener>, Refusal> {
-    let reject = |text: String| Err(Refusal::InvalidListener(text));
+fn listeners(listeners: &[Listener], layout: Layout) -> Result<Vec<Listener>, ValidationError> {
+    let reject = |text: String| Err(ValidationError::InvalidListener(text));
     for (index, listener) in listeners.iter().enumerate() {
         if RESERVED_LISTENERS.contains(&listener.name.as_str()) {
             return reject(format!("{} is reserved for the operator", listener.name));
         }
         if layout.reserved_ports().contains(&listener.port) {
-            return reject(format!("port {} of {} is reserved for the operator", listener.port, listener.name));
+            return reject(format!(
+                "port {} of {} is reserved for the operator",
+                listener.port, listener.name
+            ));
         }
-        if listener.is_outer() && listener.name == QUORUM {
+        if listener.is_external() && listener.name == QUORUM {
             return reject(format!("{QUORUM} is reserved for the names of the operator's Services"));
         }
         security::check_listener(listener)?;
@@ -351,7 +362,10 @@ fn listeners(listeners: &[Listener], layout: Layout) -> Result<Vec<Listener>, Re
         if let Some(other) =
             earlier.iter().find(|other| other.port == listener.port || other.name == listener.name)
         {
-            return reject(format!("{} and {} must have different names and ports", other.name, listener.name));
+            return reject(format!(
+                "{} and {} must have different names and ports",
+                other.name, listener.name
+            ));
         }
     }
     if listeners.is_empty() {
@@ -362,44 +376,48 @@ fn listeners(listeners: &[Listener], layout: Layout) -> Result<Vec<Listener>, Re
 }
 
 /// Validates the topic name pattern. Brokers must be able to parse it, and it must fit on one line of their config file.
-fn topic_names(naming: Option<&TopicNames>) -> Result<Option<TopicNames>, Refusal> {
+fn topic_names(naming: Option<&TopicNames>) -> Result<Option<TopicNames>, ValidationError> {
     let Some(naming) = naming else { return Ok(None) };
     let lines = [Some(&naming.pattern), naming.description.as_ref()];
     if lines.into_iter().flatten().any(|text| text.contains(['\n', '\r']) || text.trim() != text) {
-        return Err(Refusal::InvalidTopicNames("each value must be one line, without surrounding whitespace".to_owned()));
+        return Err(ValidationError::InvalidTopicNames(
+            "each value must be one line, without surrounding whitespace".to_owned(),
+        ));
     }
     milena_core::controller::TopicNames::new(&naming.pattern, naming.description.as_deref())
-        .map_err(|error| Refusal::InvalidTopicNames(error.to_string()))?;
+        .map_err(|error| ValidationError::InvalidTopicNames(error.to_string()))?;
     Ok(Some(naming.clone()))
 }
 
 /// Rejects reserved environment variables, because they would override the config file that the operator writes.
-fn template(template: &PodTemplate) -> Result<PodTemplate, Refusal> {
+fn template(template: &PodTemplate) -> Result<PodTemplate, ValidationError> {
     let is_owned =
         |name: &str| OWNED_VARIABLES.iter().any(|prefix| name.to_ascii_uppercase().starts_with(prefix));
     match template.env.iter().find(|variable| is_owned(&variable.name)) {
-        Some(variable) => Err(Refusal::OperatorOwnedVariable(variable.name.clone())),
+        Some(variable) => Err(ValidationError::OperatorOwnedVariable(variable.name.clone())),
         None => Ok(template.clone()),
     }
 }
 
-fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>, Refusal> {
+fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>, ValidationError> {
     let owned = |key: &&String| {
         OWNED_KEYS.contains(&key.as_str()) || key.starts_with(OWNED_PREFIX) || security::is_owned(key)
     };
     let keys: Vec<_> = cluster.spec.config.keys().filter(owned).cloned().collect();
     if !keys.is_empty() {
-        return Err(Refusal::OperatorOwnedKey { keys });
+        return Err(ValidationError::OperatorOwnedKey { keys });
     }
     let is_key =
         |key: &str| !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
     if let Some(key) = cluster.spec.config.keys().find(|key| !is_key(key)) {
-        return Err(Refusal::InvalidConfig(format!("{key}: is not a valid Kafka config key")));
+        return Err(ValidationError::InvalidConfig(format!("{key}: is not a valid Kafka config key")));
     }
     let text = |(key, value): (&String, &crate::crd::ConfigValue)| match value.text() {
         Some(text) if !text.contains(['\n', '\r']) => Ok((key.clone(), text)),
-        Some(_) => Err(Refusal::InvalidConfig(format!("{key}: the value must be a single line"))),
-        None => Err(Refusal::InvalidConfig(format!("{key}: the value must be a string, a number or a boolean"))),
+        Some(_) => Err(ValidationError::InvalidConfig(format!("{key}: the value must be a single line"))),
+        None => Err(ValidationError::InvalidConfig(format!(
+            "{key}: the value must be a string, a number or a boolean"
+        ))),
     };
     let config: BTreeMap<_, _> = cluster.spec.config.iter().map(text).collect::<Result<_, _>>()?;
     check_keys(&config)?;
@@ -408,24 +426,24 @@ fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>, Refusal> {
 }
 
 /// Rejects replication factors above the broker count, because such topics could never be created.
-fn check_replicas(config: &BTreeMap<String, String>, brokers: i32) -> Result<(), Refusal> {
+fn check_replicas(config: &BTreeMap<String, String>, brokers: i32) -> Result<(), ValidationError> {
     for key in REPLICATION_KEYS {
         let wants = config.get(key).and_then(|value| value.trim().parse().ok()).unwrap_or(1);
         if wants > brokers {
-            return Err(Refusal::NotEnoughBrokers { key: key.to_owned(), wants, brokers });
+            return Err(ValidationError::NotEnoughBrokers { key: key.to_owned(), wants, brokers });
         }
     }
     Ok(())
 }
 
 /// Rejects a configuration with which a broker would fail to start. Running brokers then keep their current configuration.
-fn check_keys(config: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn check_keys(config: &BTreeMap<String, String>) -> Result<(), ValidationError> {
     let mut properties = Properties::default();
-    let keys = config.iter().filter(|(key, _)| *key != security::OPEN_WITHOUT_RULES);
+    let keys = config.iter().filter(|(key, _)| *key != security::ALLOW_IF_NO_ACL_KEY);
     let read = keys.into_iter().try_for_each(|(key, value)| properties.set(key, value));
     let checked =
-        read.and_then(|()| unsupported::refuse(&properties)).and_then(|()| constraints::check(&properties));
-    checked.map_err(|error| Refusal::InvalidConfig(error.to_string()))
+        read.and_then(|()| unsupported::check(&properties)).and_then(|()| constraints::check(&properties));
+    checked.map_err(|error| ValidationError::InvalidConfig(error.to_string()))
 }
 
 #[cfg(test)]

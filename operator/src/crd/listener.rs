@@ -60,13 +60,13 @@ pub(crate) struct Listener {
     #[schemars(length(max = 50), inner(length(min = 1, max = 253)))]
     pub(crate) alternative_names: Vec<String>,
     /// Settings of the brokers' external Services.
-    #[serde(default, skip_serializing_if = "OuterService::is_empty")]
-    pub(crate) service: OuterService,
+    #[serde(default, skip_serializing_if = "ExternalService::is_empty")]
+    pub(crate) service: ExternalService,
 }
 
 impl Listener {
     /// Returns true if clients outside Kubernetes can reach the listener.
-    pub(crate) fn is_outer(&self) -> bool {
+    pub(crate) fn is_external(&self) -> bool {
         self.kind != ListenerType::ClusterIP
     }
 }
@@ -96,7 +96,7 @@ fn https() -> i32 {
 /// The Services through which external clients reach a listener, one per broker.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct OuterService {
+pub(crate) struct ExternalService {
     /// Advertised host of each broker. {id} is replaced by the broker id, as in broker-{id}.kafka.example.org. Defaults to the
     /// address of the load balancer or node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -126,7 +126,7 @@ pub(crate) enum TrafficPolicy {
     Local,
 }
 
-impl OuterService {
+impl ExternalService {
     fn is_empty(&self) -> bool {
         *self == Self::default()
     }

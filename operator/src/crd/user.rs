@@ -280,14 +280,14 @@ pub(crate) struct UserStatus {
     pub(crate) secret_version: Option<String>,
     /// The credential, ACLs and quotas that this resource has written for the principal. Only these are deleted with the
     /// resource.
-    #[serde(default, skip_serializing_if = "Written::is_empty")]
-    pub(crate) written: Written,
+    #[serde(default, skip_serializing_if = "ManagedEntries::is_empty")]
+    pub(crate) written: ManagedEntries,
 }
 
 /// The credential, ACLs and quotas that a KafkaUser has written to the cluster.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Written {
+pub(crate) struct ManagedEntries {
     /// True if this KafkaUser manages the SCRAM credential.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) password: bool,
@@ -305,7 +305,7 @@ fn anything(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "array", "items": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}})
 }
 
-impl Written {
+impl ManagedEntries {
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -42,18 +42,22 @@ fn new_replicas_go_to_other_racks_then_to_the_least_loaded_broker() {
 }
 
 #[test]
-fn the_replica_that_is_missed_least_goes_first() {
+fn least_useful_replica_is_removed_first() {
     assert_eq!(resized("abc", &[partition(0, &[2, 1, 0])], 2), Some(nodes(&[2, 1])));
     assert_eq!(resized("aab", &[partition(0, &[0, 1, 2])], 2), Some(nodes(&[0, 2])), "two share a rack");
     let lagging = PartitionView { isr: nodes(&[1, 2]), ..partition(0, &[0, 1, 2]) };
-    assert_eq!(resized("abc", &[lagging], 2), Some(nodes(&[1, 2])), "even the preferred leader is removed if it lags");
+    assert_eq!(
+        resized("abc", &[lagging], 2),
+        Some(nodes(&[1, 2])),
+        "even the preferred leader is removed if it lags"
+    );
     let loaded = [partition(0, &[0, 1, 2]), partition(1, &[1])];
     assert_eq!(resized("abc", &loaded, 2), Some(nodes(&[0, 2])));
     assert_eq!(resized("abc", &loaded, 0), Some(nodes(&[0])), "at least one replica stays");
 }
 
 #[test]
-fn what_moves_already_is_counted_where_it_goes() {
+fn moving_replicas_are_counted_at_their_target() {
     let moving = PartitionView { adding: nodes(&[2]), removing: nodes(&[0]), ..partition(0, &[2, 0, 1]) };
     assert_eq!(moving.target(), nodes(&[2, 1]));
     assert_eq!(resized("abc", &[moving], 3), Some(nodes(&[2, 1, 0])));
@@ -82,7 +86,7 @@ fn new_brokers_get_their_share_and_racks_stay_apart() {
     let partitions: Vec<_> =
         (0..30).map(|index| partition(index, &[index % 3, (index + 1) % 3, (index + 2) % 3])).collect();
     let brokers = brokers("abcabc");
-    let moves = even_out(&brokers, &partitions);
+    let moves = rebalance(&brokers, &partitions);
     let counts = counts(&partitions, &moves);
     assert!(counts.values().all(|count| (14..=16).contains(count)), "{counts:?}");
     for replicas in moves.values() {
@@ -97,21 +101,21 @@ fn new_brokers_get_their_share_and_racks_stay_apart() {
 }
 
 #[test]
-fn a_look_at_many_partitions_plans_no_more_than_may_move() {
+fn rebalance_plans_at_most_the_move_limit() {
     let replicas = |index: i32| [index % 3, (index + 1) % 3, (index + 2) % 3];
     let partitions: Vec<_> = (0..10_000).map(|index| partition(index, &replicas(index))).collect();
-    assert_eq!(even_out(&brokers("abcabc"), &partitions).len(), MOVING_MAX);
+    assert_eq!(rebalance(&brokers("abcabc"), &partitions).len(), MOVING_MAX);
 }
 
 #[test]
-fn what_is_even_enough_stays_and_a_second_look_asks_for_nothing_more() {
+fn balanced_cluster_needs_no_further_moves() {
     assert_eq!(
-        even_out(&brokers("abc"), &[partition(0, &[0, 1, 2]), partition(1, &[0])]),
+        rebalance(&brokers("abc"), &[partition(0, &[0, 1, 2]), partition(1, &[0])]),
         Assignments::new()
     );
-    assert_eq!(even_out(&brokers(""), &[]), Assignments::new());
+    assert_eq!(rebalance(&brokers(""), &[]), Assignments::new());
     let mut partitions: Vec<_> = (0..40).map(|index| partition(index, &[index % 2])).collect();
-    let moves = even_out(&brokers("aaa"), &partitions);
+    let moves = rebalance(&brokers("aaa"), &partitions);
     assert!(!moves.is_empty());
     // No further moves are planned, either during the reassignments or after them.
     for partition in &mut partitions {
@@ -120,20 +124,20 @@ fn what_is_even_enough_stays_and_a_second_look_asks_for_nothing_more() {
         partition.removing = partition.replicas.clone();
         partition.replicas.extend(to);
     }
-    assert_eq!(even_out(&brokers("aaa"), &partitions), Assignments::new());
+    assert_eq!(rebalance(&brokers("aaa"), &partitions), Assignments::new());
     for partition in &mut partitions {
         *partition = self::partition(
             partition.index,
             &partition.target().iter().map(|node| node.0).collect::<Vec<_>>(),
         );
     }
-    assert_eq!(even_out(&brokers("aaa"), &partitions), Assignments::new());
+    assert_eq!(rebalance(&brokers("aaa"), &partitions), Assignments::new());
 }
 
 #[test]
-fn a_move_that_would_give_up_a_rack_is_not_made() {
+fn moves_never_reduce_the_number_of_racks() {
     let partitions: Vec<_> = (0..10).map(|index| partition(index, &[0, 1])).collect();
-    let moves = even_out(&brokers("aba"), &partitions);
+    let moves = rebalance(&brokers("aba"), &partitions);
     assert!(!moves.is_empty());
     assert!(moves.values().all(|replicas| *replicas == nodes(&[2, 1])), "{moves:?}");
 }

@@ -14,7 +14,7 @@ use crate::replicas::Assignments;
 pub(super) struct Batch {
     delete: Vec<String>,
     create: Vec<NewTopic>,
-    grow: BTreeMap<String, i32>,
+    add_partitions: BTreeMap<String, i32>,
     configure: Vec<(ConfigResource, BTreeMap<String, ConfigChange>)>,
     moves: Assignments,
 }
@@ -26,7 +26,9 @@ impl Batch {
     pub(super) fn add(&mut self, topic: &str, action: Action) {
         match action {
             Action::Create(new) => self.create.push(new),
-            Action::Grow(partitions) => drop(self.grow.insert(topic.to_owned(), partitions)),
+            Action::AddPartitions(partitions) => {
+                self.add_partitions.insert(topic.to_owned(), partitions);
+            }
             Action::Move(moves) => self.moves.extend(moves),
             Action::Configure(changes) => self.configure.push((ConfigResource::topic(topic), changes)),
         }
@@ -59,8 +61,8 @@ impl Batch {
             let created = created.map(|(name, id)| (name, id.map(|_| ())));
             merge(&mut outcomes, created, Some(ErrorCode::TopicAlreadyExists));
         }
-        if !self.grow.is_empty() {
-            merge(&mut outcomes, admin.create_partitions(&self.grow).await?, None);
+        if !self.add_partitions.is_empty() {
+            merge(&mut outcomes, admin.create_partitions(&self.add_partitions).await?, None);
         }
         if !self.configure.is_empty() {
             let altered = admin.incremental_alter_configs(&self.configure, false).await?;

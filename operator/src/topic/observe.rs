@@ -17,13 +17,13 @@ pub(super) type Topics = BTreeMap<String, Result<Option<ObservedTopic>, Refused>
 
 /// The brokers and ongoing reassignments of a cluster. Empty for a single-broker cluster, where no replica can move.
 #[derive(Debug, Default)]
-pub(super) struct Movement {
+pub(super) struct Reassignments {
     /// `None` for a single-broker cluster, whose brokers are not queried.
     pub(super) brokers: Option<BTreeMap<NodeId, BrokerView>>,
     moving: BTreeMap<TopicPartition, Reassignment>,
 }
 
-impl Movement {
+impl Reassignments {
     pub(super) async fn observe(admin: &Admin, single: bool) -> Result<Self, ClientError> {
         if single {
             return Ok(Self::default());
@@ -35,7 +35,7 @@ impl Movement {
 
     /// Lists the reassignments again after describing the topics. One that started in between would otherwise look like a
     /// permanently higher replication factor.
-    async fn follow(&mut self, admin: &Admin) -> Result<(), ClientError> {
+    async fn refresh(&mut self, admin: &Admin) -> Result<(), ClientError> {
         if self.brokers.is_some() {
             self.moving.extend(admin.list_reassignments().await?);
         }
@@ -53,14 +53,14 @@ pub(super) async fn observe(
     admin: &Admin,
     names: &[String],
     configured: &[String],
-    reassignments: &mut Movement,
+    reassignments: &mut Reassignments,
 ) -> Result<Topics, ClientError> {
     if names.is_empty() {
         return Ok(Topics::new());
     }
     let mut topics: Topics = BTreeMap::new();
     let existing = admin.describe_topics(names).await?;
-    reassignments.follow(admin).await?;
+    reassignments.refresh(admin).await?;
     for (name, described) in existing {
         let topic = match described {
             Ok(topic) => Ok(Some(observed(&topic, reassignments))),
@@ -102,7 +102,7 @@ async fn observe_min_in_sync(admin: &Admin, topics: &mut Topics) -> Result<(), C
     Ok(())
 }
 
-fn observed(topic: &TopicDescription, reassignments: &Movement) -> ObservedTopic {
+fn observed(topic: &TopicDescription, reassignments: &Reassignments) -> ObservedTopic {
     let view = |partition: &PartitionDescription| {
         let moving = reassignments.moving.get(&(topic.name.clone(), partition.index));
         PartitionView::new(&topic.name, partition, moving)

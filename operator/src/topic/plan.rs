@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use milena_client::admin::{ConfigChange, NewTopic};
 use milena_core::config::topic;
 
-use super::validate::{Refusal, ValidatedTopic};
+use super::validate::{Rejection, ValidatedTopic};
 use crate::cluster::observe::kafka::PartitionView;
 use crate::replicas::{Assignments, Spread};
 
@@ -48,7 +48,7 @@ impl ObservedTopic {
 pub(crate) enum Action {
     Create(NewTopic),
     /// Raises the partition count to this number.
-    Grow(i32),
+    AddPartitions(i32),
     Configure(BTreeMap<String, ConfigChange>),
     /// Reassigns partitions to these replicas.
     Move(Assignments),
@@ -62,14 +62,14 @@ pub(crate) fn plan(
     observed: Option<&ObservedTopic>,
     applied: &[String],
     spread: Option<&mut Spread>,
-) -> Result<Vec<Action>, Refusal> {
+) -> Result<Vec<Action>, Rejection> {
     let Some(observed) = observed else {
         check_brokers(desired.initial_replication_factor, spread.as_deref())?;
         return Ok(vec![Action::Create(create(desired))]);
     };
     let has = observed.partition_count();
     if has > desired.partitions {
-        return Err(Refusal::PartitionDecrease { has, wants: desired.partitions });
+        return Err(Rejection::PartitionDecrease { has, wants: desired.partitions });
     }
     let moves = match desired.replication_factor {
         Some(wants) => resize(wants, observed, spread)?,
@@ -77,7 +77,7 @@ pub(crate) fn plan(
     };
     let mut actions = Vec::new();
     if has < desired.partitions {
-        actions.push(Action::Grow(desired.partitions));
+        actions.push(Action::AddPartitions(desired.partitions));
     }
     let changes = config_changes(desired, observed, applied);
     if !changes.is_empty() {
@@ -91,7 +91,11 @@ pub(crate) fn plan(
 
 /// Returns new assignments for the partitions with the wrong replica count. Partitions that are already moving are skipped until
 /// they finish.
-fn resize(wants: i32, observed: &ObservedTopic, spread: Option<&mut Spread>) -> Result<Assignments, Refusal> {
+fn resize(
+    wants: i32,
+    observed: &ObservedTopic,
+    spread: Option<&mut Spread>,
+) -> Result<Assignments, Rejection> {
     let count = usize::try_from(wants).unwrap_or(1);
     let differs = |it: &&PartitionView| !it.is_moving() && it.replicas.len() != count;
     let different: Vec<_> = observed.partitions.iter().filter(differs).collect();
@@ -99,17 +103,17 @@ fn resize(wants: i32, observed: &ObservedTopic, spread: Option<&mut Spread>) -> 
         return Ok(Assignments::new());
     }
     let Some(spread) = spread else {
-        return Err(Refusal::ReplicationFactorChange { has: observed.replication_factor(), wants });
+        return Err(Rejection::ReplicationFactorChange { has: observed.replication_factor(), wants });
     };
-    let too_few_brokers = Refusal::BrokersAway { wants, active: spread.active() };
+    let too_few_brokers = Rejection::WaitingForBrokers { wants, active: spread.active() };
     let resized = different.into_iter().map(|it| Some((it.key(), spread.resize(it, count)?)));
     resized.collect::<Option<_>>().ok_or(too_few_brokers)
 }
 
-fn check_brokers(wants: i32, spread: Option<&Spread>) -> Result<(), Refusal> {
-    match spread.map(Spread::open_to_new) {
+fn check_brokers(wants: i32, spread: Option<&Spread>) -> Result<(), Rejection> {
+    match spread.map(Spread::assignable_brokers) {
         Some(active) if i32::try_from(active).is_ok_and(|active| active < wants) => {
-            Err(Refusal::BrokersAway { wants, active })
+            Err(Rejection::WaitingForBrokers { wants, active })
         }
         _ => Ok(()),
     }
@@ -130,7 +134,7 @@ fn config_changes(
     applied: &[String],
 ) -> BTreeMap<String, ConfigChange> {
     let set = desired.config.iter().filter(|(key, value)| {
-        observed.config.get(*key).is_none_or(|present| shown(key, present) != shown(key, value))
+        observed.config.get(*key).is_none_or(|present| normalise(key, present) != normalise(key, value))
     });
     let set = set.map(|(key, value)| (key.clone(), ConfigChange::Set(value.clone())));
     let left = |key: &&String| !desired.config.contains_key(*key) && observed.config.contains_key(*key);
@@ -139,8 +143,8 @@ fn config_changes(
 }
 
 /// Normalises a value as Kafka returns it: `compact,delete` for `compact, delete`, and `1.0` for `1`.
-fn shown(key: &str, value: &str) -> String {
-    topic::key(key).map_or_else(|| value.to_owned(), |key| key.shown(value))
+fn normalise(key: &str, value: &str) -> String {
+    topic::key(key).map_or_else(|| value.to_owned(), |key| key.display_value(value))
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use milena_protocol::ErrorCode;
 
 use super::Owner;
 use super::plan::ObservedTopic;
-use super::validate::Refusal;
-use crate::conditions::Outlook;
+use super::validate::Rejection;
+use crate::conditions::Health;
 use crate::crd::{KafkaTopic, TopicStatus};
 
 /// The condition reason while replicas are being reassigned.
@@ -15,8 +15,8 @@ const MOVING: &str = "MovingReplicas";
 
 /// The result of reconciling a resource that owns its topic.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Verdict {
-    pub(super) outlook: Outlook,
+pub(super) struct TopicOutcome {
+    pub(super) health: Health,
     /// `None` if the topic does not exist.
     observed: Option<ObservedTopic>,
     /// Whether the spec's configuration is on the topic now.
@@ -25,13 +25,13 @@ pub(super) struct Verdict {
     pub(super) is_kept: bool,
 }
 
-impl Verdict {
+impl TopicOutcome {
     /// Returns true if the reconcile should be retried soon. A running reassignment needs no retry.
-    pub(super) fn is_tried_again(&self) -> bool {
-        match &self.outlook {
-            Outlook::Failing { .. } => true,
-            Outlook::Progressing { reason, .. } => *reason != MOVING,
-            Outlook::Ready { .. } | Outlook::ReadyBut { .. } | Outlook::Refused { .. } => false,
+    pub(super) fn needs_retry(&self) -> bool {
+        match &self.health {
+            Health::Failing { .. } => true,
+            Health::Progressing { reason, .. } => *reason != MOVING,
+            Health::Ready { .. } | Health::ReadyWithWarning { .. } | Health::Rejected { .. } => false,
         }
     }
 
@@ -39,87 +39,89 @@ impl Verdict {
     pub(super) fn is_gone(&self, owner: &Owner) -> bool {
         match &self.observed {
             Some(existing) => !owner.owns(existing),
-            None => !self.outlook.is_failing(),
+            None => !self.health.is_failing(),
         }
     }
 }
 
 /// The change that a reconcile attempted for a topic.
 #[derive(Debug, Default)]
-pub(super) struct Tried<'a> {
+pub(super) struct Attempt<'a> {
     /// Kafka's response, if a request was sent.
     pub(super) outcome: Option<&'a Result<(), Refused>>,
     /// The reason why no request was sent.
-    pub(super) refusal: Option<Refusal>,
+    pub(super) rejection: Option<Rejection>,
 }
 
 /// Determines the outcome for a resource. `topic` is the state in Kafka after the attempted changes.
-pub(super) fn judge(
+pub(super) fn assess(
     owner: &Owner,
     topic: Option<Result<Option<ObservedTopic>, Refused>>,
-    attempt: Tried<'_>,
-) -> Verdict {
+    attempt: Attempt<'_>,
+) -> TopicOutcome {
     let observed = match topic.transpose() {
         Ok(observed) => observed.flatten(),
         Err(kafka_error) => {
-            let health = Outlook::failing("DescribeFailed", kafka_error.to_string());
-            return Verdict { outlook: health, observed: None, configured: false, is_kept: false };
+            let health = Health::failing("DescribeFailed", kafka_error.to_string());
+            return TopicOutcome { health, observed: None, configured: false, is_kept: false };
         }
     };
     let is_kept = attempt
         .outcome
         .is_some_and(|it| matches!(it, Err(error) if error.code == ErrorCode::TopicDeletionDisabled));
-    let health = match (attempt.refusal, attempt.outcome) {
-        (Some(rejection), _) if rejection.passes() => Outlook::progressing(rejection.reason(), rejection.to_string()),
-        (Some(rejection), _) => Outlook::refused(rejection.reason(), rejection.to_string()),
+    let health = match (attempt.rejection, attempt.outcome) {
+        (Some(rejection), _) if rejection.is_temporary() => {
+            Health::progressing(rejection.reason(), rejection.to_string())
+        }
+        (Some(rejection), _) => Health::rejected(rejection.reason(), rejection.to_string()),
         (None, Some(Err(error))) if error.code.retriable() => {
-            Outlook::failing("ChangeFailed", error.to_string())
+            Health::failing("ChangeFailed", error.to_string())
         }
         (None, Some(Err(error))) => {
-            let rejection = Refusal::RefusedByKafka { message: error.to_string() };
-            Outlook::refused(rejection.reason(), rejection.to_string())
+            let rejection = Rejection::RefusedByKafka { message: error.to_string() };
+            Health::rejected(rejection.reason(), rejection.to_string())
         }
         (None, _) => progress(owner, observed.as_ref()),
     };
-    let is_moving = matches!(&health, Outlook::Progressing { reason, .. } if *reason == MOVING);
-    let configured = is_moving || matches!(health, Outlook::Ready { .. } | Outlook::ReadyBut { .. });
-    Verdict { outlook: health, observed, configured, is_kept }
+    let is_moving = matches!(&health, Health::Progressing { reason, .. } if *reason == MOVING);
+    let configured = is_moving || matches!(health, Health::Ready { .. } | Health::ReadyWithWarning { .. });
+    TopicOutcome { health, observed, configured, is_kept }
 }
 
-fn progress(owner: &Owner, observed: Option<&ObservedTopic>) -> Outlook {
+fn progress(owner: &Owner, observed: Option<&ObservedTopic>) -> Health {
     let Some(existing) = observed else {
-        return Outlook::progressing("Creating", "the topic is not visible yet");
+        return Health::progressing("Creating", "the topic is not visible yet");
     };
-    if owner.is_going() {
-        return Outlook::progressing("Deleting", "the topic is being deleted");
+    if owner.is_terminating() {
+        return Health::progressing("Deleting", "the topic is being deleted");
     }
-    let Ok(desired) = &owner.wanted else { return ready(existing) };
+    let Ok(desired) = &owner.desired else { return ready(existing) };
     let has = existing.partition_count();
     if has < desired.partitions {
         let message = format!("the topic has {has} of {} partitions", desired.partitions);
-        return Outlook::progressing("Growing", message);
+        return Health::progressing("Growing", message);
     }
     let wants = desired.replication_factor.and_then(|wants| usize::try_from(wants).ok());
     match wants.filter(|wants| existing.settled(*wants) < existing.partitions.len()) {
         Some(wants) => {
             let (done, all) = (existing.settled(wants), existing.partitions.len());
-            Outlook::progressing(MOVING, format!("{done} of {all} partitions have {wants} replicas"))
+            Health::progressing(MOVING, format!("{done} of {all} partitions have {wants} replicas"))
         }
         None => ready(existing),
     }
 }
 
 /// Returns the ready state, with a warning if the replication factor is below `min.insync.replicas`.
-fn ready(existing: &ObservedTopic) -> Outlook {
+fn ready(existing: &ObservedTopic) -> Health {
     let message = format!("the topic has {}", partitions(existing.partition_count()));
     let has = existing.replication_factor();
     match existing.min_in_sync.and_then(|wants| i32::try_from(wants).ok()) {
-        Some(wants) if has < wants => Outlook::ReadyBut {
+        Some(wants) if has < wants => Health::ReadyWithWarning {
             message,
             reason: "BelowMinInSync",
-            concern: format!("each partition has {has} replicas, but min.insync.replicas is {wants}"),
+            warning: format!("each partition has {has} replicas, but min.insync.replicas is {wants}"),
         },
-        _ => Outlook::Ready { message },
+        _ => Health::Ready { message },
     }
 }
 
@@ -130,7 +132,7 @@ fn partitions(count: i32) -> String {
 /// Returns the status with the config keys that the resource is about to set for the first time, or `None` if there are none.
 /// They are recorded first, because they may get set even if the reconcile then fails.
 pub(super) fn with_new_keys(owner: &Owner) -> Option<TopicStatus> {
-    let desired = owner.wanted.as_ref().ok()?;
+    let desired = owner.desired.as_ref().ok()?;
     let new: Vec<_> = desired.config.keys().filter(|key| !owner.applied().contains(key)).cloned().collect();
     if new.is_empty() {
         return None;
@@ -141,7 +143,7 @@ pub(super) fn with_new_keys(owner: &Owner) -> Option<TopicStatus> {
 }
 
 /// Builds the status from the outcome of a reconcile.
-pub(super) fn status(topic: &KafkaTopic, topic_outcome: Verdict, now: Timestamp) -> TopicStatus {
+pub(super) fn status(topic: &KafkaTopic, topic_outcome: TopicOutcome, now: Timestamp) -> TopicStatus {
     let before = topic.status.clone().unwrap_or_default();
     let generation = topic.metadata.generation;
     let observed = topic_outcome.observed.as_ref();
@@ -152,7 +154,7 @@ pub(super) fn status(topic: &KafkaTopic, topic_outcome: Verdict, now: Timestamp)
     };
     TopicStatus {
         observed_generation: generation,
-        conditions: topic_outcome.outlook.conditions(&before.conditions, generation, now),
+        conditions: topic_outcome.health.conditions(&before.conditions, generation, now),
         topic_name: Some(topic.topic()),
         topic_id,
         partitions: observed.map(ObservedTopic::partition_count),
@@ -178,11 +180,11 @@ mod tests {
         let mut resource = KafkaTopic::new("orders", serde_json::from_value(spec).unwrap());
         let status = json!({"configKeys": ["flush.ms"], "topicId": "old"});
         resource.status = serde_json::from_value(status).unwrap();
-        let rejection = Refusal::InvalidConfig { key: "unused".to_owned() };
-        Owner { name: "orders".to_owned(), resource: Arc::new(resource), wanted: Err(rejection) }
+        let rejection = Rejection::InvalidConfig { key: "unused".to_owned() };
+        Owner { name: "orders".to_owned(), resource: Arc::new(resource), desired: Err(rejection) }
     }
 
-    fn wanted(partitions: i32, keys: &[&str]) -> ValidatedTopic {
+    fn desired_topic(partitions: i32, keys: &[&str]) -> ValidatedTopic {
         ValidatedTopic {
             name: "orders".to_owned(),
             partitions,
@@ -192,21 +194,21 @@ mod tests {
         }
     }
 
-    fn there(partitions: i32) -> Option<Result<Option<ObservedTopic>, Refused>> {
+    fn existing_topic(partitions: i32) -> Option<Result<Option<ObservedTopic>, Refused>> {
         let partition = PartitionView { replicas: vec![NodeId(0)], ..PartitionView::default() };
         let partitions = vec![partition; usize::try_from(partitions).unwrap()];
         let topic = ObservedTopic { id: "id".to_owned(), partitions, ..Default::default() };
         Some(Ok(Some(topic)))
     }
 
-    fn refused(code: ErrorCode) -> Result<(), Refused> {
+    fn kafka_error(code: ErrorCode) -> Result<(), Refused> {
         Err(Refused { code, message: Some("because".to_owned()) })
     }
 
     #[test]
-    fn a_topic_as_wanted_is_ready_and_its_keys_are_remembered() {
-        let topic_outcome = judge(&owner(), there(3), Tried::default());
-        assert_eq!(topic_outcome.outlook, Outlook::Ready { message: "the topic has 3 partitions".to_owned() });
+    fn matching_topic_is_ready_and_its_keys_are_recorded() {
+        let topic_outcome = assess(&owner(), existing_topic(3), Attempt::default());
+        assert_eq!(topic_outcome.health, Health::Ready { message: "the topic has 3 partitions".to_owned() });
         let status = status(&owner().resource, topic_outcome, Timestamp::UNIX_EPOCH);
         assert_eq!((status.partitions, status.replication_factor), (Some(3), Some(1)));
         assert_eq!(
@@ -216,62 +218,70 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_by_kafka_waits_for_a_change_and_an_error_of_the_moment_does_not() {
-        let outcome = refused(ErrorCode::InvalidConfig);
-        let topic_outcome = judge(&owner(), there(3), Tried { outcome: Some(&outcome), refusal: None });
+    fn permanent_errors_reject_the_spec_and_retriable_errors_are_retried() {
+        let outcome = kafka_error(ErrorCode::InvalidConfig);
+        let topic_outcome =
+            assess(&owner(), existing_topic(3), Attempt { outcome: Some(&outcome), rejection: None });
         let message = "Kafka refuses it: INVALID_CONFIG: because";
-        assert_eq!(topic_outcome.outlook, Outlook::refused("RefusedByKafka", message));
+        assert_eq!(topic_outcome.health, Health::rejected("RefusedByKafka", message));
         let status = status(&owner().resource, topic_outcome, Timestamp::UNIX_EPOCH);
         assert_eq!(status.config_keys, ["flush.ms"], "keys that were set before must still be reset");
         assert_eq!(status.topic_id.as_deref(), Some("old"), "the existing topic never matched the spec");
 
-        let outcome = refused(ErrorCode::NotController);
-        let topic_outcome = judge(&owner(), there(3), Tried { outcome: Some(&outcome), refusal: None });
-        assert_eq!(topic_outcome.outlook, Outlook::failing("ChangeFailed", "NOT_CONTROLLER: because"));
+        let outcome = kafka_error(ErrorCode::NotController);
+        let topic_outcome =
+            assess(&owner(), existing_topic(3), Attempt { outcome: Some(&outcome), rejection: None });
+        assert_eq!(topic_outcome.health, Health::failing("ChangeFailed", "NOT_CONTROLLER: because"));
     }
 
     #[test]
-    fn keys_are_noted_before_they_are_set() {
+    fn keys_are_recorded_before_they_are_set() {
         let mut owner = owner();
         assert_eq!(with_new_keys(&owner), None, "nothing is set for a rejected spec");
-        owner.wanted = Ok(wanted(3, &["flush.ms", "retention.ms"]));
+        owner.desired = Ok(desired_topic(3, &["flush.ms", "retention.ms"]));
         let recorded = with_new_keys(&owner).unwrap();
         assert_eq!(recorded.config_keys, ["flush.ms", "retention.ms"]);
         assert_eq!(recorded.topic_id.as_deref(), Some("old"), "the rest stays");
-        owner.wanted = Ok(wanted(3, &["flush.ms"]));
+        owner.desired = Ok(desired_topic(3, &["flush.ms"]));
         assert_eq!(with_new_keys(&owner), None);
     }
 
     #[test]
     fn a_topic_that_cannot_be_described_is_not_gone() {
         let unknown = Refused { code: ErrorCode::LeaderNotAvailable, message: None };
-        let topic_outcome = judge(&owner(), Some(Err(unknown)), Tried::default());
+        let topic_outcome = assess(&owner(), Some(Err(unknown)), Attempt::default());
         assert!(!topic_outcome.is_gone(&owner()));
-        assert!(judge(&owner(), Some(Ok(None)), Tried::default()).is_gone(&owner()));
+        assert!(assess(&owner(), Some(Ok(None)), Attempt::default()).is_gone(&owner()));
     }
 
     #[test]
     fn a_topic_belongs_to_a_resource_that_it_has_satisfied() {
         let mut owner = owner();
         let mut belongs = |id: &str, partitions: i32, wants: ValidatedTopic| {
-            let Some(Ok(Some(mut topic))) = there(partitions) else { unreachable!() };
+            let Some(Ok(Some(mut topic))) = existing_topic(partitions) else { unreachable!() };
             topic.id = id.to_owned();
-            owner.wanted = Ok(ValidatedTopic { replication_factor: None, ..wants });
-            let topic_outcome = judge(&owner, Some(Ok(Some(topic))), Tried::default());
+            owner.desired = Ok(ValidatedTopic { replication_factor: None, ..wants });
+            let topic_outcome = assess(&owner, Some(Ok(Some(topic))), Attempt::default());
             !topic_outcome.is_gone(&owner)
         };
-        assert!(belongs("old", 12, wanted(3, &[])), "a recorded topic is owned even if it no longer matches");
-        assert!(belongs("id", 3, wanted(3, &[])), "a matching topic is owned before it is recorded");
-        assert!(!belongs("id", 12, wanted(3, &[])), "a topic with too many partitions can never match");
-        assert!(!belongs("id", 2, wanted(3, &[])));
-        assert!(!belongs("id", 3, wanted(3, &["retention.ms"])));
+        assert!(
+            belongs("old", 12, desired_topic(3, &[])),
+            "a recorded topic is owned even if it no longer matches"
+        );
+        assert!(belongs("id", 3, desired_topic(3, &[])), "a matching topic is owned before it is recorded");
+        assert!(
+            !belongs("id", 12, desired_topic(3, &[])),
+            "a topic with too many partitions can never match"
+        );
+        assert!(!belongs("id", 2, desired_topic(3, &[])));
+        assert!(!belongs("id", 3, desired_topic(3, &["retention.ms"])));
     }
 
     #[test]
     fn fewer_replicas_than_must_be_in_sync_are_ready_and_degraded() {
-        let Some(Ok(Some(mut topic))) = there(3) else { unreachable!() };
+        let Some(Ok(Some(mut topic))) = existing_topic(3) else { unreachable!() };
         topic.min_in_sync = Some(2);
-        let topic_outcome = judge(&owner(), Some(Ok(Some(topic))), Tried::default());
+        let topic_outcome = assess(&owner(), Some(Ok(Some(topic))), Attempt::default());
         let status = status(&owner().resource, topic_outcome, Timestamp::UNIX_EPOCH);
         let degraded = crate::conditions::find(&status.conditions, "Degraded").unwrap();
         assert_eq!((degraded.status.as_str(), degraded.reason.as_str()), ("True", "BelowMinInSync"));
@@ -281,10 +291,10 @@ mod tests {
     }
 
     #[test]
-    fn replicas_that_are_made_are_progress_and_those_that_move_are_not() {
+    fn adding_replicas_is_progressing_but_moving_them_is_ready() {
         let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let mut owner = owner();
-        owner.wanted = Ok(wanted(2, &[]));
+        owner.desired = Ok(desired_topic(2, &[]));
         let grown = PartitionView { replicas: nodes(&[0, 1, 2]), ..PartitionView::default() };
         let growing = PartitionView { adding: nodes(&[1, 2]), ..grown.clone() };
         let moving = PartitionView {
@@ -295,14 +305,14 @@ mod tests {
         };
         let judged = |partitions: &[PartitionView]| {
             let topic = ObservedTopic { partitions: partitions.to_vec(), ..Default::default() };
-            judge(&owner, Some(Ok(Some(topic))), Tried::default())
+            assess(&owner, Some(Ok(Some(topic))), Attempt::default())
         };
         let topic_outcome = judged(&[grown.clone(), growing.clone()]);
         let message = "1 of 2 partitions have 3 replicas";
-        assert_eq!(topic_outcome.outlook, Outlook::progressing("MovingReplicas", message));
-        assert!(!topic_outcome.is_tried_again(), "the replicas move by themselves");
+        assert_eq!(topic_outcome.health, Health::progressing("MovingReplicas", message));
+        assert!(!topic_outcome.needs_retry(), "the replicas move by themselves");
         let status = status(&owner.resource, topic_outcome, Timestamp::UNIX_EPOCH);
         assert_eq!((status.replication_factor, status.partitions_moving), (Some(1), 1));
-        assert!(matches!(judged(&[grown, moving]).outlook, Outlook::Ready { .. }));
+        assert!(matches!(judged(&[grown, moving]).health, Health::Ready { .. }));
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct ValidatedTopic {
 
 /// The reason why a topic's spec cannot be applied. The variant's name is the reason in conditions, Events and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     #[error(
         "{0:?} is not a valid topic name: use 1 to 249 letters, digits, '.', '_' and '-', and neither '.' nor '..'"
     )]
@@ -56,16 +56,18 @@ pub(crate) enum Refusal {
     )]
     ReplicationFactorChange { has: i32, wants: i32 },
     #[error("replicationFactor: {wants} needs as many brokers, but only {active} are available")]
-    BrokersAway { wants: i32, active: usize },
+    WaitingForBrokers { wants: i32, active: usize },
     #[error("config: {0} is reserved for reassignments")]
     OperatorOwnedKey(String),
-    #[error("config: {key}: the value must be a number, a boolean or a string of at most {STRING_BYTES_MAX} bytes")]
+    #[error(
+        "config: {key}: the value must be a number, a boolean or a string of at most {STRING_BYTES_MAX} bytes"
+    )]
     InvalidConfig { key: String },
     #[error("Kafka rejected the change: {message}")]
     RefusedByKafka { message: String },
 }
 
-impl Refusal {
+impl Rejection {
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::InvalidName(_) => "InvalidName",
@@ -75,7 +77,7 @@ impl Refusal {
             Self::PartitionDecrease { .. } => "PartitionDecrease",
             Self::NotEnoughBrokers { .. } => "NotEnoughBrokers",
             Self::ReplicationFactorChange { .. } => "ReplicationFactorChange",
-            Self::BrokersAway { .. } => "WaitingForBrokers",
+            Self::WaitingForBrokers { .. } => "WaitingForBrokers",
             Self::OperatorOwnedKey(_) => "OperatorOwnedKey",
             Self::InvalidConfig { .. } => "InvalidConfig",
             Self::RefusedByKafka { .. } => "RefusedByKafka",
@@ -83,32 +85,32 @@ impl Refusal {
     }
 }
 
-impl Refusal {
+impl Rejection {
     /// Returns true if the problem can resolve without a change to the spec.
-    pub(crate) fn passes(&self) -> bool {
-        matches!(self, Self::BrokersAway { .. })
+    pub(crate) fn is_temporary(&self) -> bool {
+        matches!(self, Self::WaitingForBrokers { .. })
     }
 }
 
 /// Whether a resource owns the topic that it names.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Standing {
+pub(crate) enum Ownership {
     /// The cluster does not exist or is being deleted.
     Orphan,
     /// The resource may not manage the topic.
-    Stranger(Refusal),
+    Denied(Rejection),
     /// The resource owns the topic, whether or not its spec is valid.
-    Owner(Result<ValidatedTopic, Refusal>),
+    Owner(Result<ValidatedTopic, Rejection>),
 }
 
 /// Returns the ownership of each of `topics`, which all refer to the cluster `key`.
-pub(crate) fn standings(
+pub(crate) fn resolve_ownership(
     key: &ClusterKey,
     cluster: Option<&KafkaCluster>,
     topics: &[Arc<KafkaTopic>],
-) -> Vec<Standing> {
+) -> Vec<Ownership> {
     let Some(cluster) = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
-        return topics.iter().map(|_| Standing::Orphan).collect();
+        return topics.iter().map(|_| Ownership::Orphan).collect();
     };
     let mut owners: HashMap<String, &KafkaTopic> = HashMap::new();
     for topic in topics.iter().filter(|topic| may_own(key, cluster, topic).is_ok()) {
@@ -118,28 +120,30 @@ pub(crate) fn standings(
         }
     }
     let ownership = |topic: &Arc<KafkaTopic>| match may_own(key, cluster, topic) {
-        Err(rejection) => Standing::Stranger(rejection),
+        Err(rejection) => Ownership::Denied(rejection),
         Ok(()) => match owners.get(&topic.topic()) {
-            Some(owner) if owner.metadata.uid != topic.metadata.uid => Standing::Stranger(claimed(owner)),
-            _ => Standing::Owner(validate(topic, cluster.brokers())),
+            Some(owner) if owner.metadata.uid != topic.metadata.uid => {
+                Ownership::Denied(already_owned(owner))
+            }
+            _ => Ownership::Owner(validate(topic, cluster.brokers())),
         },
     };
     topics.iter().map(ownership).collect()
 }
 
-fn may_own(key: &ClusterKey, cluster: &KafkaCluster, topic: &KafkaTopic) -> Result<(), Refusal> {
+fn may_own(key: &ClusterKey, cluster: &KafkaCluster, topic: &KafkaTopic) -> Result<(), Rejection> {
     let name = topic.topic();
     if INTERNAL_TOPICS.contains(&name.as_str()) {
-        return Err(Refusal::InternalTopic(name));
+        return Err(Rejection::InternalTopic(name));
     }
     let legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if name.is_empty() || name.len() > 249 || name == "." || name == ".." || !name.chars().all(legal) {
-        return Err(Refusal::InvalidName(name));
+        return Err(Rejection::InvalidName(name));
     }
     let namespace = topic.namespace().unwrap_or_default();
     let listed = |allowed: &String| *allowed == namespace || allowed == "*";
     if namespace != key.namespace && !cluster.spec.allowed_namespaces.iter().any(listed) {
-        return Err(Refusal::NamespaceNotAllowed { cluster: key.clone(), namespace });
+        return Err(Rejection::NamespaceNotAllowed { cluster: key.clone(), namespace });
     }
     Ok(())
 }
@@ -152,22 +156,22 @@ fn seniority(topic: &KafkaTopic) -> impl Ord + use<> {
     (is_terminating, created, !has_topic, topic.namespace(), topic.name_any())
 }
 
-fn claimed(owner: &KafkaTopic) -> Refusal {
+fn already_owned(owner: &KafkaTopic) -> Rejection {
     let name = format!("{}/{}", owner.namespace().unwrap_or_default(), owner.name_any());
-    Refusal::TopicClaimed { topic: owner.topic(), owner: name }
+    Rejection::TopicClaimed { topic: owner.topic(), owner: name }
 }
 
-fn validate(topic: &KafkaTopic, brokers: i32) -> Result<ValidatedTopic, Refusal> {
+fn validate(topic: &KafkaTopic, brokers: i32) -> Result<ValidatedTopic, Rejection> {
     let spec = &topic.spec;
     if let Some(wants) = spec.replication_factor.filter(|wants| *wants > brokers) {
-        return Err(Refusal::NotEnoughBrokers { wants, brokers });
+        return Err(Rejection::NotEnoughBrokers { wants, brokers });
     }
     if let Some(key) = spec.config.keys().find(|key| key.ends_with(REASSIGNMENT_SUFFIX)) {
-        return Err(Refusal::OperatorOwnedKey(key.clone()));
+        return Err(Rejection::OperatorOwnedKey(key.clone()));
     }
     let text = |(key, value): (&String, &crate::crd::ConfigValue)| {
         let text = value.text().filter(|text| text.len() <= STRING_BYTES_MAX);
-        Ok((key.clone(), text.ok_or_else(|| Refusal::InvalidConfig { key: key.clone() })?))
+        Ok((key.clone(), text.ok_or_else(|| Rejection::InvalidConfig { key: key.clone() })?))
     };
     Ok(ValidatedTopic {
         name: topic.topic(),

@@ -12,7 +12,7 @@ const CLUSTER: &str = "kafka-cluster";
 
 /// An ACL with a single operation and without a principal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Rule {
+pub(crate) struct AclEntry {
     kind: AclType,
     resource: AclResource,
     host: String,
@@ -20,20 +20,21 @@ pub(crate) struct Rule {
 }
 
 /// Expands `acls` to one normalised entry per operation.
-pub(super) fn rules(acls: &[Acl]) -> BTreeSet<Rule> {
+pub(super) fn expand(acls: &[Acl]) -> BTreeSet<AclEntry> {
     let each = |acl: &Acl| {
         let (kind, mut resource, host) = (acl.kind, acl.resource.clone(), acl.host.clone());
         if resource.kind == AclResourceType::Cluster {
             resource = AclResource { kind: AclResourceType::Cluster, ..AclResource::default() };
         }
-        let entry_for = move |operation| Rule { kind, resource: resource.clone(), host: host.clone(), operation };
+        let entry_for =
+            move |operation| AclEntry { kind, resource: resource.clone(), host: host.clone(), operation };
         acl.operations.clone().into_iter().map(entry_for)
     };
     acls.iter().flat_map(each).collect()
 }
 
 /// Groups entries that differ only in their operation into one ACL.
-pub(super) fn acls(entries: &BTreeSet<Rule>) -> Vec<Acl> {
+pub(super) fn group(entries: &BTreeSet<AclEntry>) -> Vec<Acl> {
     let mut grouped: BTreeMap<_, Vec<AclOperation>> = BTreeMap::new();
     for entry in entries {
         grouped.entry((entry.kind, &entry.resource, &entry.host)).or_default().push(entry.operation);
@@ -47,9 +48,9 @@ pub(super) fn acls(entries: &BTreeSet<Rule>) -> Vec<Acl> {
     grouped.into_iter().map(acl).collect()
 }
 
-impl Rule {
+impl AclEntry {
     /// Returns the Kafka ACL of this entry for `principal`.
-    pub(super) fn of(&self, principal: &str) -> AccessRule {
+    pub(super) fn for_principal(&self, principal: &str) -> AccessRule {
         let (name, pattern) = match self.resource.kind {
             AclResourceType::Cluster => (CLUSTER, AclPatternType::Literal),
             _ => (self.resource.name.as_deref().unwrap_or_default(), self.resource.pattern_type),

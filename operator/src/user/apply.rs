@@ -19,7 +19,7 @@ pub(super) struct Batch {
 }
 
 /// The first error that Kafka returned for each principal.
-pub(super) type Refusals = BTreeMap<String, Refused>;
+pub(super) type Rejections = BTreeMap<String, Refused>;
 
 impl Batch {
     pub(super) fn add(&mut self, name: &str, plan: &Plan, password: Option<PasswordChange>) {
@@ -33,8 +33,8 @@ impl Batch {
 
     /// Sends the requests. New ACLs are created before old ones are deleted, so that an operation that both allow is never denied
     /// in between.
-    pub(super) async fn run(self, admin: &Admin) -> Result<Refusals, ClientError> {
-        let mut rejections = Refusals::new();
+    pub(super) async fn run(self, admin: &Admin) -> Result<Rejections, ClientError> {
+        let mut rejections = Rejections::new();
         let with_principal = |(name, result): (String, _)| (principal(&name), result);
         if !self.create.is_empty() {
             let results = admin.create_access_rules(&self.create).await?;
@@ -65,7 +65,7 @@ fn by_principal(
 
 /// Logs the results, and keeps the first rejection for each principal.
 fn collect(
-    rejections: &mut Refusals,
+    rejections: &mut Rejections,
     change: &str,
     results: impl Iterator<Item = (String, Result<(), Refused>)>,
 ) {

@@ -9,9 +9,9 @@ use uuid::Uuid;
 use x509_parser::pem::Pem;
 
 use super::issuer::Issuer;
-use super::rejection::Refusal;
-use super::secret::{self, Data, Held, SecretError, TRUSTED};
-use crate::ca::{Authority, Certificate, Issued};
+use super::rejection::Rejection;
+use super::secret::{self, AppliedSecret, Data, SecretError, TRUSTED};
+use crate::ca::{Ca, Certificate, IssuedCertificate};
 use crate::crd::KafkaUser;
 use crate::operator::Operator;
 
@@ -39,17 +39,17 @@ impl Validity {
 }
 
 /// Makes sure that the user's Secret has a valid certificate. `applied` is the Secret version recorded in the status.
-pub(super) async fn show(
+pub(super) async fn ensure(
     operator: &Operator,
     user: &KafkaUser,
-    (validity, applied): (Validity, Option<Held>),
+    (validity, applied): (Validity, Option<AppliedSecret>),
     issuer: &Issuer,
-) -> Result<Held, SecretError> {
-    let ca = issuer.authority.as_ref().map_err(Clone::clone)?;
+) -> Result<AppliedSecret, SecretError> {
+    let ca = issuer.ca.as_ref().map_err(Clone::clone)?;
     let now = Timestamp::now();
     let version = |own: &str| format!("{own}/{}", issuer.version);
     let cached = secret::cached_version(operator, user)?.map(|own| version(&own));
-    let is_current = |secret_state: &Held| {
+    let is_current = |secret_state: &AppliedSecret| {
         let is_valid = |expires| !validity.is_due(expires, ca.not_after(), now);
         Some(&secret_state.version) == cached.as_ref() && secret_state.expires.is_some_and(is_valid)
     };
@@ -59,28 +59,28 @@ pub(super) async fn show(
     let api = secret::api(operator, user);
     let own = secret::read_own(&api, user).await?;
     let present = own.as_ref().and_then(|own| own.data.as_ref());
-    let (mut data, expires) = match present.and_then(|data| kept(data, ca, validity, now)) {
+    let (mut data, expires) = match present.and_then(|data| reusable_certificate(data, ca, validity, now)) {
         Some(reusable) => reusable,
         None => {
             let name = user.name_any();
             let issued = ca.issue_to_user(&name, now, validity.days);
-            let issued = issued.map_err(|error| Refusal::NotIssued { message: error.to_string() })?;
+            let issued = issued.map_err(|error| Rejection::NotIssued { message: error.to_string() })?;
             let expires = issued.not_after;
             // Hashing the key store's password takes several milliseconds, so run it on a blocking thread.
-            let data = tokio::task::spawn_blocking(move || new(&name, &issued)).await;
+            let data = tokio::task::spawn_blocking(move || secret_data(&name, &issued)).await;
             (data.expect("making a key store does not panic")?, expires)
         }
     };
     let trusted = issuer.trusted.as_deref().unwrap_or_else(|| ca.certificate());
     data.insert(TRUSTED.to_owned(), ByteString(trusted.as_bytes().to_vec()));
     let own = secret::write(&api, user, own, data).await?;
-    Ok(Held { version: version(&own), expires: Some(expires) })
+    Ok(AppliedSecret { version: version(&own), expires: Some(expires) })
 }
 
 /// Returns the existing certificate data and its expiry time, unless the certificate must be replaced.
-fn kept(
+fn reusable_certificate(
     present: &Data,
-    ca: &Authority,
+    ca: &Ca,
     validity: Validity,
     now: Timestamp,
 ) -> Option<(Data, Timestamp)> {
@@ -88,16 +88,16 @@ fn kept(
     let entries = entries.into_iter().collect::<Option<Data>>()?;
     let certificate = Certificate::read(std::str::from_utf8(&entries[CERTIFICATE].0).ok()?)?;
     let is_good =
-        certificate.is_of(ca) && !validity.is_due(certificate.not_after, ca.not_after(), now);
+        certificate.is_signed_by(ca) && !validity.is_due(certificate.not_after, ca.not_after(), now);
     is_good.then_some((entries, certificate.not_after))
 }
 
-fn new(name: &str, issued: &Issued) -> Result<Data, Refusal> {
+fn secret_data(name: &str, issued: &IssuedCertificate) -> Result<Data, Rejection> {
     // 122 random bits.
     let password = Uuid::new_v4().simple().to_string();
     let store = store(name, issued, &password);
     let store =
-        store.ok_or_else(|| Refusal::NotIssued { message: "cannot create the key store".to_owned() })?;
+        store.ok_or_else(|| Rejection::NotIssued { message: "cannot create the key store".to_owned() })?;
     let text = |text: &str| text.as_bytes().to_vec();
     let all = [
         (CERTIFICATE, text(&issued.certificate)),
@@ -109,7 +109,7 @@ fn new(name: &str, issued: &Issued) -> Result<Data, Refusal> {
 }
 
 /// Encodes the key and certificate as a PKCS12 key store.
-fn store(name: &str, issued: &Issued, password: &str) -> Option<Vec<u8>> {
+fn store(name: &str, issued: &IssuedCertificate, password: &str) -> Option<Vec<u8>> {
     let certificate = Pem::iter_from_buffer(issued.certificate.as_bytes()).next()?.ok()?.contents;
     let certificate = p12_keystore::Certificate::from_der(&certificate).ok()?;
     let key = PrivateKey::from_der(&KeyPair::from_pem(&issued.key).ok()?.serialize_der()).ok()?;
@@ -145,25 +145,25 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_have_is_kept_while_it_is_good() {
-        let ca = Authority::new("demo", at(0), 100).unwrap();
+    fn existing_certificate_is_kept_while_it_is_valid() {
+        let ca = Ca::new("demo", at(0), 100).unwrap();
         let issued = ca.issue_to_user("alice", at(0), 30).unwrap();
-        let data = new("alice", &issued).unwrap();
-        assert_eq!(kept(&data, &ca, VALIDITY, at(5)), Some((data.clone(), at(30))));
-        assert_eq!(kept(&data, &ca, VALIDITY, at(21)), None, "renewal is due");
-        let next = Authority::new("demo", at(0), 100).unwrap();
-        assert_eq!(kept(&data, &next, VALIDITY, at(5)), None, "the CA has changed");
+        let data = secret_data("alice", &issued).unwrap();
+        assert_eq!(reusable_certificate(&data, &ca, VALIDITY, at(5)), Some((data.clone(), at(30))));
+        assert_eq!(reusable_certificate(&data, &ca, VALIDITY, at(21)), None, "renewal is due");
+        let next = Ca::new("demo", at(0), 100).unwrap();
+        assert_eq!(reusable_certificate(&data, &next, VALIDITY, at(5)), None, "the CA has changed");
         for key in KEYS {
             let mut data = data.clone();
             data.remove(key);
-            assert_eq!(kept(&data, &ca, VALIDITY, at(5)), None, "without {key}");
+            assert_eq!(reusable_certificate(&data, &ca, VALIDITY, at(5)), None, "without {key}");
         }
     }
 
     #[test]
     fn the_key_store_has_the_key_and_the_certificate() {
-        let issued = Authority::new("demo", at(0), 100).unwrap().issue_to_user("alice", at(0), 30).unwrap();
-        let data = new("alice", &issued).unwrap();
+        let issued = Ca::new("demo", at(0), 100).unwrap().issue_to_user("alice", at(0), 30).unwrap();
+        let data = secret_data("alice", &issued).unwrap();
         let password = String::from_utf8(data[STORE_PASSWORD].0.clone()).unwrap();
         let policy = p12_keystore::Pkcs12ImportPolicy::Strict;
         let store = KeyStore::from_pkcs12(&data[STORE].0, &password, policy).unwrap();

@@ -3,9 +3,9 @@
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
-use super::rejection::Refusal;
+use super::rejection::Rejection;
 use super::secret::TRUSTED;
-use crate::ca::Authority;
+use crate::ca::Ca;
 use crate::names::ClusterKey;
 use crate::operator::Operator;
 
@@ -14,7 +14,7 @@ const KEY: &str = "ca.key";
 
 #[derive(Debug)]
 pub(super) struct Issuer {
-    pub(super) authority: Result<Authority, Refusal>,
+    pub(super) ca: Result<Ca, Rejection>,
     /// The CA certificates that verify the brokers, in PEM. `None` in a cluster without certificates.
     pub(super) trusted: Option<String>,
     /// The resource versions of the Secrets that these values were read from.
@@ -22,26 +22,25 @@ pub(super) struct Issuer {
 }
 
 impl Issuer {
-    pub(super) fn of(operator: &Operator, key: &ClusterKey) -> Self {
+    pub(super) fn from_cache(operator: &Operator, key: &ClusterKey) -> Self {
         let secret = |name: String| operator.caches.certificates.get(&key.namespace, &name);
-        let (ca, trust) = (secret(key.authority_secret()), secret(key.trust_secret()));
+        let (ca, trust) = (secret(key.ca_secret()), secret(key.trust_secret()));
         let version =
             |secret: Option<&Secret>| secret.and_then(ResourceExt::resource_version).unwrap_or_default();
         Self {
             version: format!("{}/{}", version(ca.as_deref()), version(trust.as_deref())),
-            authority: match &ca {
+            ca: match &ca {
                 Some(secret) => read(secret),
-                None => Err(Refusal::NoAuthority { cluster: key.clone() }),
+                None => Err(Rejection::NoAuthority { cluster: key.clone() }),
             },
             trusted: trust.map(|secret| text(&secret, TRUSTED)).filter(|text| !text.is_empty()),
         }
     }
 }
 
-fn read(secret: &Secret) -> Result<Authority, Refusal> {
-    let ca = Authority::from_pem(&text(secret, TRUSTED), &text(secret, KEY));
-    ca
-        .map_err(|error| Refusal::NotIssued { message: format!("Secret {}: {error}", secret.name_any()) })
+fn read(secret: &Secret) -> Result<Ca, Rejection> {
+    let ca = Ca::from_pem(&text(secret, TRUSTED), &text(secret, KEY));
+    ca.map_err(|error| Rejection::NotIssued { message: format!("Secret {}: {error}", secret.name_any()) })
 }
 
 fn text(secret: &Secret, key: &str) -> String {

@@ -4,104 +4,104 @@ use std::sync::Arc;
 
 use super::issuer::Issuer;
 use super::password;
-use super::plan::{self, Ledger, ObservedUser, Plan, SecretState};
-use super::rejection::Refusal;
-use super::secret::Held;
-use super::validate::{self, Login, Standing, ValidatedUser};
-use crate::conditions::Outlook;
+use super::plan::{self, ManagedState, ObservedUser, Plan, SecretState};
+use super::rejection::Rejection;
+use super::secret::AppliedSecret;
+use super::validate::{self, Credential, Ownership, ValidatedUser};
+use crate::conditions::Health;
 use crate::crd::KafkaUser;
 use crate::operator::Operator;
 
 /// A KafkaUser that has state in the cluster, or should have.
 #[derive(Debug)]
-pub(super) struct Member {
+pub(super) struct ManagedUser {
     pub(super) resource: Arc<KafkaUser>,
     /// The user name in SCRAM credentials and quotas that this reconcile works on.
     pub(super) name: String,
     /// `None` if everything that the resource wrote must be removed.
-    pub(super) wanted: Option<ValidatedUser>,
-    pub(super) written: Ledger,
+    pub(super) desired: Option<ValidatedUser>,
+    pub(super) written: ManagedState,
     /// The reason why the resource may not manage the user.
-    pub(super) refusal: Option<Refusal>,
+    pub(super) rejection: Option<Rejection>,
     /// The Secret with the user's certificate, if the user authenticates with one.
-    pub(super) certificate: Result<Option<Held>, Outlook>,
+    pub(super) certificate: Result<Option<AppliedSecret>, Health>,
 }
 
 /// The planned changes for one user.
 #[derive(Debug)]
 pub(super) struct Work<'a> {
-    pub(super) member: &'a Member,
+    pub(super) member: &'a ManagedUser,
     pub(super) observed: ObservedUser,
     pub(super) plan: Plan,
     /// The reason why no password is available.
-    pub(super) refusal: Option<Refusal>,
+    pub(super) rejection: Option<Rejection>,
 }
 
-impl Member {
+impl ManagedUser {
     /// Returns the state to report as the error if the resource has no state in the cluster and should have none.
-    pub(super) fn new(resource: &Arc<KafkaUser>, ownership: Standing) -> Result<Self, Outlook> {
+    pub(super) fn new(resource: &Arc<KafkaUser>, ownership: Ownership) -> Result<Self, Health> {
         let status = resource.status.clone().unwrap_or_default();
-        let written = Ledger::from(&status.written);
+        let written = ManagedState::from(&status.written);
         let former = status.principal.as_deref().and_then(validate::name_of).filter(|_| !written.is_empty());
         let is_terminating = resource.metadata.deletion_timestamp.is_some();
         let (name, desired, rejection) = match (ownership, former) {
-            (Standing::Orphan, _) => {
+            (Ownership::Orphan, _) => {
                 let message = format!("waiting for KafkaCluster {}", resource.cluster());
-                return Err(Outlook::progressing("ClusterNotFound", message));
+                return Err(Health::progressing("ClusterNotFound", message));
             }
-            (Standing::Stranger(rejection), None) => return Err(rejection.outlook()),
-            (Standing::Stranger(rejection), Some(former)) => (former.to_owned(), None, Some(rejection)),
-            (Standing::Owner(_), None) if is_terminating => {
-                return Err(Outlook::progressing("Deleting", "the user has no state in the cluster"));
+            (Ownership::Denied(rejection), None) => return Err(rejection.health()),
+            (Ownership::Denied(rejection), Some(former)) => (former.to_owned(), None, Some(rejection)),
+            (Ownership::Owner(_), None) if is_terminating => {
+                return Err(Health::progressing("Deleting", "the user has no state in the cluster"));
             }
             // State that was written under a previous name is removed first.
-            (Standing::Owner(desired), Some(former)) if is_terminating || former != desired.name => {
+            (Ownership::Owner(desired), Some(former)) if is_terminating || former != desired.name => {
                 (former.to_owned(), None, None)
             }
-            (Standing::Owner(desired), _) => (desired.name.clone(), Some(desired), None),
+            (Ownership::Owner(desired), _) => (desired.name.clone(), Some(desired), None),
         };
-        Ok(Self { resource: resource.clone(), name, wanted: desired, written, refusal: rejection, certificate: Ok(None) })
+        Ok(Self { resource: resource.clone(), name, desired, written, rejection, certificate: Ok(None) })
     }
 
-    pub(super) fn is_going(&self) -> bool {
+    pub(super) fn is_terminating(&self) -> bool {
         self.resource.metadata.deletion_timestamp.is_some()
     }
 
-    pub(super) fn login(&self) -> &Login {
-        self.wanted.as_ref().map_or(&Login::Elsewhere, |desired| &desired.login)
+    pub(super) fn credential(&self) -> &Credential {
+        self.desired.as_ref().map_or(&Credential::External, |desired| &desired.credential)
     }
 
     pub(super) fn has_password(&self) -> bool {
-        self.written.password || matches!(self.login(), Login::Password(_))
+        self.written.password || matches!(self.credential(), Credential::Password(_))
     }
 
-    pub(super) fn has_rules(&self) -> bool {
-        !self.written.rules.is_empty() || self.wanted.as_ref().is_some_and(|desired| !desired.rules.is_empty())
+    pub(super) fn has_acls(&self) -> bool {
+        !self.written.acls.is_empty() || self.desired.as_ref().is_some_and(|desired| !desired.acls.is_empty())
     }
 
     pub(super) fn has_quotas(&self) -> bool {
         !self.written.quotas.is_empty()
-            || self.wanted.as_ref().is_some_and(|desired| !desired.quotas.is_empty())
+            || self.desired.as_ref().is_some_and(|desired| !desired.quotas.is_empty())
     }
 
     pub(super) fn plan(&self, operator: &Operator, observed: ObservedUser, issuer: &Issuer) -> Work<'_> {
-        let Some(desired) = &self.wanted else {
+        let Some(desired) = &self.desired else {
             let plan = plan::removal(&self.name, &self.written, &observed);
-            return Work { member: self, observed, plan, refusal: None };
+            return Work { member: self, observed, plan, rejection: None };
         };
-        let cached = match &desired.login {
-            Login::Password(from) => {
+        let cached = match &desired.credential {
+            Credential::Password(from) => {
                 password::cached_version(operator, &self.resource, from.as_ref(), issuer)
             }
-            Login::Elsewhere | Login::Certificate(_) => Ok(None),
+            Credential::External | Credential::Certificate(_) => Ok(None),
         };
         let applied = self.resource.status.as_ref().and_then(|status| status.secret_version.as_ref());
         let (secret, rejection) = match cached {
-            Ok(Some(cached)) if Some(&cached) == applied => (SecretState::Followed, None),
+            Ok(Some(cached)) if Some(&cached) == applied => (SecretState::Applied, None),
             Ok(_) => (SecretState::Changed, None),
-            Err(rejection) => (SecretState::Refused, Some(rejection)),
+            Err(rejection) => (SecretState::Unusable, Some(rejection)),
         };
         let plan = plan::plan(desired, &self.written, &observed, secret);
-        Work { member: self, observed, plan, refusal: rejection }
+        Work { member: self, observed, plan, rejection }
     }
 }

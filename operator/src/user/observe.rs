@@ -7,7 +7,7 @@ use milena_client::security::scram::Hash;
 use milena_client::{Admin, ClientError};
 use milena_protocol::ErrorCode;
 
-use super::Member;
+use super::ManagedUser;
 use super::plan::ObservedUser;
 use super::validate::principal;
 
@@ -16,7 +16,7 @@ use super::validate::principal;
 pub(super) struct Observed {
     passwords: BTreeMap<String, BTreeMap<Hash, u32>>,
     /// The ACLs by principal. `None` if authorization is off.
-    rules: Option<BTreeMap<String, BTreeSet<AccessRule>>>,
+    acls: Option<BTreeMap<String, BTreeSet<AccessRule>>>,
     /// `None` if the brokers do not support quotas.
     quotas: Option<BTreeMap<String, Quotas>>,
 }
@@ -26,29 +26,29 @@ impl Observed {
         let password = self.passwords.get(name).and_then(|hashes| hashes.get(&Hash::Sha512));
         ObservedUser {
             password: password.copied(),
-            rules: self.rules.as_ref().map(|all| all.get(&principal(name)).cloned().unwrap_or_default()),
+            acls: self.acls.as_ref().map(|all| all.get(&principal(name)).cloned().unwrap_or_default()),
             quotas: self.quotas.as_ref().map(|all| all.get(name).cloned().unwrap_or_default()),
         }
     }
 }
 
 /// Describes only the kinds of state that the users need or have written.
-pub(super) async fn observe(admin: &Admin, managed_users: &[Member]) -> Result<Observed, ClientError> {
+pub(super) async fn observe(admin: &Admin, managed_users: &[ManagedUser]) -> Result<Observed, ClientError> {
     let with_password = managed_users.iter().filter(|managed_user| managed_user.has_password());
     let with_password: Vec<_> = with_password.map(|managed_user| managed_user.name.clone()).collect();
-    let entries = match managed_users.iter().any(Member::has_rules) {
-        true => unless_missing(admin.describe_access_rules().await)?.map(by_principal),
+    let entries = match managed_users.iter().any(ManagedUser::has_acls) {
+        true => none_if_unsupported(admin.describe_access_rules().await)?.map(by_principal),
         false => Some(BTreeMap::new()),
     };
-    let quotas = match managed_users.iter().any(Member::has_quotas) {
-        true => unless_missing(admin.describe_user_quotas().await)?,
+    let quotas = match managed_users.iter().any(ManagedUser::has_quotas) {
+        true => none_if_unsupported(admin.describe_user_quotas().await)?,
         false => Some(BTreeMap::new()),
     };
-    Ok(Observed { passwords: admin.describe_passwords(&with_password).await?, rules: entries, quotas })
+    Ok(Observed { passwords: admin.describe_passwords(&with_password).await?, acls: entries, quotas })
 }
 
 /// Returns `None` if the cluster does not support the request or has the feature disabled.
-fn unless_missing<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+fn none_if_unsupported<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match response {
         Err(ClientError::Version { .. }) => Ok(None),
         Err(ClientError::Refused(kafka_error)) if kafka_error.code == ErrorCode::SecurityDisabled => Ok(None),

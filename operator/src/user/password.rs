@@ -6,15 +6,15 @@ use kube::ResourceExt;
 use uuid::Uuid;
 
 use super::issuer::Issuer;
-use super::rejection::Refusal;
-use super::secret::{self, Data, Held, SecretError, TRUSTED};
+use super::rejection::Rejection;
+use super::secret::{self, AppliedSecret, Data, SecretError, TRUSTED};
 use crate::crd::{KafkaUser, SecretKeyRef};
 use crate::operator::Operator;
 
 const PASSWORD: &str = "password";
-const LOGIN: &str = "sasl.jaas.config";
+const JAAS_CONFIG: &str = "sasl.jaas.config";
 /// The keys of a password Secret, apart from the CA certificate.
-pub(super) const KEYS: [&str; 2] = [PASSWORD, LOGIN];
+pub(super) const KEYS: [&str; 2] = [PASSWORD, JAAS_CONFIG];
 /// Maximum length of a password, because SASL messages are small.
 const BYTES_MAX: usize = 1024;
 
@@ -24,12 +24,12 @@ pub(super) fn cached_version(
     user: &KafkaUser,
     from: Option<&SecretKeyRef>,
     issuer: &Issuer,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Option<String>, Rejection> {
     let own = secret::cached_version(operator, user)?;
     let namespace = user.namespace().unwrap_or_default();
     let source = |from: &SecretKeyRef| {
         let cached = operator.caches.secrets.get(&namespace, &from.name);
-        cached.ok_or_else(|| Refusal::PasswordMissing { from: from.clone() })
+        cached.ok_or_else(|| Rejection::PasswordMissing { from: from.clone() })
     };
     let source = from.map(source).transpose()?.and_then(|source| source.resource_version());
     Ok(own.map(|own| version(&own, source, issuer)))
@@ -41,17 +41,17 @@ fn version(own: &str, source: Option<String>, issuer: &Issuer) -> String {
 
 /// Makes sure that the user's Secret has a password. It uses the one in `from` if set, else the existing one, else a new random
 /// one.
-pub(super) async fn show(
+pub(super) async fn ensure(
     operator: &Operator,
     user: &KafkaUser,
     from: Option<&SecretKeyRef>,
     issuer: &Issuer,
-) -> Result<(String, Held), SecretError> {
+) -> Result<(String, AppliedSecret), SecretError> {
     let api = secret::api(operator, user);
     let source = match from {
         Some(from) => {
             let secret = secret::read(&api, &from.name).await?;
-            let secret = secret.ok_or_else(|| Refusal::PasswordMissing { from: from.clone() })?;
+            let secret = secret.ok_or_else(|| Rejection::PasswordMissing { from: from.clone() })?;
             Some((read(&secret, from)?, secret.resource_version()))
         }
         None => None,
@@ -60,17 +60,18 @@ pub(super) async fn show(
     let (provided, source) = source.unzip();
     let password = match (provided, &own) {
         (Some(provided), _) => provided,
-        (None, Some(own)) => kept(own)?.unwrap_or_else(random),
+        (None, Some(own)) => existing_password(own)?.unwrap_or_else(random),
         (None, None) => random(),
     };
     let data = data(&user.name_any(), &password, issuer);
     let own = secret::write(&api, user, own, data).await?;
-    Ok((password, Held { version: version(&own, source.flatten(), issuer), expires: None }))
+    Ok((password, AppliedSecret { version: version(&own, source.flatten(), issuer), expires: None }))
 }
 
 fn data(name: &str, password: &str, issuer: &Issuer) -> Data {
     let jaas_config = jaas(name, password);
-    let all = [(PASSWORD, Some(password)), (LOGIN, Some(&jaas_config)), (TRUSTED, issuer.trusted.as_deref())];
+    let all =
+        [(PASSWORD, Some(password)), (JAAS_CONFIG, Some(&jaas_config)), (TRUSTED, issuer.trusted.as_deref())];
     let bytes = |value: &str| ByteString(value.as_bytes().to_vec());
     all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), bytes(value?)))).collect()
 }
@@ -81,18 +82,18 @@ fn random() -> String {
 }
 
 /// Returns the password in the user's own Secret, if it has one.
-fn kept(own: &Secret) -> Result<Option<String>, Refusal> {
+fn existing_password(own: &Secret) -> Result<Option<String>, Rejection> {
     match read(own, &SecretKeyRef { name: own.name_any(), key: PASSWORD.to_owned() }) {
-        Err(Refusal::PasswordMissing { .. }) => Ok(None),
+        Err(Rejection::PasswordMissing { .. }) => Ok(None),
         password => password.map(Some),
     }
 }
 
 /// Reads a password from a Secret, and checks that it can be used in a client configuration.
-fn read(secret: &Secret, from: &SecretKeyRef) -> Result<String, Refusal> {
-    let invalid = |reason| Refusal::InvalidPassword { from: from.clone(), reason };
+fn read(secret: &Secret, from: &SecretKeyRef) -> Result<String, Rejection> {
+    let invalid = |reason| Rejection::InvalidPassword { from: from.clone(), reason };
     let value = secret.data.as_ref().and_then(|data| data.get(&from.key));
-    let value = value.ok_or_else(|| Refusal::PasswordMissing { from: from.clone() })?;
+    let value = value.ok_or_else(|| Rejection::PasswordMissing { from: from.clone() })?;
     let text = std::str::from_utf8(&value.0).map_err(|_| invalid("a password must be valid UTF-8"))?;
     match text {
         "" => Err(invalid("a password cannot be empty")),
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_that_no_client_could_have_are_refused_by_name() {
+    fn unusable_passwords_are_rejected_with_a_reason() {
         let from = SecretKeyRef { name: "passwords".to_owned(), key: "key".to_owned() };
         let secret = |bytes: &[u8]| {
             let data = Data::from([("key".to_owned(), ByteString(bytes.to_vec()))]);

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{AccessRule, Quotas};
 
-use super::acl::{self, Rule};
-use super::rejection::Refusal;
-use super::validate::{Login, ValidatedUser, principal};
-use crate::crd::Written;
+use super::acl::{self, AclEntry};
+use super::rejection::Rejection;
+use super::validate::{Credential, ValidatedUser, principal};
+use crate::crd::ManagedEntries;
 
 /// The SCRAM iteration count. Kafka's tools use a lower default, so a different count reveals that a password was changed
 /// externally.
@@ -19,34 +19,34 @@ pub(super) const ITERATIONS: u32 = 8192;
 
 /// The credential, ACLs and quotas that a resource has written for its user.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct ManagedState {
     pub(super) password: bool,
-    pub(super) rules: BTreeSet<Rule>,
+    pub(super) acls: BTreeSet<AclEntry>,
     /// Kafka's quota keys.
     pub(super) quotas: BTreeSet<String>,
 }
 
-impl Ledger {
+impl ManagedState {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-impl From<&Written> for Ledger {
-    fn from(written: &Written) -> Self {
+impl From<&ManagedEntries> for ManagedState {
+    fn from(written: &ManagedEntries) -> Self {
         Self {
             password: written.password,
-            rules: acl::rules(&written.acls),
+            acls: acl::expand(&written.acls),
             quotas: written.quotas.iter().cloned().collect(),
         }
     }
 }
 
-impl From<&Ledger> for Written {
-    fn from(state: &Ledger) -> Self {
+impl From<&ManagedState> for ManagedEntries {
+    fn from(state: &ManagedState) -> Self {
         Self {
             password: state.password,
-            acls: acl::acls(&state.rules),
+            acls: acl::group(&state.acls),
             quotas: state.quotas.iter().cloned().collect(),
         }
     }
@@ -58,7 +58,7 @@ pub(crate) struct ObservedUser {
     /// The iteration count of the SCRAM credential, if the user has one.
     pub(super) password: Option<u32>,
     /// `None` if authorization is off.
-    pub(super) rules: Option<BTreeSet<AccessRule>>,
+    pub(super) acls: Option<BTreeSet<AccessRule>>,
     /// `None` if the brokers do not support quotas.
     pub(super) quotas: Option<Quotas>,
 }
@@ -67,11 +67,11 @@ pub(crate) struct ObservedUser {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SecretState {
     /// Their current versions have been applied to the cluster.
-    Followed,
+    Applied,
     /// They have changed and must be read again.
     Changed,
     /// They cannot be used.
-    Refused,
+    Unusable,
 }
 
 /// The planned change to a user's password.
@@ -91,72 +91,72 @@ pub(crate) struct Plan {
     /// A value of `None` deletes the quota.
     pub(super) quotas: BTreeMap<String, Option<f64>>,
     /// Everything that the resource may have written once execution of the plan has started.
-    pub(super) claimed: Ledger,
+    pub(super) intended: ManagedState,
     /// Everything that the resource has written once the plan is complete.
-    pub(super) settled: Ledger,
-    pub(super) conflicts: Vec<Refusal>,
+    pub(super) settled: ManagedState,
+    pub(super) conflicts: Vec<Rejection>,
 }
 
 pub(super) fn plan(
     desired: &ValidatedUser,
-    written: &Ledger,
+    written: &ManagedState,
     observed: &ObservedUser,
     secret: SecretState,
 ) -> Plan {
-    let mut plan = Plan { claimed: written.clone(), ..Plan::default() };
+    let mut plan = Plan { intended: written.clone(), ..Plan::default() };
     plan_password(&mut plan, desired, observed, secret);
-    plan_rules(&mut plan, desired, written, observed);
+    plan_acls(&mut plan, desired, written, observed);
     plan_quotas(&mut plan, desired, written, observed);
     plan
 }
 
 /// Plans the removal of everything that was written for the user `name`.
-pub(super) fn removal(name: &str, written: &Ledger, observed: &ObservedUser) -> Plan {
+pub(super) fn removal(name: &str, written: &ManagedState, observed: &ObservedUser) -> Plan {
     let nothing = ValidatedUser {
         name: name.to_owned(),
-        login: Login::Elsewhere,
-        rules: BTreeSet::new(),
+        credential: Credential::External,
+        acls: BTreeSet::new(),
         quotas: BTreeMap::new(),
     };
-    plan(&nothing, written, observed, SecretState::Followed)
+    plan(&nothing, written, observed, SecretState::Applied)
 }
 
 fn plan_password(plan: &mut Plan, desired: &ValidatedUser, observed: &ObservedUser, secret: SecretState) {
-    let is_ours = plan.claimed.password;
-    if !matches!(desired.login, Login::Password(_)) {
+    let is_ours = plan.intended.password;
+    if !matches!(desired.credential, Credential::Password(_)) {
         if is_ours && observed.password.is_some() {
             plan.password = PasswordStep::Delete;
         }
     } else if observed.password.is_some() && !is_ours {
-        plan.conflicts.push(Refusal::PasswordExists { user: desired.name.clone() });
-    } else if secret == SecretState::Refused {
+        plan.conflicts.push(Rejection::PasswordExists { user: desired.name.clone() });
+    } else if secret == SecretState::Unusable {
         plan.settled.password = is_ours;
     } else {
         if secret == SecretState::Changed || observed.password != Some(ITERATIONS) {
             plan.password = PasswordStep::Write;
         }
-        plan.claimed.password = true;
+        plan.intended.password = true;
         plan.settled.password = true;
     }
 }
 
-fn plan_rules(plan: &mut Plan, desired: &ValidatedUser, written: &Ledger, observed: &ObservedUser) {
-    let Some(present) = &observed.rules else {
+fn plan_acls(plan: &mut Plan, desired: &ValidatedUser, written: &ManagedState, observed: &ObservedUser) {
+    let Some(present) = &observed.acls else {
         // The written ACLs are still in the metadata, and apply again when authorization is enabled.
-        plan.settled.rules = written.rules.clone();
+        plan.settled.acls = written.acls.clone();
         return;
     };
     let principal = principal(&desired.name);
-    let is_present = |entry: &&Rule| present.contains(&entry.of(&principal));
-    let new: Vec<_> = desired.rules.iter().filter(|entry| !is_present(entry)).cloned().collect();
-    let old = written.rules.difference(&desired.rules).filter(is_present);
-    plan.delete = old.map(|entry| entry.of(&principal)).collect();
-    plan.create = new.iter().map(|entry| entry.of(&principal)).collect();
-    plan.settled.rules = written.rules.intersection(&desired.rules).chain(&new).cloned().collect();
-    plan.claimed.rules.extend(new);
+    let is_present = |entry: &&AclEntry| present.contains(&entry.for_principal(&principal));
+    let new: Vec<_> = desired.acls.iter().filter(|entry| !is_present(entry)).cloned().collect();
+    let old = written.acls.difference(&desired.acls).filter(is_present);
+    plan.delete = old.map(|entry| entry.for_principal(&principal)).collect();
+    plan.create = new.iter().map(|entry| entry.for_principal(&principal)).collect();
+    plan.settled.acls = written.acls.intersection(&desired.acls).chain(&new).cloned().collect();
+    plan.intended.acls.extend(new);
 }
 
-fn plan_quotas(plan: &mut Plan, desired: &ValidatedUser, written: &Ledger, observed: &ObservedUser) {
+fn plan_quotas(plan: &mut Plan, desired: &ValidatedUser, written: &ManagedState, observed: &ObservedUser) {
     let Some(present) = &observed.quotas else {
         plan.settled.quotas = written.quotas.clone();
         return;
@@ -167,13 +167,13 @@ fn plan_quotas(plan: &mut Plan, desired: &ValidatedUser, written: &Ledger, obser
             Some(existing) if !is_ours && existing == value => continue,
             Some(existing) if !is_ours => {
                 let (user, key, value) = (desired.name.clone(), key.clone(), *existing);
-                plan.conflicts.push(Refusal::QuotaExists { user, key, value });
+                plan.conflicts.push(Rejection::QuotaExists { user, key, value });
                 continue;
             }
             Some(existing) if existing == value => {}
             _ => drop(plan.quotas.insert(key.clone(), Some(*value))),
         }
-        plan.claimed.quotas.insert(key.clone());
+        plan.intended.quotas.insert(key.clone());
         plan.settled.quotas.insert(key.clone());
     }
     let old = written.quotas.iter().filter(|key| !desired.quotas.contains_key(*key));

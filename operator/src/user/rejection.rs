@@ -2,13 +2,13 @@
 
 use thiserror::Error;
 
-use crate::conditions::Outlook;
+use crate::conditions::Health;
 use crate::crd::SecretKeyRef;
 use crate::names::ClusterKey;
 
 /// The variant's name is the reason in conditions, Events and metrics.
 #[derive(Debug, Clone, PartialEq, Error)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     #[error("cluster {cluster} does not list the namespace {namespace} in allowedUserNamespaces")]
     NamespaceNotAllowed { cluster: ClusterKey, namespace: String },
     #[error("{principal} belongs to KafkaUser {owner}")]
@@ -32,9 +32,7 @@ pub(crate) enum Refusal {
     PasswordMissing { from: SecretKeyRef },
     #[error("{} of Secret {}: {reason}", from.key, from.name)]
     InvalidPassword { from: SecretKeyRef, reason: &'static str },
-    #[error(
-        "KafkaCluster {cluster} has no CA to sign certificates; set nodeTls: true to create one"
-    )]
+    #[error("KafkaCluster {cluster} has no CA to sign certificates; set nodeTls: true to create one")]
     NoAuthority { cluster: ClusterKey },
     #[error("the certificate was not issued: {message}")]
     NotIssued { message: String },
@@ -42,7 +40,7 @@ pub(crate) enum Refusal {
     RefusedByKafka { message: String },
 }
 
-impl Refusal {
+impl Rejection {
     pub(super) fn reason(&self) -> &'static str {
         match self {
             Self::NamespaceNotAllowed { .. } => "NamespaceNotAllowed",
@@ -60,12 +58,12 @@ impl Refusal {
     }
 
     /// Returns the state to report. Problems that can resolve without a spec change count as progressing.
-    pub(super) fn outlook(&self) -> Outlook {
+    pub(super) fn health(&self) -> Health {
         match self {
             Self::EarlierSecret { .. } | Self::PasswordMissing { .. } | Self::NoAuthority { .. } => {
-                Outlook::progressing(self.reason(), self.to_string())
+                Health::progressing(self.reason(), self.to_string())
             }
-            _ => Outlook::refused(self.reason(), self.to_string()),
+            _ => Health::rejected(self.reason(), self.to_string()),
         }
     }
 }

@@ -15,13 +15,13 @@ use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::rejection::Refusal;
+use super::rejection::Rejection;
 use super::{certificate, password};
-use crate::conditions::Outlook;
+use crate::conditions::Health;
 use crate::crd::KafkaUser;
 use crate::names::{CLUSTER_LABEL, COMPONENT_LABEL, MANAGER};
 use crate::operator::Operator;
-use crate::report::told;
+use crate::report::error_message;
 
 /// The Secret key with the CA certificates that verify the brokers, in PEM.
 pub(super) const TRUSTED: &str = "ca.crt";
@@ -31,23 +31,23 @@ const NOT_FOUND: u16 = 404;
 #[derive(Debug, Error)]
 pub(crate) enum SecretError {
     #[error(transparent)]
-    Refused(#[from] Refusal),
-    #[error("{action} Secret {name}: {}", told(source))]
+    Rejected(#[from] Rejection),
+    #[error("{action} Secret {name}: {}", error_message(source))]
     Failed { action: &'static str, name: String, source: Box<kube::Error> },
 }
 
 impl SecretError {
-    pub(super) fn outlook(&self) -> Outlook {
+    pub(super) fn health(&self) -> Health {
         match self {
-            Self::Refused(rejection) => rejection.outlook(),
-            Self::Failed { .. } => Outlook::failing("SecretFailed", self.to_string()),
+            Self::Rejected(rejection) => rejection.health(),
+            Self::Failed { .. } => Health::failing("SecretFailed", self.to_string()),
         }
     }
 }
 
 /// Identifies the up-to-date Secret of a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct AppliedSecret {
     /// The versions of the Secret and of its sources.
     pub(super) version: String,
     /// When its certificate expires, if it has one.
@@ -58,7 +58,7 @@ pub(super) struct Held {
 pub(super) type Data = BTreeMap<String, ByteString>;
 
 /// Returns the cached version of the user's Secret, or `None` if it does not exist yet.
-pub(super) fn cached_version(operator: &Operator, user: &KafkaUser) -> Result<Option<String>, Refusal> {
+pub(super) fn cached_version(operator: &Operator, user: &KafkaUser) -> Result<Option<String>, Rejection> {
     let namespace = user.namespace().unwrap_or_default();
     let Some(cached) = operator.caches.secrets.get(&namespace, &user.name_any()) else { return Ok(None) };
     check_owner(user, cached.meta())?;
@@ -98,7 +98,8 @@ pub(super) async fn write(
                 return Ok(own.metadata.resource_version.unwrap_or_default());
             }
             // With the resource version, the API server rejects the patch if the Secret was changed concurrently.
-            let preconditions = json!({"resourceVersion": own.metadata.resource_version, "uid": own.metadata.uid});
+            let preconditions =
+                json!({"resourceVersion": own.metadata.resource_version, "uid": own.metadata.uid});
             let patch = Patch::Merge(json!({"metadata": preconditions, "data": changes}));
             api.patch(&name, &PatchParams::default(), &patch).await.map_err(failed("change", &name))?.metadata
         }
@@ -171,12 +172,12 @@ fn owner(user: &KafkaUser, secret: &ObjectMeta) -> Owner {
     }
 }
 
-fn check_owner(user: &KafkaUser, secret: &ObjectMeta) -> Result<(), Refusal> {
+fn check_owner(user: &KafkaUser, secret: &ObjectMeta) -> Result<(), Rejection> {
     let name = user.name_any();
     match owner(user, secret) {
         Owner::User => Ok(()),
-        Owner::EarlierUser => Err(Refusal::EarlierSecret { name }),
-        Owner::Other => Err(Refusal::SecretExists { name }),
+        Owner::EarlierUser => Err(Rejection::EarlierSecret { name }),
+        Owner::Other => Err(Rejection::SecretExists { name }),
     }
 }
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use kube::ResourceExt;
 
-use super::acl::{self, Rule};
+use super::acl::{self, AclEntry};
 use super::certificate::Validity;
-use super::rejection::Refusal;
+use super::rejection::Rejection;
 use crate::crd::{KafkaCluster, KafkaUser, Quotas, SecretKeyRef, UserAuthentication, UserAuthenticationType};
 use crate::names::ClusterKey;
 
@@ -23,17 +23,17 @@ const RENEWAL_DAYS: u32 = 30;
 pub(crate) struct ValidatedUser {
     /// The user name in SCRAM credentials and quotas.
     pub(super) name: String,
-    pub(super) login: Login,
-    pub(super) rules: BTreeSet<Rule>,
+    pub(super) credential: Credential,
+    pub(super) acls: BTreeSet<AclEntry>,
     /// Quota values by Kafka's quota key.
     pub(super) quotas: BTreeMap<String, f64>,
 }
 
 /// The kind of credential in a user's Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Login {
+pub(crate) enum Credential {
     /// The operator manages no credential, so the user has no Secret.
-    Elsewhere,
+    External,
     /// A password, copied from another Secret if one is given.
     Password(Option<SecretKeyRef>),
     Certificate(Validity),
@@ -41,22 +41,22 @@ pub(crate) enum Login {
 
 /// Whether a resource owns the user that it names.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Standing {
+pub(crate) enum Ownership {
     /// The cluster does not exist or is being deleted.
     Orphan,
     /// The resource may not manage the user. Any state that it wrote is removed.
-    Stranger(Refusal),
+    Denied(Rejection),
     Owner(ValidatedUser),
 }
 
 /// Returns the ownership of each of `users`, which all refer to the cluster `key`.
-pub(super) fn standings(
+pub(super) fn resolve_ownership(
     key: &ClusterKey,
     cluster: Option<&KafkaCluster>,
     users: &[Arc<KafkaUser>],
-) -> Vec<Standing> {
+) -> Vec<Ownership> {
     let Some(cluster) = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
-        return users.iter().map(|_| Standing::Orphan).collect();
+        return users.iter().map(|_| Ownership::Orphan).collect();
     };
     let mut owners: HashMap<String, &KafkaUser> = HashMap::new();
     for user in users.iter().filter(|user| may_own(key, cluster, user).is_ok()) {
@@ -66,21 +66,21 @@ pub(super) fn standings(
         }
     }
     let ownership = |user: &Arc<KafkaUser>| match (may_own(key, cluster, user), owners.get(&name(user))) {
-        (Err(rejection), _) => Standing::Stranger(rejection),
+        (Err(rejection), _) => Ownership::Denied(rejection),
         (Ok(()), Some(owner)) if owner.metadata.uid != user.metadata.uid => {
             let owner = format!("{}/{}", owner.namespace().unwrap_or_default(), owner.name_any());
-            Standing::Stranger(Refusal::UserClaimed { principal: principal(&name(user)), owner })
+            Ownership::Denied(Rejection::UserClaimed { principal: principal(&name(user)), owner })
         }
-        (Ok(()), _) => Standing::Owner(validate(user)),
+        (Ok(()), _) => Ownership::Owner(validate(user)),
     };
     users.iter().map(ownership).collect()
 }
 
-fn may_own(key: &ClusterKey, cluster: &KafkaCluster, user: &KafkaUser) -> Result<(), Refusal> {
+fn may_own(key: &ClusterKey, cluster: &KafkaCluster, user: &KafkaUser) -> Result<(), Rejection> {
     let namespace = user.namespace().unwrap_or_default();
     let listed = |allowed: &String| *allowed == namespace || allowed == "*";
     if namespace != key.namespace && !cluster.spec.allowed_user_namespaces.iter().any(listed) {
-        return Err(Refusal::NamespaceNotAllowed { cluster: key.clone(), namespace });
+        return Err(Rejection::NamespaceNotAllowed { cluster: key.clone(), namespace });
     }
     Ok(())
 }
@@ -120,21 +120,21 @@ fn validate(user: &KafkaUser) -> ValidatedUser {
     let acls = user.spec.authorization.as_ref().map(|authorization| authorization.acls.as_slice());
     ValidatedUser {
         name: name(user),
-        login: login(user.spec.authentication.as_ref()),
-        rules: acl::rules(acls.unwrap_or_default()),
+        credential: credential(user.spec.authentication.as_ref()),
+        acls: acl::expand(acls.unwrap_or_default()),
         quotas: user.spec.quotas.as_ref().map(quotas).unwrap_or_default(),
     }
 }
 
-fn login(authentication: Option<&UserAuthentication>) -> Login {
-    let Some(authentication) = authentication else { return Login::Elsewhere };
+fn credential(authentication: Option<&UserAuthentication>) -> Credential {
+    let Some(authentication) = authentication else { return Credential::External };
     match authentication.kind {
-        UserAuthenticationType::TlsExternal => Login::Elsewhere,
+        UserAuthenticationType::TlsExternal => Credential::External,
         UserAuthenticationType::ScramSha512 => {
             let from = authentication.password.as_ref().map(|password| &password.value_from.secret_key_ref);
-            Login::Password(from.cloned())
+            Credential::Password(from.cloned())
         }
-        UserAuthenticationType::Tls => Login::Certificate(Validity {
+        UserAuthenticationType::Tls => Credential::Certificate(Validity {
             days: authentication.validity_days.unwrap_or(VALIDITY_DAYS),
             renewal_days: authentication.renewal_days.unwrap_or(RENEWAL_DAYS),
         }),

@@ -7,7 +7,7 @@ use super::*;
 
 /// Returns two calls: one for an existing topic and one for a missing topic.
 pub(super) fn on_topics<R: Request + Clone + Send + Sync + 'static>(
-    needs: impl Fn(&'static str) -> Vec<Need>,
+    needs: impl Fn(&'static str) -> Vec<Permission>,
     request: impl Fn(&'static str) -> R,
 ) -> Vec<Call>
 where
@@ -55,21 +55,21 @@ pub(super) fn calls(topic_id: Uuid) -> Vec<Call> {
         }],
         timeout_ms: 1000,
     }));
-    calls.extend(that_change_topics());
-    calls.extend(of_groups());
-    calls.extend(of_transactions());
-    calls.extend(of_cluster());
-    calls.extend(of_records(topic_id));
-    calls.extend(of_offsets(topic_id));
-    calls.extend(of_administration());
-    calls.extend(modern_groups::of_members(topic_id));
-    calls.extend(modern_groups::of_share_offsets());
-    calls.extend(modern_groups::of_share_coordinators());
-    calls.extend(of_nodes().into_iter().map(Call::at_controller));
+    calls.extend(topic_admin_calls());
+    calls.extend(group_calls());
+    calls.extend(transaction_calls());
+    calls.extend(cluster_calls());
+    calls.extend(record_calls(topic_id));
+    calls.extend(offset_calls(topic_id));
+    calls.extend(admin_calls());
+    calls.extend(modern_groups::member_calls(topic_id));
+    calls.extend(modern_groups::share_offset_calls());
+    calls.extend(modern_groups::share_coordinator_calls());
+    calls.extend(controller_calls().into_iter().map(Call::at_controller));
     calls
 }
 
-fn that_change_topics() -> Vec<Call> {
+fn topic_admin_calls() -> Vec<Call> {
     let topic = |operation: i8| move |name: &'static str| vec![(TOPIC, operation, name)];
     let mut calls = Vec::new();
     calls.extend(on_topics(topic(ALTER), |name| CreatePartitionsRequest {
@@ -116,9 +116,9 @@ fn that_change_topics() -> Vec<Call> {
     calls
 }
 
-fn of_groups() -> Vec<Call> {
+fn group_calls() -> Vec<Call> {
     let group = |operation| [(GROUP, operation, "readers")];
-    let members = |needs: &[Need]| {
+    let members = |needs: &[Permission]| {
         vec![
             call(needs, HeartbeatRequest { group_id: "readers".into(), ..Default::default() }),
             call(needs, LeaveGroupRequest { group_id: "readers".into(), ..Default::default() }),
@@ -158,7 +158,7 @@ fn of_groups() -> Vec<Call> {
     calls
 }
 
-fn of_transactions() -> Vec<Call> {
+fn transaction_calls() -> Vec<Call> {
     let id = (TRANSACTIONAL_ID, WRITE, "writer");
     vec![
         call(
@@ -194,7 +194,7 @@ fn of_transactions() -> Vec<Call> {
     ]
 }
 
-fn of_cluster() -> Vec<Call> {
+fn cluster_calls() -> Vec<Call> {
     let filter = DescribeAclsRequest {
         resource_type_filter: 1,
         resource_name_filter: None,
@@ -233,8 +233,8 @@ fn of_cluster() -> Vec<Call> {
         call(&cluster(DESCRIBE_CONFIGS), ListConfigResourcesRequest { resource_types: vec![16] }),
         call(&cluster(DESCRIBE_CONFIGS), DescribeClientQuotasRequest::default()),
         call(&cluster(ALTER_CONFIGS), AlterClientQuotasRequest { entries: vec![quota], validate_only: true }),
-        call(&cluster(ALTER), CreateAclsRequest { creations: vec![rule((TOPIC, READ, "x"))] }),
-        call(&cluster(ALTER), DeleteAclsRequest { filters: vec![all_rules(Some("nobody"))] }),
+        call(&cluster(ALTER), CreateAclsRequest { creations: vec![allow_acl((TOPIC, READ, "x"))] }),
+        call(&cluster(ALTER), DeleteAclsRequest { filters: vec![acl_filter(Some("nobody"))] }),
         call(&cluster(ALTER), AlterPartitionReassignmentsRequest { timeout_ms: 1000, ..Default::default() }),
         call(&cluster(ALTER), UnregisterBrokerRequest { broker_id: 77 }),
         call(&cluster(ALTER), AlterUserScramCredentialsRequest { deletions, ..Default::default() }),
@@ -251,7 +251,7 @@ fn of_cluster() -> Vec<Call> {
 }
 
 /// Produce and Fetch. Older versions use topic names, and the newest use topic ids.
-fn of_records(there: Uuid) -> Vec<Call> {
+fn record_calls(there: Uuid) -> Vec<Call> {
     let mut calls = Vec::new();
     for (name, id, max_version) in
         [("there", Uuid::nil(), 11), ("missing", Uuid::nil(), 11), ("there", there, i16::MAX)]
@@ -259,13 +259,15 @@ fn of_records(there: Uuid) -> Vec<Call> {
         let mut produce = transactional::produce("writer", name, (ProducerId(77), ProducerEpoch(0)), 0);
         produce.topic_data[0].topic_id = id;
         calls.push(
-            call(&[(TRANSACTIONAL_ID, WRITE, "writer"), (TOPIC, WRITE, name)], produce.clone()).up_to(max_version),
+            call(&[(TRANSACTIONAL_ID, WRITE, "writer"), (TOPIC, WRITE, name)], produce.clone())
+                .up_to(max_version),
         );
         let mut batch = BatchBuilder::default();
         batch.push(NewRecord::default());
         produce.topic_data[0].partition_data[0].records = Some(batch.build().into_bytes().into());
         calls.push(
-            call(&[(TOPIC, WRITE, name)], ProduceRequest { transactional_id: None, ..produce }).up_to(max_version),
+            call(&[(TOPIC, WRITE, name)], ProduceRequest { transactional_id: None, ..produce })
+                .up_to(max_version),
         );
 
         let mut fetch = transactional::read_committed(name);
@@ -277,7 +279,7 @@ fn of_records(there: Uuid) -> Vec<Call> {
     calls
 }
 
-fn of_offsets(there: Uuid) -> Vec<Call> {
+fn offset_calls(there: Uuid) -> Vec<Call> {
     let (mut calls, id) = (Vec::new(), (TRANSACTIONAL_ID, WRITE, "writer"));
     for (name, topic_id, max_version) in
         [("there", Uuid::nil(), 7), ("missing", Uuid::nil(), 9), ("there", there, i16::MAX)]
@@ -339,7 +341,7 @@ fn of_offsets(there: Uuid) -> Vec<Call> {
 }
 
 /// The list calls return the objects that the fixture created: a group, a transactional id, and carol's token.
-fn of_administration() -> Vec<Call> {
+fn admin_calls() -> Vec<Call> {
     let mut calls = on_topics(
         |name| vec![(TOPIC, ALTER_CONFIGS, name)],
         |name| AlterConfigsRequest {
@@ -395,7 +397,7 @@ fn of_administration() -> Vec<Call> {
     calls
 }
 
-fn of_nodes() -> Vec<Call> {
+fn controller_calls() -> Vec<Call> {
     let action = &cluster(CLUSTER_ACTION);
     vec![
         call(&cluster(ALTER), DescribeClusterRequest { endpoint_type: 2, ..Default::default() }),
@@ -416,6 +418,6 @@ fn of_nodes() -> Vec<Call> {
     ]
 }
 
-pub(super) fn cluster(operation: i8) -> [Need; 1] {
+pub(super) fn cluster(operation: i8) -> [Permission; 1] {
     [(CLUSTER, operation, "kafka-cluster")]
 }

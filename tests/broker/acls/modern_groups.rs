@@ -3,7 +3,7 @@
 use super::calls::{cluster, on_topics};
 use super::*;
 
-pub(super) fn of_members(there: Uuid) -> Vec<Call> {
+pub(super) fn member_calls(there: Uuid) -> Vec<Call> {
     let joins = |group| move |topic| vec![(GROUP, READ, group), (TOPIC, DESCRIBE, topic)];
     let mut calls = on_topics(joins("assigned"), |topic| ConsumerGroupHeartbeatRequest {
         group_id: "assigned".into(),
@@ -39,7 +39,7 @@ pub(super) fn of_members(there: Uuid) -> Vec<Call> {
     calls
 }
 
-pub(super) fn of_share_offsets() -> Vec<Call> {
+pub(super) fn share_offset_calls() -> Vec<Call> {
     use {
         alter_share_group_offsets as alter, delete_share_group_offsets as delete,
         describe_share_group_offsets as describe,
@@ -68,7 +68,7 @@ pub(super) fn of_share_offsets() -> Vec<Call> {
     calls
 }
 
-pub(super) fn of_share_coordinators() -> Vec<Call> {
+pub(super) fn share_coordinator_calls() -> Vec<Call> {
     macro_rules! calls {
         ($($request:ident),*) => {
             vec![$({

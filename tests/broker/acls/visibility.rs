@@ -7,8 +7,8 @@ use milena_protocol::messages::*;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_tests::{TestBroker, eventually, frame};
 
-use super::{DESCRIBE, GROUP, TOPIC, WRITE, rule};
-use crate::{PATIENCE, authentication};
+use super::{DESCRIBE, GROUP, TOPIC, WRITE, allow_acl};
+use crate::{TIMEOUT, authentication};
 
 /// A broker with the topics `a`, `hidden` and `z`, each with one partition. Alice may describe `a`, `z` and the group `readers`,
 /// and may write to `later`, which does not exist.
@@ -40,9 +40,9 @@ impl Fixture {
             (TOPIC, DESCRIBE, "a"),
             (TOPIC, DESCRIBE, "z"),
         ];
-        frame::exchange(&mut admin, 3, &CreateAclsRequest { creations: acls.map(rule).into() }).unwrap();
-        let mut fixture = Self { _broker: broker, admin, alice: authentication::log_in(&address) };
-        eventually("the last ACL", PATIENCE, || {
+        frame::exchange(&mut admin, 3, &CreateAclsRequest { creations: acls.map(allow_acl).into() }).unwrap();
+        let mut fixture = Self { _broker: broker, admin, alice: authentication::connect_as_alice(&address) };
+        eventually("the last ACL", TIMEOUT, || {
             (fixture.metadata(vec![named("z")]) == [ErrorCode::None]).then_some(())
         });
         fixture
@@ -108,7 +108,7 @@ fn group_that_is_named_twice_does_not_reveal_offsets_of_hidden_topics() {
     let commit =
         OffsetCommitRequest { group_id: "readers".into(), topics: topics.into(), ..Default::default() };
     let find = FindCoordinatorRequest { key: "readers".into(), ..Default::default() };
-    eventually("committed offsets", PATIENCE, || {
+    eventually("committed offsets", TIMEOUT, || {
         frame::exchange(&mut fixture.admin, 3, &find).unwrap();
         let response = frame::exchange(&mut fixture.admin, 8, &commit).unwrap();
         response.topics.iter().all(|topic| topic.partitions[0].error_code == 0).then_some(())

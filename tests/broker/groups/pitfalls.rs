@@ -7,7 +7,7 @@ use super::*;
 /// Pitfall 30: while the coordinator is loading, JoinGroup returns NOT_COORDINATOR, which every client retries. Apache Kafka
 /// returns COORDINATOR_LOAD_IN_PROGRESS, which some clients do not retry.
 #[test]
-fn joining_during_a_restart_is_never_told_of_loading() {
+fn join_during_a_restart_never_returns_load_in_progress() {
     let (mut broker, _) = start();
     let mut member = Member::new(&broker);
     member.join(9);
@@ -15,7 +15,7 @@ fn joining_during_a_restart_is_never_told_of_loading() {
     broker.restart().unwrap();
     let mut member = Member::new(&broker);
     let request = member.join_request();
-    eventually("a coordinator", PATIENCE, || {
+    eventually("a coordinator", TIMEOUT, || {
         let code = error(member.call(4, &request).error_code);
         let retriable = code == ErrorCode::NotCoordinator
             || (broker.flavor() == Flavor::Kafka && code == ErrorCode::CoordinatorLoadInProgress);
@@ -27,7 +27,7 @@ fn joining_during_a_restart_is_never_told_of_loading() {
 /// Pitfall 31: from version 4, a member that joins without an id first gets one, unless it is static (from version 5). A static
 /// member that rejoined stays a member after the coordinator is killed. Every API fences its old instance with code 82.
 #[test]
-fn fencing_of_a_static_double_survives_a_killed_coordinator() {
+fn fencing_of_an_old_static_instance_survives_a_killed_coordinator() {
     let (mut broker, topic_id) = start();
     let mut dynamic = Member::new(&broker);
     for version in 4..=9 {
@@ -78,7 +78,7 @@ fn sync_checks_the_protocol() {
 
 /// Pitfall 33: a rebalance, an old generation and an unknown member give three different errors, in heartbeats and in commits.
 #[test]
-fn rebalance_generation_and_stranger_are_told_apart() {
+fn rebalance_old_generation_and_unknown_member_have_distinct_errors() {
     let (broker, topic_id) = start();
     let (mut first, mut second) = (Member::new(&broker), Member::new(&broker));
     first.join(9);
@@ -91,7 +91,7 @@ fn rebalance_generation_and_stranger_are_told_apart() {
     first.generation += 1;
     assert_eq!(errors(&mut second), (ErrorCode::UnknownMemberId, ErrorCode::UnknownMemberId));
     second.begin_join(9);
-    eventually("the rebalance", PATIENCE, || {
+    eventually("the rebalance", TIMEOUT, || {
         (first.heartbeat() == ErrorCode::RebalanceInProgress).then_some(())
     });
     assert_eq!(errors(&mut first), (ErrorCode::RebalanceInProgress, ErrorCode::None), "commit while joining");

@@ -6,11 +6,11 @@ use milena_protocol::messages::MetadataRequest;
 use milena_tests::{Process, eventually, frame};
 use tempfile::TempDir;
 
-use super::{broker, node, served};
-use crate::PATIENCE;
+use super::{await_metadata, broker, node};
+use crate::TIMEOUT;
 
 #[test]
-fn clients_are_told_new_addresses_without_a_restart() {
+fn new_addresses_are_advertised_without_a_restart() {
     let dir = TempDir::new().unwrap();
     let (address, properties) = node();
     let file = dir.path().join("addresses");
@@ -19,24 +19,24 @@ fn clients_are_told_new_addresses_without_a_restart() {
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let mut process = Process::start(command).unwrap();
     let advertised = || {
-        let response = served(&address);
+        let response = await_metadata(&address);
         (response.brokers[0].host.to_string(), response.brokers[0].port)
     };
     assert_eq!(advertised(), ("first.example.org".to_owned(), 9094));
 
     // An address without a port is invalid and is ignored.
     fs::write(&file, "1.PLAINTEXT=second.example.org\n").unwrap();
-    process.line_with("the last addresses stay", PATIENCE);
+    process.line_with("the last addresses stay", TIMEOUT);
     assert_eq!(advertised().0, "first.example.org");
     fs::write(&file, "1.PLAINTEXT=second.example.org:9095\n").unwrap();
-    eventually("the second address", PATIENCE, || (advertised().1 == 9095).then_some(()));
+    eventually("the second address", TIMEOUT, || (advertised().1 == 9095).then_some(()));
     fs::write(&file, "1.PLAINTEXT=\n").unwrap();
-    eventually("a listener that is not advertised", PATIENCE, || {
+    eventually("a listener that is not advertised", TIMEOUT, || {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         let response = frame::exchange(&mut frame::connect(&address).unwrap(), 12, &request).unwrap();
         response.brokers.is_empty().then_some(())
     });
-    assert!(process.terminate(PATIENCE).success());
+    assert!(process.terminate(TIMEOUT).success());
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn a_file_of_addresses_that_is_not_there_stops_the_start() {
     let mut command = broker(dir.path(), format!("{}advertised.listeners.file=nowhere\n", node().1));
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let mut process = Process::start(command).unwrap();
-    let status = eventually("the broker to exit", PATIENCE, || process.ended());
+    let status = eventually("the broker to exit", TIMEOUT, || process.ended());
     assert!(!status.success());
     assert!(process.lines().iter().any(|line| line.contains("open nowhere")), "{:?}", process.lines());
 }

@@ -7,32 +7,32 @@ use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually};
 use tempfile::TempDir;
 
-use super::{broker, node, program, served};
-use crate::PATIENCE;
+use super::{await_metadata, broker, node, program};
+use crate::TIMEOUT;
 
 /// Asserts that a broker with `properties` exits with an error that contains `reason`.
-fn refused(properties: &str, reason: &str) {
+fn assert_rejected(properties: &str, reason: &str) {
     let dir = TempDir::new().unwrap();
     let mut command = broker(dir.path(), properties);
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let mut process = Process::start(command).unwrap();
-    let status = eventually("the broker to exit", PATIENCE, || process.ended());
+    let status = eventually("the broker to exit", TIMEOUT, || process.ended());
     assert!(!status.success(), "{reason}");
     assert!(process.lines().iter().any(|line| line.contains(reason)), "{reason}: {:?}", process.lines());
 }
 
 #[test]
-fn retention_that_deletes_every_record_is_refused() {
+fn retention_that_deletes_every_record_is_rejected() {
     for key in ["log.retention.hours", "log.retention.minutes", "log.retention.ms"] {
         let properties = format!("{}{key}=0\n", node().1);
-        refused(&properties, &format!("Invalid value 0 for configuration {key}"));
+        assert_rejected(&properties, &format!("Invalid value 0 for configuration {key}"));
     }
 }
 
 #[test]
-fn directories_that_nobody_means_are_refused() {
+fn empty_and_duplicate_log_dirs_are_rejected() {
     for (dirs, reason) in [("data,", "An entry is empty"), ("data,data/", "are one directory")] {
-        refused(&node().1.replace("log.dirs=data", &format!("log.dirs={dirs}")), reason);
+        assert_rejected(&node().1.replace("log.dirs=data", &format!("log.dirs={dirs}")), reason);
     }
 }
 
@@ -69,19 +69,19 @@ fn serves(save: &dyn Fn(String) -> Vec<u8>) {
     let mut command = broker(dir.path(), save(properties));
     command.env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
     let mut process = Process::start(command).unwrap();
-    process.line_with("broker started", PATIENCE);
-    assert_eq!(&*served(&address).brokers[0].host, "127.0.0.1");
-    assert_eq!(folders(dir.path()), ["data"]);
+    process.line_with("broker started", TIMEOUT);
+    assert_eq!(&*await_metadata(&address).brokers[0].host, "127.0.0.1");
+    assert_eq!(subdirectories(dir.path()), ["data"]);
 }
 
-fn folders(path: &Path) -> Vec<String> {
+fn subdirectories(path: &Path) -> Vec<String> {
     let entries = fs::read_dir(path).unwrap().map(Result::unwrap).filter(|entry| entry.path().is_dir());
     entries.map(|entry| entry.file_name().into_string().unwrap()).collect()
 }
 
 /// Uses the variable names of Bitnami's images.
 #[test]
-fn variables_of_other_images_are_obeyed() {
+fn variables_of_other_images_are_supported() {
     let dir = TempDir::new().unwrap();
     let (client, controller) = (free_port().unwrap(), free_port().unwrap());
     let listeners = format!("PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller}");
@@ -94,5 +94,5 @@ fn variables_of_other_images_are_obeyed() {
         ("KAFKA_CFG_LOG_DIRS", "data"),
     ]);
     let _process = Process::start(command).unwrap();
-    assert_eq!(served(&format!("127.0.0.1:{client}")).brokers[0].node_id, 7);
+    assert_eq!(await_metadata(&format!("127.0.0.1:{client}")).brokers[0].node_id, 7);
 }

@@ -5,8 +5,8 @@ use milena_tests::ports::free_port;
 use milena_tests::{Process, eventually};
 use tempfile::TempDir;
 
-use super::{broker, served};
-use crate::PATIENCE;
+use super::{await_metadata, broker};
+use crate::TIMEOUT;
 
 const COMMON: &str = "\
 num.network.threads=3
@@ -78,10 +78,10 @@ fn kafkas_sample_files_start_two_clusters_on_one_machine() {
     let ports = || (free_port().unwrap(), free_port().unwrap());
     let (separate, combined) = (ports(), ports());
     let mut processes = vec![start(&a, BROKER, separate)];
-    processes[0].line_with("waiting for a controller", PATIENCE);
+    processes[0].line_with("waiting for a controller", TIMEOUT);
     processes.extend([start(&b, CONTROLLER, separate), start(&c, SERVER, combined)]);
     let clusters = [(separate.0, 2), (combined.0, 1)].map(|(port, node)| {
-        let response = served(&format!("127.0.0.1:{port}"));
+        let response = await_metadata(&format!("127.0.0.1:{port}"));
         let nodes: Vec<_> = response.brokers.iter().map(|it| (it.node_id, &*it.host, it.port)).collect();
         assert_eq!(nodes, [(node, "localhost", i32::from(port))]);
         response.cluster_id.unwrap()
@@ -91,6 +91,6 @@ fn kafkas_sample_files_start_two_clusters_on_one_machine() {
         process.signal("TERM");
     }
     for process in &mut processes {
-        assert!(eventually("the process to exit", PATIENCE, || process.ended()).success());
+        assert!(eventually("the process to exit", TIMEOUT, || process.ended()).success());
     }
 }

@@ -7,17 +7,23 @@ use milena_protocol::messages::client_data::{
 
 use super::*;
 
-type Beat = ConsumerGroupHeartbeatRequest;
+type Heartbeat = ConsumerGroupHeartbeatRequest;
 
-pub(super) const SCRIPTS: [fn(&Stage); 6] = [malformed, rebalance, statics, patterns, migration, growth];
+pub(super) const SCRIPTS: [fn(&Fixture); 6] =
+    [malformed, rebalance, static_members, patterns, migration, added_partition];
 
-fn beat(group: &str, member: &str, member_epoch: i32) -> Beat {
-    Beat { group_id: group.into(), member_id: member.into(), member_epoch, ..Beat::default() }
+fn beat(group: &str, member: &str, member_epoch: i32) -> Heartbeat {
+    Heartbeat { group_id: group.into(), member_id: member.into(), member_epoch, ..Heartbeat::default() }
 }
 
-fn join(group: &str, member: &str) -> Beat {
+fn join(group: &str, member: &str) -> Heartbeat {
     let (subscribed_topic_names, topic_partitions) = (Some(vec!["four".into()]), Some(Vec::new()));
-    Beat { rebalance_timeout_ms: 300_000, subscribed_topic_names, topic_partitions, ..beat(group, member, 0) }
+    Heartbeat {
+        rebalance_timeout_ms: 300_000,
+        subscribed_topic_names,
+        topic_partitions,
+        ..beat(group, member, 0)
+    }
 }
 
 pub(super) fn classic_join(group: &str, member: &str) -> JoinGroupRequest {
@@ -34,26 +40,26 @@ pub(super) fn classic_join(group: &str, member: &str) -> JoinGroupRequest {
     }
 }
 
-impl Stage {
+impl Fixture {
     #[track_caller]
-    fn beat(&self, request: &Beat) {
-        let mut response = self.ask(request);
+    fn beat(&self, request: &Heartbeat) {
+        let mut response = self.call(request);
         response
             .assignment
             .iter_mut()
             .flat_map(|it| &mut it.topic_partitions)
             .for_each(|topic| topic.partitions.sort_unstable());
-        self.note(response);
+        self.record(response);
     }
 
     /// Sends a heartbeat that reports these partitions of `four` as owned.
     #[track_caller]
-    fn owns(&self, request: Beat, partitions: &[i32]) {
+    fn owns(&self, request: Heartbeat, partitions: &[i32]) {
         let topic = consumer_group_heartbeat::RequestTopicPartitions {
             topic_id: self.id("four"),
             partitions: partitions.into(),
         };
-        self.beat(&Beat { topic_partitions: Some(vec![topic]), ..request });
+        self.beat(&Heartbeat { topic_partitions: Some(vec![topic]), ..request });
     }
 
     /// Records the group description, without the member ids that the broker generated.
@@ -63,7 +69,7 @@ impl Stage {
             group_ids: vec![group.into()],
             include_authorized_operations: true,
         };
-        let mut group = self.ask(&request).groups.remove(0);
+        let mut group = self.call(&request).groups.remove(0);
         for member in &mut group.members {
             if member.member_type == 0 {
                 member.member_id = "classic".into();
@@ -76,7 +82,7 @@ impl Stage {
             topics.for_each(|topic| topic.partitions.sort_unstable());
         }
         group.members.sort_by_key(|member| member.member_id.clone());
-        self.note(group);
+        self.record(group);
     }
 
     #[track_caller]
@@ -102,7 +108,7 @@ impl Stage {
             }],
             ..Default::default()
         };
-        self.note(((version, epoch, partition_index), self.ask_at(version, &request)));
+        self.record(((version, epoch, partition_index), self.call_at(version, &request)));
     }
 
     #[track_caller]
@@ -115,29 +121,29 @@ impl Stage {
         let (group_id, member_id, topics) = (group.into(), member.map(Into::into), Some(vec![topic]));
         let groups =
             vec![offset_fetch::OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics }];
-        self.note(self.ask_at(9, &OffsetFetchRequest { groups, ..Default::default() }));
+        self.record(self.call_at(9, &OffsetFetchRequest { groups, ..Default::default() }));
     }
 
     /// Sends heartbeats until the member has reached an epoch.
-    fn await_epoch(&self, mut request: Beat, epoch: i32) {
-        eventually("a member epoch", PATIENCE, || {
-            request.member_epoch = self.ask(&request).member_epoch;
+    fn await_epoch(&self, mut request: Heartbeat, epoch: i32) {
+        eventually("a member epoch", TIMEOUT, || {
+            request.member_epoch = self.call(&request).member_epoch;
             (request.member_epoch >= epoch).then_some(())
         });
     }
 }
 
-fn malformed(fixture: &Stage) {
+fn malformed(fixture: &Fixture) {
     let good = || join("malformed", "a");
     let requests = [
         join("", "a"),
         join("malformed", " "),
-        Beat { instance_id: Some("".into()), ..good() },
-        Beat { rack_id: Some("".into()), ..good() },
-        Beat { rebalance_timeout_ms: -1, ..good() },
-        Beat { topic_partitions: None, ..good() },
-        Beat { subscribed_topic_names: None, ..good() },
-        Beat { server_assignor: Some("other".into()), ..good() },
+        Heartbeat { instance_id: Some("".into()), ..good() },
+        Heartbeat { rack_id: Some("".into()), ..good() },
+        Heartbeat { rebalance_timeout_ms: -1, ..good() },
+        Heartbeat { topic_partitions: None, ..good() },
+        Heartbeat { subscribed_topic_names: None, ..good() },
+        Heartbeat { server_assignor: Some("other".into()), ..good() },
     ];
     requests
         .into_iter()
@@ -145,10 +151,10 @@ fn malformed(fixture: &Stage) {
         .for_each(|it| fixture.beat(&it));
     fixture.owns(good(), &[0]);
     ["malformed", ""].into_iter().for_each(|group| fixture.describe(group));
-    fixture.note(fixture.ask_at(0, &join("named", "")).member_id.map(|id| id.len()));
+    fixture.record(fixture.call_at(0, &join("named", "")).member_id.map(|id| id.len()));
 }
 
-fn rebalance(fixture: &Stage) {
+fn rebalance(fixture: &Fixture) {
     let (group, a, b) =
         ("rebalance", |epoch| beat("rebalance", "a", epoch), |epoch| beat("rebalance", "b", epoch));
     fixture.commit(9, (group, "", -1), 0);
@@ -161,7 +167,7 @@ fn rebalance(fixture: &Stage) {
     fixture.owns(a(2), &[0, 1]);
     fixture.beat(&a(2));
     fixture.owns(a(2), &[0, 3]);
-    fixture.owns(Beat { member_epoch: 2, ..join(group, "a") }, &[0, 1]);
+    fixture.owns(Heartbeat { member_epoch: 2, ..join(group, "a") }, &[0, 1]);
     fixture.beat(&b(3));
     fixture.list(group);
     for (member, epoch) in [("a", 3), ("a", 2), ("a", 1), ("a", 4), ("b", 2), ("c", 3), ("", -1)] {
@@ -174,10 +180,10 @@ fn rebalance(fixture: &Stage) {
         name: name.into(),
         partitions: vec![Default::default()],
     });
-    fixture.show(&OffsetDeleteRequest { group_id: group.into(), topics: topics.into() });
-    fixture.show(&DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() });
+    fixture.call_and_record(&OffsetDeleteRequest { group_id: group.into(), topics: topics.into() });
+    fixture.call_and_record(&DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() });
     fixture.delete(group);
-    fixture.beat(&Beat {
+    fixture.beat(&Heartbeat {
         subscribed_topic_names: Some(vec!["two".into()]),
         rack_id: Some("rack".into()),
         ..b(3)
@@ -195,8 +201,8 @@ fn rebalance(fixture: &Stage) {
     fixture.list(group);
 }
 
-fn statics(fixture: &Stage) {
-    let (group, named) = ("statics", |request| Beat { instance_id: Some("one".into()), ..request });
+fn static_members(fixture: &Fixture) {
+    let (group, named) = ("statics", |request| Heartbeat { instance_id: Some("one".into()), ..request });
     [join(group, "a"), join(group, "b"), beat(group, "b", 2), beat(group, "a", -2)]
         .map(named)
         .iter()
@@ -206,43 +212,47 @@ fn statics(fixture: &Stage) {
         .map(named)
         .iter()
         .for_each(|it| fixture.beat(it));
-    fixture.beat(&Beat { instance_id: Some("other".into()), ..beat(group, "b", 2) });
+    fixture.beat(&Heartbeat { instance_id: Some("other".into()), ..beat(group, "b", 2) });
     fixture.commit(9, (group, "b", 1), 0);
     fixture.describe(group);
     let members = ["one", "other"]
         .map(|it| leave_group::MemberIdentity { group_instance_id: Some(it.into()), ..Default::default() });
-    fixture.show(&LeaveGroupRequest { group_id: group.into(), members: members.into(), ..Default::default() });
+    fixture.call_and_record(&LeaveGroupRequest {
+        group_id: group.into(),
+        members: members.into(),
+        ..Default::default()
+    });
     fixture.describe(group);
-    fixture.note(fixture.ask_at(3, &classic_join(group, "")).generation_id);
+    fixture.record(fixture.call_at(3, &classic_join(group, "")).generation_id);
     fixture.list(group);
     fixture.offsets(group, None, -1);
 }
 
 /// Each valid expression matches only the topic `two`.
-fn patterns(fixture: &Stage) {
+fn patterns(fixture: &Fixture) {
     let valid = r"t.* (?:two)|(?:ou) \Qtwo\E (?i)TWO t\167o two|a{ two|{,3} \w{3} [t&&x]wo [[t]wo [[:alpha:]]wo \p{Ll}wo two|\< t[+--w]o []t]wo";
     let invalid = r"[ a)(b (?x)two \u0074wo (t)\1 t{1001} *two (?=t)two two\";
     for (number, pattern) in valid.split(' ').chain(invalid.split(' ')).enumerate() {
         let group = format!("pattern-{number}");
-        let request = Beat {
+        let request = Heartbeat {
             subscribed_topic_names: None,
             subscribed_topic_regex: Some(pattern.into()),
             ..join(&group, "a")
         };
-        let joined = fixture.ask(&request);
-        fixture.note((pattern, &joined));
+        let joined = fixture.call(&request);
+        fixture.record((pattern, &joined));
         if joined.error_code == 0 {
             fixture.await_epoch(beat(&group, "a", joined.member_epoch), 2);
         }
         fixture.describe(&group);
     }
-    fixture.beat(&Beat { subscribed_topic_regex: Some("".into()), ..beat("pattern-0", "a", 2) });
+    fixture.beat(&Heartbeat { subscribed_topic_regex: Some("".into()), ..beat("pattern-0", "a", 2) });
     fixture.describe("pattern-0");
 }
 
-fn migration(fixture: &Stage) {
+fn migration(fixture: &Fixture) {
     let group = "migration";
-    let member = fixture.ask(&classic_join(group, "")).member_id;
+    let member = fixture.call(&classic_join(group, "")).member_id;
     let heartbeat = |generation_id| HeartbeatRequest {
         group_id: group.into(),
         member_id: member.clone(),
@@ -250,8 +260,8 @@ fn migration(fixture: &Stage) {
         ..Default::default()
     };
     let rejoin = || {
-        let joined = fixture.ask(&classic_join(group, &member));
-        fixture.note((
+        let joined = fixture.call(&classic_join(group, &member));
+        fixture.record((
             joined.error_code,
             joined.generation_id,
             joined.leader == member,
@@ -264,7 +274,7 @@ fn migration(fixture: &Stage) {
         };
         let assignment = ConsumerProtocolAssignment { assigned_partitions: vec![all], user_data: None }
             .to_versioned_bytes(3);
-        fixture.show(&SyncGroupRequest {
+        fixture.call_and_record(&SyncGroupRequest {
             group_id: group.into(),
             generation_id: joined.generation_id,
             member_id: member.clone(),
@@ -279,45 +289,45 @@ fn migration(fixture: &Stage) {
     fixture.beat(&beat(group, "~", 1));
     fixture.beat(&join(group, "~"));
     fixture.describe(group);
-    [1, 2].into_iter().for_each(|generation| fixture.show(&heartbeat(generation)));
+    [1, 2].into_iter().for_each(|generation| fixture.call_and_record(&heartbeat(generation)));
     rejoin();
-    fixture.show(&heartbeat(2));
+    fixture.call_and_record(&heartbeat(2));
     fixture.beat(&beat(group, "~", 2));
     [1, 2, 3].into_iter().for_each(|generation| fixture.commit(8, (group, &member, generation), 0));
-    fixture.note(
+    fixture.record(
         fixture
-            .ask(&JoinGroupRequest { protocol_type: "connect".into(), ..classic_join(group, "") })
+            .call(&JoinGroupRequest { protocol_type: "connect".into(), ..classic_join(group, "") })
             .error_code,
     );
     fixture.describe(group);
     fixture.beat(&beat(group, "~", -1));
-    fixture.note(eventually("a rebalance", PATIENCE, || {
-        Some(fixture.ask(&heartbeat(2))).filter(|it| it.error_code != 0)
+    fixture.record(eventually("a rebalance", TIMEOUT, || {
+        Some(fixture.call(&heartbeat(2))).filter(|it| it.error_code != 0)
     }));
     fixture.list(group);
     rejoin();
     fixture.offsets(group, None, -1);
 
     let named = |group| JoinGroupRequest { group_instance_id: Some("one".into()), ..classic_join(group, "") };
-    fixture.beat(&Beat { instance_id: Some("one".into()), ..join("replaced", "a") });
-    fixture.note(fixture.ask(&named("replaced")).generation_id);
+    fixture.beat(&Heartbeat { instance_id: Some("one".into()), ..join("replaced", "a") });
+    fixture.record(fixture.call(&named("replaced")).generation_id);
     fixture.list("replaced");
-    fixture.beat(&Beat { instance_id: Some("one".into()), ..join("replaced", "b") });
-    fixture.ask(&JoinGroupRequest { protocol_type: "connect".into(), ..named("connect") });
+    fixture.beat(&Heartbeat { instance_id: Some("one".into()), ..join("replaced", "b") });
+    fixture.call(&JoinGroupRequest { protocol_type: "connect".into(), ..named("connect") });
     fixture.beat(&join("connect", "a"));
 }
 
-fn growth(fixture: &Stage) {
-    fixture.beat(&Beat { server_assignor: Some("uniform".into()), ..join("growth", "a") });
+fn added_partition(fixture: &Fixture) {
+    fixture.beat(&Heartbeat { server_assignor: Some("uniform".into()), ..join("growth", "a") });
     let topics =
         vec![create_partitions::CreatePartitionsTopic { name: "four".into(), count: 5, assignments: None }];
-    fixture.ask(&CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false });
+    fixture.call(&CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false });
     fixture.await_epoch(beat("growth", "a", 2), 3);
     fixture.describe("growth");
 }
 
 /// Runs one part of a rebalance in each phase, while other groups are deleted or change their type.
-pub(super) fn goes_on(fixture: &Stage, phase: usize) {
+pub(super) fn run_phase(fixture: &Fixture, phase: usize) {
     let (group, other) = ("moving", format!("other-{phase}"));
     fixture.describe(group);
     match phase {
@@ -335,11 +345,11 @@ pub(super) fn goes_on(fixture: &Stage, phase: usize) {
     fixture.commit(9, (group, "a", 2), 0);
     fixture.describe(group);
     (0..phase).for_each(|earlier| fixture.describe(&format!("other-{earlier}")));
-    fixture.beat(&Beat { subscribed_topic_regex: Some("t.*".into()), ..join(&other, "a") });
+    fixture.beat(&Heartbeat { subscribed_topic_regex: Some("t.*".into()), ..join(&other, "a") });
     fixture.await_epoch(beat(&other, "a", 2), 3);
     fixture.beat(&beat(&other, "a", -1));
     fixture.delete(&other);
-    fixture.beat(&Beat { instance_id: Some("one".into()), ..join(&other, "a") });
-    fixture.ask(&JoinGroupRequest { group_instance_id: Some("one".into()), ..classic_join(&other, "") });
+    fixture.beat(&Heartbeat { instance_id: Some("one".into()), ..join(&other, "a") });
+    fixture.call(&JoinGroupRequest { group_instance_id: Some("one".into()), ..classic_join(&other, "") });
     fixture.beat(&join(&other, "b"));
 }

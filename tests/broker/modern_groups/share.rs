@@ -15,12 +15,12 @@ const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-pub(super) const SCRIPTS: [fn(&Stage); 7] =
+pub(super) const SCRIPTS: [fn(&Fixture); 7] =
     [membership, deliveries, sessions, poison, isolation, administration, states];
 
 /// A member with its session for the only partition of a topic.
 struct Member<'a> {
-    stage: &'a Stage,
+    fixture: &'a Fixture,
     group: &'static str,
     id: &'static str,
     topic_id: Uuid,
@@ -47,7 +47,7 @@ impl Member<'_> {
 
     /// Sends the fetch and returns each acquired offset with its delivery count.
     fn acquire(&self, request: &ShareFetchRequest) -> Vec<(i64, i16)> {
-        let partitions = self.stage.ask(request).responses.into_iter().flat_map(|topic| topic.partitions);
+        let partitions = self.fixture.call(request).responses.into_iter().flat_map(|topic| topic.partitions);
         let ranges = partitions.flat_map(|partition| partition.acquired_records);
         ranges
             .flat_map(|it| (it.first_offset..=it.last_offset).map(move |offset| (offset, it.delivery_count)))
@@ -57,12 +57,12 @@ impl Member<'_> {
     /// Fetches until records arrive. An odd `count` selects the acquire mode that limits the result to exactly `count` records.
     #[track_caller]
     fn fetch(&self, count: i32) -> Vec<(i64, i16)> {
-        let acquired = eventually("records", PATIENCE, || {
+        let acquired = eventually("records", TIMEOUT, || {
             let request =
                 ShareFetchRequest { share_acquire_mode: i8::from(count % 2 == 1), ..self.request(count) };
             Some(self.acquire(&request)).filter(|acquired| !acquired.is_empty())
         });
-        self.stage.note(format!("{acquired:?}"));
+        self.fixture.record(format!("{acquired:?}"));
         acquired
     }
 
@@ -86,13 +86,13 @@ impl Member<'_> {
             is_renew_ack: types == [RENEW],
             topics,
         };
-        self.stage.note((first_offset, last_offset, self.stage.ask(&request)));
+        self.fixture.record((first_offset, last_offset, self.fixture.call(&request)));
     }
 
     #[track_caller]
     fn close(&self) {
         self.epoch.set(-1);
-        self.stage.note(self.stage.ask(&self.request(0)).error_code);
+        self.fixture.record(self.fixture.call(&self.request(0)).error_code);
     }
 }
 
@@ -107,16 +107,16 @@ fn beat(group: &str, member: &str, member_epoch: i32) -> ShareGroupHeartbeatRequ
     }
 }
 
-impl Stage {
+impl Fixture {
     fn member(&self, group: &'static str, id: &'static str) -> Member<'_> {
-        Member { stage: self, group, id, topic_id: self.id("jobs"), epoch: Cell::new(0) }
+        Member { fixture: self, group, id, topic_id: self.id("jobs"), epoch: Cell::new(0) }
     }
 
     /// Joins, and returns the epoch at which the partition is assigned.
     fn join(&self, group: &str, member: &str) -> i32 {
         let mut epoch = 0;
-        eventually("an assignment", PATIENCE, || {
-            let response = self.ask(&beat(group, member, epoch));
+        eventually("an assignment", TIMEOUT, || {
+            let response = self.call(&beat(group, member, epoch));
             epoch = response.member_epoch;
             response.assignment?.topic_partitions.pop().map(|_| epoch)
         })
@@ -127,7 +127,7 @@ impl Stage {
         let partitions =
             vec![alter::AlterShareGroupOffsetsRequestPartition { partition_index, start_offset }];
         let topics = vec![alter::AlterShareGroupOffsetsRequestTopic { topic_name: topic.into(), partitions }];
-        self.show(&AlterShareGroupOffsetsRequest { group_id: group.into(), topics });
+        self.call_and_record(&AlterShareGroupOffsetsRequest { group_id: group.into(), topics });
     }
 
     /// Records the lag of each partition. Start offsets may differ, because Kafka persists a new one only with the next change.
@@ -135,32 +135,33 @@ impl Stage {
     fn lags(&self, group: &str) {
         let groups =
             vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None }];
-        let group = self.ask(&DescribeShareGroupOffsetsRequest { groups }).groups.remove(0);
+        let group = self.call(&DescribeShareGroupOffsetsRequest { groups }).groups.remove(0);
         let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-        self.note((group.error_code, Vec::from_iter(partitions.map(|it| (it.error_code, it.lag)))));
+        self.record((group.error_code, Vec::from_iter(partitions.map(|it| (it.error_code, it.lag)))));
     }
 
     #[track_caller]
     fn describe_shared(&self, group: &str) {
         let request =
             ShareGroupDescribeRequest { group_ids: vec![group.into()], include_authorized_operations: true };
-        let mut group = self.ask(&request).groups.remove(0);
+        let mut group = self.call(&request).groups.remove(0);
         group.members.sort_by_key(|member| member.member_id.clone());
-        self.note(group);
+        self.record(group);
     }
 }
 
-fn membership(fixture: &Stage) {
+fn membership(fixture: &Fixture) {
     let group = "members";
     fixture.produce(4);
-    fixture.show(&ShareGroupHeartbeatRequest { subscribed_topic_names: None, ..beat(group, "a", 0) });
+    fixture
+        .call_and_record(&ShareGroupHeartbeatRequest { subscribed_topic_names: None, ..beat(group, "a", 0) });
     [beat(group, "", 0), beat("", "a", 0), beat(group, "a", 1), beat(group, "a", -2), beat("growth", "a", 0)]
         .iter()
-        .for_each(|it| fixture.show(it));
+        .for_each(|it| fixture.call_and_record(it));
     let epoch = fixture.join(group, "a");
     [beat(group, "a", epoch + 1), beat(group, "b", epoch), beat(group, "b", 0), beat(group, "a", epoch)]
         .iter()
-        .for_each(|it| fixture.show(it));
+        .for_each(|it| fixture.call_and_record(it));
     [group, "growth", "none"].into_iter().for_each(|group| fixture.describe_shared(group));
     fixture.describe(group);
     fixture.list(group);
@@ -169,16 +170,16 @@ fn membership(fixture: &Stage) {
     fixture.offsets(group, None, -1);
     fixture.set_start(group, ("jobs", 0), 0);
     fixture.delete(group);
-    ["a", "b", "b"].into_iter().for_each(|member| fixture.show(&beat(group, member, -1)));
-    fixture.note(fixture.ask(&consumer::classic_join(group, "")).error_code);
+    ["a", "b", "b"].into_iter().for_each(|member| fixture.call_and_record(&beat(group, member, -1)));
+    fixture.record(fixture.call(&consumer::classic_join(group, "")).error_code);
     fixture.describe_shared(group);
     let member = fixture.member(group, "a");
-    fixture.note(member.acquire(&ShareFetchRequest { max_wait_ms: 2_000, ..member.request(10) }));
+    fixture.record(member.acquire(&ShareFetchRequest { max_wait_ms: 2_000, ..member.request(10) }));
     member.close();
     (0..3).for_each(|_| fixture.produce(4));
 }
 
-fn deliveries(fixture: &Stage) {
+fn deliveries(fixture: &Fixture) {
     let (a, b) = (fixture.member("deliveries", "a"), fixture.member("deliveries", "b"));
     fixture.set_start(a.group, ("jobs", 0), 1);
     a.fetch(4);
@@ -210,15 +211,15 @@ fn deliveries(fixture: &Stage) {
         acknowledge_types: vec![ACCEPT],
     });
     request.topics[0].partitions[0].acknowledgement_batches = all.into();
-    fixture.show(&request);
+    fixture.call_and_record(&request);
     fixture.lags(a.group);
     b.close();
 }
 
-fn sessions(fixture: &Stage) {
+fn sessions(fixture: &Fixture) {
     let member = fixture.member("sessions", "a");
     fixture.set_start(member.group, ("jobs", 0), 12);
-    let code = |request| fixture.note(fixture.ask::<ShareFetchRequest>(&request).error_code);
+    let code = |request| fixture.record(fixture.call::<ShareFetchRequest>(&request).error_code);
     [0, 1].into_iter().for_each(|_| member.acknowledge(12, 12, &[ACCEPT]));
     code(member.request(1));
     code(ShareFetchRequest { group_id: None, ..member.request(1) });
@@ -231,8 +232,9 @@ fn sessions(fixture: &Stage) {
     fixture.member(member.group, "b").fetch(4);
     // Kafka fails the whole request with UNKNOWN_SERVER_ERROR.
     if fixture.broker.flavor() == Flavor::Milena {
-        let unknown = fixture
-            .ask(&Member { topic_id: fixture.id("missing"), ..fixture.member(member.group, "c") }.request(1));
+        let unknown = fixture.call(
+            &Member { topic_id: fixture.id("missing"), ..fixture.member(member.group, "c") }.request(1),
+        );
         assert_eq!(
             unknown.responses[0].partitions[0].error_code,
             milena_protocol::ErrorCode::UnknownTopicId.code()
@@ -241,7 +243,7 @@ fn sessions(fixture: &Stage) {
 }
 
 /// Records that are released repeatedly are delivered in smaller batches, and are finally archived.
-fn poison(fixture: &Stage) {
+fn poison(fixture: &Fixture) {
     let member = fixture.member("poison", "a");
     fixture.set_start(member.group, ("jobs", 0), 12);
     loop {
@@ -251,11 +253,11 @@ fn poison(fixture: &Stage) {
             break;
         }
     }
-    fixture.note(member.acquire(&member.request(100)));
+    fixture.record(member.acquire(&member.request(100)));
     fixture.lags(member.group);
 }
 
-fn isolation(fixture: &Stage) {
+fn isolation(fixture: &Fixture) {
     let configs =
         [("share.isolation.level", "read_committed"), ("share.auto.offset.reset", "by_duration:P36500D")];
     let configs = configs.map(|(name, value)| incremental_alter_configs::AlterableConfig {
@@ -268,39 +270,40 @@ fn isolation(fixture: &Stage) {
         resource_name: "committed".into(),
         configs: configs.into(),
     };
-    fixture.show(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
-    fixture.ask(&FindCoordinatorRequest {
+    fixture
+        .call_and_record(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
+    fixture.call(&FindCoordinatorRequest {
         key_type: 1,
         coordinator_keys: vec!["writer".into()],
         ..Default::default()
     });
     for end in [Some(false), Some(true), None] {
         let init = transactional::init("writer", 600_000);
-        let begun = eventually("a producer", PATIENCE, || {
-            Some(fixture.ask_at(5, &init)).filter(|it| it.error_code == 0)
+        let begun = eventually("a producer", TIMEOUT, || {
+            Some(fixture.call_at(5, &init)).filter(|it| it.error_code == 0)
         });
         let producer = (ProducerId(begun.producer_id), ProducerEpoch(begun.producer_epoch));
-        fixture.ask_at(12, &transactional::produce("writer", "decided", producer, 0));
+        fixture.call_at(12, &transactional::produce("writer", "decided", producer, 0));
         if let Some(is_commit) = end {
-            fixture.ask(&transactional::end("writer", producer, is_commit));
+            fixture.call(&transactional::end("writer", producer, is_commit));
         }
     }
     fixture.set_start("committed", ("decided", 0), -1);
     let member = Member { topic_id: fixture.id("decided"), ..fixture.member("committed", "a") };
-    let acquired = eventually("records", PATIENCE, || {
+    let acquired = eventually("records", TIMEOUT, || {
         Some(member.acquire(&member.request(100))).filter(|it| !it.is_empty())
     });
     // Kafka also acquires the transaction markers, at the odd offsets. Clients acknowledge them as gaps.
     assert_eq!(Vec::from_iter(acquired.into_iter().filter(|(offset, _)| offset % 2 == 0)), [(2, 1)]);
 }
 
-fn administration(fixture: &Stage) {
+fn administration(fixture: &Fixture) {
     let group = "administered";
     let delete_offsets = |group: &str, topic: &str| {
         let topics = vec![delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic {
             topic_name: topic.into(),
         }];
-        fixture.show(&DeleteShareGroupOffsetsRequest { group_id: group.into(), topics });
+        fixture.call_and_record(&DeleteShareGroupOffsetsRequest { group_id: group.into(), topics });
     };
     let start = |topic: &str| {
         let topics = Some(vec![describe::DescribeShareGroupOffsetsRequestTopic {
@@ -308,7 +311,7 @@ fn administration(fixture: &Stage) {
             partitions: vec![0],
         }]);
         let groups = vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics }];
-        fixture.show(&DescribeShareGroupOffsetsRequest { groups });
+        fixture.call_and_record(&DescribeShareGroupOffsetsRequest { groups });
     };
     delete_offsets(group, "jobs");
     fixture.lags(group);
@@ -325,11 +328,11 @@ fn administration(fixture: &Stage) {
     fixture.list(group);
 }
 
-fn states(fixture: &Stage) {
+fn states(fixture: &Fixture) {
     macro_rules! show {
         ($api:ident::{$request:ident, $topic:ident}, $($fields:tt)*) => {{
             let topics = vec![$api::$topic { topic_id: fixture.id("jobs"), partitions: vec![$api::PartitionData { partition: 0, $($fields)* }] }];
-            fixture.show(&$request { group_id: "states".into(), topics });
+            fixture.call_and_record(&$request { group_id: "states".into(), topics });
         }};
     }
     let read = |leader_epoch| show!(read_share_group_state::{ReadShareGroupStateRequest, ReadStateData}, leader_epoch);
@@ -358,7 +361,7 @@ fn states(fixture: &Stage) {
 }
 
 /// In each phase a new member joins and leaves one released record between completed records.
-pub(super) fn goes_on(fixture: &Stage, phase: usize) {
+pub(super) fn run_phase(fixture: &Fixture, phase: usize) {
     let member = fixture.member("sharing", ["a", "b", "c"][phase]);
     fixture.produce(4);
     if phase == 0 {
@@ -376,8 +379,9 @@ pub(super) fn goes_on(fixture: &Stage, phase: usize) {
         );
     }
     fixture.lags(member.group);
-    eventually("pruning of the share coordinator log", PATIENCE, || {
-        let starts = std::fs::read_to_string(fixture.broker.data().join("log-start-offset-checkpoint")).ok()?;
+    eventually("pruning of the share coordinator log", TIMEOUT, || {
+        let starts =
+            std::fs::read_to_string(fixture.broker.data().join("log-start-offset-checkpoint")).ok()?;
         let is_pruned =
             starts.lines().any(|line| line.starts_with("__share_group_state") && !line.ends_with(" 0"));
         (phase > 0 || is_pruned).then_some(())

@@ -104,14 +104,14 @@ fn await_contents(client: &mut Client, what: &str, expected: &Contents) {
     let mut found = Contents::new();
     let start = Instant::now();
     while found != *expected {
-        assert!(start.elapsed() < PATIENCE, "{what}: {found:?} instead of {expected:?}");
+        assert!(start.elapsed() < TIMEOUT, "{what}: {found:?} instead of {expected:?}");
         found = client.contents();
     }
 }
 
 #[test]
 fn compacted_topic_keeps_the_last_record_of_every_key() {
-    let mut broker = TestBroker::start_with(Flavor::wanted(), EAGER).unwrap();
+    let mut broker = TestBroker::start_with(Flavor::from_env(), EAGER).unwrap();
     let mut client = Client::compacted(&broker, COMPACTED);
     let (producer_id, mut written) = (client.producer_id(), Contents::new());
     let codecs =
@@ -148,18 +148,21 @@ fn compacted_topic_keeps_the_last_record_of_every_key() {
 }
 
 #[test]
-fn tombstones_go_when_their_time_is_over() {
-    let broker = TestBroker::start_with(Flavor::wanted(), EAGER).unwrap();
+fn tombstones_are_removed_after_their_retention() {
+    let broker = TestBroker::start_with(Flavor::from_env(), EAGER).unwrap();
     let mut client = Client::compacted(&broker, &[COMPACTED, &[("delete.retention.ms", "1")]].concat());
     let mut written = Contents::new();
     client.write(BatchBuilder::default(), &[("a", Some("1")), ("b", Some("1"))], &mut written);
     client.write(BatchBuilder::default().compression(Compression::Zstd), &[("a", None)], &mut written);
     // One cleaning pass marks the tombstone, and a later pass removes it.
-    eventually("a topic without the tombstone", PATIENCE, || {
+    eventually("a topic without the tombstone", TIMEOUT, || {
         client.write(BatchBuilder::default(), &[("c", Some("1"))], &mut written);
         let found = client.contents();
         let is_gone = found.values().all(|(key, _)| key != "a");
-        assert!(is_gone || found.contains_key(&2), "the tombstone must outlive the record that it deletes: {found:?}");
+        assert!(
+            is_gone || found.contains_key(&2),
+            "the tombstone must outlive the record that it deletes: {found:?}"
+        );
         assert!(found.contains_key(&1));
         is_gone.then_some(())
     });
@@ -167,7 +170,7 @@ fn tombstones_go_when_their_time_is_over() {
 
 #[test]
 fn java_clients_write_and_read_a_compacted_topic() {
-    let broker = TestBroker::start_with(Flavor::wanted(), EAGER).unwrap();
+    let broker = TestBroker::start_with(Flavor::from_env(), EAGER).unwrap();
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0.01")];
     let mut client = Client::compacted(&broker, &configs);
     let bootstrap = broker.bootstrap();
@@ -184,7 +187,7 @@ fn java_clients_write_and_read_a_compacted_topic() {
     assert_eq!(client.produce(&end), 400);
     // Wait for one record per truck plus the end record, so that no cleaning happens while the consumer reads.
     let few =
-        eventually("a compacted topic", PATIENCE, || Some(client.contents()).filter(|it| it.len() == 7 + 1));
+        eventually("a compacted topic", TIMEOUT, || Some(client.contents()).filter(|it| it.len() == 7 + 1));
     let consumer = ["--bootstrap-server", &bootstrap, "--topic", TOPIC, "--from-beginning", "--max-messages"];
     let count = few.len().to_string();
     let format = ["print.key=true", "print.offset=true"].map(|it| ["--formatter-property", it]).concat();
@@ -205,7 +208,7 @@ fn java_clients_write_and_read_a_compacted_topic() {
 }
 
 #[test]
-fn record_without_a_key_is_refused() {
+fn record_without_a_key_is_rejected() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::compacted(&broker, COMPACTED);
     for codec in [Compression::None, Compression::Gzip] {
@@ -233,7 +236,7 @@ fn commit(client: &mut Client, offset: i64) {
         OffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition], ..Default::default() };
     let request =
         OffsetCommitRequest { group_id: "drivers".into(), topics: vec![topic], ..Default::default() };
-    eventually("an accepted commit", PATIENCE, || {
+    eventually("an accepted commit", TIMEOUT, || {
         let response = frame::exchange(&mut client.stream, 8, &request).unwrap();
         (response.topics[0].partitions[0].error_code == 0).then_some(())
     });
@@ -249,7 +252,7 @@ fn committed(client: &mut Client) -> (i64, Option<String>) {
         ..Default::default()
     };
     let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-    eventually("a response from the coordinator", PATIENCE, || {
+    eventually("a response from the coordinator", TIMEOUT, || {
         let response = frame::exchange(&mut client.stream, 8, &request).unwrap();
         let group = &response.groups[0];
         (group.error_code == 0).then(|| {
@@ -263,10 +266,10 @@ fn committed(client: &mut Client) -> (i64, Option<String>) {
 fn offsets_of_groups_do_not_pile_up() {
     let settings =
         [EAGER, &[("offsets.topic.num.partitions", "1"), ("offsets.topic.segment.bytes", "1048576")]];
-    let mut broker = TestBroker::start_with(Flavor::wanted(), &settings.concat()).unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut broker = TestBroker::start_with(Flavor::from_env(), &settings.concat()).unwrap();
+    let mut client = Client::with_ready_leader(&broker);
     let request = FindCoordinatorRequest { coordinator_keys: vec!["drivers".into()], ..Default::default() };
-    eventually("a coordinator", PATIENCE, || {
+    eventually("a coordinator", TIMEOUT, || {
         let response = frame::exchange(&mut client.stream, 4, &request).unwrap();
         (response.coordinators[0].error_code == 0).then_some(())
     });
@@ -278,7 +281,7 @@ fn offsets_of_groups_do_not_pile_up() {
         let logs = entries.filter(|entry| entry.path().extension().is_some_and(|ending| ending == "log"));
         logs.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
     };
-    eventually("fewer offsets", PATIENCE, || (size() < 1_100_000).then_some(()));
+    eventually("fewer offsets", TIMEOUT, || (size() < 1_100_000).then_some(()));
     for stop in [TestBroker::stop, TestBroker::kill] {
         stop(&mut broker);
         broker.restart().unwrap();

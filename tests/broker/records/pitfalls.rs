@@ -73,7 +73,7 @@ impl Client {
             TopicProduceData { name: name.into(), partition_data: vec![partition], ..Default::default() };
         let request =
             ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        eventually("a leader", PATIENCE, || {
+        eventually("a leader", TIMEOUT, || {
             let response = frame::exchange(&mut self.stream, 9, &request).unwrap();
             let code = ErrorCode::from(response.responses[0].partition_responses[0].error_code);
             (!matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition))
@@ -86,7 +86,7 @@ impl Client {
 #[test]
 fn id_of_a_deleted_topic_stays_unknown() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     let old = client.topic_id;
     let request =
         DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 30_000, ..Default::default() };
@@ -110,7 +110,7 @@ fn id_of_a_deleted_topic_stays_unknown() {
 #[test]
 fn leader_epoch_grows_with_each_term_and_is_checked_first() {
     let mut broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     client.produce(&mk_batch(0, 1, Compression::None));
     let mut epochs = vec![client.list(4, -1).leader_epoch];
     for _ in 0..2 {
@@ -144,7 +144,7 @@ fn leader_epoch_grows_with_each_term_and_is_checked_first() {
 #[test]
 fn records_of_an_error_are_empty_not_null() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     for version in 4..=18 {
         let data = client.fetch(version, |request| request.topics[0].partitions[0].fetch_offset = 99);
         assert_eq!(code(&data), ErrorCode::OffsetOutOfRange, "version {version}");
@@ -160,8 +160,8 @@ fn records_of_an_error_are_empty_not_null() {
 #[test]
 fn readers_of_a_compacted_log_arrive_at_its_end() {
     let settings = [("log.cleaner.backoff.ms", "50"), ("log.cleaner.min.cleanable.ratio", "0.01")];
-    let broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
-    let mut client = Client::of_leader(&broker);
+    let broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
+    let mut client = Client::with_ready_leader(&broker);
     let configs =
         [("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
     for (key, value) in configs {
@@ -182,13 +182,17 @@ fn readers_of_a_compacted_log_arrive_at_its_end() {
     client.produce(&keyed(BatchBuilder::default(), 3));
     let from =
         |offset| move |request: &mut FetchRequest| request.topics[0].partitions[0].fetch_offset = offset;
-    let empty = eventually("an empty batch", PATIENCE, || {
+    let empty = eventually("an empty batch", TIMEOUT, || {
         let records = client.fetch(12, from(0)).records.unwrap().into_bytes().unwrap();
         batches(records).map(Result::unwrap).find(|batch| batch.header().count == 0)
     });
     let header = empty.header();
     assert_eq!((header.base_offset.0, header.last_offset().0), (2, 3), "the empty batch keeps its offsets");
-    assert_eq!((header.producer_id, header.base_sequence), (id, 0), "the empty batch keeps the producer state");
+    assert_eq!(
+        (header.producer_id, header.base_sequence),
+        (id, 0),
+        "the empty batch keeps the producer state"
+    );
     for start in 0..8 {
         let mut position = start;
         while position < 8 {
@@ -206,7 +210,7 @@ fn readers_of_a_compacted_log_arrive_at_its_end() {
 #[test]
 fn times_are_found_to_the_record_even_out_of_order() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     for compression in [Compression::None, Compression::Gzip] {
         let mut builder = BatchBuilder::default().compression(compression);
         for timestamp in [10, 50, 30, 20, 60] {
@@ -235,7 +239,7 @@ fn times_are_found_to_the_record_even_out_of_order() {
 #[test]
 fn five_batches_of_a_producer_are_remembered() {
     let mut broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     let id = client.producer_id();
     // At startup, Apache Kafka expires producers whose records have old timestamps.
     let timestamp = Timestamp(now_ms());
@@ -278,8 +282,8 @@ fn now_ms() -> i64 {
 fn idle_producer_goes_on_after_its_state_expired() {
     let settings =
         [("producer.id.expiration.ms", "1000"), ("producer.id.expiration.check.interval.ms", "200")];
-    let broker = TestBroker::start_with(Flavor::wanted(), &settings).unwrap();
-    let mut client = Client::of_leader(&broker);
+    let broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
+    let mut client = Client::with_ready_leader(&broker);
     let id = client.producer_id();
     let batch = |sequence| {
         let mut builder = BatchBuilder::default().producer(id, ProducerEpoch(0), sequence);
@@ -288,15 +292,13 @@ fn idle_producer_goes_on_after_its_state_expired() {
     };
     assert_eq!(client.produced(&batch(0)), (ErrorCode::None, 0));
     assert_eq!(client.produced(&batch(1)), (ErrorCode::None, 1), "a missing timestamp is not treated as old");
-    eventually("expiry of the producer state", PATIENCE, || {
-        (client.active_producers() == 0).then_some(())
-    });
+    eventually("expiry of the producer state", TIMEOUT, || (client.active_producers() == 0).then_some(()));
     assert_eq!(client.produced(&batch(17)), (ErrorCode::None, 2));
 }
 
 /// Pitfall 38: a compacted topic rejects records without a key, and a topic rejects batches above `max.message.bytes`.
 #[test]
-fn topics_refuse_what_their_configuration_forbids() {
+fn topics_reject_records_that_violate_their_config() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
     client.create("compacted", &[("cleanup.policy", "compact")]);
@@ -321,7 +323,7 @@ fn topics_refuse_what_their_configuration_forbids() {
 #[test]
 fn batches_come_back_as_they_were_compressed() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     let mut sent: Vec<_> =
         [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd]
             .map(|compression| mk_batch(0, 20, compression))
@@ -351,9 +353,9 @@ fn lz4_frame(payload: &[u8], flags: u8, checksum: u8) -> Vec<u8> {
 
 /// Pitfall 42: LZ4 frames with dependent blocks are rejected, because the Java client cannot read them.
 #[test]
-fn lz4_that_the_java_client_cannot_read_is_refused() {
+fn lz4_that_the_java_client_cannot_read_is_rejected() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     let plain = mk_batch(0, 20, Compression::None);
     let independent = lz4_frame(&plain.payload(), 0x60, 0x82);
     assert_eq!(client.produced(&with_block(&plain, Compression::Lz4, &independent)), (ErrorCode::None, 0));
@@ -392,9 +394,9 @@ fn with_block(plain: &RecordBatch, codec: Compression, block: &[u8]) -> RecordBa
 
 /// Pitfall 46: the message formats v0 and v1 are rejected with an error code, and the connection stays open.
 #[test]
-fn messages_of_old_formats_are_refused() {
+fn messages_of_old_formats_are_rejected() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     for magic in 0..=1 {
         let mut message = BytesMut::new();
         message.put_u8(magic);
@@ -422,9 +424,9 @@ fn messages_of_old_formats_are_refused() {
 /// Pitfall 45: responses are sent in request order, even with many batches in flight. An `acks=0` request gets no response, and
 /// an error closes its connection.
 #[test]
-fn answers_keep_the_order_of_requests() {
+fn responses_keep_the_order_of_requests() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     let produce = |acks, index| {
         let records = Some(Records::Bytes(mk_batch(0, 1, Compression::None).into_bytes()));
         let partition = PartitionProduceData { index, records };

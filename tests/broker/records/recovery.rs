@@ -46,10 +46,10 @@ fn crash_makes_the_next_start_read_what_follows_the_recovery_point() {
     let mut client = Client::new(&broker);
     fill_large(&mut client);
     let size = RECORDS as u64 * RECORD_BYTES as u64;
-    let point = eventually("a recovery point that moved", PATIENCE, || {
+    let point = eventually("a recovery point that moved", TIMEOUT, || {
         checkpoint(&broker, "recovery-point-offset-checkpoint").filter(|point| *point > 0)
     });
-    eventually("the high watermark on disk", PATIENCE, || {
+    eventually("the high watermark on disk", TIMEOUT, || {
         checkpoint(&broker, "replication-offset-checkpoint").filter(|offset| *offset == RECORDS)
     });
     broker.kill();

@@ -83,7 +83,7 @@ impl Client {
 #[test]
 fn leader_epochs_end_where_the_next_one_begins() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     let current = client.list(4, -1).leader_epoch;
     client.produce(&mk_batch(0, 5, Compression::None));
     for version in 2..=4 {
@@ -104,7 +104,7 @@ fn leader_epochs_end_where_the_next_one_begins() {
 #[test]
 fn deleted_records_are_gone_for_good() {
     let mut broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     for first in [0, 10, 20] {
         client.produce(&mk_batch(first, 10, Compression::None));
     }
@@ -138,7 +138,7 @@ fn deleted_records_are_gone_for_good() {
 #[test]
 fn topic_created_again_starts_at_its_own_first_record() {
     let mut broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     client.produce(&mk_batch(0, 10, Compression::None));
     assert_eq!(client.delete_records(2, TOPIC, 5), (ErrorCode::None, 5));
     let topic_names = vec![TOPIC.into()];
@@ -146,7 +146,7 @@ fn topic_created_again_starts_at_its_own_first_record() {
     let deleted = frame::exchange(&mut client.stream, 5, &request).unwrap();
     assert_eq!(deleted.responses[0].error_code, 0);
     client.create_topic();
-    eventually("a leader", PATIENCE, || (client.list(4, -1).error_code == 0).then_some(()));
+    eventually("a leader", TIMEOUT, || (client.list(4, -1).error_code == 0).then_some(()));
     client.produce(&mk_batch(0, 10, Compression::None));
     broker.kill();
     broker.restart().unwrap();
@@ -157,11 +157,12 @@ fn topic_created_again_starts_at_its_own_first_record() {
 #[test]
 fn only_topics_that_delete_let_records_be_deleted() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     client.create_with_policy("compacted", "compact");
     client.create_with_policy("both", "compact,delete");
-    for (topic, expected) in [("compacted", (ErrorCode::PolicyViolation, -1)), ("both", (ErrorCode::None, 0))] {
-        let result = eventually("a leader", PATIENCE, || {
+    for (topic, expected) in [("compacted", (ErrorCode::PolicyViolation, -1)), ("both", (ErrorCode::None, 0))]
+    {
+        let result = eventually("a leader", TIMEOUT, || {
             let result = client.delete_records(2, topic, -1);
             (result.0 != ErrorCode::NotLeaderOrFollower).then_some(result)
         });
@@ -170,9 +171,9 @@ fn only_topics_that_delete_let_records_be_deleted() {
 }
 
 #[test]
-fn log_directory_says_how_much_is_in_it() {
+fn describe_log_dirs_reports_sizes() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     client.create_with_policy("another", "delete");
     let batch = mk_batch(0, 10, Compression::None);
     client.produce(&batch);
@@ -203,7 +204,7 @@ fn log_directory_says_how_much_is_in_it() {
 #[test]
 fn idempotent_producers_of_a_partition_are_described() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::of_leader(&broker);
+    let mut client = Client::with_ready_leader(&broker);
     assert_eq!(client.producers(TOPIC, 0), PartitionResponse::default());
     let id = client.producer_id();
     client.produce(&fill(BatchBuilder::default().producer(id, ProducerEpoch(3), 0), 0, 4));

@@ -13,8 +13,10 @@ use milena_protocol::{ProducerEpoch, ProducerId};
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{Flavor, TestBroker, eventually, paths};
 
-use super::{TIMESTAMP, TOPIC, ask, batch, create_topic, fetch, fetch_bytes, offsets, produce, segment_file};
-use crate::PATIENCE;
+use super::{
+    TIMESTAMP, TOPIC, batch, call, create_topic, fetch, fetch_bytes, offsets, produce, segment_file,
+};
+use crate::TIMEOUT;
 
 const TRANSACTIONAL_ID: &str = "checkout";
 /// The size of an entry of a `.txnindex` file.
@@ -29,9 +31,9 @@ fn start() -> TestBroker {
 
 fn init_producer(broker: &TestBroker) -> Producer {
     let find = FindCoordinatorRequest { key: TRANSACTIONAL_ID.into(), key_type: 1, ..Default::default() };
-    eventually("a producer id", PATIENCE, || {
-        ask(broker, 3, &find);
-        let response = ask(broker, 4, &transactional::init(TRANSACTIONAL_ID, 600_000));
+    eventually("a producer id", TIMEOUT, || {
+        call(broker, 3, &find);
+        let response = call(broker, 4, &transactional::init(TRANSACTIONAL_ID, 600_000));
         let producer = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
         (response.error_code == 0).then_some(producer)
     })
@@ -40,8 +42,8 @@ fn init_producer(broker: &TestBroker) -> Producer {
 /// Begins a transaction with one record, and returns its offset.
 fn begin(broker: &TestBroker, producer: Producer) -> i64 {
     let request = transactional::produce(TRANSACTIONAL_ID, TOPIC, producer, 0);
-    eventually("a new transaction", PATIENCE, || {
-        let response = ask(broker, 12, &request).responses.remove(0).partition_responses.remove(0);
+    eventually("a new transaction", TIMEOUT, || {
+        let response = call(broker, 12, &request).responses.remove(0).partition_responses.remove(0);
         (response.error_code == 0).then_some(response.base_offset)
     })
 }
@@ -49,9 +51,9 @@ fn begin(broker: &TestBroker, producer: Producer) -> i64 {
 /// Writes a transaction of one record and waits for its marker. Returns the producer with its next epoch.
 fn transact(broker: &TestBroker, producer: Producer, is_commit: bool) -> Producer {
     let offset = begin(broker, producer);
-    let response = ask(broker, 5, &transactional::end(TRANSACTIONAL_ID, producer, is_commit));
+    let response = call(broker, 5, &transactional::end(TRANSACTIONAL_ID, producer, is_commit));
     assert_eq!(response.error_code, 0);
-    eventually("a marker", PATIENCE, || {
+    eventually("a marker", TIMEOUT, || {
         (fetch(broker, TOPIC, 0).last_stable_offset == offset + 2).then_some(())
     });
     (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch))
@@ -59,9 +61,9 @@ fn transact(broker: &TestBroker, producer: Producer, is_commit: bool) -> Produce
 
 /// Returns the first offsets of the aborted transactions in a `read_committed` fetch.
 fn aborted(broker: &TestBroker) -> Vec<i64> {
-    let data = eventually("a fetch", PATIENCE, || {
+    let data = eventually("a fetch", TIMEOUT, || {
         let data =
-            ask(broker, 12, &transactional::read_committed(TOPIC)).responses.remove(0).partitions.remove(0);
+            call(broker, 12, &transactional::read_committed(TOPIC)).responses.remove(0).partitions.remove(0);
         (data.error_code == 0).then_some(data)
     });
     data.aborted_transactions.unwrap_or_default().iter().map(|aborted| aborted.first_offset).collect()
@@ -120,7 +122,7 @@ fn log_opens_after_delete_records_of_a_transaction_and_a_kill() {
         assert_eq!(offset, 2);
         let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
         let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
-        let deleted = ask(&broker, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+        let deleted = call(&broker, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
         assert_eq!(deleted.topics[0].partitions[0].error_code, 0);
         broker.kill();
 
@@ -158,11 +160,11 @@ fn log_that_cannot_be_opened_leaves_a_clean_stop_clean_for_the_others() {
     fs::rename(&log, &original).unwrap();
     fs::write(&log, "not a directory").unwrap();
     broker.restart().unwrap();
-    eventually("an accepted append", PATIENCE, || produce(&broker, TOPIC, &record).ok());
+    eventually("an accepted append", TIMEOUT, || produce(&broker, TOPIC, &record).ok());
     broker.stop();
 
     broker.restart().unwrap();
-    let line = broker.process().line_with("logs opened", PATIENCE);
+    let line = broker.process().line_with("logs opened", TIMEOUT);
     assert!(line.contains("clean=true") && line.contains("unopened=1"), "{line}");
     assert_eq!(offsets(&broker, TOPIC, 0), [0]);
     assert!(produce(&broker, "blocked", &record).is_err());

@@ -6,24 +6,25 @@
 use std::time::Duration;
 
 use milena_protocol::messages::ListTransactionsRequest;
-use milena_tests::{Dice, Node, within};
+use milena_tests::{Node, Random, within};
 
 use super::Chaos;
 
 /// How long to wait for a decision before the fault is abandoned. Leaders move when the session of the paused broker expires.
-const DECISION: Duration = Duration::from_secs(5);
+const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pauses one broker and kills a coordinator. Returns both broker ids.
-pub(super) fn coordinator(chaos: &mut Chaos, random: &mut Dice) -> Vec<i32> {
-    if !chaos.is_whole() {
+pub(super) fn coordinator(chaos: &mut Chaos, random: &mut Random) -> Vec<i32> {
+    if !chaos.is_healthy() {
         return Vec::new();
     }
     let up = chaos.up();
-    let silent = random.of(&up);
+    let silent = random.choose(&up);
     chaos.signal(silent, "STOP");
     chaos.paused.insert(silent);
     let others: Vec<_> = up.into_iter().filter(|id| *id != silent).collect();
-    let decided = within(DECISION, || others.iter().copied().find(|id| has_decided(chaos.cluster.node(*id))));
+    let decided =
+        within(DECISION_TIMEOUT, || others.iter().copied().find(|id| has_decided(chaos.cluster.node(*id))));
     // Without a decision, the pause is the only fault.
     let Some(decided) = decided else { return Vec::new() };
     chaos.cluster.kill(decided);
@@ -35,5 +36,5 @@ pub(super) fn coordinator(chaos: &mut Chaos, random: &mut Dice) -> Vec<i32> {
 fn has_decided(node: &Node) -> bool {
     let states = ["PrepareCommit", "PrepareAbort"].map(Into::into).to_vec();
     let request = ListTransactionsRequest { state_filters: states, ..Default::default() };
-    node.ask(0, &request).is_ok_and(|response| !response.transaction_states.is_empty())
+    node.send(0, &request).is_ok_and(|response| !response.transaction_states.is_empty())
 }

@@ -17,7 +17,7 @@
 //! A writer is a session: a transactional id and an increasing number, with [`SESSIONS`] numbers per id. A reader has the id of
 //! the first session of its process, or is an auditor. Times are milliseconds on a single clock.
 
-use crate::history::Place;
+use crate::history::Position;
 
 /// The number of sessions that are reserved for each transactional id.
 pub(crate) const SESSIONS: u32 = 10_000;
@@ -31,7 +31,7 @@ pub(crate) struct Transaction {
 
 /// A record of a transaction; numbers ascend within a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Written {
+pub(crate) struct TxnRecord {
     pub(crate) transaction: Transaction,
     pub(crate) number: u32,
 }
@@ -41,15 +41,15 @@ pub(crate) struct Written {
 pub(crate) enum Step {
     SessionBegan { writer: u32, at: i64 },
     Began { transaction: Transaction, at: i64 },
-    Wrote { written: Written, partition: u32 },
-    AskedToCommit { transaction: Transaction, at: i64 },
+    Wrote { written: TxnRecord, partition: u32 },
+    CommitRequested { transaction: Transaction, at: i64 },
     Committed { transaction: Transaction },
-    Polled { reader: u32, place: Place, written: Written, at: i64 },
+    Polled { reader: u32, place: Position, written: TxnRecord, at: i64 },
     Copied { copier: u32, records: u64 },
-    FoundCopy { reader: u32, copier: u32, place: Place },
-    Reached { copier: u32, place: Place },
+    FoundCopy { reader: u32, copier: u32, place: Position },
+    Reached { copier: u32, place: Position },
     StaysOpen { copier: u32, partition: u32 },
-    Stands { copier: u32 },
+    Stalled { copier: u32 },
 }
 
 impl Step {
@@ -60,13 +60,13 @@ impl Step {
         let fields = fields?;
         let id = |at: usize| u32::try_from(*fields.get(at)?).ok();
         let transaction = |at: usize| Some(Transaction { writer: id(at)?, number: id(at + 1)? });
-        let written = |at: usize| Some(Written { transaction: transaction(at)?, number: id(at + 2)? });
-        let place = |at: usize| Some(Place { partition: id(at)?, offset: *fields.get(at + 1)? });
+        let written = |at: usize| Some(TxnRecord { transaction: transaction(at)?, number: id(at + 2)? });
+        let place = |at: usize| Some(Position { partition: id(at)?, offset: *fields.get(at + 1)? });
         let step = match (kind, fields.as_slice()) {
             ("i", &[_, at]) => Self::SessionBegan { writer: id(0)?, at },
             ("b", &[_, _, at]) => Self::Began { transaction: transaction(0)?, at },
             ("w", &[_, _, _, _]) => Self::Wrote { written: written(0)?, partition: id(3)? },
-            ("c", &[_, _, at]) => Self::AskedToCommit { transaction: transaction(0)?, at },
+            ("c", &[_, _, at]) => Self::CommitRequested { transaction: transaction(0)?, at },
             ("o", &[_, _]) => Self::Committed { transaction: transaction(0)? },
             ("v", &[_, _, _, _, _, _, at]) => {
                 Self::Polled { reader: id(0)?, place: place(1)?, written: written(3)?, at }
@@ -75,7 +75,7 @@ impl Step {
             ("y", &[_, _, _, _]) => Self::FoundCopy { reader: id(0)?, copier: id(1)?, place: place(2)? },
             ("g", &[_, _, _]) => Self::Reached { copier: id(0)?, place: place(1)? },
             ("u", &[_, _]) => Self::StaysOpen { copier: id(0)?, partition: id(1)? },
-            ("z", &[_]) => Self::Stands { copier: id(0)? },
+            ("z", &[_]) => Self::Stalled { copier: id(0)? },
             _ => return None,
         };
         Some(step)
@@ -85,8 +85,8 @@ impl Step {
 #[test]
 fn lines_of_programs_are_steps() {
     let transaction = Transaction { writer: 3_000_001, number: 7 };
-    let written = Written { transaction, number: 40 };
-    let place = Place { partition: 2, offset: 90 };
+    let written = TxnRecord { transaction, number: 40 };
+    let place = Position { partition: 2, offset: 90 };
     assert_eq!(Step::parse("b 3000001 7 1234"), Some(Step::Began { transaction, at: 1234 }));
     assert_eq!(Step::parse("w 3000001 7 40 2"), Some(Step::Wrote { written, partition: 2 }));
     let polled = Step::Polled { reader: 0, place, written, at: 99 };

@@ -3,15 +3,15 @@
 //! The history must end with audits: readers below [`AUDITORS`] that read everything committed after the last fault.
 //!
 //! Version 1 of the transaction protocol has one flaw that no broker can fix: a delayed EndTxn ends the next transaction of the
-//! same epoch. [`Anomaly::is_of_version_1`] identifies the anomalies of those transactions.
+//! same epoch. [`Anomaly::is_from_version_1`] identifies the anomalies of those transactions.
 //!
 //! Only read dependencies count for cycles. Kafka allows two writers to interleave differently in each partition, so the write
 //! order does not imply an order of transactions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use super::history::{SESSIONS, Step, Transaction, Written};
-use crate::history::{AUDITORS, Place};
+use super::history::{SESSIONS, Step, Transaction, TxnRecord};
+use crate::history::{AUDITORS, Position};
 
 /// Transactional ids and copiers with this number or higher use version 1 of the protocol.
 pub(crate) const VERSION_1_FROM: u32 = 400;
@@ -21,49 +21,49 @@ pub(crate) const VERSION_1_FROM: u32 = 400;
 pub(crate) enum Anomaly {
     /// A record was read although no commit was requested for its transaction.
     AbortedRead {
-        written: Written,
-        place: Place,
+        written: TxnRecord,
+        place: Position,
     },
     /// A record was read before its producer requested the commit.
     EarlyRead {
-        written: Written,
-        place: Place,
+        written: TxnRecord,
+        place: Position,
     },
     /// This record is missing, but other records of its transaction exist.
     Torn {
-        written: Written,
+        written: TxnRecord,
     },
     /// A record was committed or read, but is missing at the end.
     Lost {
-        written: Written,
+        written: TxnRecord,
     },
     Duplicate {
-        written: Written,
-        places: [Place; 2],
+        written: TxnRecord,
+        places: [Position; 2],
     },
     /// A record was read from a partition that no producer wrote it to.
     Phantom {
-        written: Written,
-        place: Place,
+        written: TxnRecord,
+        place: Position,
     },
     InconsistentOffset {
-        place: Place,
-        written: [Written; 2],
+        place: Position,
+        written: [TxnRecord; 2],
     },
     /// A reader received an offset that is not higher than the previous one.
     BackwardRead {
         reader: u32,
-        place: Place,
+        place: Position,
     },
     /// A reader skipped this record but received a later one.
     SkippedRead {
         reader: u32,
-        place: Place,
+        place: Position,
     },
     /// Records of a producer are not in the order in which it wrote them.
     Reordered {
-        place: Place,
-        written: [Written; 2],
+        place: Position,
+        written: [TxnRecord; 2],
     },
     /// The transaction is part of a cycle of read dependencies.
     Circular {
@@ -71,13 +71,13 @@ pub(crate) enum Anomaly {
     },
     /// The transaction began after its session had been replaced.
     ZombieWrite {
-        written: Written,
-        place: Place,
+        written: TxnRecord,
+        place: Position,
     },
     /// The number of copies of the record at this offset does not match the group's committed offset.
     WrongCopies {
         copier: u32,
-        place: Place,
+        place: Position,
         copies: usize,
         expected: usize,
     },
@@ -115,7 +115,7 @@ impl Anomaly {
     }
 
     /// Returns true if the anomaly concerns a client with protocol version 1. Anomalies without a writer count as version 2.
-    pub(crate) fn is_of_version_1(&self) -> bool {
+    pub(crate) fn is_from_version_1(&self) -> bool {
         match self {
             Self::AbortedRead { written, .. }
             | Self::EarlyRead { written, .. }
@@ -142,21 +142,21 @@ fn is_version_1(transaction: Transaction) -> bool {
 }
 
 /// The committed records that an audit read.
-type Log = BTreeMap<Place, Written>;
+type Log = BTreeMap<Position, TxnRecord>;
 
 /// The transactions as the programs reported them.
 #[derive(Debug, Default)]
-struct Said {
-    partitions: HashMap<Written, u32>,
-    records: HashMap<Transaction, Vec<Written>>,
+struct Reports {
+    partitions: HashMap<TxnRecord, u32>,
+    records: HashMap<Transaction, Vec<TxnRecord>>,
     began: HashMap<Transaction, i64>,
-    asked: HashMap<Transaction, i64>,
+    commit_requested: HashMap<Transaction, i64>,
     committed: HashSet<Transaction>,
     sessions: BTreeMap<u32, i64>,
 }
 
-impl Said {
-    fn of(histories: &[Vec<Step>]) -> Self {
+impl Reports {
+    fn from_histories(histories: &[Vec<Step>]) -> Self {
         let mut reports = Self::default();
         for step in histories.iter().flatten() {
             match *step {
@@ -166,7 +166,9 @@ impl Said {
                     reports.partitions.insert(written, partition);
                     reports.records.entry(written.transaction).or_default().push(written);
                 }
-                Step::AskedToCommit { transaction, at } => drop(reports.asked.insert(transaction, at)),
+                Step::CommitRequested { transaction, at } => {
+                    reports.commit_requested.insert(transaction, at);
+                }
                 Step::Committed { transaction } => drop(reports.committed.insert(transaction)),
                 _ => {}
             }
@@ -185,23 +187,23 @@ impl Said {
 
 /// Returns each anomaly once, in a stable order. Each history is the ordered output of one process.
 pub(crate) fn judge(histories: &[Vec<Step>]) -> BTreeSet<Anomaly> {
-    let reports = Said::of(histories);
+    let reports = Reports::from_histories(histories);
     let mut logs = BTreeMap::from([(0, Log::new())]);
     for (reader, place, written, _) in polls(histories).filter(|(reader, ..)| *reader < AUDITORS) {
         logs.entry(reader).or_default().insert(place, written);
     }
-    let mut anomalies = of_reads(histories, &reports);
+    let mut anomalies = check_reads(histories, &reports);
     for log in logs.values() {
-        anomalies.extend(of_transactions(histories, &reports, log));
-        anomalies.extend(of_order(log));
-        anomalies.extend(of_readers(histories, log));
+        anomalies.extend(check_atomicity(histories, &reports, log));
+        anomalies.extend(check_order(log));
+        anomalies.extend(check_readers(histories, log));
     }
-    anomalies.extend(of_copies(histories, &logs));
+    anomalies.extend(check_copies(histories, &logs));
     anomalies.extend(circular(histories, &reports));
     anomalies
 }
 
-type Poll = (u32, Place, Written, i64);
+type Poll = (u32, Position, TxnRecord, i64);
 
 fn polls(histories: &[Vec<Step>]) -> impl Iterator<Item = Poll> {
     histories.iter().flatten().filter_map(|step| match *step {
@@ -211,7 +213,7 @@ fn polls(histories: &[Vec<Step>]) -> impl Iterator<Item = Poll> {
 }
 
 /// Checks that every record that was read belongs to a committed transaction, has one offset, and is alone at that offset.
-fn of_reads(histories: &[Vec<Step>], reports: &Said) -> BTreeSet<Anomaly> {
+fn check_reads(histories: &[Vec<Step>], reports: &Reports) -> BTreeSet<Anomaly> {
     let (mut at_places, mut places) = (HashMap::new(), HashMap::new());
     let mut anomalies = BTreeSet::new();
     for (_, place, written, at) in polls(histories) {
@@ -219,9 +221,11 @@ fn of_reads(histories: &[Vec<Step>], reports: &Said) -> BTreeSet<Anomaly> {
             anomalies.insert(Anomaly::Phantom { written, place });
             continue;
         }
-        match reports.asked.get(&written.transaction) {
+        match reports.commit_requested.get(&written.transaction) {
             None => drop(anomalies.insert(Anomaly::AbortedRead { written, place })),
-            Some(requested_at) if *requested_at > at => drop(anomalies.insert(Anomaly::EarlyRead { written, place })),
+            Some(requested_at) if *requested_at > at => {
+                anomalies.insert(Anomaly::EarlyRead { written, place });
+            }
             Some(_) => {}
         }
         if reports.is_zombie(written.transaction) {
@@ -240,13 +244,14 @@ fn of_reads(histories: &[Vec<Step>], reports: &Said) -> BTreeSet<Anomaly> {
 }
 
 /// Checks that each transaction is complete or absent. It must exist if its commit was confirmed or a reader saw it.
-fn of_transactions(histories: &[Vec<Step>], reports: &Said, log: &Log) -> Vec<Anomaly> {
-    let stored: HashSet<Written> = log.values().copied().collect();
+fn check_atomicity(histories: &[Vec<Step>], reports: &Reports, log: &Log) -> Vec<Anomaly> {
+    let stored: HashSet<TxnRecord> = log.values().copied().collect();
     let read: HashSet<Transaction> = polls(histories).map(|(_, _, written, _)| written.transaction).collect();
     let mut anomalies = Vec::new();
     for transaction in reports.committed.union(&read) {
         let records = reports.records.get(transaction).into_iter().flatten();
-        let (there, missing): (Vec<Written>, Vec<_>) = records.partition(|written| stored.contains(written));
+        let (there, missing): (Vec<TxnRecord>, Vec<_>) =
+            records.partition(|written| stored.contains(written));
         anomalies.extend(missing.into_iter().map(|written| match there.is_empty() {
             true => Anomaly::Lost { written },
             false => Anomaly::Torn { written },
@@ -256,7 +261,7 @@ fn of_transactions(histories: &[Vec<Step>], reports: &Said, log: &Log) -> Vec<An
 }
 
 /// Checks that the records of a session are ordered by number in each partition.
-fn of_order(log: &Log) -> Vec<Anomaly> {
+fn check_order(log: &Log) -> Vec<Anomaly> {
     let mut last = HashMap::new();
     let mut anomalies = Vec::new();
     for (place, written) in log {
@@ -270,12 +275,12 @@ fn of_order(log: &Log) -> Vec<Anomaly> {
 
 /// Checks that each reader receives all committed records in order, starting at its first one. Each process is checked
 /// separately.
-fn of_readers(histories: &[Vec<Step>], log: &Log) -> Vec<Anomaly> {
-    histories.iter().flat_map(|history| of_reader(std::slice::from_ref(history), log)).collect()
+fn check_readers(histories: &[Vec<Step>], log: &Log) -> Vec<Anomaly> {
+    histories.iter().flat_map(|history| check_reader(std::slice::from_ref(history), log)).collect()
 }
 
-fn of_reader(history: &[Vec<Step>], log: &Log) -> Vec<Anomaly> {
-    let mut last: HashMap<(u32, u32), Place> = HashMap::new();
+fn check_reader(history: &[Vec<Step>], log: &Log) -> Vec<Anomaly> {
+    let mut last: HashMap<(u32, u32), Position> = HashMap::new();
     let mut anomalies = Vec::new();
     for (reader, place, ..) in polls(history) {
         let Some(before) = last.insert((reader, place.partition), place) else { continue };
@@ -283,16 +288,16 @@ fn of_reader(history: &[Vec<Step>], log: &Log) -> Vec<Anomaly> {
             anomalies.push(Anomaly::BackwardRead { reader, place });
             continue;
         }
-        let between = Place { offset: before.offset + 1, ..before }..place;
+        let between = Position { offset: before.offset + 1, ..before }..place;
         anomalies.extend(log.range(between).map(|(place, _)| Anomaly::SkippedRead { reader, place: *place }));
     }
     anomalies
 }
 
 /// Checks that each committed record below the group's offset has exactly one copy, and that no other record has any.
-fn of_copies(histories: &[Vec<Step>], logs: &BTreeMap<u32, Log>) -> Vec<Anomaly> {
+fn check_copies(histories: &[Vec<Step>], logs: &BTreeMap<u32, Log>) -> Vec<Anomaly> {
     let mut reached: BTreeMap<u32, HashMap<u32, i64>> = BTreeMap::new();
-    let mut copies: HashMap<(u32, u32), BTreeMap<Place, usize>> = HashMap::new();
+    let mut copies: HashMap<(u32, u32), BTreeMap<Position, usize>> = HashMap::new();
     let mut anomalies = Vec::new();
     for step in histories.iter().flatten() {
         match *step {
@@ -305,7 +310,7 @@ fn of_copies(histories: &[Vec<Step>], logs: &BTreeMap<u32, Log>) -> Vec<Anomaly>
             Step::StaysOpen { copier, partition } => {
                 anomalies.push(Anomaly::StaysOpen { copier, partition });
             }
-            Step::Stands { copier } => anomalies.push(Anomaly::StandingCopier { copier }),
+            Step::Stalled { copier } => anomalies.push(Anomaly::StandingCopier { copier }),
             _ => {}
         }
     }
@@ -326,7 +331,7 @@ fn of_copies(histories: &[Vec<Step>], logs: &BTreeMap<u32, Log>) -> Vec<Anomaly>
 }
 
 /// Finds dependency cycles: repeatedly removes the transactions that read from no remaining transaction, and returns the rest.
-fn circular(histories: &[Vec<Step>], reports: &Said) -> Vec<Anomaly> {
+fn circular(histories: &[Vec<Step>], reports: &Reports) -> Vec<Anomaly> {
     let mut sources: HashMap<Transaction, HashSet<Transaction>> = HashMap::new();
     for history in histories {
         let mut open: HashMap<u32, Transaction> = HashMap::new();
@@ -335,11 +340,12 @@ fn circular(histories: &[Vec<Step>], reports: &Said) -> Vec<Anomaly> {
                 Step::Began { transaction, .. } => {
                     open.insert(transaction.writer / SESSIONS, transaction);
                 }
-                Step::AskedToCommit { transaction, .. } => {
+                Step::CommitRequested { transaction, .. } => {
                     open.remove(&(transaction.writer / SESSIONS));
                 }
                 Step::Polled { reader, written, .. } => {
-                    let by = open.get(&(reader / SESSIONS)).filter(|by| reports.asked.contains_key(by));
+                    let by =
+                        open.get(&(reader / SESSIONS)).filter(|by| reports.commit_requested.contains_key(by));
                     by.into_iter().for_each(|by| {
                         sources.entry(*by).or_default().insert(written.transaction);
                     });

@@ -20,7 +20,7 @@ const APPEND_TIME: u8 = 4;
 /// The bits from this position on hold the ID of the topic's codec. An unknown ID means that the topic sets no codec.
 const CODEC_SHIFT: u8 = 4;
 /// Allocation limit for validating a batch. It covers the codec buffers and does not depend on the decompressed size.
-const JUDGED_BYTES_MAX: usize = 24 * 1024 * 1024;
+const VALIDATION_BYTES_MAX: usize = 24 * 1024 * 1024;
 const EXCERPT_BYTES: usize = 3;
 /// Allocation limit for reading a small batch: the largest block, doubled while it grows, plus its records.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024 * 1024;
@@ -35,9 +35,9 @@ pub(super) fn run(data: &[u8]) {
         let is_append_time = header.attributes.is_log_append_time();
         let fixed = batch.with_max_timestamp(header.max_timestamp, is_append_time);
         let batch = if flags & FIX_CRC != 0 { fixed } else { batch };
-        judge(&batch, flags);
+        check_validation(&batch, flags);
         if let Some(records) = bounded(READ_BYTES_MAX, || read(&batch)) {
-            build_again(&batch, &records);
+            rebuild(&batch, &records);
         }
     }
 }
@@ -57,10 +57,11 @@ fn read(batch: &RecordBatch) -> Option<Vec<Record>> {
     Some(records)
 }
 
-fn judge(batch: &RecordBatch, flags: u8) {
+fn check_validation(batch: &RecordBatch, flags: u8) {
     let same_codec = rules(flags, None);
-    let verdict =
-        bounded(JUDGED_BYTES_MAX, || validate_produced(batch.bytes().clone(), &same_codec, Timestamp(1_000)));
+    let verdict = bounded(VALIDATION_BYTES_MAX, || {
+        validate_produced(batch.bytes().clone(), &same_codec, Timestamp(1_000))
+    });
     let Ok(valid) = verdict else { return };
     let records = read(valid.batch()).expect("a valid batch can be read");
     let offsets = records.iter().map(|record| record.offset.0);
@@ -93,7 +94,7 @@ fn rules(flags: u8, compression: Option<Compression>) -> ValidationRules {
     }
 }
 
-fn build_again(batch: &RecordBatch, records: &[Record]) {
+fn rebuild(batch: &RecordBatch, records: &[Record]) {
     let size = |record: &Record| record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
     if records.iter().map(size).sum::<usize>() > BUILT_BYTES_MAX {
         return;

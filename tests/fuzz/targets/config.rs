@@ -7,10 +7,10 @@ use milena_protocol::ByteString;
 
 use super::bounded;
 
-const ALLOCATED_BYTES_FREE: usize = 16 * 1024 * 1024;
+const ALLOCATED_BYTES_BASE: usize = 16 * 1024 * 1024;
 
 pub(super) fn run(data: &[u8]) {
-    bounded(ALLOCATED_BYTES_FREE + 1_000 * data.len(), || read(data));
+    bounded(ALLOCATED_BYTES_BASE + 1_000 * data.len(), || read(data));
 }
 
 fn read(data: &[u8]) {

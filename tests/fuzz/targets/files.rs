@@ -9,8 +9,8 @@ use milena_protocol::records::{BatchBuilder, NewRecord, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records, Timestamp};
 use milena_storage::dir::{read_recovery_points, read_start_offsets, read_topic_id};
 use milena_storage::{
-    CleanShutdown, Disk, Log, LogConfig, MemDisk, MetaProperties, Opening, Placed, ReadLimits, Retention,
-    StorageError,
+    AssignedBatch, CleanShutdown, Disk, Log, LogConfig, LogOpenOptions, MemDisk, MetaProperties, ReadLimits,
+    Retention, StorageError,
 };
 
 use super::bounded;
@@ -18,14 +18,14 @@ use crate::input::{Input, chunk};
 use crate::vector;
 
 const DIRECTORY: &str = "/data";
-const FOLDER: &str = "/data/t-0";
+const PARTITION_DIR: &str = "/data/t-0";
 const CLEAN: u8 = 1;
 const HAS_RECOVERY_POINT: u8 = 2;
 const HAS_START: u8 = 4;
 /// Corrects the CRC of each batch in a segment.
 const FIX_CRC: u8 = 8;
 const NOW: Timestamp = Timestamp(1_000_000);
-const ALLOCATED_BYTES_FREE: usize = 256 * 1024 * 1024;
+const ALLOCATED_BYTES_BASE: usize = 256 * 1024 * 1024;
 /// Extensions of the files that are named after a base offset. `NAMES` lists the files with fixed names.
 const KINDS: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
 const NAMES: [&str; 7] = [
@@ -39,21 +39,21 @@ const NAMES: [&str; 7] = [
 ];
 
 pub(super) fn run(data: &[u8]) {
-    bounded(ALLOCATED_BYTES_FREE + 10_000 * data.len(), || {
+    bounded(ALLOCATED_BYTES_BASE + 10_000 * data.len(), || {
         let mut input = Input::new(data);
         let flags = input.byte();
-        let opening = Opening {
+        let opening = LogOpenOptions {
             clean: flags & CLEAN != 0,
             recovery_point: optional(flags & HAS_RECOVERY_POINT, input.byte()),
             start_offset: optional(flags & HAS_START, input.byte()),
             now: NOW,
-            ..Opening::default()
+            ..LogOpenOptions::default()
         };
         let disk = mk_disk(input, flags);
         read_directory(&disk);
         if let Ok(log) = open(&disk, opening) {
             // Any operation may fail on corrupt files.
-            let _ = work(&log, opening);
+            let _ = exercise_log(&log, opening);
         }
         check_reopened(&disk);
     });
@@ -65,11 +65,11 @@ fn optional(flag: u8, offset: u8) -> Option<Offset> {
 
 fn mk_disk(mut input: Input<'_>, flags: u8) -> MemDisk {
     let disk = MemDisk::new();
-    disk.create_dir_all(Path::new(FOLDER)).expect("create an in-memory directory");
+    disk.create_dir_all(Path::new(PARTITION_DIR)).expect("create an in-memory directory");
     while !input.is_empty() {
         let (kind, base, contents) = (usize::from(input.byte()), input.byte(), input.chunk());
         let path = match KINDS.get(kind % (KINDS.len() + NAMES.len())) {
-            Some(extension) => format!("{FOLDER}/{base:020}.{extension}"),
+            Some(extension) => format!("{PARTITION_DIR}/{base:020}.{extension}"),
             None => format!("{DIRECTORY}/{}", NAMES[kind % (KINDS.len() + NAMES.len()) - KINDS.len()]),
         };
         let is_fixed = flags & FIX_CRC != 0 && path.ends_with(".log");
@@ -89,13 +89,13 @@ fn with_crc(contents: &[u8]) -> Vec<u8> {
     fixed
 }
 
-fn open(disk: &MemDisk, opening: Opening) -> Result<Log, StorageError> {
+fn open(disk: &MemDisk, opening: LogOpenOptions) -> Result<Log, StorageError> {
     let config = LogConfig { segment_bytes: 1_000, index_interval_bytes: 100, ..LogConfig::default() };
-    Log::open(Arc::new(disk.clone()), Path::new(FOLDER), config, opening)
+    Log::open(Arc::new(disk.clone()), Path::new(PARTITION_DIR), config, opening)
 }
 
 fn read_directory(disk: &MemDisk) {
-    let (directory, dir) = (Path::new(DIRECTORY), Path::new(FOLDER));
+    let (directory, dir) = (Path::new(DIRECTORY), Path::new(PARTITION_DIR));
     let _ = MetaProperties::read(disk, directory);
     let _ = CleanShutdown::take(disk, directory);
     let _ = read_recovery_points(disk, directory);
@@ -104,7 +104,7 @@ fn read_directory(disk: &MemDisk) {
 }
 
 /// Runs every operation that a partition uses on its log.
-fn work(log: &Log, opening: Opening) -> Result<(), StorageError> {
+fn exercise_log(log: &Log, opening: LogOpenOptions) -> Result<(), StorageError> {
     let limits = ReadLimits { end_offset: Offset(i64::MAX), bytes_max: 1 << 20, at_least_one: true };
     let (start, end) = (log.start_offset(), log.end_offset());
     let _ = log.replay(&mut ());
@@ -140,12 +140,12 @@ fn append(log: &Log, base_offset: Offset) -> Result<(), StorageError> {
     builder.push(NewRecord { timestamp: NOW, value: Some(&[7; 90]), ..NewRecord::default() });
     let batch = builder.build();
     let leader_epoch = log.last_epoch().unwrap_or(LeaderEpoch(0));
-    log.append(&[Placed { batch: &batch, base_offset, leader_epoch }], NOW).map(drop)
+    log.append(&[AssignedBatch { batch: &batch, base_offset, leader_epoch }], NOW).map(drop)
 }
 
 /// Checks that recovery is complete: a second crash recovery finds nothing more to truncate.
 fn check_reopened(disk: &MemDisk) {
-    let after_crash = Opening { now: NOW, ..Opening::default() };
+    let after_crash = LogOpenOptions { now: NOW, ..LogOpenOptions::default() };
     let Ok(first) = open(disk, after_crash) else { return };
     let ends = (first.end_offset(), first.size_bytes());
     drop(first);

@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use milena_core::group::{
-    Caller, CommitOffsets, Coordinator, Described, FetchOffsets, GroupOutcome, GroupRecord, JoinGroup,
+    Caller, CommitOffsets, Coordinator, DescribeResult, FetchOffsets, GroupOutcome, GroupRecord, JoinGroup,
     LeaveGroup, ListFilter, MemberHeartbeat, ModernType, PartitionCommit, Protocol, Reply, Request,
     SyncGroup, TopicCommit, compile_pattern,
 };
-use milena_core::machine::{Machine, Ticket};
+use milena_core::machine::{CallId, Machine};
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
 use milena_protocol::{ByteString, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
 
@@ -17,13 +17,13 @@ use super::bounded;
 use crate::input::{Input, chunk};
 use crate::vector;
 
-const ALLOCATED_BYTES_FREE: usize = 64 * 1024 * 1024;
+const ALLOCATED_BYTES_BASE: usize = 64 * 1024 * 1024;
 /// Maximum number of timers that one input may fire.
 const TIMERS_MAX: usize = 100;
-const ACTS_MAX: u64 = 200;
+const REQUESTS_MAX: u64 = 200;
 
 pub(super) fn run(data: &[u8]) {
-    bounded(ALLOCATED_BYTES_FREE + 10_000 * data.len(), || serve(Input::new(data)));
+    bounded(ALLOCATED_BYTES_BASE + 10_000 * data.len(), || serve(Input::new(data)));
 }
 
 fn serve(mut input: Input<'_>) {
@@ -39,15 +39,15 @@ fn serve(mut input: Input<'_>) {
     let mut now = Timestamp(1_000_000);
     let outcome = coordinator.loaded(now);
     write(&mut coordinator, outcome);
-    for ticket in 0..ACTS_MAX {
+    for ticket in 0..REQUESTS_MAX {
         if input.is_empty() {
             break;
         }
-        let outcome = coordinator.handle(now, Ticket(ticket), act(&mut input, ticket));
+        let outcome = coordinator.handle(now, CallId(ticket), read_request(&mut input, ticket));
         write(&mut coordinator, outcome);
         now = now.plus_ms(i64::from(input.byte()) * 100);
     }
-    look_at(&mut coordinator, now);
+    query_groups(&mut coordinator, now);
     run_timers(&mut coordinator);
 }
 
@@ -58,7 +58,7 @@ fn check_record(record: &GroupRecord) {
 }
 
 /// Replays the records of `outcome`, which take effect only through replay, and returns the replies.
-fn write(coordinator: &mut Coordinator, outcome: GroupOutcome) -> Vec<(Ticket, Reply)> {
+fn write(coordinator: &mut Coordinator, outcome: GroupOutcome) -> Vec<(CallId, Reply)> {
     for record in &outcome.records {
         check_record(record);
         coordinator.replay(record);
@@ -66,7 +66,7 @@ fn write(coordinator: &mut Coordinator, outcome: GroupOutcome) -> Vec<(Ticket, R
     outcome.replies
 }
 
-fn act(input: &mut Input<'_>, random: u64) -> Request {
+fn read_request(input: &mut Input<'_>, random: u64) -> Request {
     let kind = input.byte();
     let group = text(input);
     let member = text(input);
@@ -151,9 +151,9 @@ fn commit(input: &mut Input<'_>, caller: Caller) -> CommitOffsets {
 }
 
 /// Lists all groups, fetches their offsets and describes them.
-fn look_at(coordinator: &mut Coordinator, now: Timestamp) {
+fn query_groups(coordinator: &mut Coordinator, now: Timestamp) {
     let mut call = |request| {
-        let outcome = coordinator.handle(now, Ticket(u64::MAX), request);
+        let outcome = coordinator.handle(now, CallId(u64::MAX), request);
         write(coordinator, outcome).pop().expect("an immediate response").1
     };
     let Reply::List(listed) = call(Request::List(ListFilter::default())) else { panic!("a list") };
@@ -168,7 +168,7 @@ fn look_at(coordinator: &mut Coordinator, now: Timestamp) {
     }
     let Reply::Describe(described) = call(Request::Describe(groups)) else { panic!("descriptions") };
     assert!(
-        described.iter().all(|(_, description)| *description != Described::Unknown),
+        described.iter().all(|(_, description)| *description != DescribeResult::Unknown),
         "every listed group exists"
     );
 }
@@ -182,10 +182,11 @@ fn run_timers(coordinator: &mut Coordinator) {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let mut records: Vec<_> = kinds().iter().map(|kind| [&[1], &of_kind(kind)[..]].concat()).collect();
-    let requests: Vec<u8> = [0x00, 0x02, 0x03, 0x05, 0x84, 0x06].into_iter().flat_map(mk_act).collect();
+    let mut records: Vec<_> = kinds().iter().map(|kind| [&[1], &encode_record(kind)[..]].concat()).collect();
+    let requests: Vec<u8> =
+        [0x00, 0x02, 0x03, 0x05, 0x84, 0x06].into_iter().flat_map(encode_request).collect();
     records.push([&[0], &requests[..]].concat());
-    let all: Vec<u8> = kinds().iter().flat_map(of_kind).collect();
+    let all: Vec<u8> = kinds().iter().flat_map(encode_record).collect();
     records.push([&[u8::try_from(kinds().len()).expect("few")], &all[..], &requests].concat());
     records
 }
@@ -203,10 +204,10 @@ fn kinds() -> [Kind; 5] {
     ]
 }
 
-fn of_kind((number, key, value, version): &Kind) -> Vec<u8> {
+fn encode_record((number, key, value, version): &Kind) -> Vec<u8> {
     let bytes_of = |name: &str, version: i16| {
         let entry = milena_protocol::messages::CATALOGUE.iter().find(|entry| entry.name == name);
-        let vectors = vector::of(entry.expect("a known schema"));
+        let vectors = vector::for_message(entry.expect("a known schema"));
         let is_match =
             |v: &&vector::Vector| v.filling == vector::Filling::Full && v.versions.contains(&version);
         vectors.iter().find(is_match).expect("every version has a vector").bytes.clone()
@@ -216,7 +217,7 @@ fn of_kind((number, key, value, version): &Kind) -> Vec<u8> {
     [key, vec![1], value].concat()
 }
 
-fn mk_act(kind: u8) -> Vec<u8> {
+fn encode_request(kind: u8) -> Vec<u8> {
     let mut request = vec![kind];
     request.extend(chunk(b"g"));
     request.extend(chunk(b""));

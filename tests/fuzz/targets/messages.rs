@@ -12,7 +12,7 @@ use crate::input::Input;
 use crate::vector;
 
 /// The part of the allocation limit that does not depend on the input size.
-const ALLOCATED_BYTES_FREE: usize = 2 * 1024 * 1024;
+const ALLOCATED_BYTES_BASE: usize = 2 * 1024 * 1024;
 
 pub(super) fn run(data: &[u8]) {
     let mut input = Input::new(data);
@@ -22,7 +22,7 @@ pub(super) fn run(data: &[u8]) {
 }
 
 pub(super) fn check(entry: &Entry, version: i16, bytes: Bytes) {
-    let limit = ALLOCATED_BYTES_FREE + 2 * DECODED_BYTES_PER_BYTE_MAX * bytes.len();
+    let limit = ALLOCATED_BYTES_BASE + 2 * DECODED_BYTES_PER_BYTE_MAX * bytes.len();
     let Ok((written, read)) = bounded(limit, || (entry.recode)(bytes.clone(), version)) else { return };
     assert!(read <= bytes.len());
     let length = written.len();
@@ -32,7 +32,7 @@ pub(super) fn check(entry: &Entry, version: i16, bytes: Bytes) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let seed = |(index, entry): (usize, &'static Entry)| {
         let which = u16::try_from(index).expect("few messages").to_be_bytes();
-        vector::of(entry).into_iter().flat_map(move |vector| {
+        vector::for_message(entry).into_iter().flat_map(move |vector| {
             // The first and the last version of a range with the same bytes.
             [*vector.versions.start(), *vector.versions.end()].map(|version| {
                 let step = u8::try_from(version - entry.versions.start()).expect("few versions");

@@ -11,10 +11,10 @@ use crate::input::{Input, chunk};
 use crate::vector;
 
 /// The part of the allocation limit that does not depend on the input size.
-const ALLOCATED_BYTES_FREE: usize = 64 * 1024 * 1024;
+const ALLOCATED_BYTES_BASE: usize = 64 * 1024 * 1024;
 
 pub(super) fn run(data: &[u8]) {
-    bounded(ALLOCATED_BYTES_FREE + 1_000 * data.len(), || replay(Input::new(data)));
+    bounded(ALLOCATED_BYTES_BASE + 1_000 * data.len(), || replay(Input::new(data)));
 }
 
 fn replay(mut input: Input<'_>) {
@@ -29,7 +29,7 @@ fn replay(mut input: Input<'_>) {
             assert_eq!(bytes_of(loader.current()), bytes_of(&before), "a rejected record changes nothing");
         }
     }
-    look_at(loader.published());
+    query_image(loader.published());
     let image = loader.current();
     let mut again = MetadataImage::default();
     for record in image.to_records() {
@@ -45,7 +45,7 @@ fn bytes_of(image: &MetadataImage) -> Vec<Bytes> {
 }
 
 /// Runs the queries that a broker runs on every image.
-fn look_at(image: &MetadataImage) {
+fn query_image(image: &MetadataImage) {
     let _ = MetadataDelta::between(&MetadataImage::default(), image);
     for topic in image.topics() {
         assert_eq!(image.topic_by_id(topic.id).map(|topic| &topic.name), Some(&topic.name));

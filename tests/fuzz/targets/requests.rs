@@ -19,10 +19,10 @@ pub(super) fn run(data: &[u8]) {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    CATALOGUE.iter().flat_map(of_entry).collect()
+    CATALOGUE.iter().flat_map(request_frames).collect()
 }
 
-fn of_entry(entry: &'static Entry) -> Vec<Vec<u8>> {
+fn request_frames(entry: &'static Entry) -> Vec<Vec<u8>> {
     let Kind::Request(key) = entry.kind else { return Vec::new() };
     let frame = |version: i16, body: &[u8]| {
         let header = RequestHeader {
@@ -34,6 +34,6 @@ fn of_entry(entry: &'static Entry) -> Vec<Vec<u8>> {
         let flexible = entry.flexible.is_some_and(|first| version >= first);
         [&header.to_bytes(frames::request_header_version(flexible)), body].concat()
     };
-    let vectors = vector::of(entry).into_iter();
+    let vectors = vector::for_message(entry).into_iter();
     vectors.flat_map(|vector| vector.versions.map(move |version| frame(version, &vector.bytes))).collect()
 }

@@ -15,15 +15,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use milena_broker::inspect::{Replica, Sight};
+use milena_broker::inspect::{BrokerProbe, Replica};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 use crate::counters::count;
-use crate::disk::{DATA, batches_of, folder, values};
+use crate::disk::{DATA, batches_of, partition_dir, values};
 use crate::fencing::Fencing;
-use crate::history::{History, Place};
+use crate::history::{History, PartitionName};
 use crate::node::Node;
 use crate::storage::Model;
 use crate::transactions::Invariants;
@@ -63,12 +63,12 @@ impl Checks {
         &mut self,
         nodes: &[Node],
         history: &History,
-        (places, written): (&[Place], &[Place]),
+        (places, written): (&[PartitionName], &[PartitionName]),
     ) {
         self.fencing.step(nodes, history);
         self.transactions.step(nodes, history, written);
         for node in nodes {
-            let Some(inspector) = node.sight() else { continue };
+            let Some(inspector) = node.probe() else { continue };
             self.quorum(node, &inspector, history);
             if let Some(newest) = self.image(node, &inspector.image(), history) {
                 self.fencing.image(nodes, &newest);
@@ -86,7 +86,7 @@ impl Checks {
         }
     }
 
-    fn quorum(&mut self, node: &Node, inspector: &Sight, history: &History) {
+    fn quorum(&mut self, node: &Node, inspector: &BrokerProbe, history: &History) {
         let quorum = inspector.quorum();
         if !quorum.is_local {
             return;
@@ -114,7 +114,10 @@ impl Checks {
             return None;
         }
         if before.is_some_and(|before| before > offset) {
-            history.violated(format!("node {} moves its metadata offset back from {before:?} to {offset:?}", node.id));
+            history.violated(format!(
+                "node {} moves its metadata offset back from {before:?} to {offset:?}",
+                node.id
+            ));
         }
         let known = self.images.entry(offset).or_insert_with(|| image.clone());
         if !Arc::ptr_eq(known, image) && **known != **image {
@@ -152,7 +155,7 @@ impl Checks {
         }
     }
 
-    fn replicas(&mut self, node: &Node, replicas: &[Replica], history: &History, places: &[Place]) {
+    fn replicas(&mut self, node: &Node, replicas: &[Replica], history: &History, places: &[PartitionName]) {
         for replica in replicas {
             let (key, epoch) = ((replica.topic_id, replica.index), replica.leader_epoch);
             let high_watermark = replica.high_watermark;
@@ -209,13 +212,13 @@ fn difference(one: &MetadataImage, other: &MetadataImage) -> Vec<String> {
 }
 
 /// Reads a partition's batches from the node's disk, bypassing injected disk faults.
-pub(crate) fn log_of(node: &Node, (topic, index): &Place) -> Vec<RecordBatch> {
-    batches_of(&node.disk, &folder(&node.disk, topic, *index))
+pub(crate) fn log_of(node: &Node, (topic, index): &PartitionName) -> Vec<RecordBatch> {
+    batches_of(&node.disk, &partition_dir(&node.disk, topic, *index))
 }
 
 /// Whether all nodes are ready and every partition has a leader and a full ISR, according to the active controller.
-pub(crate) fn is_whole(nodes: &[Node]) -> bool {
-    let inspectors: Vec<Sight> = nodes.iter().filter_map(Node::sight).collect();
+pub(crate) fn is_healthy(nodes: &[Node]) -> bool {
+    let inspectors: Vec<BrokerProbe> = nodes.iter().filter_map(Node::probe).collect();
     let Some(active) = inspectors.iter().find(|inspector| inspector.quorum().is_local) else { return false };
     let image = active.image();
     let is_alive = |node: &Node| {
@@ -225,7 +228,9 @@ pub(crate) fn is_whole(nodes: &[Node]) -> bool {
             && !node.is_in_doubt()
             && image.broker(id).is_some_and(|broker| !broker.fenced)
     };
-    let is_ready = |inspector: &Sight| inspector.is_ready() && inspector.image().next_offset() == image.next_offset();
+    let is_ready = |inspector: &BrokerProbe| {
+        inspector.is_ready() && inspector.image().next_offset() == image.next_offset()
+    };
     let is_in_sync = image.topics().all(|topic| {
         topic.partitions().all(|(_, partition)| {
             let moves = !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty();
@@ -238,8 +243,8 @@ pub(crate) fn is_whole(nodes: &[Node]) -> bool {
 }
 
 /// Checks the final invariants, after all writes have stopped and all faults are healed.
-pub(crate) fn at_end(nodes: &[Node], history: &History, places: &[Place]) {
-    let Some(image) = nodes.iter().find_map(Node::sight).map(|inspector| inspector.image()) else { return };
+pub(crate) fn at_end(nodes: &[Node], history: &History, places: &[PartitionName]) {
+    let Some(image) = nodes.iter().find_map(Node::probe).map(|inspector| inspector.image()) else { return };
     for (name, exists) in history.topics() {
         if image.topic(&name).is_some() != exists {
             history.violated(format!("topic {name}: expected exists={exists}, as confirmed to the client"));
@@ -264,8 +269,8 @@ pub(crate) fn at_end(nodes: &[Node], history: &History, places: &[Place]) {
 }
 
 /// Replicas must have the same bytes.
-fn compare(holders: &[&Node], place: &Place, history: &History) {
-    let log = |node: &&Node| batches_of(&node.disk, &folder(&node.disk, &place.0, place.1));
+fn compare(holders: &[&Node], place: &PartitionName, history: &History) {
+    let log = |node: &&Node| batches_of(&node.disk, &partition_dir(&node.disk, &place.0, place.1));
     let logs: Vec<_> = holders.iter().map(log).collect();
     for (node, log) in holders.iter().zip(&logs).skip(1) {
         let same =
@@ -279,7 +284,8 @@ fn compare(holders: &[&Node], place: &Place, history: &History) {
 
 /// Checks that committed metadata batches at the same offset are identical on all nodes.
 fn metadata(nodes: &[Node], history: &History) {
-    let committed = nodes.iter().filter_map(Node::sight).map(|inspector| inspector.image().next_offset()).min();
+    let committed =
+        nodes.iter().filter_map(Node::probe).map(|inspector| inspector.image().next_offset()).min();
     let mut known = BTreeMap::new();
     for node in nodes {
         for batch in batches_of(&node.disk, &Path::new(DATA).join("__cluster_metadata-0")) {
@@ -296,14 +302,14 @@ fn metadata(nodes: &[Node], history: &History) {
 }
 
 /// Whether the replicas of every partition end at the same offset and all their records are committed.
-pub(crate) fn is_level(nodes: &[Node]) -> bool {
-    uneven(nodes).next().is_none()
+pub(crate) fn is_converged(nodes: &[Node]) -> bool {
+    unconverged(nodes).next().is_none()
 }
 
 /// Returns the replicas, with their node IDs, of each partition that has not converged.
-fn uneven(nodes: &[Node]) -> impl Iterator<Item = Vec<(usize, Replica)>> {
+fn unconverged(nodes: &[Node]) -> impl Iterator<Item = Vec<(usize, Replica)>> {
     let mut all: BTreeMap<Key, Vec<(usize, Replica)>> = BTreeMap::new();
-    for (node, inspector) in nodes.iter().filter_map(|node| Some((node.id, node.sight()?))) {
+    for (node, inspector) in nodes.iter().filter_map(|node| Some((node.id, node.probe()?))) {
         for replica in inspector.replicas() {
             all.entry((replica.topic_id, replica.index)).or_default().push((node, replica));
         }
@@ -316,10 +322,10 @@ fn uneven(nodes: &[Node]) -> impl Iterator<Item = Vec<(usize, Replica)>> {
 }
 
 /// Describes why the cluster is not healthy.
-pub(crate) fn ailments(nodes: &[Node]) -> String {
+pub(crate) fn describe_problems(nodes: &[Node]) -> String {
     let mut problems = Vec::new();
     for node in nodes {
-        match node.sight() {
+        match node.probe() {
             None => problems.push(format!("node {} is not running", node.id)),
             Some(inspector) => {
                 let (quorum, image) = (inspector.quorum(), inspector.image());
@@ -340,7 +346,7 @@ pub(crate) fn ailments(nodes: &[Node]) -> String {
             }
         }
     }
-    for replicas in uneven(nodes) {
+    for replicas in unconverged(nodes) {
         let (topic, index) = (&replicas[0].1.topic, replicas[0].1.index.0);
         let ends =
             replicas.iter().map(|(node, r)| (*node, r.log_end.0, r.high_watermark.0, r.last_stable_offset.0));

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::counters::count;
 use crate::disk::{Value, values};
-use crate::history::{History, Place};
+use crate::history::{History, PartitionName};
 
 /// Maximum number of unacknowledged batches per producer.
 const WINDOW: usize = 3;
@@ -67,20 +67,26 @@ impl Client {
     }
 
     /// Connects to `address`, regardless of which node listens there.
-    pub(crate) async fn dial(&self, address: &str) -> Option<Connection> {
+    pub(crate) async fn connect(&self, address: &str) -> Option<Connection> {
         Connection::dial(address, Self::options("dialler")).await.ok()
     }
 }
 
 /// Returns the topic ID and the leader of a partition.
-async fn leader_of(admin: &Admin, (topic, index): &Place) -> Result<Option<(TopicId, NodeId)>, ClientError> {
+async fn leader_of(
+    admin: &Admin,
+    (topic, index): &PartitionName,
+) -> Result<Option<(TopicId, NodeId)>, ClientError> {
     let described = admin.describe_topics(std::slice::from_ref(topic)).await?;
     let Some(Ok(described)) = described.get(topic) else { return Ok(None) };
     let partition = described.partitions.iter().find(|partition| partition.index == PartitionIndex(*index));
     Ok(partition.and_then(|partition| partition.leader).map(|leader| (described.id, leader)))
 }
 
-pub(crate) async fn connection_to_leader(admin: &Admin, place: &Place) -> Option<(TopicId, Connection)> {
+pub(crate) async fn connection_to_leader(
+    admin: &Admin,
+    place: &PartitionName,
+) -> Option<(TopicId, Connection)> {
     let (topic, leader) = leader_of(admin, place).await.ok()??;
     Some((topic, admin.broker(leader).await.ok()?))
 }
@@ -95,30 +101,40 @@ struct Batch {
 }
 
 /// One producer that writes to one partition.
-pub(crate) struct Lane {
+pub(crate) struct IdempotentProducer {
     client: Client,
     lane: u32,
-    place: Place,
+    place: PartitionName,
     admin: Admin,
     random: Random,
     producer: ProducerId,
     waiting: VecDeque<Batch>,
     next: u32,
-    refused: u32,
+    sequence_errors: u32,
 }
 
-impl Lane {
-    pub(crate) fn new(client: Client, lane: u32, place: Place) -> Self {
+impl IdempotentProducer {
+    pub(crate) fn new(client: Client, lane: u32, place: PartitionName) -> Self {
         let random = Random::new(client.seed ^ u64::from(lane) << 32);
         let admin = client.admin("producer");
         let producer = ProducerId(-1);
-        Self { client, lane, place, admin, random, producer, waiting: VecDeque::new(), next: 0, refused: 0 }
+        Self {
+            client,
+            lane,
+            place,
+            admin,
+            random,
+            producer,
+            waiting: VecDeque::new(),
+            next: 0,
+            sequence_errors: 0,
+        }
     }
 
     /// Produces until the stop token is cancelled and all batches are acknowledged.
     pub(crate) async fn run(mut self) {
         while self.producer.0 < 0 {
-            if self.identify().await.is_none() {
+            if self.init_producer_id().await.is_none() {
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -134,7 +150,7 @@ impl Lane {
         }
     }
 
-    async fn identify(&mut self) -> Option<()> {
+    async fn init_producer_id(&mut self) -> Option<()> {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
         let response = self.admin.connection().await.ok()?.send(&request).await.ok()?;
         self.producer = ProducerId(if response.error_code == 0 { response.producer_id } else { -1 });
@@ -168,16 +184,17 @@ impl Lane {
                 is_rejected = true;
                 continue;
             };
-            is_rejected |= !self.take(at, ErrorCode::from(partition.error_code), partition.base_offset);
+            is_rejected |=
+                !self.handle_response(at, ErrorCode::from(partition.error_code), partition.base_offset);
         }
         while self.waiting.pop_front_if(|batch| batch.is_done).is_some() {
-            self.refused = 0;
+            self.sequence_errors = 0;
         }
         (!is_rejected).then_some(())
     }
 
     /// Handles the response for the batch at index `at`. Returns whether the batch is acknowledged.
-    fn take(&mut self, at: usize, code: ErrorCode, base_offset: i64) -> bool {
+    fn handle_response(&mut self, at: usize, code: ErrorCode, base_offset: i64) -> bool {
         match code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
                 let batch = &mut self.waiting[at];
@@ -190,10 +207,11 @@ impl Lane {
                 true
             }
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId if at == 0 => {
-                self.refused += 1;
-                if self.refused == OUT_OF_ORDER_MAX {
+                self.sequence_errors += 1;
+                if self.sequence_errors == OUT_OF_ORDER_MAX {
                     let batch = &self.waiting[0];
-                    let what = format!("{:?} rejects {batch:?} of producer {}: {code:?}", self.place, self.lane);
+                    let what =
+                        format!("{:?} rejects {batch:?} of producer {}: {code:?}", self.place, self.lane);
                     self.client.history.violated(what);
                 }
                 false
@@ -218,9 +236,9 @@ impl Lane {
 }
 
 /// Consumes the partitions from offset 0 until the stop token is cancelled.
-pub(crate) async fn consume(client: Client, places: Vec<Place>) {
+pub(crate) async fn consume(client: Client, places: Vec<PartitionName>) {
     let admin = client.admin("consumer");
-    let mut positions: BTreeMap<Place, i64> = places.into_iter().map(|place| (place, 0)).collect();
+    let mut positions: BTreeMap<PartitionName, i64> = places.into_iter().map(|place| (place, 0)).collect();
     while !client.stop.is_cancelled() {
         for (place, position) in &mut positions {
             if read(&client, &admin, place, position).await.is_none() {
@@ -231,7 +249,7 @@ pub(crate) async fn consume(client: Client, places: Vec<Place>) {
     }
 }
 
-async fn read(client: &Client, admin: &Admin, place: &Place, position: &mut i64) -> Option<()> {
+async fn read(client: &Client, admin: &Admin, place: &PartitionName, position: &mut i64) -> Option<()> {
     let (topic, connection) = connection_to_leader(admin, place).await?;
     let partition = FetchPartition {
         partition: place.1,
@@ -265,7 +283,12 @@ async fn read(client: &Client, admin: &Admin, place: &Place, position: &mut i64)
 
 /// Makes random metadata changes until the stop token is cancelled. Then requests unclean elections for topics with one
 /// replica until `end` is cancelled.
-pub(crate) async fn administrate(client: Client, end: CancellationToken, nodes: usize, places: Vec<Place>) {
+pub(crate) async fn administrate(
+    client: Client,
+    end: CancellationToken,
+    nodes: usize,
+    places: Vec<PartitionName>,
+) {
     let admin = client.admin("admin");
     let mut random = Random::new(client.seed ^ 0xad);
     let mut created: Vec<String> = Vec::new();
@@ -341,7 +364,7 @@ async fn elect(admin: &Admin, election_type: i8, topics: Option<&[String]>) {
     }
 }
 
-async fn reassign(admin: &Admin, nodes: usize, places: &[Place], random: &mut Random) {
+async fn reassign(admin: &Admin, nodes: usize, places: &[PartitionName], random: &mut Random) {
     let Some((topic, index)) = random.pick(places).cloned() else { return };
     let mut replicas: Vec<NodeId> = (1..=nodes).filter_map(|id| i32::try_from(id).ok()).map(NodeId).collect();
     while replicas.len() > 3 {

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::clients::Client;
 use crate::counters::count;
-use crate::history::Place;
+use crate::history::PartitionName;
 
 const GROUP: &str = "assigned";
 pub(crate) const MEMBERS: usize = 3;
@@ -28,7 +28,7 @@ const SILENCE: Duration = Duration::from_secs(4);
 
 /// A member's own view of its state since it last joined.
 #[derive(Debug, Default)]
-struct Belief {
+struct MemberView {
     epoch: i32,
     /// Each owned partition, with the epoch in which it was assigned.
     owned: BTreeMap<i32, i32>,
@@ -38,10 +38,10 @@ struct Belief {
 
 /// The views of all members, and whether the group became stable after the faults.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Owners(Arc<Mutex<([Belief; MEMBERS], bool)>>);
+pub(crate) struct Owners(Arc<Mutex<([MemberView; MEMBERS], bool)>>);
 
 impl Owners {
-    fn lock(&self) -> MutexGuard<'_, ([Belief; MEMBERS], bool)> {
+    fn lock(&self) -> MutexGuard<'_, ([MemberView; MEMBERS], bool)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -67,19 +67,18 @@ impl Owners {
 
     fn were_stable(&self, partitions: usize) -> bool {
         let (views, were_stable) = &mut *self.lock();
-        *were_stable |= views
-            .iter()
-            .all(|view| view.epoch == views[0].epoch && view.owned.len() == partitions / MEMBERS);
+        *were_stable |=
+            views.iter().all(|view| view.epoch == views[0].epoch && view.owned.len() == partitions / MEMBERS);
         *were_stable
     }
 }
 
 /// Runs one member until the group is stable after the faults.
-pub(crate) async fn member(client: Client, owners: Owners, number: usize, partitions: Vec<Place>) {
+pub(crate) async fn member(client: Client, owners: Owners, number: usize, partitions: Vec<PartitionName>) {
     let (admin, mut random) =
         (client.admin("consumer"), Random::new(client.seed ^ 0x848 ^ (number as u64) << 40));
     let first = |random: &mut Random| {
-        owners.lock().0[number] = Belief::default();
+        owners.lock().0[number] = MemberView::default();
         let (topic, by_pattern) = (partitions[0].0.as_str(), random.one_in(4));
         Request {
             group_id: GROUP.into(),

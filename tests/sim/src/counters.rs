@@ -10,8 +10,8 @@ use tracing::field::{Field, Visit};
 use tracing_subscriber::layer::{Context, Layer};
 
 /// The counted log lines: the prefix of the message, and the name of its counter.
-const TOLD: [(&str, &str); 12] = [
-    (GONE, "brokers found gone by the prober"),
+const COUNTED_LOG_LINES: [(&str, &str); 12] = [
+    (BROKER_DEAD_MESSAGE, "brokers found gone by the prober"),
     ("truncated log to follow the leader", "truncations"),
     ("cut the metadata log where", "truncations of the metadata log"),
     ("recovery truncated the log", "torn tails"),
@@ -26,10 +26,10 @@ const TOLD: [(&str, &str); 12] = [
 ];
 
 /// The log line that the failure detector writes for a dead broker.
-const GONE: &str = "nobody listens where a broker was";
+const BROKER_DEAD_MESSAGE: &str = "nobody listens where a broker was";
 
 thread_local! {
-    static GONE_SINCE: RefCell<Vec<(usize, i64)>> = const { RefCell::new(Vec::new()) };
+    static DEAD_BROKERS: RefCell<Vec<(usize, i64)>> = const { RefCell::new(Vec::new()) };
     static COUNTS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -44,8 +44,8 @@ pub(crate) fn counts() -> BTreeMap<&'static str, u64> {
 }
 
 /// Returns the node id and broker epoch of each broker that was detected as dead since the last call.
-pub(crate) fn found_gone() -> Vec<(usize, i64)> {
-    GONE_SINCE.take()
+pub(crate) fn take_dead_brokers() -> Vec<(usize, i64)> {
+    DEAD_BROKERS.take()
 }
 
 /// The tracing layer that counts log lines.
@@ -55,11 +55,11 @@ impl<S: tracing::Subscriber> Layer<S> for Listener {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
         let mut message = Message::default();
         event.record(&mut message);
-        let matched = TOLD.iter().find(|(beginning, _)| message.text.starts_with(beginning));
+        let matched = COUNTED_LOG_LINES.iter().find(|(beginning, _)| message.text.starts_with(beginning));
         matched.into_iter().for_each(|(_, name)| count(name, 1));
-        if message.text == GONE {
+        if message.text == BROKER_DEAD_MESSAGE {
             let broker = usize::try_from(message.broker).unwrap_or(0);
-            GONE_SINCE.with_borrow_mut(|gone| gone.push((broker, message.broker_epoch)));
+            DEAD_BROKERS.with_borrow_mut(|gone| gone.push((broker, message.broker_epoch)));
         }
     }
 }

@@ -43,8 +43,7 @@ impl Value {
 /// Returns the segment files of a log, in order.
 fn segments_of(disk: &MemDisk, dir: &Path) -> Vec<PathBuf> {
     let names = disk.list(dir).unwrap_or_default().into_iter().map(|entry| entry.name);
-    let mut paths: Vec<_> =
-        names.filter(|name| name.ends_with(".log")).map(|name| dir.join(name)).collect();
+    let mut paths: Vec<_> = names.filter(|name| name.ends_with(".log")).map(|name| dir.join(name)).collect();
     paths.sort();
     paths
 }
@@ -62,7 +61,7 @@ pub(crate) fn values(batches: &[RecordBatch]) -> impl Iterator<Item = (i64, Valu
 }
 
 /// Returns the directory of a partition.
-pub(crate) fn folder(disk: &MemDisk, topic: &str, index: i32) -> PathBuf {
+pub(crate) fn partition_dir(disk: &MemDisk, topic: &str, index: i32) -> PathBuf {
     let dirs = [DATA, SECOND].map(|dir| Path::new(dir).join(format!("{topic}-{index}")));
     let found = dirs.iter().find(|dir| disk.list(dir).is_ok());
     found.unwrap_or(&dirs[0]).clone()

@@ -45,8 +45,8 @@ enum Undo {
     Bounce(usize),
     Resume(usize),
     Heal(usize, usize),
-    Hurry,
-    Mend(usize),
+    RestoreLatency,
+    RepairDisk(usize),
     RestartAfterEio(usize),
     /// The second disk is mounted again, or restored to an earlier state.
     Remount(usize),
@@ -120,7 +120,7 @@ impl Faults {
             self.end_one(undo).await;
         }
         sleep_until(until).await;
-        self.mind_processes().await;
+        self.handle_exited_processes().await;
     }
 
     /// Ends all faults except clock skew. The contents of the disks are not restored.
@@ -129,8 +129,8 @@ impl Faults {
         while let Some(Reverse((_, undo))) = self.undo.pop() {
             self.end_one(undo).await;
         }
-        self.nodes.borrow().iter().for_each(|node| node.injector.mend());
-        self.mind_processes().await;
+        self.nodes.borrow().iter().for_each(|node| node.injector.clear_faults());
+        self.handle_exited_processes().await;
     }
 
     fn later(&mut self, low_ms: u64, high_ms: u64, undo: Undo) {
@@ -139,12 +139,12 @@ impl Faults {
     }
 
     /// Handles processes that have exited. Those that were shut down or had a disk failure are restarted later.
-    pub(crate) async fn mind_processes(&mut self) {
+    pub(crate) async fn handle_exited_processes(&mut self) {
         for at in 0..self.count() {
             let ended = self.node(at, |node| node.ended().filter(|_| node.is_up));
             let Some(end) = ended else { continue };
             let (is_leaving, had_errors) =
-                self.node(at, |node| (node.is_leaving, node.injector.had_errors()));
+                self.node(at, |node| (node.is_stopping, node.injector.had_errors()));
             match end {
                 Ok(()) => occur(Feature::CleanStops, "orderly ends"),
                 Err(_) if had_errors => count("ends for a failed disk", 1),
@@ -174,12 +174,18 @@ impl Faults {
         act(&mut self.nodes.borrow_mut()[at])
     }
 
-    #[expect(clippy::await_holding_refcell_ref, reason = "concurrent observers use try_borrow and retry later")]
+    #[expect(
+        clippy::await_holding_refcell_ref,
+        reason = "concurrent observers use try_borrow and retry later"
+    )]
     async fn kill(&self, at: usize) {
         self.nodes.borrow_mut()[at].kill().await;
     }
 
-    #[expect(clippy::await_holding_refcell_ref, reason = "concurrent observers use try_borrow and retry later")]
+    #[expect(
+        clippy::await_holding_refcell_ref,
+        reason = "concurrent observers use try_borrow and retry later"
+    )]
     async fn power_off(&self, at: usize, survival: Survival) {
         self.nodes.borrow_mut()[at].power_off(survival).await;
     }
@@ -201,13 +207,13 @@ impl Faults {
             }),
             Undo::Heal(from, to) => milena_sim_runtime::heal(self.host(from), self.host(to)),
             Undo::Remount(at) => self.remount(at).await,
-            Undo::Hurry => milena_sim_runtime::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1),
-            Undo::Mend(at) => self.node(at, |node| node.injector.mend()),
+            Undo::RestoreLatency => milena_sim_runtime::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1),
+            Undo::RepairDisk(at) => self.node(at, |node| node.injector.clear_faults()),
         }
     }
 
     async fn bounce(&mut self, at: usize) {
-        if self.node(at, |node| node.is_up && !node.is_leaving) {
+        if self.node(at, |node| node.is_up && !node.is_stopping) {
             self.kill(at).await;
             self.later(1, 10, Undo::Start(at));
         }
@@ -219,7 +225,7 @@ impl Faults {
 
     async fn begin_one(&mut self) {
         let at = usize::try_from(self.random.below(self.count() as u64)).unwrap_or(0);
-        let is_up = self.node(at, |node| node.is_up && !node.is_leaving);
+        let is_up = self.node(at, |node| node.is_up && !node.is_stopping);
         match if self.is_storm { self.random.below(12) } else { self.random.below(24) } {
             0..=2 | 11 | 19..=23 if !self.features.has(Feature::Kills) => {}
             10 if self.is_storm && self.features.has(Feature::Kills) => self.race_votes().await,
@@ -247,9 +253,9 @@ impl Faults {
     }
 
     fn leave(&mut self, at: usize) {
-        if self.features.has(Feature::CleanStops) && self.node(at, |node| node.is_up && !node.is_leaving) {
+        if self.features.has(Feature::CleanStops) && self.node(at, |node| node.is_up && !node.is_stopping) {
             count("orderly stops", 1);
-            self.node(at, Node::leave);
+            self.node(at, Node::request_shutdown);
         }
     }
 
@@ -278,9 +284,9 @@ impl Faults {
     /// Kills the quorum leader, then restarts the other nodes during the election, so that they lose any vote that they did not
     /// persist.
     async fn race_votes(&mut self) {
-        let leads = |node: &Node| node.sight().is_some_and(|probe| probe.quorum().is_local);
+        let leads = |node: &Node| node.probe().is_some_and(|probe| probe.quorum().is_local);
         let leader = self.nodes.borrow().iter().position(leads);
-        let Some(leader) = leader.filter(|at| self.node(*at, |node| node.is_up && !node.is_leaving)) else {
+        let Some(leader) = leader.filter(|at| self.node(*at, |node| node.is_up && !node.is_stopping)) else {
             return;
         };
         count("races for votes", 1);
@@ -292,7 +298,7 @@ impl Faults {
     }
 
     async fn lose_power(&mut self, at: usize) {
-        if !self.features.has(Feature::PowerLosses) || !checks::is_whole(&self.nodes.borrow()) {
+        if !self.features.has(Feature::PowerLosses) || !checks::is_healthy(&self.nodes.borrow()) {
             return;
         }
         occur(Feature::PowerLosses, "losses of power");
@@ -345,7 +351,7 @@ impl Faults {
         count("slow networks", 1);
         let worst = self.random.between(20, 400);
         milena_sim_runtime::set_latency_ms(1, worst);
-        self.later(500, 4_000, Undo::Hurry);
+        self.later(500, 4_000, Undo::RestoreLatency);
     }
 
     fn skew(&mut self, at: usize) {

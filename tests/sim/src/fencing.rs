@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_core::metadata::MetadataImage;
 
-use crate::counters::{count, found_gone};
+use crate::counters::{count, take_dead_brokers};
 use crate::history::History;
 use crate::node::Node;
 
@@ -16,21 +16,23 @@ pub(crate) type Registration = (usize, i64);
 #[derive(Debug, Default)]
 pub(crate) struct Fencing {
     /// For each registration, whether it is unfenced.
-    served: BTreeMap<Registration, bool>,
+    unfenced: BTreeMap<Registration, bool>,
     /// The registrations that the failure detector declared dead.
-    gone: BTreeSet<Registration>,
+    declared_dead: BTreeSet<Registration>,
 }
 
 impl Fencing {
     /// Checks that no broker declared dead since the last step still has a running process with that registration.
     pub(crate) fn step(&mut self, nodes: &[Node], history: &History) {
-        for (id, epoch) in found_gone() {
-            self.gone.insert((id, epoch));
+        for (id, epoch) in take_dead_brokers() {
+            self.declared_dead.insert((id, epoch));
             let Some(node) = nodes.iter().find(|node| node.id == id) else { continue };
-            let is_ending = node.is_leaving || node.injector.had_errors() || node.has_ended();
-            let is_alive = node.sight().and_then(|probe| probe.broker_epoch()) == Some(epoch);
+            let is_ending = node.is_stopping || node.injector.had_errors() || node.has_ended();
+            let is_alive = node.probe().and_then(|probe| probe.broker_epoch()) == Some(epoch);
             if is_alive && !is_ending {
-                history.violated(format!("broker {id} is declared dead in epoch {epoch}, but it is still running"));
+                history.violated(format!(
+                    "broker {id} is declared dead in epoch {epoch}, but it is still running"
+                ));
             }
         }
     }
@@ -39,13 +41,13 @@ impl Fencing {
     pub(crate) fn image(&mut self, nodes: &[Node], image: &MetadataImage) {
         for broker in image.brokers() {
             let id = usize::try_from(broker.id.0).unwrap_or(0);
-            let was_served = self.served.insert((id, broker.epoch), !broker.fenced);
+            let was_served = self.unfenced.insert((id, broker.epoch), !broker.fenced);
             if was_served != Some(true) || !broker.fenced {
                 continue;
             }
-            let is_leaving = nodes.iter().any(|node| node.id == id && node.is_leaving);
+            let is_leaving = nodes.iter().any(|node| node.id == id && node.is_stopping);
             count(
-                match self.gone.contains(&(id, broker.epoch)) {
+                match self.declared_dead.contains(&(id, broker.epoch)) {
                     true => "fenced as their processes were gone",
                     false if is_leaving || broker.in_controlled_shutdown => "fenced as they left",
                     false => "fenced as their sessions ended",

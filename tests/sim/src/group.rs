@@ -23,7 +23,7 @@ use tokio::time::sleep;
 
 use crate::clients::Client;
 use crate::counters::count;
-use crate::history::Place;
+use crate::history::PartitionName;
 
 /// The group id and the number of its members.
 const GROUP: &str = "readers";
@@ -50,14 +50,14 @@ pub(crate) struct Member {
     client: Client,
     admin: Admin,
     random: Random,
-    places: Vec<Place>,
+    places: Vec<PartitionName>,
     id: ByteString,
     joins: u64,
     last_coordinator: Option<i32>,
 }
 
 impl Member {
-    pub(crate) fn new(client: Client, number: u64, partitions: Vec<Place>) -> Self {
+    pub(crate) fn new(client: Client, number: u64, partitions: Vec<PartitionName>) -> Self {
         let random = Random::new(client.seed ^ 0x6e0b ^ number << 40);
         let admin = client.admin("member");
         let id = ByteString::default();
@@ -115,10 +115,10 @@ impl Member {
     async fn join(&mut self) -> Option<Membership> {
         let coordinator = self.coordinator().await?;
         self.joins += 1;
-        let joined = match self.ask_to_join(&coordinator).await? {
+        let joined = match self.send_join(&coordinator).await? {
             response if ErrorCode::from(response.error_code) == ErrorCode::MemberIdRequired => {
                 self.id = response.member_id;
-                self.ask_to_join(&coordinator).await?
+                self.send_join(&coordinator).await?
             }
             response => response,
         };
@@ -145,7 +145,7 @@ impl Member {
     }
 
     /// Sends a JoinGroup request. Each join has different metadata, so that it starts a new generation.
-    async fn ask_to_join(&self, coordinator: &Connection) -> Option<JoinGroupResponse> {
+    async fn send_join(&self, coordinator: &Connection) -> Option<JoinGroupResponse> {
         let metadata = Bytes::copy_from_slice(&self.joins.to_be_bytes());
         let request = JoinGroupRequest {
             group_id: GROUP.into(),
@@ -176,7 +176,9 @@ impl Member {
 
     /// Returns the committed offsets of the member's partitions, with 0 for a partition without a commit.
     async fn owned_offsets(&self, membership: &Membership) -> Option<BTreeMap<i32, i64>> {
-        let floor = |partition_key: &Place| self.client.history.committed_until(partition_key, membership.generation);
+        let floor = |partition_key: &PartitionName| {
+            self.client.history.committed_until(partition_key, membership.generation)
+        };
         self.fetch(&membership.coordinator, &membership.owned, floor).await
     }
 
@@ -184,7 +186,8 @@ impl Member {
     async fn compare(&mut self) -> Option<()> {
         let coordinator = self.coordinator().await?;
         let all: Vec<i32> = self.places.iter().map(|(_, index)| *index).collect();
-        let floor = |partition_key: &Place| self.client.history.committed_until(partition_key, i32::MAX);
+        let floor =
+            |partition_key: &PartitionName| self.client.history.committed_until(partition_key, i32::MAX);
         self.fetch(&coordinator, &all, floor).await.map(drop)
     }
 
@@ -192,7 +195,7 @@ impl Member {
         &self,
         coordinator: &Connection,
         indexes: &[i32],
-        floor: impl Fn(&Place) -> i64,
+        floor: impl Fn(&PartitionName) -> i64,
     ) -> Option<BTreeMap<i32, i64>> {
         let floors: BTreeMap<i32, i64> =
             indexes.iter().map(|index| (*index, floor(&self.place(*index)))).collect();
@@ -208,7 +211,8 @@ impl Member {
             if result.error_code != 0 {
                 return None;
             }
-            let (partition_key, offset) = (self.place(result.partition_index), result.committed_offset.max(0));
+            let (partition_key, offset) =
+                (self.place(result.partition_index), result.committed_offset.max(0));
             let floor = floors.get(&result.partition_index).copied().unwrap_or(0);
             self.client.history.check_committed(&partition_key, offset, floor);
             count("committed offsets read", 1);
@@ -260,7 +264,7 @@ impl Member {
         self.places.first().map(|(topic, _)| topic.as_str().into()).unwrap_or_default()
     }
 
-    fn place(&self, index: i32) -> Place {
+    fn place(&self, index: i32) -> PartitionName {
         (self.topic().to_string(), index)
     }
 }

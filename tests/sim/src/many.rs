@@ -46,9 +46,9 @@ pub(crate) struct Many {
 }
 
 #[derive(Debug, Default)]
-struct Sum {
+struct Summary {
     next: u64,
-    lives: u64,
+    runs: u64,
     events: u64,
     events_min: Option<u64>,
     deliveries: u64,
@@ -61,10 +61,10 @@ struct Sum {
 impl Many {
     pub(crate) fn run(&self) -> ExitCode {
         let began = Instant::now();
-        let summary = Mutex::new(Sum { next: self.from, ..Sum::default() });
+        let summary = Mutex::new(Summary { next: self.from, ..Summary::default() });
         std::thread::scope(|scope| {
             for _ in 0..self.jobs.max(1) {
-                scope.spawn(|| while self.one(&summary, began) {});
+                scope.spawn(|| while self.run_next(&summary, began) {});
             }
         });
         let summary = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -76,12 +76,12 @@ impl Many {
         }
     }
 
-    fn has_pairs(&self, summary: &Sum) -> bool {
+    fn has_pairs(&self, summary: &Summary) -> bool {
         !self.all_pairs || summary.pairs.is_complete()
     }
 
     /// Runs the next seed. Returns false if no further seed may start.
-    fn one(&self, summary: &Mutex<Sum>, began: Instant) -> bool {
+    fn run_next(&self, summary: &Mutex<Summary>, began: Instant) -> bool {
         let seed = {
             let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
             let is_time_up = self.seconds.is_some_and(|limit| began.elapsed() > Duration::from_secs(limit))
@@ -94,13 +94,14 @@ impl Many {
             summary.next += 1;
             summary.next - 1
         };
-        let report = self.live(seed);
+        let report = self.run_seed(seed);
         summary.lock().unwrap_or_else(PoisonError::into_inner).add(seed, &report);
         true
     }
 
-    fn live(&self, seed: u64) -> String {
-        let mut command = Command::new(std::env::current_exe().expect("the path of this executable is known"));
+    fn run_seed(&self, seed: u64) -> String {
+        let mut command =
+            Command::new(std::env::current_exe().expect("the path of this executable is known"));
         command.args(["one", "--seed", &seed.to_string()]).stdin(Stdio::null()).stderr(Stdio::null());
         if let Some(value) = self.flaw.and_then(|flaw| flaw.to_possible_value()) {
             command.args(["--flaw", value.get_name()]);
@@ -118,8 +119,8 @@ impl Many {
         }
     }
 
-    fn report(&self, summary: &Sum, took: Duration) {
-        let Sum { lives, events, deliveries, virtual_ms, .. } = summary;
+    fn report(&self, summary: &Summary, took: Duration) {
+        let Summary { runs: lives, events, deliveries, virtual_ms, .. } = summary;
         let (seconds, fewest) = (took.as_secs(), summary.events_min.unwrap_or(0));
         println!(
             "{lives} seeds from {}: {events} events ({deliveries} deliveries), at least {fewest} a seed, {} virtual seconds in {seconds} s",
@@ -140,9 +141,9 @@ impl Many {
     }
 }
 
-impl Sum {
+impl Summary {
     fn add(&mut self, seed: u64, report: &str) {
-        self.lives += 1;
+        self.runs += 1;
         for line in report.lines() {
             let fields: Vec<&str> = line.split('\t').collect();
             match fields[..] {

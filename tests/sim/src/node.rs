@@ -17,7 +17,7 @@ use crate::disk::{DATA, Damage, FaultyDisk, Injector};
 use crate::shape::{Shape, name};
 
 /// The result of a process that exited without being killed.
-type Ended = Arc<Mutex<Option<Result<(), String>>>>;
+type ExitResult = Arc<Mutex<Option<Result<(), String>>>>;
 
 /// The progress of damage to one of a node's logs.
 #[derive(Debug, Default)]
@@ -40,13 +40,13 @@ pub(crate) struct Node {
     pub(crate) damage: RefCell<LogDamage>,
     pub(crate) shape: Shape,
     /// The saved content of a volume that is unmounted, or that will be restored to this earlier state.
-    pub(crate) kept: Option<(&'static str, Volume)>,
+    pub(crate) saved_volume: Option<(&'static str, Volume)>,
     stop: CancellationToken,
-    ended: Ended,
+    ended: ExitResult,
     /// True if a broker process is running.
     pub(crate) is_up: bool,
     /// True if a clean shutdown was requested.
-    pub(crate) is_leaving: bool,
+    pub(crate) is_stopping: bool,
     /// The number of processes that have been started on this node.
     pub(crate) process: u64,
 }
@@ -60,11 +60,11 @@ impl Node {
             injector,
             damage: RefCell::default(),
             shape,
-            kept: None,
+            saved_volume: None,
             stop: CancellationToken::new(),
-            ended: Ended::default(),
+            ended: ExitResult::default(),
             is_up: false,
-            is_leaving: false,
+            is_stopping: false,
             process: 0,
         }
     }
@@ -74,9 +74,9 @@ impl Node {
         self.process += 1;
         let keys = self.shape.keys(self.id, self.process);
         let config = Config::load(None, &keys, std::iter::empty()).expect("the configuration is valid");
-        let (stop, ended) = (CancellationToken::new(), Ended::default());
+        let (stop, ended) = (CancellationToken::new(), ExitResult::default());
         (self.stop, self.ended) = (stop.clone(), ended.clone());
-        (self.is_up, self.is_leaving) = (true, false);
+        (self.is_up, self.is_stopping) = (true, false);
         let damage = self.damage.get_mut();
         if let LogDamage::Planned { topic, seed } = damage {
             let inflicted = Damage::inflict(&self.disk, topic, &mut Random::new(*seed));
@@ -109,8 +109,8 @@ impl Node {
     }
 
     /// Requests a clean shutdown.
-    pub(crate) fn leave(&mut self) {
-        self.is_leaving = true;
+    pub(crate) fn request_shutdown(&mut self) {
+        self.is_stopping = true;
         self.stop.cancel();
     }
 
@@ -143,14 +143,15 @@ impl Node {
         self.detach_disk(survival);
         milena_sim_runtime::power_off(self.host).await;
         // A voter cannot distinguish a snapshot of an earlier boot from a power loss. See docs/identity.md.
-        self.kept = self.kept.take().map(|(at, saved)| (at, if at == DATA { saved.copied() } else { saved }));
+        self.saved_volume =
+            self.saved_volume.take().map(|(at, saved)| (at, if at == DATA { saved.copied() } else { saved }));
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
         milena_sim_runtime::state(self.host) == State::Stopped
     }
 
-    pub(crate) fn sight(&self) -> Option<inspect::Sight> {
+    pub(crate) fn probe(&self) -> Option<inspect::BrokerProbe> {
         inspect::broker(self.host).filter(|_| self.is_up)
     }
 }

@@ -21,18 +21,19 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Simulates `seed` and prints the result. The exit code shows whether the run passed.
 pub(crate) fn run(seed: u64, flaw: Option<Flaw>, log: bool, switches: Switches) -> ExitCode {
-    let thread =
-        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || live(seed, flaw, log, &switches));
+    let thread = std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(move || simulate(seed, flaw, log, &switches));
     match thread.map(std::thread::JoinHandle::join) {
         Ok(Ok(true)) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
 }
 
-fn live(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bool {
+fn simulate(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bool {
     clock::limit(WORK_SECONDS_MAX);
     clock::simulate(seed);
-    listen(log);
+    install_logging(log);
     if flaw == Some(Flaw::Truncation) {
         milena_broker::inspect::skip_truncation();
     }
@@ -42,7 +43,7 @@ fn live(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bool {
         clock::begin();
         milena_sim_runtime::begin(seed);
         milena_sim_runtime::task::set_blocking_runner(blocking::run);
-        scenario::live(seed, flaw, switches).await
+        scenario::run(seed, flaw, switches).await
     });
     let mut violations = history.violations();
     violations.extend(PANICS.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
@@ -63,7 +64,7 @@ fn live(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bool {
 
 /// Counts the brokers' log messages and records every panic. Messages are always formatted, even if they are not shown, so that a
 /// seed behaves the same with and without `--log`.
-fn listen(log: bool) {
+fn install_logging(log: bool) {
     let writer = if log { BoxMakeWriter::new(std::io::stderr) } else { BoxMakeWriter::new(std::io::sink) };
     let fmt_layer = tracing_subscriber::fmt::layer().with_writer(writer).with_target(false).with_ansi(false);
     tracing_subscriber::registry().with(LevelFilter::INFO).with(counters::Listener).with(fmt_layer).init();

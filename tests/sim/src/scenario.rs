@@ -21,18 +21,18 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::checks::{self, Checks};
-use crate::clients::{self, Client, Lane};
+use crate::clients::{self, Client, IdempotentProducer};
 use crate::counters::count;
 use crate::disk::{Full, Injector};
 use crate::faults::Faults;
 use crate::features::{Feature, Switches, occur};
 use crate::group::{self, Member};
-use crate::history::{History, Place};
+use crate::history::{History, PartitionName};
 use crate::node::{Node, OneThread};
 use crate::shape::Shape;
 use crate::storage::{self, BackgroundWork, Model, Topic, Workload};
-use crate::transactions::{self, Ledger, Writer};
-use crate::voters::Registrar;
+use crate::transactions::{self, TransactionHistory, Writer};
+use crate::voters::QuorumAdmin;
 use crate::{Flaw, consumers, share_consumers};
 
 const TOPIC: &str = "kept";
@@ -40,9 +40,9 @@ const TOPIC: &str = "kept";
 const LEDGER: &str = "ledger";
 const PARTITIONS: i32 = 3;
 /// Time limits for the cluster to form, to recover after all faults have ended, and to accept the clients' remaining records.
-const FORMING_MAX: Duration = Duration::from_secs(60);
-const HEALING_MAX: Duration = Duration::from_secs(180);
-const ENDING_MAX: Duration = Duration::from_secs(90);
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(90);
 /// Salt for the random stream that selects the cluster shape, so that it is independent of the seed's other decisions.
 const SHAPES: u64 = 0x5a9e;
 /// Salts for the random streams of the features and of each node's disk faults.
@@ -56,7 +56,7 @@ const STORAGE_FAULTS_MS: (u64, u64) = (6_000, 16_000);
 pub(crate) type Nodes = Rc<RefCell<Vec<Node>>>;
 
 /// Runs the scenario of `seed` and returns its history.
-pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> History {
+pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> History {
     let mut random = Random::new(seed);
     let history = History::default();
     let nodes = match random.below(10) {
@@ -78,12 +78,13 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
     };
     let nodes: Vec<Node> = (1..=nodes).map(|id| Node::new(id, shape.clone(), injector(id))).collect();
     let partitions_of =
-        |topic: &str| (0..PARTITIONS).map(|index| (topic.to_owned(), index)).collect::<Vec<Place>>();
+        |topic: &str| (0..PARTITIONS).map(|index| (topic.to_owned(), index)).collect::<Vec<PartitionName>>();
     let partitions = partitions_of(TOPIC);
     let txn_partitions = if shape.has_transactions { partitions_of(LEDGER) } else { Vec::new() };
     let nodes: Nodes = Rc::new(RefCell::new(nodes));
     let mut checks = Checks::new(workload.model.clone());
-    let (checked_nodes, check_history, checked_partitions) = (nodes.clone(), history.clone(), (partitions.clone(), txn_partitions.clone()));
+    let (checked_nodes, check_history, checked_partitions) =
+        (nodes.clone(), history.clone(), (partitions.clone(), txn_partitions.clone()));
     milena_sim_runtime::on_step(move || {
         if let Ok(nodes) = checked_nodes.try_borrow() {
             checks.step(&nodes, &check_history, (&checked_partitions.0, &checked_partitions.1));
@@ -105,7 +106,7 @@ pub(crate) async fn live(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> 
     // The storage workload replaces the second producer of each partition.
     let lanes = if workload.topics.is_empty() { 2 } else { 1 };
     let mut running = begin_clients(&client, &administrator, &partitions, &shape, lanes);
-    let ledger = Ledger::default();
+    let ledger = TransactionHistory::default();
     running.extend(begin_writers(&client, &ledger, &txn_partitions));
     running.extend(workload.start(&client, &administrator, shape.nodes));
     let (shortest, longest) = if workload.topics.is_empty() { FAULTS_MS } else { STORAGE_FAULTS_MS };
@@ -145,7 +146,7 @@ async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faul
     let host = milena_sim_runtime::add_host("verifier");
     let mut run = async |check| {
         let verifier = task::spawn_on(host, OneThread(check));
-        if !eventually(ENDING_MAX, faults, || verifier.is_finished()).await {
+        if !eventually(DRAIN_TIMEOUT, faults, || verifier.is_finished()).await {
             client.history.violated("the verification of the storage topics does not end".to_owned());
         }
     };
@@ -193,13 +194,13 @@ async fn form(client: &Client, has_share_group: bool) -> Option<()> {
             sleep(Duration::from_millis(200)).await;
         }
     });
-    timeout(FORMING_MAX, created).await.ok()?.ok()
+    timeout(FORMATION_TIMEOUT, created).await.ok()?.ok()
 }
 
 fn begin_clients(
     client: &Client,
     administrator: &Client,
-    partitions: &[Place],
+    partitions: &[PartitionName],
     shape: &Shape,
     lanes_per_partition: u32,
 ) -> Vec<JoinHandle<()>> {
@@ -207,7 +208,7 @@ fn begin_clients(
     for producer in 0..lanes_per_partition {
         let host = milena_sim_runtime::add_host(&format!("producer-{producer}"));
         for (partition, at) in partitions.iter().zip(0..) {
-            let lane = Lane::new(client.clone(), producer * 100 + at, partition.clone());
+            let lane = IdempotentProducer::new(client.clone(), producer * 100 + at, partition.clone());
             running.push(task::spawn_on(host, lane.run()));
         }
     }
@@ -227,7 +228,8 @@ fn begin_clients(
             running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("consumer-{number}")), member));
         }
         for number in 0..share_consumers::MEMBERS {
-            let member = share_consumers::member(client.clone(), finished.clone(), number, partitions.to_vec());
+            let member =
+                share_consumers::member(client.clone(), finished.clone(), number, partitions.to_vec());
             running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("sharer-{number}")), member));
         }
     }
@@ -237,14 +239,18 @@ fn begin_clients(
     running.push(task::spawn_on(host, administrate));
     if shape.is_changing {
         let host = milena_sim_runtime::add_host("registrar");
-        let registrar = Registrar::new(administrator.clone(), shape.clone());
+        let registrar = QuorumAdmin::new(administrator.clone(), shape.clone());
         running.push(task::spawn_on(host, registrar.run(client.stop.clone())));
     }
     running
 }
 
 /// Starts the transactional writers and a reader of their committed records. Does nothing if there are no partitions for them.
-fn begin_writers(client: &Client, ledger: &Ledger, txn_partitions: &[Place]) -> Vec<JoinHandle<()>> {
+fn begin_writers(
+    client: &Client,
+    ledger: &TransactionHistory,
+    txn_partitions: &[PartitionName],
+) -> Vec<JoinHandle<()>> {
     if txn_partitions.is_empty() {
         return Vec::new();
     }
@@ -255,7 +261,10 @@ fn begin_writers(client: &Client, ledger: &Ledger, txn_partitions: &[Place]) -> 
     };
     let mut running: Vec<_> = (0..transactions::IDS).map(writer).collect();
     let host = milena_sim_runtime::add_host("committed");
-    running.push(task::spawn_on(host, transactions::read(client.clone(), ledger.clone(), txn_partitions.to_vec())));
+    running.push(task::spawn_on(
+        host,
+        transactions::read(client.clone(), ledger.clone(), txn_partitions.to_vec()),
+    ));
     running
 }
 
@@ -265,20 +274,21 @@ async fn end(nodes: &Nodes, client: &Client, running: Vec<JoinHandle<()>>, fault
     let history = &client.history;
     // Wait for a stopping node to exit, so that it is restarted while restarts are still handled. It may be the only voter.
     let is_settled =
-        || checks::is_whole(&nodes.borrow()) && nodes.borrow().iter().all(|node| !node.is_leaving);
-    if !eventually(HEALING_MAX, faults, is_settled).await {
-        history.violated(format!("the cluster does not heal: {}", checks::ailments(&nodes.borrow())));
+        || checks::is_healthy(&nodes.borrow()) && nodes.borrow().iter().all(|node| !node.is_stopping);
+    if !eventually(RECOVERY_TIMEOUT, faults, is_settled).await {
+        history
+            .violated(format!("the cluster does not heal: {}", checks::describe_problems(&nodes.borrow())));
         return false;
     }
     client.stop.cancel();
     // A process may still exit at this point because of an earlier disk fault.
-    if !eventually(ENDING_MAX, faults, || running.iter().all(JoinHandle::is_finished)).await {
+    if !eventually(DRAIN_TIMEOUT, faults, || running.iter().all(JoinHandle::is_finished)).await {
         history.violated("client records are rejected although all faults have ended".to_owned());
         return false;
     }
-    let is_caught_up = || checks::is_whole(&nodes.borrow()) && checks::is_level(&nodes.borrow());
-    if !eventually(ENDING_MAX, faults, is_caught_up).await {
-        history.violated(format!("replicas do not catch up: {}", checks::ailments(&nodes.borrow())));
+    let is_caught_up = || checks::is_healthy(&nodes.borrow()) && checks::is_converged(&nodes.borrow());
+    if !eventually(DRAIN_TIMEOUT, faults, is_caught_up).await {
+        history.violated(format!("replicas do not catch up: {}", checks::describe_problems(&nodes.borrow())));
         return false;
     }
     true
@@ -291,7 +301,7 @@ async fn eventually(time_limit: Duration, faults: &mut Faults, condition: impl F
         if tokio::time::Instant::now() > until {
             return false;
         }
-        faults.mind_processes().await;
+        faults.handle_exited_processes().await;
         sleep(Duration::from_millis(100)).await;
     }
     true

@@ -58,9 +58,9 @@ pub(crate) struct Shape {
     /// Writers have transactional ids.
     pub(crate) has_transactions: bool,
     /// Metadata snapshots are frequent and the log is trimmed soon afterwards, so a node that was down must fetch a snapshot.
-    pub(crate) is_forgetful: bool,
+    pub(crate) has_short_metadata_retention: bool,
     /// A controller has a second listener after every other start.
-    pub(crate) is_restless: bool,
+    pub(crate) has_changing_endpoints: bool,
     pub(crate) forgets_votes: bool,
     /// Every node has a second disk, which holds only partitions.
     pub(crate) has_second_disk: bool,
@@ -74,7 +74,7 @@ pub(crate) fn name(id: usize) -> String {
 
 /// Returns the address of a node's controller listener.
 pub(crate) fn controller(id: NodeId) -> String {
-    at(usize::try_from(id.0).unwrap_or(0), CONTROLLERS)
+    address(usize::try_from(id.0).unwrap_or(0), CONTROLLERS)
 }
 
 impl Shape {
@@ -94,8 +94,8 @@ impl Shape {
             is_static: false,
             is_changing: false,
             is_joining: false,
-            is_restless: false,
-            is_forgetful: random.one_in(2),
+            has_changing_endpoints: false,
+            has_short_metadata_retention: random.one_in(2),
             has_group: random.one_in(2),
             forgets_votes,
             has_second_disk: random.one_in(2) || features.has(Feature::Moves),
@@ -113,7 +113,7 @@ impl Shape {
                 controllers: nodes.min(5),
                 is_changing: true,
                 is_joining: random.one_in(4),
-                is_restless: random.one_in(2),
+                has_changing_endpoints: random.one_in(2),
                 ..fixed
             },
             2 => Self { is_static: true, is_changing: true, ..fixed },
@@ -124,7 +124,7 @@ impl Shape {
 
     /// Returns the bootstrap addresses for clients.
     pub(crate) fn bootstrap(&self) -> Vec<String> {
-        (1..=self.nodes).map(|id| at(id, CLIENTS)).collect()
+        (1..=self.nodes).map(|id| address(id, CLIENTS)).collect()
     }
 
     /// Returns the configuration of node `id` for its start number `process`.
@@ -164,11 +164,11 @@ impl Shape {
         ];
         keys.extend(MODERN_GROUPS.map(|(key, value)| (key, value.to_owned())));
         keys.extend(self.intervals.map(|(key, ms)| (key, ms.to_string())));
-        if self.is_restless || self.is_static {
+        if self.has_changing_endpoints || self.is_static {
             // Voters report their endpoints after three fetch timeouts.
             keys.push(("controller.quorum.fetch.timeout.ms", "500".to_owned()));
         }
-        if self.is_forgetful {
+        if self.has_short_metadata_retention {
             keys.push(("metadata.max.retention.ms", "1500".to_owned()));
         }
         keys.extend(self.quorum(id));
@@ -178,12 +178,12 @@ impl Shape {
 
     /// Returns the config keys that define the voters and their addresses.
     fn quorum(&self, id: usize) -> Vec<(&'static str, String)> {
-        let voter = |id: usize| format!("{id}@{}", at(id, CONTROLLERS));
+        let voter = |id: usize| format!("{id}@{}", address(id, CONTROLLERS));
         let voters = (1..=self.voters).map(voter).collect::<Vec<_>>().join(",");
         if self.is_static {
             return vec![("controller.quorum.voters", voters)];
         }
-        let controllers: Vec<String> = (1..=self.controllers).map(|id| at(id, CONTROLLERS)).collect();
+        let controllers: Vec<String> = (1..=self.controllers).map(|id| address(id, CONTROLLERS)).collect();
         let mut keys = vec![("controller.quorum.bootstrap.servers", controllers.join(","))];
         if id <= self.voters {
             keys.push(("initial.controllers", voters));
@@ -197,14 +197,14 @@ impl Shape {
     /// Returns the config keys for the node's roles and listeners.
     fn role(&self, id: usize, process: u64) -> Vec<(&'static str, String)> {
         let (mut roles, mut names) = ("broker", "CONTROLLER");
-        let mut listeners = vec![format!("PLAINTEXT://{}", at(id, CLIENTS))];
+        let mut listeners = vec![format!("PLAINTEXT://{}", address(id, CLIENTS))];
         if id <= self.controllers {
             roles = "broker,controller";
-            listeners.push(format!("CONTROLLER://{}", at(id, CONTROLLERS)));
+            listeners.push(format!("CONTROLLER://{}", address(id, CONTROLLERS)));
         }
-        if id <= self.controllers && self.is_restless && process.is_multiple_of(2) {
+        if id <= self.controllers && self.has_changing_endpoints && process.is_multiple_of(2) {
             names = "CONTROLLER,SECOND";
-            listeners.push(format!("SECOND://{}", at(id, SECOND)));
+            listeners.push(format!("SECOND://{}", address(id, SECOND)));
         }
         let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECOND:PLAINTEXT";
         vec![
@@ -226,6 +226,6 @@ fn intervals(random: &mut Random) -> [(&'static str, u64); 4] {
     ]
 }
 
-fn at(id: usize, port: u16) -> String {
+fn address(id: usize, port: u16) -> String {
     format!("{}:{port}", name(id))
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::clients::Client;
 use crate::counters::count;
-use crate::history::Place;
+use crate::history::PartitionName;
 
 const GROUP: &str = "shared";
 pub(crate) const MEMBERS: u64 = 4;
@@ -27,11 +27,11 @@ const DELIVERIES_SEEN_MIN: i16 = 5;
 
 /// The records that may be finished. Each maps to the time from which it is certainly finished, if known.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Finished(Arc<Mutex<Moments>>);
-type Moments = BTreeMap<(PartitionIndex, i64), Option<Instant>>;
+pub(crate) struct Finished(Arc<Mutex<FinishTimes>>);
+type FinishTimes = BTreeMap<(PartitionIndex, i64), Option<Instant>>;
 
 impl Finished {
-    fn lock(&self) -> MutexGuard<'_, Moments> {
+    fn lock(&self) -> MutexGuard<'_, FinishTimes> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -51,10 +51,11 @@ pub(crate) async fn configure(admin: &Admin) {
 }
 
 /// Runs one member until the faults have ended and every record is finished.
-pub(crate) async fn member(client: Client, finished: Finished, number: u64, partitions: Vec<Place>) {
+pub(crate) async fn member(client: Client, finished: Finished, number: u64, partitions: Vec<PartitionName>) {
     let (admin, mut random) =
         (Arc::new(client.admin("sharer")), Random::new(client.seed ^ 0x932 ^ number << 40));
-    let mut member = ShareConsumer::new(admin.clone(), GROUP, Uuid::from_u64_pair(1, number), &partitions[0].0);
+    let mut member =
+        ShareConsumer::new(admin.clone(), GROUP, Uuid::from_u64_pair(1, number), &partitions[0].0);
     while !(client.stop.is_cancelled() && is_drained(&client, &admin, &finished, partitions.len()).await) {
         let polled_at = Instant::now();
         let polled = member.poll(i32::try_from(random.between(1, 300)).unwrap_or(1)).await;
@@ -62,7 +63,7 @@ pub(crate) async fn member(client: Client, finished: Finished, number: u64, part
             .map_err(|error| client.history.violated(format!("a poll fails: {error}")))
             .unwrap_or_default()
         {
-            let ack_types = judge(&acquired, &finished, &mut random);
+            let ack_types = choose_acknowledgements(&acquired, &finished, &mut random);
             if member.acknowledge(&acquired, &ack_types).await.is_ok() {
                 confirm(&client, &finished, (&acquired, &ack_types), polled_at);
             }
@@ -73,7 +74,11 @@ pub(crate) async fn member(client: Client, finished: Finished, number: u64, part
 }
 
 /// Selects an acknowledgement type for each record. An empty result lets the acquisition locks expire.
-fn judge(acquired: &Acquired, finished: &Finished, random: &mut Random) -> Vec<AcknowledgeType> {
+fn choose_acknowledgements(
+    acquired: &Acquired,
+    finished: &Finished,
+    random: &mut Random,
+) -> Vec<AcknowledgeType> {
     let is_dropped = random.one_in(15);
     let ack_types = acquired.records.iter().filter_map(|it| {
         let ack_type = (!is_dropped).then(|| match random.below(12) {

@@ -7,7 +7,7 @@ mod reader;
 mod writer;
 
 pub(crate) use invariants::{Invariants, at_end};
-pub(crate) use ledger::Ledger;
+pub(crate) use ledger::TransactionHistory;
 pub(crate) use reader::read;
 pub(crate) use writer::Writer;
 

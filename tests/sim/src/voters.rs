@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const CHANGE_TIMEOUT_MS: i32 = 3_000;
 
 /// Changes the voters and tracks their expected state.
-pub(crate) struct Registrar {
+pub(crate) struct QuorumAdmin {
     client: Client,
     admin: Admin,
     shape: Shape,
@@ -36,7 +36,7 @@ pub(crate) struct Registrar {
     unclear: BTreeSet<NodeId>,
 }
 
-impl Registrar {
+impl QuorumAdmin {
     pub(crate) fn new(client: Client, shape: Shape) -> Self {
         let (admin, random) = (client.admin("registrar"), Random::new(client.seed ^ 0x70e5));
         Self { client, admin, shape, random, votes: BTreeMap::new(), unclear: BTreeSet::new() }
@@ -64,7 +64,8 @@ impl Registrar {
         let request =
             UpdateFeaturesRequest { timeout_ms: 3_000, feature_updates: vec![update], ..Default::default() };
         let response = self.admin.connection().await.ok()?.send(&request).await.ok()?;
-        let is_done = response.error_code == 0 && response.results.iter().all(|result| result.error_code == 0);
+        let is_done =
+            response.error_code == 0 && response.results.iter().all(|result| result.error_code == 0);
         is_done.then(|| count("kraft versions raised", 1))
     }
 
@@ -97,7 +98,7 @@ impl Registrar {
             listeners: vec![at],
             ack_when_committed: true,
         };
-        let response = self.client.dial(leader).await?.send(&request).await.ok()?;
+        let response = self.client.connect(leader).await?.send(&request).await.ok()?;
         Some(ErrorCode::from(response.error_code))
     }
 
@@ -107,7 +108,7 @@ impl Registrar {
             voter_id: voter.id.0,
             voter_directory_id: voter.directory,
         };
-        let response = self.client.dial(leader).await?.send(&request).await.ok()?;
+        let response = self.client.connect(leader).await?.send(&request).await.ok()?;
         Some(ErrorCode::from(response.error_code))
     }
 
@@ -141,7 +142,8 @@ impl Registrar {
             |id: &NodeId, votes: bool| !self.unclear.contains(id) && (votes || !self.shape.is_joining);
         for (id, votes) in self.votes.iter().filter(|(id, votes)| is_known(id, **votes)) {
             if voters.contains(id) != *votes {
-                let message = format!("node {id} was confirmed with is_voter={votes}, but the voters are {voters:?}");
+                let message =
+                    format!("node {id} was confirmed with is_voter={votes}, but the voters are {voters:?}");
                 self.client.history.violated(message);
             }
         }

@@ -5,9 +5,9 @@
 use std::process::Command;
 
 /// Maximum number of seeds in CI. `make sim SEEDS=10000` runs for about an hour.
-const SHARE: &str = "200";
+const CI_SEEDS: &str = "200";
 /// After this many seconds, no further seed is started if all required events were reached.
-const SHARE_SECONDS: &str = "45";
+const CI_SECONDS: &str = "45";
 /// Number of seeds within which an injected bug must be found.
 const SEARCH: &str = "400";
 /// Minimum number of events in every seed.
@@ -71,7 +71,7 @@ fn sim(arguments: &[&str]) -> (bool, String) {
 }
 
 #[test]
-fn one_seed_is_one_life() {
+fn the_same_seed_produces_the_same_run() {
     let runs = [sim(&["one", "--seed", "1"]), sim(&["one", "--seed", "1"])];
     assert!(runs[0].0, "{}", runs[0].1);
     assert_eq!(runs[0], runs[1]);
@@ -82,18 +82,19 @@ fn one_seed_is_one_life() {
 fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
     let required = REACHED.join(",");
     let (succeeded, output) =
-        sim(&["many", "--seeds", SHARE, "--seconds", SHARE_SECONDS, "--until", &required, "--all-pairs"]);
+        sim(&["many", "--seeds", CI_SEEDS, "--seconds", CI_SECONDS, "--until", &required, "--all-pairs"]);
     assert!(succeeded, "{output}");
     assert!(output.contains(" pairs of features, 0 missing"), "{output}");
     for name in REACHED {
         assert!(output.contains(&format!("  {name}\n")), "{name} was not reached:\n{output}");
     }
-    let fewest = output.split("at least ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
+    let fewest =
+        output.split("at least ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
     assert!(fewest.is_some_and(|fewest| fewest >= EVENTS_MIN), "{output}");
 }
 
 #[test]
-fn every_mistake_that_is_built_in_is_found() {
+fn every_injected_bug_is_found() {
     for flaw in ["acks", "truncation", "vote"] {
         let (is_found, output) = sim(&["many", "--flaw", flaw, "--seeds", SEARCH, "--find"]);
         assert!(is_found, "{flaw}:\n{output}");

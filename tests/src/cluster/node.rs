@@ -24,14 +24,14 @@ pub struct Node {
     pub(super) flavor: Flavor,
     /// The node's separate host, or `None` if it runs directly on this machine.
     pub(super) host: Option<Host>,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     pub(super) port: u16,
     pub(super) controller_port: u16,
     /// Settings of only this node. They override the cluster's settings.
     pub(super) settings: Vec<(String, String)>,
     pub(super) process: Option<Process>,
     /// The output of this node's previous processes.
-    pub(super) said: Vec<String>,
+    pub(super) previous_output: Vec<String>,
 }
 
 impl Node {
@@ -65,8 +65,8 @@ impl Node {
     }
 
     /// Returns the directory with the node's properties and data.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Returns the process, if the node is running.
@@ -77,11 +77,11 @@ impl Node {
     /// Returns the output of all of the node's processes so far.
     pub fn lines(&self) -> Vec<String> {
         let running = self.process.iter().flat_map(Process::lines);
-        self.said.iter().cloned().chain(running).collect()
+        self.previous_output.iter().cloned().chain(running).collect()
     }
 
     /// Sends a request to the node's client listener.
-    pub fn ask<R: Request>(&self, version: i16, request: &R) -> io::Result<R::Response> {
+    pub fn send<R: Request>(&self, version: i16, request: &R) -> io::Result<R::Response> {
         frame::exchange(&mut frame::connect(&self.bootstrap())?, version, request)
     }
 
@@ -89,7 +89,7 @@ impl Node {
     pub fn metadata(&self, topics: &[&str]) -> io::Result<MetadataResponse> {
         let topic = |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
         let topics = Some(topics.iter().map(topic).collect());
-        self.ask(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })
+        self.send(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })
     }
 
     /// Returns the ids of the brokers in the node's Metadata response.
@@ -127,20 +127,20 @@ impl Node {
 
     /// Returns the status and body of one of Milena's HTTP endpoints.
     pub fn page(&self, path: &str) -> anyhow::Result<(u16, String)> {
-        let response = http::ask(&self.http()?, &format!("GET {path}"), "", b"")?;
+        let response = http::send_request(&self.http()?, &format!("GET {path}"), "", b"")?;
         Ok((response.status, response.body))
     }
 
     pub(super) fn launch(&mut self, variables: &[(&str, &str)]) -> io::Result<()> {
         self.end(Process::kill);
-        self.process = Some(spawn(self.flavor, &self.folder, (variables, self.host.as_ref()))?);
+        self.process = Some(spawn(self.flavor, &self.dir, (variables, self.host.as_ref()))?);
         Ok(())
     }
 
     pub(super) fn end(&mut self, end: impl FnOnce(&mut Process)) {
         if let Some(mut process) = self.process.take() {
             end(&mut process);
-            self.said.extend(process.lines());
+            self.previous_output.extend(process.lines());
         }
     }
 }

@@ -14,7 +14,7 @@ use milena_protocol::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest
 use milena_protocol::records::{BatchBuilder, NewRecord, Record, batches};
 use milena_protocol::{ErrorCode, PartitionIndex, Records, Timestamp};
 
-use super::{Node, PATIENCE, TestCluster};
+use super::{Node, TIMEOUT, TestCluster};
 use crate::wait::eventually;
 
 /// Maximum size of one fetch.
@@ -67,7 +67,7 @@ impl TestCluster {
     /// # Panics
     /// If no leader accepts the batch in time.
     pub fn append(&self, partition: (&str, i32), values: &[String]) -> i64 {
-        eventually(&format!("a leader of {partition:?} that accepts records"), PATIENCE, || {
+        eventually(&format!("a leader of {partition:?} that accepts records"), TIMEOUT, || {
             self.leader(partition)?.append(partition, values).ok()?.ok()
         })
     }
@@ -93,7 +93,7 @@ impl TestCluster {
             anyhow::Ok(records)
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async { tokio::time::timeout(PATIENCE, read).await })?
+        runtime.block_on(async { tokio::time::timeout(TIMEOUT, read).await })?
     }
 }
 
@@ -122,7 +122,7 @@ impl Node {
             topic_data: vec![topic],
             ..Default::default()
         };
-        let response = self.ask(9, &request)?.responses.remove(0).partition_responses.remove(0);
+        let response = self.send(9, &request)?.responses.remove(0).partition_responses.remove(0);
         Ok(match ErrorCode::from(response.error_code) {
             ErrorCode::None => Ok(response.base_offset),
             code => Err(code),
@@ -143,7 +143,7 @@ impl Node {
         let partition = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
         let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-        let response = self.ask(7, &request)?.topics.remove(0).partitions.remove(0);
+        let response = self.send(7, &request)?.topics.remove(0).partitions.remove(0);
         Ok(match ErrorCode::from(response.error_code) {
             ErrorCode::None => Ok(response.offset),
             code => Err(code),
@@ -184,7 +184,7 @@ impl Node {
         };
         let topic = FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() };
         let request = FetchRequest { min_bytes: 1, topics: vec![topic], ..Default::default() };
-        let data = self.ask(12, &request)?.responses.remove(0).partitions.remove(0);
+        let data = self.send(12, &request)?.responses.remove(0).partitions.remove(0);
         if data.error_code != 0 {
             return Ok(Err(data.error_code.into()));
         }

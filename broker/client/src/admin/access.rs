@@ -72,7 +72,8 @@ impl Admin {
             let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
             let response = self.connection().await?.send(&request).await?;
             let responses = response.results.iter();
-            results.extend(responses.map(|item| Refused::check(item.error_code, item.error_message.as_ref())));
+            results
+                .extend(responses.map(|item| Refused::check(item.error_code, item.error_message.as_ref())));
         }
         Ok(results)
     }
@@ -84,7 +85,7 @@ impl Admin {
     ) -> Result<Vec<Result<(), Refused>>, ClientError> {
         let mut results = Vec::with_capacity(acls.len());
         for acls in acls.chunks(CHANGES_PER_REQUEST_MAX) {
-            let request = DeleteAclsRequest { filters: acls.iter().map(exactly).collect() };
+            let request = DeleteAclsRequest { filters: acls.iter().map(exact_filter).collect() };
             let response = self.connection().await?.send(&request).await?;
             results.extend(response.filter_results.iter().map(|item| {
                 let matching = item.matching_acls.iter();
@@ -110,7 +111,7 @@ fn creation(acl: &AccessRule) -> AclCreation {
 }
 
 /// Returns a filter that matches only this ACL.
-fn exactly(acl: &AccessRule) -> DeleteAclsFilter {
+fn exact_filter(acl: &AccessRule) -> DeleteAclsFilter {
     DeleteAclsFilter {
         resource_type_filter: acl.resource,
         resource_name_filter: Some(acl.name.clone()),

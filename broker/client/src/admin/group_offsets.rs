@@ -52,7 +52,7 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
-        committed(&self.coordinator_of(group).await?, group).await
+        fetch_committed(&self.coordinator_of(group).await?, group).await
     }
 
     /// Like `group_offsets`, but sends only one request, for callers that have already found the coordinator.
@@ -61,7 +61,7 @@ impl Admin {
         coordinator: NodeId,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
-        committed(&self.broker(coordinator).await?, group).await
+        fetch_committed(&self.broker(coordinator).await?, group).await
     }
 
     /// Sets offsets of a group that has no members.
@@ -101,7 +101,7 @@ impl Admin {
 }
 
 /// Fetches all committed offsets of `group` from the coordinator.
-pub(crate) async fn committed(
+pub(crate) async fn fetch_committed(
     coordinator: &Connection,
     group: &str,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {

@@ -49,7 +49,7 @@ impl Admin {
             Refused::check(response.error_code, None)?;
             if let Some(data) = response.responses.into_iter().flat_map(|topic| topic.partitions).next() {
                 Refused::check(data.error_code, None)?;
-                return batches::shown(data, read.offset, read.read_committed);
+                return batches::visible_batches(data, read.offset, read.read_committed);
             }
             // If the client exceeds its quota, the response omits the partition.
             let pause = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or_default());

@@ -16,14 +16,14 @@ async fn broker(closing: usize) -> String {
         let mut open = Vec::new();
         for count in 0.. {
             let (mut stream, _) = listener.accept().await.unwrap();
-            shake_hands(&mut stream).await;
+            handshake(&mut stream).await;
             open.extend((count >= closing).then_some(stream));
         }
     });
     address
 }
 
-async fn shake_hands(stream: &mut TcpStream) {
+async fn handshake(stream: &mut TcpStream) {
     let size = stream.read_i32().await.unwrap();
     let mut frame = vec![0; usize::try_from(size).unwrap()];
     stream.read_exact(&mut frame).await.unwrap();
@@ -32,12 +32,12 @@ async fn shake_hands(stream: &mut TcpStream) {
     stream.write_all(&response).await.unwrap();
 }
 
-async fn asked(admin: &Admin) -> String {
+async fn connected_address(admin: &Admin) -> String {
     admin.connection().await.unwrap().address().to_owned()
 }
 
 #[tokio::test]
-async fn a_connection_that_ends_is_followed_by_one_to_the_next_broker() {
+async fn reconnects_to_the_next_broker_after_the_connection_closes() {
     let brokers = [broker(1).await, broker(0).await];
     let admin = Admin::new(brokers.clone(), Options::default());
     let first = admin.connection().await.unwrap();
@@ -48,16 +48,16 @@ async fn a_connection_that_ends_is_followed_by_one_to_the_next_broker() {
         }
     };
     timeout(Duration::from_secs(10), closed).await.unwrap();
-    assert_eq!(asked(&admin).await, brokers[1]);
+    assert_eq!(connected_address(&admin).await, brokers[1]);
 }
 
 #[tokio::test]
-async fn every_broker_has_its_turn_when_one_after_the_other_is_of_no_use() {
+async fn move_on_cycles_through_all_brokers() {
     let brokers = [broker(0).await, broker(0).await];
     let admin = Admin::new(brokers.clone(), Options::default());
     for index in [0, 1, 0] {
-        assert_eq!(asked(&admin).await, brokers[index]);
-        assert_eq!(asked(&admin).await, brokers[index], "the connection is reused until move_on");
+        assert_eq!(connected_address(&admin).await, brokers[index]);
+        assert_eq!(connected_address(&admin).await, brokers[index], "the connection is reused until move_on");
         admin.move_on().await;
     }
 }

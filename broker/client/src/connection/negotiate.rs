@@ -51,10 +51,10 @@ impl From<ApiVersionsResponse> for Versions {
 /// Sends ApiVersions at the newest version. An older broker responds in version 0 with the versions that it supports, and the
 /// request is then repeated.
 pub(super) async fn negotiate(connection: &Connection) -> Result<Versions, ClientError> {
-    let response = ask(connection, *ApiVersionsRequest::VERSIONS.end()).await?;
+    let response = request_versions(connection, *ApiVersionsRequest::VERSIONS.end()).await?;
     let response = if ErrorCode::from(response.error_code) == ErrorCode::UnsupportedVersion {
         let highest = Versions::from(response).highest(ApiVersionsRequest::KEY, ApiVersionsRequest::VERSIONS);
-        ask(connection, highest.unwrap_or(0)).await?
+        request_versions(connection, highest.unwrap_or(0)).await?
     } else {
         response
     };
@@ -62,7 +62,7 @@ pub(super) async fn negotiate(connection: &Connection) -> Result<Versions, Clien
     Ok(response.into())
 }
 
-async fn ask(connection: &Connection, version: i16) -> Result<ApiVersionsResponse, ClientError> {
+async fn request_versions(connection: &Connection, version: i16) -> Result<ApiVersionsResponse, ClientError> {
     let request = ApiVersionsRequest {
         client_software_name: ByteString::from_static("milena"),
         client_software_version: ByteString::from_static(env!("CARGO_PKG_VERSION")),

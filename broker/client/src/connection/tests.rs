@@ -25,14 +25,14 @@ impl Peer {
         Some(frames::parse_request(Bytes::from(frame)).unwrap())
     }
 
-    async fn answer<M: Message>(&mut self, request: &RequestFrame, response: &M) {
+    async fn respond<M: Message>(&mut self, request: &RequestFrame, response: &M) {
         let frame = frames::response_frame(request, response).into_bytes().unwrap();
         self.stream.write_all(&frame).await.unwrap();
     }
 
-    async fn shake_hands(&mut self) {
+    async fn handshake(&mut self) {
         let request = self.next().await.unwrap();
-        self.answer(&request, &versions(MetadataRequest::KEY, 0..=9)).await;
+        self.respond(&request, &versions(MetadataRequest::KEY, 0..=9)).await;
     }
 }
 
@@ -41,12 +41,12 @@ fn versions(api_key: i16, range: std::ops::RangeInclusive<i16>) -> ApiVersionsRe
     ApiVersionsResponse { api_keys: vec![api], ..Default::default() }
 }
 
-fn metadata_of(node: i32) -> MetadataResponse {
+fn metadata_with_controller(node: i32) -> MetadataResponse {
     MetadataResponse { controller_id: node, ..Default::default() }
 }
 
 /// Starts a listener that serves its first connection with `script`, and connects to it.
-async fn dial_script<F, S>(options: Options, script: S) -> Result<Connection, ClientError>
+async fn connect_to_script<F, S>(options: Options, script: S) -> Result<Connection, ClientError>
 where
     F: Future<Output = ()> + Send + 'static,
     S: FnOnce(Peer) -> F + Send + 'static,
@@ -61,12 +61,12 @@ where
 }
 
 #[tokio::test]
-async fn pipelined_requests_get_their_own_answers() {
-    let connection = dial_script(Options::default(), |mut peer| async move {
-        peer.shake_hands().await;
+async fn pipelined_requests_get_their_own_responses() {
+    let connection = connect_to_script(Options::default(), |mut peer| async move {
+        peer.handshake().await;
         let (first, second) = (peer.next().await.unwrap(), peer.next().await.unwrap());
-        peer.answer(&first, &metadata_of(1)).await;
-        peer.answer(&second, &metadata_of(2)).await;
+        peer.respond(&first, &metadata_with_controller(1)).await;
+        peer.respond(&second, &metadata_with_controller(2)).await;
         peer.next().await;
     })
     .await
@@ -78,10 +78,10 @@ async fn pipelined_requests_get_their_own_answers() {
 
 #[tokio::test]
 async fn requests_go_out_at_the_highest_common_version() {
-    let connection = dial_script(Options::default(), |mut peer| async move {
-        peer.shake_hands().await;
+    let connection = connect_to_script(Options::default(), |mut peer| async move {
+        peer.handshake().await;
         let request = peer.next().await.unwrap();
-        peer.answer(&request, &metadata_of(request.version.into())).await;
+        peer.respond(&request, &metadata_with_controller(request.version.into())).await;
     })
     .await
     .unwrap();
@@ -89,17 +89,17 @@ async fn requests_go_out_at_the_highest_common_version() {
 }
 
 #[tokio::test]
-async fn older_broker_is_asked_for_its_versions_again() {
-    let connection = dial_script(Options::default(), |mut peer| async move {
+async fn api_versions_is_repeated_for_an_older_broker() {
+    let connection = connect_to_script(Options::default(), |mut peer| async move {
         let newest = peer.next().await.unwrap();
         let rejection = ApiVersionsResponse {
             error_code: ErrorCode::UnsupportedVersion.code(),
             ..versions(newest.key, 0..=1)
         };
-        peer.answer(&RequestFrame { version: 0, ..newest }, &rejection).await;
+        peer.respond(&RequestFrame { version: 0, ..newest }, &rejection).await;
         let second = peer.next().await.unwrap();
         assert_eq!(second.version, 1);
-        peer.answer(&second, &versions(3, 0..=1)).await;
+        peer.respond(&second, &versions(3, 0..=1)).await;
         peer.next().await;
     })
     .await
@@ -109,10 +109,10 @@ async fn older_broker_is_asked_for_its_versions_again() {
 }
 
 #[tokio::test]
-async fn api_that_the_broker_lacks_is_refused_here() {
-    let connection = dial_script(Options::default(), |mut peer| async move {
+async fn unsupported_api_fails_in_the_client() {
+    let connection = connect_to_script(Options::default(), |mut peer| async move {
         let request = peer.next().await.unwrap();
-        peer.answer(&request, &versions(0, 0..=0)).await;
+        peer.respond(&request, &versions(0, 0..=0)).await;
         peer.next().await;
     })
     .await
@@ -122,10 +122,10 @@ async fn api_that_the_broker_lacks_is_refused_here() {
 }
 
 #[tokio::test]
-async fn silence_ends_the_connection() {
+async fn request_timeout_closes_the_connection() {
     let options = Options { request_timeout: Duration::from_millis(100), ..Options::default() };
-    let connection = dial_script(options, |mut peer| async move {
-        peer.shake_hands().await;
+    let connection = connect_to_script(options, |mut peer| async move {
+        peer.handshake().await;
         while peer.next().await.is_some() {}
     })
     .await
@@ -136,9 +136,9 @@ async fn silence_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn peer_that_leaves_fails_what_waits() {
-    let connection = dial_script(Options::default(), |mut peer| async move {
-        peer.shake_hands().await;
+async fn closing_by_the_peer_fails_pending_requests() {
+    let connection = connect_to_script(Options::default(), |mut peer| async move {
+        peer.handshake().await;
         peer.next().await;
     })
     .await
@@ -150,7 +150,7 @@ async fn peer_that_leaves_fails_what_waits() {
 }
 
 #[tokio::test]
-async fn hostile_sizes_and_stray_answers_end_the_connection() {
+async fn invalid_sizes_and_unexpected_responses_close_the_connection() {
     let frames: [&[u8]; 4] = [
         &[0x7f, 0xff, 0xff, 0xff, 0],
         &[0xff, 0xff, 0xff, 0xff],
@@ -158,8 +158,8 @@ async fn hostile_sizes_and_stray_answers_end_the_connection() {
         &[0, 0, 0, 4, 0, 0, 0, 99],
     ];
     for frame in frames {
-        let connection = dial_script(Options::default(), move |mut peer| async move {
-            peer.shake_hands().await;
+        let connection = connect_to_script(Options::default(), move |mut peer| async move {
+            peer.handshake().await;
             peer.next().await;
             peer.stream.write_all(frame).await.unwrap();
             peer.next().await;
@@ -172,15 +172,15 @@ async fn hostile_sizes_and_stray_answers_end_the_connection() {
 }
 
 #[tokio::test]
-async fn requests_beyond_the_bound_wait_for_answers() {
+async fn requests_beyond_the_in_flight_limit_wait() {
     let options = Options { in_flight_max: 1, ..Options::default() };
-    let connection = dial_script(options, |mut peer| async move {
-        peer.shake_hands().await;
+    let connection = connect_to_script(options, |mut peer| async move {
+        peer.handshake().await;
         for node in 1..=2 {
             let request = peer.next().await.unwrap();
             let early = tokio::time::timeout(Duration::from_millis(50), peer.next()).await;
             assert!(early.is_err(), "a second request came before the first response");
-            peer.answer(&request, &metadata_of(node)).await;
+            peer.respond(&request, &metadata_with_controller(node)).await;
         }
     })
     .await
@@ -191,14 +191,14 @@ async fn requests_beyond_the_bound_wait_for_answers() {
 }
 
 #[tokio::test]
-async fn nothing_listening_is_a_failed_dial() {
+async fn connecting_to_a_closed_port_fails() {
     let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
     let error = Connection::dial(&address, Options::default()).await.unwrap_err();
     assert!(matches!(error, ClientError::Dial { .. }), "{error}");
 }
 
 #[test]
-fn addresses_of_both_families_can_be_dialled() {
+fn formats_ipv4_and_ipv6_addresses() {
     let table = [("::1", "[::1]:9092"), ("127.0.0.1", "127.0.0.1:9092"), ("broker-0", "broker-0:9092")];
     for (host, expected) in table {
         assert_eq!(address(host, 9092), expected);

@@ -9,7 +9,7 @@ use milena_protocol::{Segment, frames};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use super::End;
+use super::CloseSignal;
 
 /// Minimum number of bytes to reserve at a time for a response. If the previous response was larger, its size is used instead.
 /// Responses on one connection have similar sizes, so most fit without reallocation.
@@ -25,16 +25,16 @@ pub(super) struct Call {
 /// A call that is waiting for its response.
 pub(super) struct Reply {
     pub(super) correlation_id: i32,
-    pub(super) answer: oneshot::Sender<Bytes>,
+    pub(super) sender: oneshot::Sender<Bytes>,
     /// Held until the response arrives, even if the caller has cancelled, because the request is still in flight.
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
 /// Calls whose requests were sent, oldest first. The in-flight permits limit its length.
 #[derive(Default)]
-struct Waiting(Mutex<VecDeque<Reply>>);
+struct PendingCalls(Mutex<VecDeque<Reply>>);
 
-impl Waiting {
+impl PendingCalls {
     fn push(&self, reply: Reply) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push_back(reply);
     }
@@ -49,11 +49,11 @@ pub(super) async fn run(
     (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     mut queue: mpsc::Receiver<Call>,
     response_bytes_max: usize,
-    end: Arc<End>,
+    end: Arc<CloseSignal>,
 ) {
-    let waiting = Waiting::default();
+    let waiting = PendingCalls::default();
     let reason = tokio::select! {
-        () = end.wanted.notified() => "close was requested".to_owned(),
+        () = end.requested.notified() => "close was requested".to_owned(),
         result = write(writer, &mut queue, &waiting) => describe(result, "all handles were dropped"),
         result = read(reader, &waiting, response_bytes_max) => describe(result, "the peer closed it"),
     };
@@ -68,7 +68,7 @@ fn describe(result: io::Result<()>, clean_reason: &str) -> String {
 async fn write(
     mut writer: impl AsyncWrite + Unpin,
     queue: &mut mpsc::Receiver<Call>,
-    waiting: &Waiting,
+    waiting: &PendingCalls,
 ) -> io::Result<()> {
     while let Some(Call { frame, reply }) = queue.recv().await {
         if let Some(reply) = reply {
@@ -85,7 +85,7 @@ async fn write(
 
 async fn read(
     reader: impl AsyncRead + Unpin,
-    waiting: &Waiting,
+    waiting: &PendingCalls,
     response_bytes_max: usize,
 ) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
@@ -95,10 +95,13 @@ async fn read(
         let correlation_id = frames::correlation_id(&frame).map_err(invalid)?;
         let reply = waiting.pop().ok_or_else(|| invalid("received a response without a pending request"))?;
         if reply.correlation_id != correlation_id {
-            return Err(invalid(format!("received correlation id {correlation_id}, expected {}", reply.correlation_id)));
+            return Err(invalid(format!(
+                "received correlation id {correlation_id}, expected {}",
+                reply.correlation_id
+            )));
         }
         // The caller may have cancelled, which is not an error.
-        reply.answer.send(frame).ok();
+        reply.sender.send(frame).ok();
     }
     Ok(())
 }

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_get_runs_of_partitions_topic_by_topic() {
+    fn members_get_a_range_of_partitions_per_topic() {
         let member = |member: &str, instance: Option<&str>, topics: &[&str]| Subscriber {
             member: member.into(),
             instance: instance.map(Into::into),

@@ -12,7 +12,7 @@ use crate::{ClientError, Refused};
 
 /// Batch header fields that apply to each record of the batch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Origin {
+pub(super) struct BatchInfo {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) is_append_time: bool,
 }
@@ -22,12 +22,12 @@ pub(super) fn read(
     data: PartitionData,
     offset: Offset,
     read_committed: bool,
-) -> Result<(Offset, Vec<(Origin, Record)>), ClientError> {
-    let (next, batches) = shown(data, offset, read_committed)?;
+) -> Result<(Offset, Vec<(BatchInfo, Record)>), ClientError> {
+    let (next, batches) = visible_batches(data, offset, read_committed)?;
     let mut records = Vec::new();
     for batch in batches {
         let header = batch.header();
-        let origin = Origin {
+        let origin = BatchInfo {
             leader_epoch: header.leader_epoch,
             is_append_time: header.attributes.is_log_append_time(),
         };
@@ -42,12 +42,13 @@ pub(super) fn read(
 }
 
 /// Returns the offset after the last batch, and the batches that are visible to consumers.
-pub(crate) fn shown(
+pub(crate) fn visible_batches(
     data: PartitionData,
     offset: Offset,
     read_committed: bool,
 ) -> Result<(Offset, Vec<RecordBatch>), ClientError> {
-    let mut aborted = Aborted::new(data.aborted_transactions.filter(|_| read_committed).unwrap_or_default());
+    let mut aborted =
+        AbortedTransactions::new(data.aborted_transactions.filter(|_| read_committed).unwrap_or_default());
     let bytes = data.records.unwrap_or_default().into_bytes().map_err(|error| corrupt(error.to_string()))?;
     let (mut next, mut visible) = (offset, Vec::new());
     for batch in batches(bytes) {
@@ -59,7 +60,7 @@ pub(crate) fn shown(
         };
         batch.check_crc().map_err(|error| corrupt(error.to_string()))?;
         next = next.max(batch.header().next_offset());
-        if aborted.is_shown(&batch)? {
+        if aborted.is_visible(&batch)? {
             visible.push(batch);
         }
     }
@@ -71,19 +72,19 @@ fn corrupt(reason: String) -> ClientError {
 }
 
 /// Tracks the aborted transactions still to come, and the producers that are currently inside one.
-struct Aborted {
+struct AbortedTransactions {
     ahead: VecDeque<AbortedTransaction>,
     open: BTreeSet<i64>,
 }
 
-impl Aborted {
+impl AbortedTransactions {
     fn new(mut transactions: Vec<AbortedTransaction>) -> Self {
         transactions.sort_by_key(|transaction| transaction.first_offset);
         Self { ahead: transactions.into(), open: BTreeSet::new() }
     }
 
     /// Returns whether the batch is visible to consumers. Call it for every batch, in offset order.
-    fn is_shown(&mut self, batch: &RecordBatch) -> Result<bool, ClientError> {
+    fn is_visible(&mut self, batch: &RecordBatch) -> Result<bool, ClientError> {
         let header = batch.header();
         while self.ahead.front().is_some_and(|next| next.first_offset <= header.last_offset().0) {
             self.open.extend(self.ahead.pop_front().map(|transaction| transaction.producer_id));

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::assignor::{self, Subscriber};
 use super::{Consumer, ConsumerOptions, ConsumerRecord, Position, Reset};
-use crate::admin::group_offsets::{commit, committed};
+use crate::admin::group_offsets::{commit, fetch_committed};
 use crate::admin::{GroupMember, TopicPartition};
 use crate::retry::{PAUSE, patiently};
 use crate::{Admin, ClientError, Connection, Refused};
@@ -302,11 +302,11 @@ impl GroupConsumer {
             self.topics = self.find_topics().await?;
         }
         let coordinator = self.coordinator().await?;
-        let joined = match self.ask_to_join(&coordinator).await? {
+        let joined = match self.send_join_group(&coordinator).await? {
             // The first response only gives a new member its id (KIP-394).
             response if response.error_code == ErrorCode::MemberIdRequired.code() => {
                 self.member = response.member_id;
-                self.ask_to_join(&coordinator).await?
+                self.send_join_group(&coordinator).await?
             }
             response => response,
         };
@@ -333,13 +333,13 @@ impl GroupConsumer {
         } else {
             ConsumerProtocolAssignment::from_versioned_bytes(synced.assignment)?
         };
-        self.begin(&coordinator, assignment).await?;
+        self.apply_assignment(&coordinator, assignment).await?;
         let heartbeat_at = Instant::now() + self.options.session_timeout / 15;
         self.membership = Some(Membership { generation: joined.generation_id, heartbeat_at });
         Ok(())
     }
 
-    async fn ask_to_join(&mut self, coordinator: &Connection) -> Result<JoinGroupResponse, ClientError> {
+    async fn send_join_group(&mut self, coordinator: &Connection) -> Result<JoinGroupResponse, ClientError> {
         let topics = self.topics.iter().map(|topic| topic.as_str().into()).collect();
         let subscription = ConsumerProtocolSubscription { topics, ..ConsumerProtocolSubscription::default() };
         let protocol = JoinGroupRequestProtocol { name: RANGE, metadata: subscription.to_versioned_bytes(1) };
@@ -397,7 +397,7 @@ impl GroupConsumer {
     }
 
     /// Applies the assignment, starting each partition at its committed offset.
-    async fn begin(
+    async fn apply_assignment(
         &mut self,
         coordinator: &Connection,
         assignment: ConsumerProtocolAssignment,
@@ -406,12 +406,12 @@ impl GroupConsumer {
             let name = topic.topic.to_string();
             topic.partitions.into_iter().map(move |index| (name.clone(), PartitionIndex(index)))
         });
-        let committed = committed(coordinator, &self.options.group).await?;
+        let committed = fetch_committed(coordinator, &self.options.group).await?;
         let mut positions = BTreeMap::new();
         for partition in assigned {
             let position = match committed.get(&partition) {
                 Some(committed) => Position::At(committed.offset),
-                None => Position::of(self.reset).ok_or_else(|| Refused {
+                None => Position::from_reset(self.reset).ok_or_else(|| Refused {
                     code: ErrorCode::OffsetOutOfRange,
                     message: Some(format!("no offset is committed for {}-{}", partition.0, partition.1)),
                 })?,

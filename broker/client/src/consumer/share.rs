@@ -17,7 +17,7 @@ use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, Uuid};
 use tokio::time::{Instant, sleep};
 
 use super::{ConsumerRecord, batches};
-use crate::topics::Topics;
+use crate::topics::LeaderCache;
 use crate::{Admin, ClientError, Refused};
 
 /// How long a leader waits for records. Also the pause after a poll that failed or found no leader.
@@ -65,7 +65,7 @@ impl Session {
 /// A member of a share group that reads one topic.
 pub struct ShareConsumer {
     admin: Arc<Admin>,
-    topics: Topics,
+    topics: LeaderCache,
     topic: ByteString,
     /// The next heartbeat request to send.
     membership: ShareGroupHeartbeatRequest,
@@ -85,7 +85,7 @@ impl ShareConsumer {
             ..Default::default()
         };
         Self {
-            topics: Topics::new(admin.clone()),
+            topics: LeaderCache::new(admin.clone()),
             admin,
             topic: topic.into(),
             membership,
@@ -98,7 +98,7 @@ impl ShareConsumer {
 
     /// Fetches up to `records_max` records from each leader. A fetch that fails with a retriable error returns no records.
     pub async fn poll(&mut self, records_max: i32) -> Result<Vec<Acquired>, ClientError> {
-        let requests = passing(self.plan(records_max).await)?.unwrap_or_default();
+        let requests = ignore_retriable(self.build_fetches(records_max).await)?.unwrap_or_default();
         let admin = &self.admin;
         let sent = requests
             .iter()
@@ -107,25 +107,28 @@ impl ShareConsumer {
         for (&leader, response) in requests.keys().zip(join_all(sent).await) {
             let checked = response
                 .and_then(|it| Ok(Refused::check(it.error_code, it.error_message.as_ref()).map(|()| it)?));
-            let Some(response) = passing(checked)? else {
+            let Some(response) = ignore_retriable(checked)? else {
                 self.sessions.remove(&leader);
                 has_failed = true;
                 continue;
             };
             for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-                let read = passing(self.read(leader, data))?;
+                let read = ignore_retriable(self.read(leader, data))?;
                 has_failed |= read.is_none();
                 acquired.extend(read.filter(|it| it.records.len() + it.gaps.len() > 0));
             }
         }
         if has_failed {
-            self.topics.forget(&self.topic);
+            self.topics.invalidate(&self.topic);
             sleep(WAIT).await;
         }
         Ok(acquired)
     }
 
-    async fn plan(&mut self, max_records: i32) -> Result<BTreeMap<NodeId, ShareFetchRequest>, ClientError> {
+    async fn build_fetches(
+        &mut self,
+        max_records: i32,
+    ) -> Result<BTreeMap<NodeId, ShareFetchRequest>, ClientError> {
         if Instant::now() >= self.heartbeat_at {
             self.heartbeat().await?;
         }
@@ -133,7 +136,7 @@ impl ShareConsumer {
         for &index in &self.assigned {
             match self.topics.leader(&self.topic, PartitionIndex(index)).await? {
                 Some(leader) => by_leader.entry(leader).or_default().push(index),
-                None => self.topics.forget(&self.topic),
+                None => self.topics.invalidate(&self.topic),
             }
         }
         let requests = by_leader.into_iter().map(|(leader, indexes)| {
@@ -251,10 +254,10 @@ impl ShareConsumer {
     /// Releases the records that are not acknowledged, and leaves the group.
     pub async fn close(mut self) -> Result<(), ClientError> {
         for leader in self.sessions.keys() {
-            passing(self.send(*leader, LAST_EPOCH, Vec::new()).await)?;
+            ignore_retriable(self.send(*leader, LAST_EPOCH, Vec::new()).await)?;
         }
         if std::mem::replace(&mut self.membership.member_epoch, LAST_EPOCH) > 0 {
-            passing(self.heartbeat().await)?;
+            ignore_retriable(self.heartbeat().await)?;
         }
         Ok(())
     }
@@ -265,7 +268,7 @@ fn acknowledgement(first_offset: i64, last_offset: i64, kind: i8) -> Acknowledge
 }
 
 /// Maps a retriable error to `Ok(None)`.
-fn passing<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+fn ignore_retriable<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match result {
         Err(error) if error.may_pass() => Ok(None),
         result => result.map(Some),

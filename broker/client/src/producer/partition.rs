@@ -9,7 +9,7 @@ use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, ProducerEpoch, 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Acks, Delivered, Queued, Shared};
+use super::{Acks, Delivered, QueuedRecord, Shared};
 use crate::retry::PAUSE;
 use crate::{ClientError, Refused};
 
@@ -28,10 +28,10 @@ pub(super) struct Sender {
     shared: Arc<Shared>,
     topic: String,
     index: PartitionIndex,
-    records: mpsc::UnboundedReceiver<Queued>,
+    records: mpsc::UnboundedReceiver<QueuedRecord>,
     flushes: watch::Receiver<usize>,
     /// A record that did not fit into the last batch.
-    next: Option<Queued>,
+    next: Option<QueuedRecord>,
     identity: Option<Identity>,
 }
 
@@ -39,7 +39,7 @@ impl Sender {
     pub(super) fn new(
         shared: Arc<Shared>,
         (topic, index): (String, PartitionIndex),
-        records: mpsc::UnboundedReceiver<Queued>,
+        records: mpsc::UnboundedReceiver<QueuedRecord>,
         flushes: watch::Receiver<usize>,
     ) -> Self {
         Self { shared, topic, index, records, flushes, next: None, identity: None }
@@ -52,7 +52,7 @@ impl Sender {
     }
 
     /// Collects the records of the next batch.
-    async fn collect(&mut self) -> Option<Vec<Queued>> {
+    async fn collect(&mut self) -> Option<Vec<QueuedRecord>> {
         let first = match self.next.take() {
             Some(record) => record,
             None => self.records.recv().await?,
@@ -85,7 +85,7 @@ impl Sender {
     }
 
     /// Delivers a batch, splitting it if it is too large, and reports the result of each record.
-    async fn deliver(&mut self, batch: Vec<Queued>) {
+    async fn deliver(&mut self, batch: Vec<QueuedRecord>) {
         let mut parts = vec![batch];
         while let Some(mut batch) = parts.pop() {
             match self.send(&batch).await {
@@ -111,22 +111,22 @@ impl Sender {
     }
 
     /// Sends the batch, retrying until the delivery timeout. Returns the offset of its first record.
-    async fn send(&mut self, batch: &[Queued]) -> Result<Option<Offset>, ClientError> {
+    async fn send(&mut self, batch: &[QueuedRecord]) -> Result<Option<Offset>, ClientError> {
         let end = batch[0].since + self.shared.options.delivery_timeout;
         loop {
             let failure = match self.attempt(batch).await {
                 Err(failure) => failure,
                 delivered => return delivered,
             };
-            if !self.may_try_again(&failure) || Instant::now() + PAUSE >= end {
+            if !self.should_retry(&failure) || Instant::now() + PAUSE >= end {
                 return Err(failure);
             }
-            self.shared.topics.forget(&self.topic);
+            self.shared.topics.invalidate(&self.topic);
             sleep(PAUSE).await;
         }
     }
 
-    fn may_try_again(&mut self, failure: &ClientError) -> bool {
+    fn should_retry(&mut self, failure: &ClientError) -> bool {
         use ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber, UnknownProducerId};
         let ClientError::Refused(Refused { code, .. }) = failure else { return failure.may_pass() };
         let is_unknown = [InvalidProducerEpoch, OutOfOrderSequenceNumber, UnknownProducerId].contains(code);
@@ -137,7 +137,7 @@ impl Sender {
         is_unknown || failure.may_pass()
     }
 
-    async fn attempt(&mut self, batch: &[Queued]) -> Result<Option<Offset>, ClientError> {
+    async fn attempt(&mut self, batch: &[QueuedRecord]) -> Result<Option<Offset>, ClientError> {
         let acks = self.shared.options.acks;
         let identity = if acks == Acks::All { Some(self.identity().await?) } else { None };
         let leader = self.shared.topics.leader(&self.topic, self.index).await?;
@@ -192,7 +192,7 @@ impl Sender {
 }
 
 fn build(
-    batch: &[Queued],
+    batch: &[QueuedRecord],
     compression: milena_protocol::records::Compression,
     identity: Option<Identity>,
 ) -> Records {
@@ -200,7 +200,7 @@ fn build(
     if let Some(Identity { id, epoch, sequence }) = identity {
         builder = builder.producer(id, epoch, sequence);
     }
-    for Queued { record, timestamp, .. } in batch {
+    for QueuedRecord { record, timestamp, .. } in batch {
         let headers = record.headers.iter().map(|(key, value)| (key.as_str(), value.as_deref()));
         builder.push(NewRecord {
             timestamp: *timestamp,

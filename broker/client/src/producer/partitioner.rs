@@ -52,14 +52,14 @@ impl Sticky {
             *used_bytes += size_bytes;
             return *partition;
         }
-        let chosen = PartitionIndex(any(leaders));
+        let chosen = PartitionIndex(random_partition(leaders));
         self.0.insert(topic.to_owned(), (chosen, size_bytes));
         chosen
     }
 }
 
 /// Returns a random partition that has a leader, or any random partition if none has a leader.
-fn any(leaders: &[Option<NodeId>]) -> i32 {
+fn random_partition(leaders: &[Option<NodeId>]) -> i32 {
     let available: Vec<_> =
         (0..).zip(leaders).filter(|(_, leader)| leader.is_some()).map(|(index, _)| index).collect();
     let random = usize::try_from(RandomState::new().hash_one(()) >> 1).unwrap_or_default();
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_decide_where_there_is_one() {
+    fn key_determines_the_partition() {
         let record = |key: Option<&'static str>| ProducerRecord {
             key: key.map(|key| key.as_bytes().into()),
             ..ProducerRecord::default()

@@ -15,27 +15,28 @@ use super::http::{Endpoint, NoDocument, Place};
 use super::{Lookup, SecurityError, bearer, jaas, jwt};
 
 /// The fraction of a token's lifetime for which the token is reused.
-const LIFETIME_SHARE: f64 = 0.8;
+const LIFETIME_FRACTION: f64 = 0.8;
 /// Longer token lifetimes are capped at this value before the fraction is applied.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Prefix of the JAAS options that are sent as SASL extensions.
 const EXTENSION: &str = "extension_";
 /// Config keys of Apache Kafka's token retrieval methods that are not implemented.
-const UNBUILT: [&str; 2] = ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.claim.iss"];
+const UNSUPPORTED_KEYS: [&str; 2] =
+    ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.claim.iss"];
 
 /// A source of access tokens. Clones share it.
 #[derive(Clone)]
 pub(super) struct AccessTokens(Arc<Inner>);
 
 struct Inner {
-    origin: Origin,
+    origin: TokenSource,
     extensions: Vec<(String, String)>,
     /// The cached token and the time until which it is reused.
     fetched: Mutex<Option<(String, Instant)>>,
 }
 
-enum Origin {
-    Given(String),
+enum TokenSource {
+    Static(String),
     File(Place),
     Provider { endpoint: Endpoint, client: (String, String), form: String },
 }
@@ -48,9 +49,9 @@ impl fmt::Debug for AccessTokens {
 
 impl AccessTokens {
     /// Creates a source with one fixed token that is never renewed.
-    pub(super) fn given(token: String) -> Self {
+    pub(super) fn from_token(token: String) -> Self {
         Self(Arc::new(Inner {
-            origin: Origin::Given(token),
+            origin: TokenSource::Static(token),
             extensions: Vec::new(),
             fetched: Mutex::default(),
         }))
@@ -66,14 +67,14 @@ impl AccessTokens {
         let required = |name: &str, older: &str| {
             optional(name, older).ok_or_else(|| SecurityError(format!("{name} is required for OAUTHBEARER")))
         };
-        if let Some(name) = UNBUILT.iter().find(|name| key(name).is_some()) {
+        if let Some(name) = UNSUPPORTED_KEYS.iter().find(|name| key(name).is_some()) {
             return Err(SecurityError(format!("{name} is not supported: use a client secret")));
         }
         let location = Place::new(&required("sasl.oauthbearer.token.endpoint.url", "")?, &option);
-        let location =
-            location.map_err(|error| SecurityError(format!("sasl.oauthbearer.token.endpoint.url: {error}")))?;
+        let location = location
+            .map_err(|error| SecurityError(format!("sasl.oauthbearer.token.endpoint.url: {error}")))?;
         let origin = match location {
-            Place::File(_) => Origin::File(location),
+            Place::File(_) => TokenSource::File(location),
             Place::Server(endpoint) => {
                 let mut client = [
                     required("sasl.oauthbearer.client.credentials.client.id", "clientId")?,
@@ -87,7 +88,7 @@ impl AccessTokens {
                     form.push_str("&scope=");
                     form.extend(byte_serialize(scope.as_bytes()));
                 }
-                Origin::Provider { endpoint, client: client.into(), form }
+                TokenSource::Provider { endpoint, client: client.into(), form }
             }
         };
         let options = module.into_iter().flat_map(|module| &module.options);
@@ -102,38 +103,37 @@ impl AccessTokens {
         let token = self.token().await?;
         let extensions = self.0.extensions.iter().map(|(name, value)| (&**name, &**value));
         bearer::first_message(&token, extensions).ok_or_else(|| NoDocument {
-            reason: "the token or an extension_ option contains invalid characters"
-                .to_owned(),
+            reason: "the token or an extension_ option contains invalid characters".to_owned(),
             may_pass: false,
         })
     }
 
     async fn token(&self) -> Result<String, NoDocument> {
         let (endpoint, (user, password), form) = match &self.0.origin {
-            Origin::Given(token) => return Ok(token.clone()),
-            Origin::File(location) => {
+            TokenSource::Static(token) => return Ok(token.clone()),
+            TokenSource::File(location) => {
                 return Ok(String::from_utf8_lossy(&location.read().await?).trim().to_owned());
             }
-            Origin::Provider { endpoint, client, form } => (endpoint, client, form),
+            TokenSource::Provider { endpoint, client, form } => (endpoint, client, form),
         };
         let fetched = || self.0.fetched.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((token, _)) = fetched().as_ref().filter(|(_, end)| *end > Instant::now()) {
             return Ok(token.clone());
         }
         let response = endpoint.post((user, password), form.clone()).await?;
-        let token = issued(&response).ok_or_else(|| NoDocument {
+        let token = parse_token(&response).ok_or_else(|| NoDocument {
             reason: "the response of the token endpoint has no access_token".to_owned(),
             may_pass: false,
         })?;
         let lifetime = jwt::expires_at(&token).and_then(|end| end.duration_since(SystemTime::now()).ok());
-        let reuse_for = lifetime.unwrap_or_default().min(LIFETIME_MAX).mul_f64(LIFETIME_SHARE);
+        let reuse_for = lifetime.unwrap_or_default().min(LIFETIME_MAX).mul_f64(LIFETIME_FRACTION);
         *fetched() = Some((token.clone(), Instant::now() + reuse_for));
         Ok(token)
     }
 }
 
 /// Extracts the token from a response of the token endpoint.
-fn issued(response: &[u8]) -> Option<String> {
+fn parse_token(response: &[u8]) -> Option<String> {
     let response: Value = serde_json::from_slice(response).ok()?;
     let tokens = ["access_token", "id_token"].iter().filter_map(|name| response.get(name)?.as_str());
     tokens.map(str::trim).find(|token| !token.is_empty()).map(str::to_owned)

@@ -6,7 +6,7 @@
 //!
 //! Source: RFC 7628; `OAuthBearerClientInitialResponse` and `OAuthBearerSaslServer` of Apache Kafka.
 
-use super::scram::name_of;
+use super::scram::unescape_name;
 
 const SEPARATOR: char = '\u{1}';
 const AUTH: &str = "auth";
@@ -36,7 +36,7 @@ impl Presented {
         let (authorization, rest) = message.strip_prefix("n,")?.split_once(',')?;
         let acts_as = match authorization {
             "" => String::new(),
-            named => name_of(named.strip_prefix("a=").filter(|name| !name.is_empty())?)?,
+            named => unescape_name(named.strip_prefix("a=").filter(|name| !name.is_empty())?)?,
         };
         let pairs = rest.strip_prefix(SEPARATOR)?.strip_suffix(SEPARATOR)?;
         if !pairs.is_empty() && !pairs.ends_with(SEPARATOR) {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn first_message_round_trips() {
         let written =
             first_message("a.b.c", [("traceId", "1 2"), ("x", "=")].into_iter()).expect("a message");
         let read = Presented::parse(written.as_bytes()).expect("a message");

@@ -9,7 +9,7 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// Attributes that have a keyword in RFC 2253. Other attributes are formatted as an OID and a hexadecimal value.
-const WORDS: [(&str, &str); 9] = [
+const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
     ("2.5.4.7", "L"),
@@ -62,7 +62,7 @@ fn distinguished_name(name: &X509Name<'_>) -> String {
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let number = attribute.attr_type().to_id_string();
-    let word = WORDS.iter().find(|(known, _)| *known == number).map(|(_, word)| *word);
+    let word = KEYWORDS.iter().find(|(known, _)| *known == number).map(|(_, word)| *word);
     match (word, attribute.as_str()) {
         (Some(word), Ok(value)) => format!("{word}={}", escaped(value)),
         _ => {

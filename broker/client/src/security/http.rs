@@ -23,7 +23,7 @@ use crate::net::{TcpStream, spawn};
 /// Maximum size of a document. Real documents are a few kilobytes.
 const BYTES_MAX: usize = 1 << 20;
 /// Timeout for a whole request, from name resolution to the end of the response.
-const PATIENCE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The location of a document.
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ pub struct NoDocument {
 }
 
 impl NoDocument {
-    fn passing(reason: impl std::fmt::Display) -> Self {
+    fn retriable(reason: impl std::fmt::Display) -> Self {
         Self { reason: reason.to_string(), may_pass: true }
     }
 }
@@ -92,9 +92,9 @@ impl Place {
             Self::File(path) => {
                 let path = path.clone();
                 let contents = tokio::task::spawn_blocking(move || read_file(&path));
-                contents.await.unwrap_or_else(|error| Err(NoDocument::passing(error)))
+                contents.await.unwrap_or_else(|error| Err(NoDocument::retriable(error)))
             }
-            Self::Server(endpoint) => endpoint.ask(Request::get("/").body(Full::default())).await,
+            Self::Server(endpoint) => endpoint.send(Request::get("/").body(Full::default())).await,
         }
     }
 }
@@ -104,7 +104,7 @@ impl Place {
 /// # Errors
 /// Fails if the file cannot be read or is too large.
 pub fn read_file(path: &str) -> Result<Bytes, NoDocument> {
-    let failed = |reason: &dyn std::fmt::Display| NoDocument::passing(format!("{path}: {reason}"));
+    let failed = |reason: &dyn std::fmt::Display| NoDocument::retriable(format!("{path}: {reason}"));
     let size = fs::metadata(path).map_err(|error| failed(&error))?.len();
     if size > BYTES_MAX as u64 {
         return Err(failed(&format!("the file has {size} bytes, more than the limit of {BYTES_MAX}")));
@@ -126,8 +126,8 @@ impl Endpoint {
             let userinfo: Vec<u8> = percent_encoding::percent_decode_str(userinfo).collect();
             request = request.header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(userinfo)));
         }
-        let target = Self { url: url.parse().map_err(NoDocument::passing)?, ..self.clone() };
-        target.ask(request.body(Full::default())).await
+        let target = Self { url: url.parse().map_err(NoDocument::retriable)?, ..self.clone() };
+        target.send(request.body(Full::default())).await
     }
 
     /// Posts a form with basic authentication and returns the response body.
@@ -142,22 +142,23 @@ impl Endpoint {
             .header(AUTHORIZATION, format!("Basic {credentials}"))
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(Full::from(form));
-        self.ask(request).await
+        self.send(request).await
     }
 
-    async fn ask(&self, request: hyper::http::Result<Request<Full<Bytes>>>) -> Result<Bytes, NoDocument> {
-        let mut request = request.map_err(NoDocument::passing)?;
+    async fn send(&self, request: hyper::http::Result<Request<Full<Bytes>>>) -> Result<Bytes, NoDocument> {
+        let mut request = request.map_err(NoDocument::retriable)?;
         let path = self.url.path_and_query().map_or("/", |path| path.as_str());
-        *request.uri_mut() = path.parse().map_err(NoDocument::passing)?;
+        *request.uri_mut() = path.parse().map_err(NoDocument::retriable)?;
         let host = self.url.authority().map_or(&*self.address, |authority| authority.as_str());
         // Strip any `user:password@` prefix.
         let host = host.rsplit('@').next().unwrap_or_default();
         let headers = request.headers_mut();
-        headers.insert(HOST, HeaderValue::from_str(host).map_err(NoDocument::passing)?);
+        headers.insert(HOST, HeaderValue::from_str(host).map_err(NoDocument::retriable)?);
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        let response = timeout(PATIENCE, async { read(self.exchange(request).await?).await });
-        let late = |_| Err(NoDocument::passing(format!("no response within {} s", PATIENCE.as_secs())));
+        let response = timeout(REQUEST_TIMEOUT, async { read(self.exchange(request).await?).await });
+        let late =
+            |_| Err(NoDocument::retriable(format!("no response within {} s", REQUEST_TIMEOUT.as_secs())));
         response.await.unwrap_or_else(late).map_err(|error| {
             let reason = format!("{}: {}", self.address, error.reason);
             NoDocument { reason, ..error }
@@ -165,11 +166,11 @@ impl Endpoint {
     }
 
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, NoDocument> {
-        let stream = TcpStream::connect(&*self.address).await.map_err(NoDocument::passing)?;
+        let stream = TcpStream::connect(&*self.address).await.map_err(NoDocument::retriable)?;
         match &self.tls {
             None => exchange_over(stream, request).await,
             Some(tls) => {
-                let stream = tls.connect(&self.address, stream).await.map_err(NoDocument::passing)?;
+                let stream = tls.connect(&self.address, stream).await.map_err(NoDocument::retriable)?;
                 exchange_over(stream, request).await
             }
         }
@@ -181,28 +182,29 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(NoDocument::passing)?;
+        http1::handshake(TokioIo::new(stream)).await.map_err(NoDocument::retriable)?;
     // The task ends when the response is complete.
     drop(spawn(async move { connection.await.unwrap_or_default() }));
-    sender.send_request(request).await.map_err(NoDocument::passing)
+    sender.send_request(request).await.map_err(NoDocument::retriable)
 }
 
 async fn read(response: Response<Incoming>) -> Result<Bytes, NoDocument> {
     let status = response.status();
     let body = Limited::new(response.into_body(), BYTES_MAX).collect().await;
     if !status.is_success() {
-        let reason = body.ok().and_then(|body| refusal(&body.to_bytes())).unwrap_or_default();
+        let reason = body.ok().and_then(|body| oauth_error(&body.to_bytes())).unwrap_or_default();
         return Err(NoDocument {
             reason: format!("the server returned {status}{reason}"),
             may_pass: !status.is_client_error(),
         });
     }
-    let body = body.map_err(|error| NoDocument::passing(format!("cannot read the response body: {error}")))?;
+    let body =
+        body.map_err(|error| NoDocument::retriable(format!("cannot read the response body: {error}")))?;
     Ok(body.to_bytes())
 }
 
 /// Extracts the OAuth error code (RFC 6749) from a response body.
-fn refusal(body: &[u8]) -> Option<String> {
+fn oauth_error(body: &[u8]) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     let code: String = body.get("error")?.as_str()?.chars().take(100).collect();
     Some(format!(": {code:?}"))
@@ -213,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_files_and_servers() {
+    fn urls_parse_as_files_or_servers() {
         let none = |_: &str| None;
         for (url, path) in [
             ("file:///a/b", "/a/b"),

@@ -33,7 +33,7 @@ pub type Sections = BTreeMap<String, Vec<Module>>;
 #[derive(Debug, PartialEq, Eq)]
 enum Token {
     Word(String),
-    Sign(char),
+    Symbol(char),
 }
 
 /// Parses the value of `sasl.jaas.config`, which must contain one module.
@@ -59,24 +59,24 @@ pub fn sections(text: &str) -> Result<Sections, String> {
     let mut reader = Reader::new(text);
     let mut sections = Sections::new();
     while let Some(token) = reader.next()? {
-        let Token::Word(name) = token else { return reader.wrong("the name of a section is missing") };
-        if reader.next()? != Some(Token::Sign('{')) {
-            return reader.wrong("a section has no {");
+        let Token::Word(name) = token else { return reader.syntax_error("the name of a section is missing") };
+        if reader.next()? != Some(Token::Symbol('{')) {
+            return reader.syntax_error("a section has no {");
         }
         let mut modules = Vec::new();
         loop {
             reader.skip_blanks();
-            if reader.letters.peek() == Some(&'}') {
+            if reader.chars.peek() == Some(&'}') {
                 break;
             }
             match reader.module()? {
                 Some(module) => modules.push(module),
-                None => return reader.wrong("a section has no }"),
+                None => return reader.syntax_error("a section has no }"),
             }
         }
         reader.next()?;
-        if reader.next()? != Some(Token::Sign(';')) {
-            return reader.wrong("a section is not terminated by a semicolon");
+        if reader.next()? != Some(Token::Symbol(';')) {
+            return reader.syntax_error("a section is not terminated by a semicolon");
         }
         sections.insert(name, modules);
     }
@@ -84,23 +84,23 @@ pub fn sections(text: &str) -> Result<Sections, String> {
 }
 
 struct Reader<'a> {
-    letters: Peekable<Chars<'a>>,
+    chars: Peekable<Chars<'a>>,
     line: usize,
     column: usize,
 }
 
 impl<'a> Reader<'a> {
     fn new(text: &'a str) -> Self {
-        Self { letters: text.chars().peekable(), line: 1, column: 0 }
+        Self { chars: text.chars().peekable(), line: 1, column: 0 }
     }
 
-    fn wrong<T>(&self, what: &str) -> Result<T, String> {
+    fn syntax_error<T>(&self, what: &str) -> Result<T, String> {
         let Self { line, column, .. } = self;
         Err(format!("{what}, at column {column} of line {line}"))
     }
 
-    fn letter(&mut self) -> Option<char> {
-        let letter = self.letters.next()?;
+    fn next_char(&mut self) -> Option<char> {
+        let letter = self.chars.next()?;
         if letter == '\n' {
             (self.line, self.column) = (self.line + 1, 0);
         } else {
@@ -111,9 +111,9 @@ impl<'a> Reader<'a> {
 
     /// Skips whitespace and comments.
     fn skip_blanks(&mut self) {
-        while let Some(letter) = self.letters.peek().copied() {
+        while let Some(letter) = self.chars.peek().copied() {
             match letter {
-                letter if letter <= ' ' => drop(self.letter()),
+                letter if letter <= ' ' => drop(self.next_char()),
                 '/' => self.skip_comment(),
                 _ => return,
             }
@@ -121,14 +121,14 @@ impl<'a> Reader<'a> {
     }
 
     fn skip_comment(&mut self) {
-        self.letter();
-        if self.letters.peek() != Some(&'*') {
-            while self.letter().is_some_and(|letter| letter != '\n' && letter != '\r') {}
+        self.next_char();
+        if self.chars.peek() != Some(&'*') {
+            while self.next_char().is_some_and(|letter| letter != '\n' && letter != '\r') {}
             return;
         }
-        self.letter();
+        self.next_char();
         let mut before = ' ';
-        while let Some(letter) = self.letter() {
+        while let Some(letter) = self.next_char() {
             if (before, letter) == ('*', '/') {
                 return;
             }
@@ -138,28 +138,28 @@ impl<'a> Reader<'a> {
 
     fn next(&mut self) -> Result<Option<Token>, String> {
         self.skip_blanks();
-        let Some(letter) = self.letter() else { return Ok(None) };
+        let Some(letter) = self.next_char() else { return Ok(None) };
         if letter == '"' || letter == '\'' {
             return self.quoted(letter).map(Some);
         }
-        if !is_of_word(letter) {
-            return Ok(Some(Token::Sign(letter)));
+        if !is_word_char(letter) {
+            return Ok(Some(Token::Symbol(letter)));
         }
         let mut word = String::from(letter);
-        while let Some(next) = self.letters.peek().copied().filter(|next| is_of_word(*next)) {
+        while let Some(next) = self.chars.peek().copied().filter(|next| is_word_char(*next)) {
             word.push(next);
-            self.letter();
+            self.next_char();
         }
         // Java's tokenizer reads this as a number, not as a word.
         if word.starts_with(|first: char| first.is_ascii_digit()) {
-            return self.wrong("a value that begins with a digit needs quotes");
+            return self.syntax_error("a value that begins with a digit needs quotes");
         }
         Ok(Some(Token::Word(word)))
     }
 
     fn quoted(&mut self, quote: char) -> Result<Token, String> {
         let mut word = String::new();
-        while let Some(letter) = self.letter() {
+        while let Some(letter) = self.next_char() {
             match letter {
                 letter if letter == quote => return Ok(Token::Word(word)),
                 '\n' | '\r' => break,
@@ -167,12 +167,12 @@ impl<'a> Reader<'a> {
                 letter => word.push(letter),
             }
         }
-        self.wrong("a quote is not closed")
+        self.syntax_error("a quote is not closed")
     }
 
     /// Decodes the escape sequence after a backslash.
     fn escaped(&mut self) -> Option<char> {
-        let letter = self.letter()?;
+        let letter = self.next_char()?;
         let Some(mut number) = letter.to_digit(8) else {
             return Some(match letter {
                 'n' => '\n',
@@ -188,9 +188,9 @@ impl<'a> Reader<'a> {
         // Up to three octal digits that make a byte.
         let digits_max = if number <= 3 { 2 } else { 1 };
         for _ in 0..digits_max {
-            let Some(digit) = self.letters.peek().and_then(|next| next.to_digit(8)) else { break };
+            let Some(digit) = self.chars.peek().and_then(|next| next.to_digit(8)) else { break };
             number = number * 8 + digit;
-            self.letter();
+            self.next_char();
         }
         char::from_u32(number)
     }
@@ -200,31 +200,34 @@ impl<'a> Reader<'a> {
         let class = match self.next()? {
             None => return Ok(None),
             Some(Token::Word(class)) => class,
-            Some(Token::Sign(_)) => return self.wrong("Login module not specified in JAAS config"),
+            Some(Token::Symbol(_)) => return self.syntax_error("Login module not specified in JAAS config"),
         };
         match self.next()? {
             Some(Token::Word(flag)) if FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) => {}
-            _ => return self.wrong("Login module control flag not specified in JAAS config"),
+            _ => return self.syntax_error("Login module control flag not specified in JAAS config"),
         }
         let mut options = BTreeMap::new();
         loop {
             match self.next()? {
-                Some(Token::Sign(';')) => return Ok(Some(Module { class, options })),
+                Some(Token::Symbol(';')) => return Ok(Some(Module { class, options })),
                 Some(Token::Word(name)) => {
                     let (equals, value) = (self.next()?, self.next()?);
-                    let (Some(Token::Sign('=')), Some(Token::Word(value))) = (equals, value) else {
-                        return self.wrong(&format!("Value not specified for key '{name}' in JAAS config"));
+                    let (Some(Token::Symbol('=')), Some(Token::Word(value))) = (equals, value) else {
+                        return self
+                            .syntax_error(&format!("Value not specified for key '{name}' in JAAS config"));
                     };
                     options.insert(name, value);
                 }
-                Some(Token::Sign(_)) => return self.wrong("an option of the JAAS config has no name"),
-                None => return self.wrong("JAAS config entry not terminated by semi-colon"),
+                Some(Token::Symbol(_)) => {
+                    return self.syntax_error("an option of the JAAS config has no name");
+                }
+                None => return self.syntax_error("JAAS config entry not terminated by semi-colon"),
             }
         }
     }
 }
 
-fn is_of_word(letter: char) -> bool {
+fn is_word_char(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '.' | '-' | '_' | '$') || letter >= '\u{a0}'
 }
 
@@ -253,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_and_values_are_not() {
+    fn errors_describe_the_problem_without_values() {
         for (text, expected) in [
             ("", "Login module not specified"),
             ("a.B", "control flag not specified"),

@@ -20,7 +20,7 @@ use serde_json::{Map, Value};
 /// Maximum number of keys of one provider. Real providers have only a few.
 pub const KEYS_MAX: usize = 1000;
 /// Maximum number of characters of a key id that an error message includes.
-const KEY_ID_SHOWN: usize = 100;
+const KEY_ID_CHARS_MAX: usize = 100;
 
 /// The keys of an identity provider.
 #[derive(Debug, Default)]
@@ -109,10 +109,10 @@ impl KeySet {
     /// Returns whether the set has the key that `token` refers to. Also returns true for a malformed token, which no key can
     /// verify.
     pub fn has_key_of(&self, token: &str) -> bool {
-        jsonwebtoken::decode_header(token).map_or(true, |header| self.key_of(&header).is_some())
+        jsonwebtoken::decode_header(token).map_or(true, |header| self.find_key(&header).is_some())
     }
 
-    fn key_of(&self, header: &Header) -> Option<&DecodingKey> {
+    fn find_key(&self, header: &Header) -> Option<&DecodingKey> {
         let token_algorithm = KeyAlgorithm::from(header.alg);
         let found = self.0.iter().find(|known| {
             (header.kid.is_none() || header.kid == known.id)
@@ -141,8 +141,8 @@ impl TokenRules {
     /// Returns the first validation failure.
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
         let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a signed JWT")?;
-        let key = keys.key_of(&header).ok_or_else(|| {
-            let id: String = header.kid.iter().flat_map(|id| id.chars()).take(KEY_ID_SHOWN).collect();
+        let key = keys.find_key(&header).ok_or_else(|| {
+            let id: String = header.kid.iter().flat_map(|id| id.chars()).take(KEY_ID_CHARS_MAX).collect();
             format!("the identity provider has no key {id:?} for {:?}", header.alg)
         })?;
         let claims = jsonwebtoken::decode::<Map<String, Value>>(token, key, &self.validation(header.alg));
@@ -150,7 +150,7 @@ impl TokenRules {
         if claims.time("iat")?.is_none() {
             return Err(missing("iat"));
         }
-        self.admit(&claims)
+        self.check_claims(&claims)
     }
 
     /// Checks an unsigned token.
@@ -175,7 +175,7 @@ impl TokenRules {
         if claims.time("exp")?.is_some_and(|end| earliest.is_some_and(|earliest| end <= earliest)) {
             return Err(EXPIRED.into());
         }
-        self.admit(&claims)
+        self.check_claims(&claims)
     }
 
     fn validation(&self, algorithm: Algorithm) -> Validation {
@@ -210,7 +210,7 @@ impl TokenRules {
     }
 
     /// Runs the checks that signed and unsigned tokens share. The caller has already checked expiry.
-    fn admit(&self, claims: &Claims) -> Result<AccessToken, Invalid> {
+    fn check_claims(&self, claims: &Claims) -> Result<AccessToken, Invalid> {
         let expires_at = claims.time("exp")?.ok_or_else(|| missing("exp"))?;
         if claims.time("iat")?.is_some_and(|issued| issued >= expires_at) {
             return Err("the token expired before it was issued".into());

@@ -56,12 +56,12 @@ impl Mechanism {
 #[derive(Clone)]
 pub struct Login {
     mechanism: Mechanism,
-    shown: Shown,
+    credentials: Credentials,
 }
 
 /// The credentials that the client presents.
 #[derive(Clone)]
-enum Shown {
+enum Credentials {
     Password {
         user: String,
         password: String,
@@ -75,7 +75,7 @@ impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut debug = f.debug_struct("Login");
         debug.field("mechanism", &self.mechanism);
-        if let Shown::Password { user, .. } = &self.shown {
+        if let Credentials::Password { user, .. } = &self.credentials {
             debug.field("user", user);
         }
         debug.finish_non_exhaustive()
@@ -85,12 +85,15 @@ impl fmt::Debug for Login {
 impl Login {
     /// Creates credentials from a user name and password. `mechanism` must not be [`Mechanism::OAuthBearer`].
     pub fn new(mechanism: Mechanism, user: String, password: String) -> Self {
-        Self { mechanism, shown: Shown::Password { user, password, is_token: false } }
+        Self { mechanism, credentials: Credentials::Password { user, password, is_token: false } }
     }
 
     /// Creates credentials from a fixed access token.
     pub fn by_access_token(token: String) -> Self {
-        Self { mechanism: Mechanism::OAuthBearer, shown: Shown::Token(AccessTokens::given(token)) }
+        Self {
+            mechanism: Mechanism::OAuthBearer,
+            credentials: Credentials::Token(AccessTokens::from_token(token)),
+        }
     }
 
     /// Reads `sasl.mechanism`, `sasl.jaas.config` and the `sasl.oauthbearer.*` keys of a client.
@@ -101,15 +104,15 @@ impl Login {
         let name = key("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let known = Mechanism::ALL.map(Mechanism::name).join(", ");
         let mechanism = Mechanism::from_name(name.trim());
-        let mechanism = mechanism
-            .ok_or_else(|| SecurityError(format!("sasl.mechanism={name} is not one of {known}")))?;
+        let mechanism =
+            mechanism.ok_or_else(|| SecurityError(format!("sasl.mechanism={name} is not one of {known}")))?;
         let config = key("sasl.jaas.config");
         let has_config = config.is_some() || mechanism != Mechanism::OAuthBearer;
         let module = has_config.then(|| jaas::module(&config.unwrap_or_default())).transpose();
         let module = module.map_err(|error| SecurityError(format!("sasl.jaas.config: {error}")))?;
         if mechanism == Mechanism::OAuthBearer {
             let tokens = AccessTokens::read(key, module.as_ref())?;
-            return Ok(Self { mechanism, shown: Shown::Token(tokens) });
+            return Ok(Self { mechanism, credentials: Credentials::Token(tokens) });
         }
         module
             .and_then(|module| Self::of_module(mechanism, &module))
@@ -120,8 +123,9 @@ impl Login {
     pub fn of_module(mechanism: Mechanism, module: &jaas::Module) -> Option<Self> {
         let option = |name: &str| module.options.get(name).cloned();
         let is_token = option("tokenauth").is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        let credentials = Shown::Password { user: option("username")?, password: option("password")?, is_token };
-        Some(Self { mechanism, shown: credentials })
+        let credentials =
+            Credentials::Password { user: option("username")?, password: option("password")?, is_token };
+        Some(Self { mechanism, credentials })
     }
 
     /// Authenticates a new connection. Returns the session lifetime, or `None` if it is unlimited.
@@ -133,39 +137,44 @@ impl Login {
             let message = format!("the broker offers {}, not {}", offered.join(", "), self.mechanism.name());
             return Err(Refused { code: response.error_code.into(), message: Some(message) }.into());
         }
-        match (&self.shown, self.mechanism) {
-            (Shown::Token(tokens), _) => show_token(connection, tokens).await,
-            (Shown::Password { user, password, is_token }, Mechanism::Scram(hash)) => {
+        match (&self.credentials, self.mechanism) {
+            (Credentials::Token(tokens), _) => authenticate_oauthbearer(connection, tokens).await,
+            (Credentials::Password { user, password, is_token }, Mechanism::Scram(hash)) => {
                 let exchange = ClientExchange::new(hash, user, password);
-                prove_password(connection, if *is_token { exchange.by_token() } else { exchange }).await
+                authenticate_scram(connection, if *is_token { exchange.by_token() } else { exchange }).await
             }
-            (Shown::Password { user, password, .. }, _) => {
-                say(connection, format!("\0{user}\0{password}")).await.map(|(_, lifetime)| lifetime)
+            (Credentials::Password { user, password, .. }, _) => {
+                sasl_authenticate(connection, format!("\0{user}\0{password}"))
+                    .await
+                    .map(|(_, lifetime)| lifetime)
             }
         }
     }
 }
 
-async fn prove_password(
+async fn authenticate_scram(
     connection: &Connection,
     exchange: ClientExchange,
 ) -> Result<Option<Duration>, ClientError> {
-    let (challenge, _) = say(connection, exchange.first()).await?;
+    let (challenge, _) = sasl_authenticate(connection, exchange.first()).await?;
     let protocol_error = || failed("the broker sent an invalid SCRAM message".to_owned());
     let (last, expected) = exchange.answer(&challenge).ok_or_else(protocol_error)?;
-    let (signature, lifetime) = say(connection, last).await?;
+    let (signature, lifetime) = sasl_authenticate(connection, last).await?;
     if signature == expected.as_bytes() { Ok(lifetime) } else { Err(protocol_error()) }
 }
 
-async fn show_token(connection: &Connection, tokens: &AccessTokens) -> Result<Option<Duration>, ClientError> {
+async fn authenticate_oauthbearer(
+    connection: &Connection,
+    tokens: &AccessTokens,
+) -> Result<Option<Duration>, ClientError> {
     let message = tokens.message().await.map_err(|error| match error.may_pass {
         true => ClientError::Dial { address: connection.address().to_owned(), reason: error.reason },
         false => failed(error.reason),
     })?;
-    let (rejection, lifetime) = say(connection, message).await?;
+    let (rejection, lifetime) = sasl_authenticate(connection, message).await?;
     if !rejection.is_empty() {
         // The broker waits for this acknowledgement before it fails the authentication.
-        say(connection, bearer::ACKNOWLEDGED.to_owned()).await?;
+        sasl_authenticate(connection, bearer::ACKNOWLEDGED.to_owned()).await?;
         return Err(failed(String::from_utf8_lossy(&rejection).into_owned()));
     }
     Ok(lifetime)
@@ -176,7 +185,7 @@ fn failed(reason: String) -> ClientError {
 }
 
 /// Sends one SASL message. Returns the broker's response and the session lifetime.
-async fn say(
+async fn sasl_authenticate(
     connection: &Connection,
     message: String,
 ) -> Result<(bytes::Bytes, Option<Duration>), ClientError> {

@@ -8,7 +8,7 @@ use super::stores::{Contents, Identity, Source};
 
 const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
 /// The line length that PEM requires.
-const LINE: usize = 64;
+const LINE_LENGTH: usize = 64;
 
 pub(super) fn read(source: &Source) -> Result<Contents, String> {
     let text = String::from_utf8_lossy(&source.bytes);
@@ -65,7 +65,7 @@ fn sections(text: &str) -> impl Iterator<Item = Result<(&str, String), String>> 
             return Some(Err(format!("{label} is encrypted in a way that is no longer safe: {hint}")));
         }
         let letters: Vec<char> = contents.chars().filter(|letter| !letter.is_whitespace()).collect();
-        let lines: Vec<String> = letters.chunks(LINE).map(|line| line.iter().collect()).collect();
+        let lines: Vec<String> = letters.chunks(LINE_LENGTH).map(|line| line.iter().collect()).collect();
         Some(Ok((label, lines.join("\n"))))
     })
 }

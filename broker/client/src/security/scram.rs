@@ -163,7 +163,7 @@ fn attribute<'a>(parts: &mut impl Iterator<Item = &'a str>, name: char) -> Optio
 }
 
 /// Unescapes a user name: `=2C` becomes `,` and `=3D` becomes `=`.
-pub(super) fn name_of(text: &str) -> Option<String> {
+pub(super) fn unescape_name(text: &str) -> Option<String> {
     let mut name = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('=') {
@@ -201,10 +201,10 @@ impl ClientFirst {
         let (authorization, bare) = rest.split_once(',')?;
         let acts_as = match authorization {
             "" => String::new(),
-            named => name_of(named.strip_prefix("a=")?)?,
+            named => unescape_name(named.strip_prefix("a=")?)?,
         };
         let mut parts = bare.split(',');
-        let user = name_of(attribute(&mut parts, 'n')?)?;
+        let user = unescape_name(attribute(&mut parts, 'n')?)?;
         let nonce = attribute(&mut parts, 'r')?.to_owned();
         let by_token = parts.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"));
         let is_supported = binding == "n" && nonce.bytes().all(|byte| byte.is_ascii_graphic());
@@ -219,7 +219,7 @@ pub struct ServerExchange {
     hash: Hash,
     credential: Credential,
     first: ClientFirst,
-    answer: String,
+    server_first: String,
     nonce: String,
 }
 
@@ -229,12 +229,12 @@ impl ServerExchange {
         let nonce = format!("{}{}", first.nonce, nonce());
         let salt = BASE64_STANDARD.encode(&credential.salt);
         let response = format!("r={nonce},s={salt},i={}", credential.iterations);
-        Self { hash, credential, first, answer: response, nonce }
+        Self { hash, credential, first, server_first: response, nonce }
     }
 
     /// Returns the server's first message.
     pub fn answer(&self) -> &str {
-        &self.answer
+        &self.server_first
     }
 
     /// Verifies the client's final message. Returns the server's final message if the proof is valid.
@@ -247,7 +247,7 @@ impl ServerExchange {
         if binding != self.first.header.as_bytes() || nonce != self.nonce {
             return None;
         }
-        let signed = format!("{},{},{without_proof}", self.first.bare, self.answer);
+        let signed = format!("{},{},{without_proof}", self.first.bare, self.server_first);
         let signature = self.hash.hmac(&self.credential.stored_key, signed.as_bytes());
         let proof = BASE64_STANDARD.decode(proof).ok().filter(|proof| proof.len() == signature.len())?;
         let client_key = self.hash.digest(&xor(&proof, &signature));
@@ -331,7 +331,7 @@ mod tests {
             hash: Hash::Sha256,
             credential,
             first,
-            answer: response.clone(),
+            server_first: response.clone(),
             nonce: nonce.to_owned(),
         };
         let last = format!("c=biws,r={nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_first_message_is_refused() {
+    fn malformed_first_messages_are_rejected() {
         for message in
             ["", "n,,", "n,,n=,r=x", "n,,n=a", "p=tls-unique,,n=a,r=b", "n,,n=a=2,r=b", "n,,n=a=ä,r=b"]
         {

@@ -130,13 +130,13 @@ impl TlsSettings {
         self.client_with(self.trust()?.checking_names(self.checks_names), self.identity.as_ref())
     }
 
-    pub(super) fn client_of_itself(&self) -> Result<ClientConfig, SecurityError> {
+    pub(super) fn client_for_self(&self) -> Result<ClientConfig, SecurityError> {
         let own = self.identity.iter().flat_map(|identity| identity.chain.first().cloned());
         let own: Vec<_> = own.collect();
         self.client_with(Trust::new(&own, self.provider()?)?.checking_names(false), self.identity.as_ref())
     }
 
-    pub(super) fn client_of_peers(&self, shows_certificate: bool) -> Result<ClientConfig, SecurityError> {
+    pub(super) fn client_for_peers(&self, shows_certificate: bool) -> Result<ClientConfig, SecurityError> {
         let mut trusted =
             self.trusted.clone().unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
         trusted.extend(self.identity.iter().flat_map(|identity| identity.chain.first().cloned()));
@@ -165,7 +165,7 @@ struct StoreKeys {
     location: &'static str,
     kind: &'static str,
     password: &'static str,
-    words: &'static str,
+    label: &'static str,
     purpose: Purpose,
 }
 
@@ -173,14 +173,14 @@ const KEY_STORE: StoreKeys = StoreKeys {
     location: "ssl.keystore.location",
     kind: "ssl.keystore.type",
     password: "ssl.keystore.password",
-    words: "key store",
+    label: "key store",
     purpose: Purpose::Keys,
 };
 const TRUST_STORE: StoreKeys = StoreKeys {
     location: "ssl.truststore.location",
     kind: "ssl.truststore.type",
     password: "ssl.truststore.password",
-    words: "trust store",
+    label: "trust store",
     purpose: Purpose::Trust,
 };
 
@@ -188,26 +188,26 @@ fn key_store(key: Lookup<'_>) -> Result<Option<Identity>, SecurityError> {
     let own = |name: &str| key(name).filter(|value| !value.trim().is_empty());
     let key_password = own("ssl.key.password");
     let contents = match (own("ssl.keystore.key"), own("ssl.keystore.certificate.chain")) {
-        (None, None) => of_file(&KEY_STORE, key, key_password)?,
+        (None, None) => read_store_file(&KEY_STORE, key, key_password)?,
         (Some(_), None) => {
             let reason = "SSL private key is specified, but certificate chain is not specified";
-            return refused("ssl.keystore.certificate.chain", reason);
+            return invalid("ssl.keystore.certificate.chain", reason);
         }
         (None, Some(_)) => {
             let reason = "SSL certificate chain is specified, but private key is not specified";
-            return refused("ssl.keystore.key", reason);
+            return invalid("ssl.keystore.key", reason);
         }
         (Some(private), Some(chain)) => {
             check_inline(&KEY_STORE, key)?;
             let text = format!("{private}\n{chain}").into_bytes();
             let source = Source { bytes: text, password: None, key_password };
-            Some(stores::read(&source).map_err(|reason| named("ssl.keystore.key", &reason))?)
+            Some(stores::read(&source).map_err(|reason| config_error("ssl.keystore.key", &reason))?)
         }
     };
     let Some(contents) = contents else { return Ok(None) };
     match contents.identity {
         Some(identity) => Ok(Some(identity)),
-        None => refused(KEY_STORE.location, "the store holds no private key with a certificate"),
+        None => invalid(KEY_STORE.location, "the store holds no private key with a certificate"),
     }
 }
 
@@ -217,13 +217,13 @@ fn trust_store(key: Lookup<'_>) -> Result<Option<Vec<CertificateDer<'static>>>, 
         Some(text) => {
             check_inline(&TRUST_STORE, key)?;
             let source = Source { bytes: text.into_bytes(), password: None, key_password: None };
-            Some(stores::read(&source).map_err(|reason| named(name, &reason))?)
+            Some(stores::read(&source).map_err(|reason| config_error(name, &reason))?)
         }
-        None => of_file(&TRUST_STORE, key, None)?,
+        None => read_store_file(&TRUST_STORE, key, None)?,
     };
     match contents {
         Some(contents) if contents.trusted.is_empty() => {
-            refused(TRUST_STORE.location, "the store holds no certificate")
+            invalid(TRUST_STORE.location, "the store holds no certificate")
         }
         contents => Ok(contents.map(|contents| contents.trusted)),
     }
@@ -232,43 +232,43 @@ fn trust_store(key: Lookup<'_>) -> Result<Option<Vec<CertificateDer<'static>>>, 
 /// Checks a store that is set inline. An inline store is PEM, so it must have no location and no password.
 fn check_inline(keys: &StoreKeys, key: Lookup<'_>) -> Result<(), SecurityError> {
     if key(keys.location).is_some() {
-        return refused(keys.location, "both a location and the contents of the store are specified");
+        return invalid(keys.location, "both a location and the contents of the store are specified");
     }
     if key(keys.password).is_some() {
-        return refused(keys.password, "a PEM store must not have a store password");
+        return invalid(keys.password, "a PEM store must not have a store password");
     }
     Ok(())
 }
 
-fn of_file(
+fn read_store_file(
     keys: &StoreKeys,
     key: Lookup<'_>,
     key_password: Option<String>,
 ) -> Result<Option<Contents>, SecurityError> {
     let (location, password) = (key(keys.location), key(keys.password));
     let Some(path) = location.filter(|path| !path.trim().is_empty()) else {
-        let reason = format!("SSL {} is not specified, but its password is specified", keys.words);
-        return if password.is_some() { refused(keys.location, &reason) } else { Ok(None) };
+        let reason = format!("SSL {} is not specified, but its password is specified", keys.label);
+        return if password.is_some() { invalid(keys.location, &reason) } else { Ok(None) };
     };
     let is_pem = key(keys.kind).is_some_and(|kind| kind.trim().eq_ignore_ascii_case("PEM"));
     if is_pem && password.is_some() {
-        return refused(keys.password, "a PEM store must not have a store password");
+        return invalid(keys.password, "a PEM store must not have a store password");
     }
     let bytes = stores::read_files(path.trim(), keys.purpose)
-        .map_err(|reason| named(keys.location, &format!("{path}: {reason}")))?;
+        .map_err(|reason| config_error(keys.location, &format!("{path}: {reason}")))?;
     if password.is_none() && keys.purpose == Purpose::Keys && !stores::is_pem(&bytes) {
-        return refused(keys.password, "SSL key store is specified, but key store password is not specified");
+        return invalid(keys.password, "SSL key store is specified, but key store password is not specified");
     }
     let source = Source { bytes, password, key_password };
     let contents =
-        stores::read(&source).map_err(|reason| named(keys.location, &format!("{path}: {reason}")))?;
+        stores::read(&source).map_err(|reason| config_error(keys.location, &format!("{path}: {reason}")))?;
     Ok(Some(contents))
 }
 
-fn refused<T>(key: &str, reason: &str) -> Result<T, SecurityError> {
-    Err(named(key, reason))
+fn invalid<T>(key: &str, reason: &str) -> Result<T, SecurityError> {
+    Err(config_error(key, reason))
 }
 
-fn named(key: &str, reason: &str) -> SecurityError {
+fn config_error(key: &str, reason: &str) -> SecurityError {
     SecurityError(format!("{key}: {reason}"))
 }

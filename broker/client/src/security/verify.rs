@@ -29,7 +29,7 @@ pub struct Trust {
     clients: Arc<dyn ClientCertVerifier>,
     provider: Arc<CryptoProvider>,
     checks_names: bool,
-    is_demanded: bool,
+    requires_client_cert: bool,
 }
 
 impl Trust {
@@ -49,7 +49,7 @@ impl Trust {
             clients: clients.map_err(|error| failed(&error))?,
             provider,
             checks_names: true,
-            is_demanded: true,
+            requires_client_cert: true,
         })
     }
 
@@ -59,11 +59,11 @@ impl Trust {
 
     /// Makes client certificates optional.
     pub fn optional(self) -> Self {
-        Self { is_demanded: false, ..self }
+        Self { requires_client_cert: false, ..self }
     }
 
     /// Returns whether the certificate itself is in the trust store.
-    fn holds(&self, certificate: &CertificateDer<'_>) -> bool {
+    fn is_in_trust_store(&self, certificate: &CertificateDer<'_>) -> bool {
         self.certificates.iter().any(|known| known == certificate)
     }
 }
@@ -77,7 +77,7 @@ impl ServerCertVerifier for Trust {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.holds(end_entity) {
+        if self.is_in_trust_store(end_entity) {
             check_time(end_entity, now)?;
         } else {
             let checked =
@@ -90,7 +90,7 @@ impl ServerCertVerifier for Trust {
                 checked => return checked,
             }
         }
-        if self.checks_names && !is_named(end_entity, server_name)? {
+        if self.checks_names && !matches_server_name(end_entity, server_name)? {
             return Err(CertificateError::NotValidForName.into());
         }
         Ok(ServerCertVerified::assertion())
@@ -127,7 +127,7 @@ impl ClientCertVerifier for Trust {
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.is_demanded
+        self.requires_client_cert
     }
 
     fn verify_client_cert(
@@ -136,7 +136,7 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.holds(end_entity) {
+        if self.is_in_trust_store(end_entity) {
             return check_time(end_entity, now).map(|()| ClientCertVerified::assertion());
         }
         self.clients.verify_client_cert(end_entity, intermediates, now)
@@ -184,7 +184,7 @@ fn check_time(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Err
 }
 
 /// Returns whether the certificate is valid for `name`. Uses the common name if there is no alternative DNS name.
-fn is_named(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<bool, Error> {
+fn matches_server_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<bool, Error> {
     let certificate = parsed(certificate)?;
     let extension = certificate.subject_alternative_name().map_err(|_| CertificateError::BadEncoding)?;
     let names = extension.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
@@ -205,12 +205,14 @@ fn is_named(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<b
                 _ => None,
             });
             match known.next() {
-                Some(first) => std::iter::once(first).chain(known).any(|name| covers(name, expected.as_ref())),
+                Some(first) => {
+                    std::iter::once(first).chain(known).any(|name| matches_dns_name(name, expected.as_ref()))
+                }
                 None => certificate
                     .subject()
                     .iter_common_name()
                     .filter_map(|name| name.as_str().ok())
-                    .any(|name| covers(name, expected.as_ref())),
+                    .any(|name| matches_dns_name(name, expected.as_ref())),
             }
         }
         _ => false,
@@ -218,7 +220,7 @@ fn is_named(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<b
 }
 
 /// Matches a DNS name against a pattern. A wildcard matches exactly one label, the first.
-fn covers(pattern: &str, name: &str) -> bool {
+fn matches_dns_name(pattern: &str, name: &str) -> bool {
     let (pattern, name) = (pattern.trim_end_matches('.'), name.trim_end_matches('.'));
     match pattern.strip_prefix("*.") {
         Some(rest) => name.split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(rest)),
@@ -231,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcard_stands_for_one_label() {
+    fn wildcard_matches_one_label() {
         for (pattern, name, expected) in [
             ("broker.example", "BROKER.example", true),
             ("*.example", "a.example", true),
@@ -239,7 +241,7 @@ mod tests {
             ("*.example", "example", false),
             ("a.example", "b.example", false),
         ] {
-            assert_eq!(covers(pattern, name), expected, "{pattern} {name}");
+            assert_eq!(matches_dns_name(pattern, name), expected, "{pattern} {name}");
         }
     }
 }

@@ -13,7 +13,7 @@ use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use serde_json::Value;
 
-use super::registry::{Sources, check_name, framed};
+use super::registry::{Sources, check_name, split_schema_id};
 use super::{hex, json, readable};
 
 /// The file name under which the main schema is compiled.
@@ -74,7 +74,8 @@ impl Protobuf {
             let outer = self.0.messages().nth(path.first().copied().unwrap_or_default())?;
             path.iter().skip(1).try_fold(outer, |kind, index| kind.child_messages().nth(*index))
         });
-        let message = DynamicMessage::decode(kind.ok_or("the record's message type is not in the schema")?, payload);
+        let message =
+            DynamicMessage::decode(kind.ok_or("the record's message type is not in the schema")?, payload);
         json::write(&message.map_err(|error| error.to_string())?, bytes_max)
     }
 }
@@ -109,7 +110,7 @@ fn longest_name_bytes(source: &str) -> usize {
         current = if ";{},=:".contains(letter) { 0 } else { current + usize::from(!letter.is_whitespace()) };
         current
     };
-    code_of(source).map(length).max().unwrap_or(0)
+    code_chars(source).map(length).max().unwrap_or(0)
 }
 
 /// Counts the option bytes that the parser copies in all statements. It copies the options of an `extensions` statement once for
@@ -117,7 +118,7 @@ fn longest_name_bytes(source: &str) -> usize {
 fn copied_option_bytes(source: &str) -> usize {
     let (mut commas, mut braces, mut copied) = (0_usize, 0_usize, 0_usize);
     let (mut start, mut previous) = (None, ' ');
-    for (position, letter) in code_of(source).filter(|(_, letter)| !letter.is_whitespace()) {
+    for (position, letter) in code_chars(source).filter(|(_, letter)| !letter.is_whitespace()) {
         match letter {
             // In the value of an option the parser pairs only braces.
             '{' if braces > 0 || previous == '=' => braces += 1,
@@ -138,7 +139,7 @@ fn copied_option_bytes(source: &str) -> usize {
 }
 
 /// Iterates over the characters of `source` that are outside comments and strings, with their positions.
-fn code_of(source: &str) -> impl Iterator<Item = (usize, char)> {
+fn code_chars(source: &str) -> impl Iterator<Item = (usize, char)> {
     let mut rest = source;
     std::iter::from_fn(move || {
         loop {
@@ -172,7 +173,7 @@ fn path(payload: &mut &[u8]) -> Option<Vec<usize>> {
 
 /// Decodes a message without its schema, skipping a leading schema id. Returns `None` if the bytes are not a Protobuf message.
 pub(super) fn raw_fields(mut bytes: &[u8], bytes_max: usize) -> Option<String> {
-    if let Some((_, payload)) = framed(bytes) {
+    if let Some((_, payload)) = split_schema_id(bytes) {
         bytes = payload;
         path(&mut bytes)?;
     }

@@ -52,17 +52,17 @@ pub struct Registry {
     cache: Mutex<Cache>,
 }
 
-type Loaded = Result<Arc<Schema>, String>;
+type LoadResult = Result<Arc<Schema>, String>;
 
 #[derive(Debug, Default)]
 struct Cache {
     schemas: HashMap<i32, Entry>,
-    silent_at: Option<Instant>,
+    timed_out_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone)]
 struct Entry {
-    loaded: Loaded,
+    loaded: LoadResult,
     loaded_at: Instant,
     /// Estimated memory of the schema.
     size_bytes: usize,
@@ -98,7 +98,7 @@ struct Reference {
 }
 
 /// Splits `bytes` into the schema id and the payload.
-pub(super) fn framed(bytes: &[u8]) -> Option<(i32, &[u8])> {
+pub(super) fn split_schema_id(bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
     Some((i32::from_be_bytes(*id), payload)).filter(|(id, _)| *id > 0)
 }
@@ -151,7 +151,9 @@ impl Registry {
     pub fn new(url: &str) -> Result<Self, SecurityError> {
         match Place::new(url, &|_| None) {
             Ok(Place::Server(endpoint)) => Ok(Self { endpoint, cache: Mutex::default() }),
-            Ok(Place::File(_)) => Err(SecurityError("a schema registry needs an http or https URL, not a file".to_owned())),
+            Ok(Place::File(_)) => {
+                Err(SecurityError("a schema registry needs an http or https URL, not a file".to_owned()))
+            }
             Err(error) => Err(SecurityError(error.0.replace(url, "the value"))),
         }
     }
@@ -160,7 +162,7 @@ impl Registry {
         self.schema(id).await?.decode(payload, bytes_max)
     }
 
-    async fn schema(&self, id: i32) -> Loaded {
+    async fn schema(&self, id: i32) -> LoadResult {
         let known = self.cache().schemas.get(&id).cloned();
         if let Some(entry) =
             known.filter(|entry| entry.loaded.is_ok() || entry.loaded_at.elapsed() < RETRY_AFTER)
@@ -202,11 +204,11 @@ impl Registry {
     /// Reads one document of a schema and adds its size to `received_bytes`.
     async fn document(&self, path: &str, received_bytes: &mut usize) -> Result<Document, String> {
         let timeout_error = || "the registry does not respond".to_owned();
-        if self.cache().silent_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+        if self.cache().timed_out_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
             return Err(timeout_error());
         }
         let Ok(response) = timeout(REQUEST_TIMEOUT, self.endpoint.get(path)).await else {
-            self.cache().silent_at = Some(Instant::now());
+            self.cache().timed_out_at = Some(Instant::now());
             return Err(timeout_error());
         };
         let body = response.map_err(|error| error.reason)?;
@@ -214,7 +216,8 @@ impl Registry {
         if *received_bytes > DOCUMENTS_BYTES_MAX {
             return Err(format!("it is larger than {DOCUMENTS_BYTES_MAX} bytes with its references"));
         }
-        serde_json::from_slice(&body).map_err(|error| format!("the registry's response is not a schema: {error}"))
+        serde_json::from_slice(&body)
+            .map_err(|error| format!("the registry's response is not a schema: {error}"))
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {

@@ -3,19 +3,19 @@
 use super::registry::{Schema, Sources};
 use super::*;
 
-fn shown(bytes: &[u8], format: &str, bytes_max: usize) -> (&'static str, String) {
+fn display(bytes: &[u8], format: &str, bytes_max: usize) -> (&'static str, String) {
     let field = Field { bytes: bytes.to_vec().into(), size_bytes: bytes.len() };
-    let displayed = Shown::new(&field, without_schema(&field, format, bytes_max), bytes_max);
+    let displayed = DisplayValue::new(&field, without_schema(&field, format, bytes_max), bytes_max);
     (displayed.format, displayed.to_string())
 }
 
-async fn compiled(kind: &str, main: &str, references: &[(&str, &str)]) -> Result<Schema, String> {
+async fn compile(kind: &str, main: &str, references: &[(&str, &str)]) -> Result<Schema, String> {
     let references = references.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
     Schema::compile(kind.to_owned(), Sources { main: main.to_owned(), references }).await
 }
 
 #[test]
-fn the_first_format_that_fits_wins() {
+fn first_matching_format_is_used() {
     let table: [(&[u8], &str, &str); 9] = [
         (b"{\"a\":1}", "json", "{\"a\":1}"),
         (b"[INFO] up", "text", "[INFO] up"),
@@ -28,16 +28,16 @@ fn the_first_format_that_fits_wins() {
         (b"\0\0\0\0\0\0\0\x2a", "hex", "000000000000002a"),
     ];
     for (bytes, format, text) in table {
-        assert_eq!(shown(bytes, "auto", 100), (format, text.to_owned()));
+        assert_eq!(display(bytes, "auto", 100), (format, text.to_owned()));
     }
-    assert_eq!(shown("schönöööö".as_bytes(), "auto", 4), ("text", "sch…".to_owned()));
-    assert_eq!(shown(b"{\"a\":\"long enough\"}", "auto", 6), ("json", "{\"a\":\"…".to_owned()));
-    assert_eq!(shown(b"\xff\xff\xff\xfe", "integer", 100), ("integer", "-2".to_owned()));
-    assert_eq!(shown(b"abc", "integer", 4), ("hex", "6162…".to_owned()));
+    assert_eq!(display("schönöööö".as_bytes(), "auto", 4), ("text", "sch…".to_owned()));
+    assert_eq!(display(b"{\"a\":\"long enough\"}", "auto", 6), ("json", "{\"a\":\"…".to_owned()));
+    assert_eq!(display(b"\xff\xff\xff\xfe", "integer", 100), ("integer", "-2".to_owned()));
+    assert_eq!(display(b"abc", "integer", 4), ("hex", "6162…".to_owned()));
 }
 
 #[test]
-fn indenting_changes_only_blanks() {
+fn indenting_changes_only_whitespace() {
     let indented = json::indent(r#"{"b" : 1.10,"a":[],"c":["x, \"y\\"]}"#);
     assert_eq!(indented, "{\n  \"b\": 1.10,\n  \"a\": [],\n  \"c\": [\n    \"x, \\\"y\\\\\"\n  ]\n}");
 }
@@ -45,16 +45,16 @@ fn indenting_changes_only_blanks() {
 #[tokio::test]
 async fn an_avro_union_may_refer_to_other_schemas() {
     let paid = r#"{"type":"record","name":"shop.Paid","fields":[{"name":"cents","type":"long"}]}"#;
-    let schema = compiled("AVRO", r#"["string","shop.Paid"]"#, &[("shop.Paid", paid)]).await.unwrap();
+    let schema = compile("AVRO", r#"["string","shop.Paid"]"#, &[("shop.Paid", paid)]).await.unwrap();
     assert_eq!(schema.decode(b"\x02\x36", 100), Ok(("avro", r#"{"cents":27}"#.to_owned())));
 }
 
 #[tokio::test]
-async fn huge_and_deep_records_are_cut_or_refused() {
-    let nulls = compiled("AVRO", r#"{"type":"array","items":"null"}"#, &[]).await.unwrap();
+async fn huge_and_deep_records_are_truncated_or_rejected() {
+    let nulls = compile("AVRO", r#"{"type":"array","items":"null"}"#, &[]).await.unwrap();
     assert_eq!(nulls.decode(b"\x80\x80\x80\x80\x01", 10), Ok(("avro", "[null,null,".to_owned())));
     let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
-    assert!(compiled("AVRO", list, &[]).await.unwrap().decode(&[2; 100_000], 65_536).is_err());
+    assert!(compile("AVRO", list, &[]).await.unwrap().decode(&[2; 100_000], 65_536).is_err());
 
     let mut nested = Vec::new();
     for _ in 0..1000 {
@@ -62,17 +62,17 @@ async fn huge_and_deep_records_are_cut_or_refused() {
         prost_reflect::prost::encoding::encode_varint(nested.len() as u64, &mut head);
         nested = [head, nested].concat();
     }
-    assert_eq!(shown(&nested, "auto", 65_536).1.matches('{').count(), json::DEPTH_MAX);
-    let list = compiled("PROTOBUF", "syntax = 'proto3'; message L { L n = 1; }", &[]).await.unwrap();
+    assert_eq!(display(&nested, "auto", 65_536).1.matches('{').count(), json::DEPTH_MAX);
+    let list = compile("PROTOBUF", "syntax = 'proto3'; message L { L n = 1; }", &[]).await.unwrap();
     assert!(list.decode(&[&[0], &nested[..]].concat(), 65_536).is_err());
 }
 
 #[tokio::test]
-async fn deep_schemas_are_refused() {
+async fn deep_schemas_are_rejected() {
     for depth in [1000, 50_000] {
         let text = "message M {".repeat(depth) + &"}".repeat(depth);
-        assert!(compiled("PROTOBUF", &text, &[]).await.is_err(), "{depth}");
-        assert!(compiled("AVRO", &("[".repeat(depth) + &"]".repeat(depth)), &[]).await.is_err(), "{depth}");
+        assert!(compile("PROTOBUF", &text, &[]).await.is_err(), "{depth}");
+        assert!(compile("AVRO", &("[".repeat(depth) + &"]".repeat(depth)), &[]).await.is_err(), "{depth}");
     }
 }
 
@@ -88,7 +88,7 @@ fn doubling_records(levels: usize) -> String {
 
 #[tokio::test]
 async fn avro_schemas_that_are_expensive_to_compile_are_rejected() {
-    compiled("AVRO", &doubling_records(10), &[]).await.unwrap();
+    compile("AVRO", &doubling_records(10), &[]).await.unwrap();
     let symbols: Vec<_> = (0..40_000).map(|number| format!("S{number}")).collect();
     let many_symbols = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols});
     let long_namespace =
@@ -102,7 +102,7 @@ async fn avro_schemas_that_are_expensive_to_compile_are_rejected() {
         many_symbols.to_string(),
         long_namespace.to_string(),
     ] {
-        assert!(compiled("AVRO", &text, &[]).await.is_err(), "{text:.100}");
+        assert!(compile("AVRO", &text, &[]).await.is_err(), "{text:.100}");
     }
 }
 
@@ -116,12 +116,12 @@ async fn protobuf_schemas_that_are_expensive_to_compile_are_rejected() {
         format!("package a{};", " /* ; */ . a".repeat(2000)),
         format!("message {name} {{ message {name} {{}} }}"),
     ] {
-        assert!(compiled("PROTOBUF", &text, &[]).await.is_err(), "{text:.100}");
+        assert!(compile("PROTOBUF", &text, &[]).await.is_err(), "{text:.100}");
     }
     for before in ["", "option a = { [ };"] {
         let text =
             format!("{before} message M {{ extensions {} to 200 [{declaration}]; }}", ranges.join(","));
-        let error = compiled("PROTOBUF", &text, &[]).await.unwrap_err();
+        let error = compile("PROTOBUF", &text, &[]).await.unwrap_err();
         assert!(error.contains("too many extension ranges"), "{error}");
     }
     let imports = |count: usize| {
@@ -129,7 +129,7 @@ async fn protobuf_schemas_that_are_expensive_to_compile_are_rejected() {
     };
     let files: Vec<_> = (0..12).map(|file| (format!("{file}.proto"), imports(file))).collect();
     let files: Vec<_> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
-    assert!(compiled("PROTOBUF", &imports(12), &files).await.is_err());
+    assert!(compile("PROTOBUF", &imports(12), &files).await.is_err());
 }
 
 #[tokio::test]
@@ -142,6 +142,6 @@ async fn ordinary_protobuf_schema_is_within_the_limits() {
         option java_package = '\\'{long}';
         message Paid {{ reserved 2 to 5; int32 cents = 1; google.protobuf.Timestamp at = 6; }}"
     );
-    let schema = compiled("PROTOBUF", &text, &[]).await.unwrap();
+    let schema = compile("PROTOBUF", &text, &[]).await.unwrap();
     assert_eq!(schema.decode(b"\0\x08\x1b", 100), Ok(("protobuf", r#"{"cents":27}"#.to_owned())));
 }

@@ -9,7 +9,7 @@ use milena_protocol::{NodeId, PartitionIndex};
 use serde::Serialize;
 
 use super::out_of_sync;
-use crate::stats::Survey;
+use crate::stats::ClusterStats;
 use crate::text::{counted, list};
 use crate::unavailable::UnavailableReplica;
 
@@ -30,7 +30,7 @@ fn problem(what: String, advice: &str) -> Problem {
 }
 
 /// Returns the problems of the `unhealthy` partitions, which are paired with their topic name and sorted by topic.
-pub(super) fn of_partitions(
+pub(super) fn for_partitions(
     unhealthy: &[(&str, &PartitionImage)],
     min_in_sync: impl Fn(&str) -> usize,
 ) -> Vec<Problem> {
@@ -107,12 +107,13 @@ impl UnavailableReplicas {
     }
 }
 
-pub(super) fn of_brokers(image: &MetadataImage, stats: &Survey) -> Vec<Problem> {
+pub(super) fn for_brokers(image: &MetadataImage, stats: &ClusterStats) -> Vec<Problem> {
     let mut problems = Vec::new();
     for broker in image.brokers() {
         let id = broker.id;
         if broker.fenced {
-            let advice = "Start it again. If it is running, its log shows why it cannot reach the controllers.";
+            let advice =
+                "Start it again. If it is running, its log shows why it cannot reach the controllers.";
             problems.push(problem(format!("Broker {id} is down."), advice));
         } else if let Some(reason) = stats.failures.get(&id) {
             problems.push(problem(format!("Some statistics of broker {id} are missing."), reason));
@@ -120,8 +121,7 @@ pub(super) fn of_brokers(image: &MetadataImage, stats: &Survey) -> Vec<Problem> 
         if let Some(free) =
             stats.disks.get(&id).map(|disk| disk.free_percent()).filter(|free| *free < FREE_PERCENT_MIN)
         {
-            let advice =
-                "Produce requests fail when a disk is full. Enlarge the disk, or lower the retention of the largest topics.";
+            let advice = "Produce requests fail when a disk is full. Enlarge the disk, or lower the retention of the largest topics.";
             problems.push(problem(format!("A disk of broker {id} has {free} % left."), advice));
         }
     }
@@ -129,7 +129,7 @@ pub(super) fn of_brokers(image: &MetadataImage, stats: &Survey) -> Vec<Problem> 
 }
 
 /// Returns the problems of the metadata quorum. `described` is `None` if the request timed out.
-pub(super) fn of_quorum(described: Option<&Result<QuorumDescription, ClientError>>) -> Vec<Problem> {
+pub(super) fn for_quorum(described: Option<&Result<QuorumDescription, ClientError>>) -> Vec<Problem> {
     let quorum = match described {
         Some(Ok(quorum)) => quorum,
         Some(Err(error @ ClientError::Dial { .. })) => {
@@ -147,7 +147,9 @@ pub(super) fn of_quorum(described: Option<&Result<QuorumDescription, ClientError
     let newest = quorum.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or_default();
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > VOTER_LAG_MS_MAX);
     let advice = "The quorum can tolerate fewer failures. Start this controller, or check its log.";
-    behind.map(|voter| problem(format!("Voter {} is behind on the metadata log.", voter.id), advice)).collect()
+    behind
+        .map(|voter| problem(format!("Voter {} is behind on the metadata log.", voter.id), advice))
+        .collect()
 }
 
 #[cfg(test)]

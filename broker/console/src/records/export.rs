@@ -16,7 +16,7 @@ use super::search::Search;
 use crate::decode::Decoder;
 use crate::failure::Failure;
 use crate::text::list;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 const CHUNK_BYTES: usize = 64 * 1024;
 /// A download is aborted if the browser reads no chunk for this long.
@@ -38,7 +38,11 @@ impl File {
 }
 
 /// Returns a download response whose body is written by `fill`. Holds `permit` until the body ends or the browser disconnects.
-pub(super) fn attachment<F>(name: &str, permit: OwnedSemaphorePermit, fill: impl FnOnce(File) -> F) -> Response
+pub(super) fn attachment<F>(
+    name: &str,
+    permit: OwnedSemaphorePermit,
+    fill: impl FnOnce(File) -> F,
+) -> Response
 where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
@@ -60,22 +64,22 @@ where
         .into_response()
 }
 
-pub(crate) async fn start(user: Visitor) -> Result<Response, Failure> {
+pub(crate) async fn start(user: ConsoleUser) -> Result<Response, Failure> {
     let format = user.fields.choice("format", &["jsonl", "csv"])?;
-    let search = Search::of(&user).await?;
+    let search = Search::from_request(&user).await?;
     if !search.offline.is_empty() {
         let offline = list(&search.offline);
         return Err(Failure::unavailable(format!(
             "The file would lack the partitions without a leader: {offline}."
         )));
     }
-    let cells = (format == "csv").then(|| Decoder::of(&user, CELL_BYTES_MAX)).transpose()?;
-    let permit = user.console.turns.download().await?;
+    let cells = (format == "csv").then(|| Decoder::from_request(&user, CELL_BYTES_MAX)).transpose()?;
+    let permit = user.console.permits.download().await?;
     Ok(attachment(&format!("{}.{format}", search.topic), permit, |file| write(user, search, cells, file)))
 }
 
 /// Writes CSV if `cells` holds a decoder, otherwise JSON Lines.
-async fn write(user: Visitor, search: Search, cells: Option<Decoder>, file: File) -> Result<(), Failure> {
+async fn write(user: ConsoleUser, search: Search, cells: Option<Decoder>, file: File) -> Result<(), Failure> {
     let mode = Mode { read_committed: search.read_committed, reads_all_bytes: true };
     let mut text = if cells.is_some() { lines::CSV_HEAD.to_owned() } else { String::new() };
     for (index, range) in &search.ranges {

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::decode::{self, Shown};
+use crate::decode::{self, DisplayValue};
 use crate::failure::Failure;
 use crate::text;
 
@@ -52,7 +52,7 @@ pub(super) fn all_headers(
     record: &Excerpt,
 ) -> Result<impl Iterator<Item = (String, Option<&Field>)>, Failure> {
     if record.headers.len() < record.header_count {
-        return Err(Failure::wrong(format!(
+        return Err(Failure::bad_request(format!(
             "Record {} has more than {} headers.",
             record.offset,
             record.headers.len()
@@ -81,12 +81,14 @@ pub(super) fn json(partition: PartitionIndex, record: &Excerpt) -> Result<String
     Ok(format!("{{{position},{key},{value},\"headers\":[{headers}]}}\n"))
 }
 
-pub(super) fn csv(partition: PartitionIndex, record: &Excerpt, [key, value]: &[Shown; 2]) -> String {
+pub(super) fn csv(partition: PartitionIndex, record: &Excerpt, [key, value]: &[DisplayValue; 2]) -> String {
     let displayed = |field| decode::header(field, CSV_HEADER_BYTES_MAX);
-    let headers =
-        record.headers.iter().map(|(name, value)| format!("{}={}", displayed(Some(name)), displayed(value.as_ref())));
+    let headers = record
+        .headers
+        .iter()
+        .map(|(name, value)| format!("{}={}", displayed(Some(name)), displayed(value.as_ref())));
     let cells = [key.to_string(), value.to_string(), text::list(headers)].map(|text| cell(&text));
-    format!("{partition},{},{},{}\r\n", record.offset, text::moment(record.timestamp), cells.join(","))
+    format!("{partition},{},{},{}\r\n", record.offset, text::format_time(record.timestamp), cells.join(","))
 }
 
 /// Quotes a CSV cell and prevents formula injection. A spreadsheet evaluates a cell that starts like a formula, unless an
@@ -111,7 +113,7 @@ pub(super) fn parse(file: &str) -> Result<Vec<ProducerRecord>, Failure> {
     let (items, rest): (Vec<&RawValue>, _) = match file.trim_start().starts_with('[') {
         true => (
             serde_json::from_str(file)
-                .map_err(|error| Failure::wrong(format!("The file is not a JSON array: {error}.")))?,
+                .map_err(|error| Failure::bad_request(format!("The file is not a JSON array: {error}.")))?,
             "",
         ),
         false => (Vec::new(), file),
@@ -120,12 +122,15 @@ pub(super) fn parse(file: &str) -> Result<Vec<ProducerRecord>, Failure> {
     let mut records = Vec::new();
     for line in items.chain(serde_json::Deserializer::from_str(rest).into_iter()) {
         if records.len() == IMPORTED_RECORDS_MAX {
-            return Err(Failure::wrong(format!("The file has more than {IMPORTED_RECORDS_MAX} records.")));
+            return Err(Failure::bad_request(format!(
+                "The file has more than {IMPORTED_RECORDS_MAX} records."
+            )));
         }
         let record = line.map_err(|error| error.to_string()).and_then(Line::into_record);
-        records.push(
-            record.map_err(|reason| Failure::wrong(format!("Record {}: {reason}.", records.len() + 1)))?,
-        );
+        records
+            .push(record.map_err(|reason| {
+                Failure::bad_request(format!("Record {}: {reason}.", records.len() + 1))
+            })?);
     }
     Ok(records)
 }
@@ -148,7 +153,7 @@ impl Line {
 fn bytes(plain: Option<&RawValue>, base64: Option<String>) -> Result<Option<Bytes>, String> {
     match (plain, base64) {
         (Some(_), Some(_)) => Err("a field is given both as text and as base64".to_owned()),
-        (plain, None) => Ok(plain.and_then(text::of_json).map(Bytes::from)),
+        (plain, None) => Ok(plain.and_then(text::from_json).map(Bytes::from)),
         (None, Some(text)) => {
             Ok(Some(BASE64_STANDARD.decode(text).map_err(|error| format!("invalid base64: {error}"))?.into()))
         }

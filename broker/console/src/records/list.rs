@@ -4,15 +4,15 @@ use maud::{Markup, html};
 use milena_protocol::Timestamp;
 use serde::Serialize;
 
-use super::about;
+use super::record_link;
 use super::scan::Scan;
-use super::search::{STARTS, Search, places_text};
-use crate::decode::{Decoder, FORMATS, Shown};
+use super::search::{STARTS, Search, format_positions};
+use crate::decode::{Decoder, DisplayValue, FORMATS};
 use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, number, table};
-use crate::text::{counted, list, moment, size};
-use crate::user::Visitor;
+use crate::text::{counted, format_time, list, size};
+use crate::user::ConsoleUser;
 
 /// Maximum number of bytes shown for a key or value in the list.
 const BYTES_MAX: usize = 2000;
@@ -35,13 +35,13 @@ struct Row {
     partition: i32,
     offset: i64,
     timestamp: i64,
-    key: Shown,
-    value: Shown,
+    key: DisplayValue,
+    value: DisplayValue,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Records, Failure> {
-    let (search, decoder) = (Search::of(&user).await?, Decoder::of(&user, BYTES_MAX)?);
-    let _permit = user.console.turns.page().await?;
+pub(crate) async fn show(user: ConsoleUser) -> Result<Records, Failure> {
+    let (search, decoder) = (Search::from_request(&user).await?, Decoder::from_request(&user, BYTES_MAX)?);
+    let _permit = user.console.permits.page().await?;
     let scan = Scan::run(&user, &search).await?;
     let mut records = Vec::new();
     for (partition, record) in scan.rows() {
@@ -58,8 +58,9 @@ pub(crate) async fn show(user: Visitor) -> Result<Records, Failure> {
     Ok(Records {
         searched: scan.searched,
         records,
-        next: Some(places_text(scan.rest())).filter(|next| !next.is_empty()),
-        after: is_newest.then(|| places_text(search.ranges.iter().map(|(index, range)| (*index, range.end)))),
+        next: Some(format_positions(scan.next_positions())).filter(|next| !next.is_empty()),
+        after: is_newest
+            .then(|| format_positions(search.ranges.iter().map(|(index, range)| (*index, range.end)))),
         topic: search.topic.clone(),
         offline_partitions: search.offline.clone(),
     })
@@ -75,8 +76,8 @@ impl Page for Records {
             @for it in &self.records {
                 tr {
                     (number(Some(it.partition)))
-                    td class="number" { a href=(about("record", &self.topic, it.partition, it.offset)) { (it.offset) } }
-                    td { time { (moment(Timestamp(it.timestamp))) } }
+                    td class="number" { a href=(record_link("record", &self.topic, it.partition, it.offset)) { (it.offset) } }
+                    td { time { (format_time(Timestamp(it.timestamp))) } }
                     td { (it.key) }
                     td { (it.value) }
                     td class="number" { small { (it.value.format) ", " (size(it.value.size_bytes as u64)) } }

@@ -8,13 +8,13 @@ use milena_protocol::{PartitionIndex, Timestamp};
 use serde::Serialize;
 
 use super::reader::{Mode, Reader};
-use super::{about, export, from_offset};
-use crate::decode::{self, Decoder, FORMATS, Shown};
+use super::{export, from_offset, record_link};
+use crate::decode::{self, Decoder, DisplayValue, FORMATS};
 use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, table};
-use crate::text::{moment, size};
-use crate::user::Visitor;
+use crate::text::{format_time, size};
+use crate::user::ConsoleUser;
 
 /// Maximum number of bytes shown for a key or value. Downloads are not truncated.
 const BYTES_MAX: usize = 64 * 1024;
@@ -27,19 +27,19 @@ pub(crate) struct Record {
     partition: i32,
     offset: i64,
     timestamp: i64,
-    key: Shown,
-    value: Shown,
+    key: DisplayValue,
+    value: DisplayValue,
     header_count: usize,
-    headers: Vec<[Shown; 2]>,
+    headers: Vec<[DisplayValue; 2]>,
 }
 
 /// Reads the record identified by the `topic`, `partition` and `offset` fields.
-pub(super) async fn read(user: &Visitor, reads_all_bytes: bool) -> Result<Excerpt, Failure> {
+pub(super) async fn read(user: &ConsoleUser, reads_all_bytes: bool) -> Result<Excerpt, Failure> {
     let topic = user.topic("topic", Operation::Read)?;
     let (index, offset) =
         (PartitionIndex(user.fields.required("partition")?), user.fields.required::<i64>("offset")?);
     let missing = || {
-        Failure::missing(format!("Partition {index} of {} has no record with offset {offset}.", topic.name))
+        Failure::not_found(format!("Partition {index} of {} has no record with offset {offset}.", topic.name))
     };
     topic.partition(index).ok_or_else(missing)?;
     let mode = Mode { read_committed: false, reads_all_bytes };
@@ -48,10 +48,10 @@ pub(super) async fn read(user: &Visitor, reads_all_bytes: bool) -> Result<Excerp
     reader.next().await?.ok_or_else(missing)
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Record, Failure> {
-    let _permit = user.console.turns.page().await?;
+pub(crate) async fn show(user: ConsoleUser) -> Result<Record, Failure> {
+    let _permit = user.console.permits.page().await?;
     let record = read(&user, false).await?;
-    let [key, value] = Decoder::of(&user, BYTES_MAX)?.record(&record).await;
+    let [key, value] = Decoder::from_request(&user, BYTES_MAX)?.record(&record).await;
     let headers = record.headers.iter().take(HEADERS_MAX);
     let headers = headers.map(|(name, value)| {
         [Some(name), value.as_ref()].map(|field| decode::header(field, HEADER_BYTES_MAX))
@@ -68,9 +68,9 @@ pub(crate) async fn show(user: Visitor) -> Result<Record, Failure> {
     })
 }
 
-pub(crate) async fn download(user: Visitor) -> Result<Response, Failure> {
+pub(crate) async fn download(user: ConsoleUser) -> Result<Response, Failure> {
     let part = user.fields.choice("part", &["value", "key"])?;
-    let permit = user.console.turns.download().await?;
+    let permit = user.console.permits.download().await?;
     let record = read(&user, true).await?;
     let name = format!(
         "{}-{}-{}-{part}.bin",
@@ -93,11 +93,11 @@ impl Page for Record {
 
     fn body(&self, forms: &Forms) -> Markup {
         let headers = html! { @for [name, value] in &self.headers { tr { td { (name) } td { (value) } } } };
-        let replay = about("replay", &self.topic, self.partition, self.offset);
+        let replay = record_link("replay", &self.topic, self.partition, self.offset);
         html! {
             (crate::topic::pages(&self.topic))
             p {
-                time { (moment(Timestamp(self.timestamp))) } " UTC. "
+                time { (format_time(Timestamp(self.timestamp))) } " UTC. "
                 a href=(from_offset(&self.topic, self.partition, self.offset)) { "Records from here on" }
             }
             @for (name, part, displayed) in [("Key", "key", &self.key), ("Value", "value", &self.value)] {

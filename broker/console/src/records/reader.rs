@@ -11,7 +11,7 @@ use milena_protocol::Offset;
 use milena_protocol::records::{Excerpt, Excerpts, RecordBatch};
 
 use crate::failure::Failure;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 /// Maximum number of bytes of a key or value that a page keeps. A larger field is not decoded with its schema.
 pub(super) const FIELD_BYTES_MAX: usize = 256 * 1024;
@@ -28,7 +28,7 @@ pub(super) struct Mode {
 }
 
 pub(super) struct Reader<'a> {
-    visitor: &'a Visitor,
+    user: &'a ConsoleUser,
     partition: TopicPartition,
     range: Range<i64>,
     mode: Mode,
@@ -39,7 +39,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(
-        user: &'a Visitor,
+        user: &'a ConsoleUser,
         partition: TopicPartition,
         range: Range<i64>,
         mode: Mode,
@@ -49,7 +49,7 @@ impl<'a> Reader<'a> {
             bytes_max: FETCH_BYTES_MIN,
             read_committed: mode.read_committed,
         };
-        Self { visitor: user, partition, range, mode, next_fetch, batches: Default::default(), records: None }
+        Self { user, partition, range, mode, next_fetch, batches: Default::default(), records: None }
     }
 
     /// Returns the next record, or `None` at the end of the range or partition.
@@ -73,29 +73,29 @@ impl<'a> Reader<'a> {
 
     /// Fetches the next batches. Returns false if the partition has no more records.
     async fn fetch(&mut self) -> Result<bool, Failure> {
-        if let Some(records) = self.in_place() {
+        if let Some(records) = self.read_local_batch() {
             self.next_fetch.offset = records.header().next_offset();
             self.records = Some(records);
             return Ok(true);
         }
         let (topic, index) = &self.partition;
-        let leader = self.visitor.console.view.image().leader(topic, *index);
+        let leader = self.user.console.view.image().leader(topic, *index);
         let leader = leader
             .ok_or_else(|| Failure::unavailable(format!("Partition {index} of {topic} has no leader.")))?;
         let request = self.next_fetch;
-        let (offset, batches) = self.visitor.admin().read_batches(leader, &self.partition, request).await?;
+        let (offset, batches) = self.user.admin().read_batches(leader, &self.partition, request).await?;
         self.next_fetch =
             BatchRead { offset, bytes_max: (request.bytes_max * 2).min(FETCH_BYTES_MAX), ..request };
         self.batches = batches.into_iter();
         Ok(offset > request.offset)
     }
 
-    fn in_place(&self) -> Option<Excerpts> {
+    fn read_local_batch(&self) -> Option<Excerpts> {
         if self.mode.reads_all_bytes {
             return None;
         }
         let batch =
-            self.visitor.console.view.batch(&self.partition.0, self.partition.1, self.next_fetch.offset)?;
+            self.user.console.view.batch(&self.partition.0, self.partition.1, self.next_fetch.offset)?;
         let records = Excerpts::in_file(batch, FIELD_BYTES_MAX)?;
         let mean_bytes =
             records.header().size_bytes().checked_div(usize::try_from(records.header().count).ok()?)?;

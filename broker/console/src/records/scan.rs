@@ -16,7 +16,7 @@ use super::reader::{FIELD_BYTES_MAX, Mode, Reader};
 use super::search::Search;
 use crate::failure::Failure;
 use crate::page::ROWS_MAX;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 /// No new window is started after this time.
 const SEARCH_MAX: Duration = Duration::from_secs(3);
@@ -39,7 +39,7 @@ struct Cursor {
 }
 
 pub(super) struct Scan<'a> {
-    visitor: &'a Visitor,
+    user: &'a ConsoleUser,
     search: &'a Search,
     cursors: BTreeMap<PartitionIndex, Cursor>,
     rows: BTreeMap<Rank, Excerpt>,
@@ -48,12 +48,12 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub(super) async fn run(user: &'a Visitor, search: &'a Search) -> Result<Self, Failure> {
+    pub(super) async fn run(user: &'a ConsoleUser, search: &'a Search) -> Result<Self, Failure> {
         let cursor = |left| Cursor { left, window: WINDOW_ROWS as i64, time: i64::MIN, is_finished: false };
         let cursors = search.ranges.iter().map(|(index, range)| (*index, cursor(range.clone()))).collect();
-        let mut scan = Self { visitor: user, search, cursors, rows: BTreeMap::new(), searched: 0 };
+        let mut scan = Self { user, search, cursors, rows: BTreeMap::new(), searched: 0 };
         let (likely, others): (VecDeque<_>, _) =
-            search.ranges.keys().copied().partition(|index| search.likely.contains(index));
+            search.ranges.keys().copied().partition(|index| search.likely_partitions.contains(index));
         let deadline = Instant::now() + SEARCH_MAX;
         for mut queue in [likely, others] {
             while let Some(index) = queue.pop_front().filter(|_| Instant::now() < deadline) {
@@ -73,7 +73,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the start position of the next page for each partition that has more records.
-    pub(super) fn rest(&self) -> impl Iterator<Item = (PartitionIndex, i64)> {
+    pub(super) fn next_positions(&self) -> impl Iterator<Item = (PartitionIndex, i64)> {
         let open = self.cursors.iter().filter(|(_, cursor)| !cursor.left.is_empty());
         open.map(|(index, cursor)| {
             (*index, if self.search.is_backward { cursor.left.end } else { cursor.left.start })
@@ -87,7 +87,7 @@ impl<'a> Scan<'a> {
         let mut range =
             if search.is_backward { left.end - length..left.end } else { left.start..left.start + length };
         let mode = Mode { read_committed: search.read_committed, reads_all_bytes: search.reads_all_bytes() };
-        let mut reader = Reader::new(self.visitor, (search.topic.clone(), index), range.clone(), mode);
+        let mut reader = Reader::new(self.user, (search.topic.clone(), index), range.clone(), mode);
         let mut found = VecDeque::new();
         while let Some(record) = reader.next().await? {
             // A window that grew across a compacted gap can be huge. The first window is always completed, so every page makes

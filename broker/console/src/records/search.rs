@@ -13,7 +13,7 @@ use milena_protocol::{Bytes, NodeId, PartitionIndex};
 use super::offsets;
 use crate::failure::Failure;
 use crate::fields::Fields;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 pub(super) const STARTS: [&str; 4] = ["newest", "oldest", "offset", "time"];
 
@@ -25,7 +25,7 @@ pub(super) struct Search {
     /// Partitions without a leader. The search skips them.
     pub(super) offline: Vec<i32>,
     /// The partitions that the Java and librdkafka partitioners choose for the searched key.
-    pub(super) likely: Vec<PartitionIndex>,
+    pub(super) likely_partitions: Vec<PartitionIndex>,
     /// Whether the newest records come first.
     pub(super) is_backward: bool,
     pub(super) read_committed: bool,
@@ -36,11 +36,11 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) async fn of(user: &Visitor) -> Result<Self, Failure> {
+    pub(super) async fn from_request(user: &ConsoleUser) -> Result<Self, Failure> {
         let (fields, topic) = (&user.fields, user.topic("topic", Operation::Read)?);
         let chosen = fields.optional("partition")?.map(PartitionIndex);
         if let Some(index) = chosen.filter(|index| topic.partition(*index).is_none()) {
-            return Err(Failure::missing(format!("{} has no partition {index}.", topic.name)));
+            return Err(Failure::not_found(format!("{} has no partition {index}.", topic.name)));
         }
         let (online, offline): (Vec<_>, Vec<_>) = topic
             .partitions()
@@ -57,7 +57,7 @@ impl Search {
             topic: topic.name.to_string(),
             ranges: Ranges::new(),
             offline: offline.iter().map(|(index, _)| index.0).collect(),
-            likely: likely.into_iter().flatten().collect(),
+            likely_partitions: likely.into_iter().flatten().collect(),
             is_backward: fields.choice("from", &STARTS)? == "newest",
             read_committed: !fields.is_on("uncommitted"),
             key: keyed.key,
@@ -67,13 +67,17 @@ impl Search {
                 None => (header.trim().to_owned(), None),
             }),
         };
-        search.ranges = search.stored(user, online.iter().map(|(index, _)| *index).collect()).await?;
+        search.ranges = search.stored_ranges(user, online.iter().map(|(index, _)| *index).collect()).await?;
         search.narrow(fields)?;
         Ok(search)
     }
 
     /// Returns the offset range of each partition, from the requested start to the end offset.
-    async fn stored(&self, user: &Visitor, partitions: Vec<PartitionIndex>) -> Result<Ranges, Failure> {
+    async fn stored_ranges(
+        &self,
+        user: &ConsoleUser,
+        partitions: Vec<PartitionIndex>,
+    ) -> Result<Ranges, Failure> {
         let keys: Vec<_> = partitions.iter().map(|index| (self.topic.clone(), *index)).collect();
         let (spec, lowest) = match user.fields.choice("from", &STARTS)? {
             "time" => (OffsetSpec::At(user.fields.time("start")?), 0),
@@ -89,7 +93,7 @@ impl Search {
     /// Narrows the ranges by two fields. `at` resumes after the previous page and lists only unfinished partitions. `after` skips
     /// the records that a live tail has already shown.
     fn narrow(&mut self, fields: &Fields) -> Result<(), Failure> {
-        let (at, after) = (places(fields, "at")?, places(fields, "after")?);
+        let (at, after) = (parse_positions(fields, "at")?, parse_positions(fields, "after")?);
         self.ranges.retain(|index, _| at.is_empty() || at.contains_key(index));
         for (index, range) in &mut self.ranges {
             let (start, end) =
@@ -129,15 +133,15 @@ impl Search {
 }
 
 /// Formats positions as `partition-offset`, separated by dots. Neither separator needs percent-encoding in a URL.
-pub(super) fn places_text(positions: impl Iterator<Item = (PartitionIndex, i64)>) -> String {
+pub(super) fn format_positions(positions: impl Iterator<Item = (PartitionIndex, i64)>) -> String {
     positions.map(|(partition, offset)| format!("{partition}-{offset}")).collect::<Vec<_>>().join(".")
 }
 
-fn places(fields: &Fields, name: &str) -> Result<BTreeMap<PartitionIndex, i64>, Failure> {
+fn parse_positions(fields: &Fields, name: &str) -> Result<BTreeMap<PartitionIndex, i64>, Failure> {
     let parse_position = |text: &str| {
         let (partition, offset) = text.split_once('-')?;
         Some((PartitionIndex(partition.parse().ok()?), offset.parse().ok()?))
     };
     let places = fields.text(name).split_terminator('.').map(parse_position).collect::<Option<_>>();
-    places.ok_or_else(|| Failure::wrong(format!("{name} must be a list such as 0-120.1-95.")))
+    places.ok_or_else(|| Failure::bad_request(format!("{name} must be a list such as 0-120.1-95.")))
 }

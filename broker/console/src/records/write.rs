@@ -9,13 +9,13 @@ use milena_core::metadata::TopicImage;
 use milena_protocol::{Bytes, PartitionIndex};
 use serde::Serialize;
 
-use super::{about, lines, one};
+use super::{lines, one, record_link};
 use crate::failure::Failure;
 use crate::form::{Forms, textarea};
 use crate::page::{Page, link};
 use crate::route::{BODY_BYTES_MAX, Done};
 use crate::text::size;
-use crate::user::Visitor;
+use crate::user::ConsoleUser;
 
 const PARTITIONERS: [&str; 2] = ["Java", "librdkafka"];
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,15 +24,15 @@ const BUFFER_BYTES: usize = 128 << 20;
 const NOTHING_WRITTEN: &str = "Nothing was written.";
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Writing {
+pub(crate) struct ProducePage {
     topic: String,
 }
 
-pub(crate) async fn show(user: Visitor) -> Result<Writing, Failure> {
-    Ok(Writing { topic: user.topic("topic", Operation::Describe)?.name.to_string() })
+pub(crate) async fn show(user: ConsoleUser) -> Result<ProducePage, Failure> {
+    Ok(ProducePage { topic: user.topic("topic", Operation::Describe)?.name.to_string() })
 }
 
-pub(crate) async fn produce(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn produce(user: ConsoleUser) -> Result<Done, Failure> {
     let fields = &user.fields;
     // Browsers send each newline in a form as CR LF. Requests without a form token come from programs and are not changed.
     let value = if fields.text("token").is_empty() {
@@ -55,10 +55,9 @@ pub(crate) async fn produce(user: Visitor) -> Result<Done, Failure> {
 }
 
 /// Produces a copy of a record. Within the same topic, the copy goes to the original's partition, regardless of the partitioner.
-pub(crate) async fn replay(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn replay(user: ConsoleUser) -> Result<Done, Failure> {
     let fields = &user.fields;
-    let target =
-        user.topic(if fields.text("to").is_empty() { "topic" } else { "to" }, Operation::Write)?;
+    let target = user.topic(if fields.text("to").is_empty() { "topic" } else { "to" }, Operation::Write)?;
     let original = one::read(&user, true).await?;
     let headers = lines::all_headers(&original)?
         .map(|(name, value)| (name, value.map(|it| it.bytes.clone())))
@@ -76,12 +75,12 @@ pub(crate) async fn replay(user: Visitor) -> Result<Done, Failure> {
     send(&user, target, vec![record]).await
 }
 
-pub(crate) async fn import(user: Visitor) -> Result<Done, Failure> {
+pub(crate) async fn import(user: ConsoleUser) -> Result<Done, Failure> {
     let topic = user.topic("topic", Operation::Write)?;
     let mut records =
-        lines::parse(user.fields.exact("file")).map_err(|failure| failure.after(NOTHING_WRITTEN))?;
+        lines::parse(user.fields.exact("file")).map_err(|failure| failure.with_context(NOTHING_WRITTEN))?;
     if records.is_empty() {
-        return Err(Failure::wrong("The file has no records."));
+        return Err(Failure::bad_request("The file has no records."));
     }
     if !user.fields.is_on("keep") {
         records.iter_mut().for_each(|record| (record.partition, record.timestamp) = (None, None));
@@ -89,13 +88,12 @@ pub(crate) async fn import(user: Visitor) -> Result<Done, Failure> {
     send(&user, topic, records).await
 }
 
-async fn send(user: &Visitor, topic: &TopicImage, records: Vec<ProducerRecord>) -> Result<Done, Failure> {
+async fn send(user: &ConsoleUser, topic: &TopicImage, records: Vec<ProducerRecord>) -> Result<Done, Failure> {
     if let Some(index) =
         records.iter().filter_map(|record| record.partition).find(|index| topic.partition(*index).is_none())
     {
-        return Err(
-            Failure::wrong(format!("{} has no partition {index}.", topic.name)).after(NOTHING_WRITTEN)
-        );
+        return Err(Failure::bad_request(format!("{} has no partition {index}.", topic.name))
+            .with_context(NOTHING_WRITTEN));
     }
     let is_java = user.fields.choice("partitioner", &PARTITIONERS)? == PARTITIONERS[0];
     let options = ProducerOptions {
@@ -122,18 +120,18 @@ async fn send(user: &Visitor, topic: &TopicImage, records: Vec<ProducerRecord>) 
     }
     match (first_failure, &delivered[..]) {
         (Some((_, failure)), _) if count == 1 => Err(failure),
-        (Some((number, failure)), _) => Err(failure.after(&format!(
+        (Some((number, failure)), _) => Err(failure.with_context(&format!(
             "{} of {count} records were written. The first that failed is record {number}:",
             delivered.len()
         ))),
         (None, [Delivered { partition, offset: Some(offset) }]) => {
-            Ok(Done { see: about("record", &topic.name, partition.0, offset.0) })
+            Ok(Done { see: record_link("record", &topic.name, partition.0, offset.0) })
         }
         (None, _) => Ok(Done { see: link("records", &[("topic", &topic.name)]) }),
     }
 }
 
-impl Page for Writing {
+impl Page for ProducePage {
     fn title(&self) -> String {
         format!("Write to {}", self.topic)
     }

@@ -8,7 +8,7 @@ use milena_client::{Admin, ClientError};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::{ByteString, NodeId};
 
-use super::{Disk, GroupFigures, PartitionFigures, Survey, TopicFigures, TopicLag};
+use super::{ClusterStats, Disk, GroupStats, PartitionStats, TopicLag, TopicStats};
 use crate::series::{self, Series};
 
 const PARTITIONS_PER_REQUEST_MAX: usize = 200;
@@ -18,20 +18,25 @@ const SERIES_MAX: usize = 2500;
 struct Collector<'a> {
     admin: &'a Admin,
     image: &'a MetadataImage,
-    former: &'a Survey,
-    next: Survey,
+    previous: &'a ClusterStats,
+    next: ClusterStats,
     now: u32,
     lag_series: usize,
 }
 
-pub(super) async fn survey(admin: &Admin, image: &MetadataImage, previous: &Survey) -> Survey {
+pub(super) async fn cluster_stats(
+    admin: &Admin,
+    image: &MetadataImage,
+    previous: &ClusterStats,
+) -> ClusterStats {
     let started_at = Instant::now();
     let topics = image.topics().map(|topic| {
-        let partitions = topic.partitions().map(|_| PartitionFigures::default()).collect();
-        (topic.id, TopicFigures { partitions, ..TopicFigures::default() })
+        let partitions = topic.partitions().map(|_| PartitionStats::default()).collect();
+        (topic.id, TopicStats { partitions, ..TopicStats::default() })
     });
-    let next = Survey { began: Some(started_at), topics: topics.collect(), ..Survey::default() };
-    let mut collector = Collector { admin, image, former: previous, next, now: series::now(), lag_series: 0 };
+    let next =
+        ClusterStats { started_at: Some(started_at), topics: topics.collect(), ..ClusterStats::default() };
+    let mut collector = Collector { admin, image, previous, next, now: series::now(), lag_series: 0 };
     let brokers: Vec<_> = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
     for &broker in &brokers {
         if let Err(error) = collector.partitions(broker).await {
@@ -43,16 +48,16 @@ pub(super) async fn survey(admin: &Admin, image: &MetadataImage, previous: &Surv
             collector.next.failures.insert(broker, error.to_string());
         }
     }
-    if let Some(earlier) = previous.began {
+    if let Some(earlier) = previous.started_at {
         collector.rates(started_at.duration_since(earlier).as_secs_f64());
     }
     collector.keep_missed_groups();
     collector.totals();
-    Survey { took: started_at.elapsed(), ..collector.next }
+    ClusterStats { duration: started_at.elapsed(), ..collector.next }
 }
 
 impl Collector<'_> {
-    fn partition(&mut self, (topic, index): &TopicPartition) -> Option<&mut PartitionFigures> {
+    fn partition(&mut self, (topic, index): &TopicPartition) -> Option<&mut PartitionStats> {
         let topic = self.next.topics.get_mut(&self.image.topic(topic)?.id)?;
         topic.partitions.get_mut(usize::try_from(index.0).ok()?)
     }
@@ -95,7 +100,7 @@ impl Collector<'_> {
             for ((index, partition), stats) in topic.partitions().zip(&mut stats.partitions) {
                 if partition.leader == broker && stats.sizes.iter().all(|(node, _)| *node != broker) {
                     stats.unlisted_by = Some(broker);
-                    let before = self.former.partition(topic.id, index.0).and_then(|it| it.unlisted_by);
+                    let before = self.previous.partition(topic.id, index.0).and_then(|it| it.unlisted_by);
                     stats.leader_without_log = before.filter(|node| *node == broker);
                 }
             }
@@ -110,7 +115,7 @@ impl Collector<'_> {
             };
             let id = ByteString::from(group.id);
             let lags = self.lags(&id, committed);
-            self.next.groups.insert(id, GroupFigures { state: group.state, kind: group.kind, lags });
+            self.next.groups.insert(id, GroupStats { state: group.state, kind: group.kind, lags });
         }
         Ok(())
     }
@@ -126,12 +131,12 @@ impl Collector<'_> {
             let sum = sums.entry(key.0).or_insert(Some(0));
             *sum = sum.zip(end).map(|(sum, end)| sum + committed.lag(end));
         }
-        let previous = self.former.groups.get(group);
+        let previous = self.previous.groups.get(group);
         let with_history = |(topic, lag): (String, Option<i64>)| {
             let (topic, mut history) = (ByteString::from(topic), Series::default());
             if self.lag_series < SERIES_MAX {
                 history = previous
-                    .and_then(|it| it.of_topic(&topic))
+                    .and_then(|it| it.topic_lag(&topic))
                     .map(|it| it.history.clone())
                     .unwrap_or_default();
                 lag.into_iter().for_each(|lag| history.push(self.now, lag as f64));
@@ -145,10 +150,10 @@ impl Collector<'_> {
 
     /// Keeps the lag history of groups whose coordinator did not respond.
     fn keep_missed_groups(&mut self) {
-        for (id, group) in self.former.groups.iter().filter(|_| !self.next.failures.is_empty()) {
+        for (id, group) in self.previous.groups.iter().filter(|_| !self.next.failures.is_empty()) {
             let unknown =
                 |it: &TopicLag| TopicLag { topic: it.topic.clone(), lag: None, history: it.history.clone() };
-            self.next.groups.entry(id.clone()).or_insert_with(|| GroupFigures {
+            self.next.groups.entry(id.clone()).or_insert_with(|| GroupStats {
                 state: "Unknown".to_owned(),
                 kind: group.kind.clone(),
                 lags: group.lags.iter().map(unknown).collect(),
@@ -159,7 +164,8 @@ impl Collector<'_> {
     fn rates(&mut self, seconds: f64) {
         let mut series = 0;
         for id in self.image.topics().map(|topic| topic.id) {
-            let (Some(topic), Some(previous)) = (self.next.topics.get_mut(&id), self.former.topics.get(&id))
+            let (Some(topic), Some(previous)) =
+                (self.next.topics.get_mut(&id), self.previous.topics.get(&id))
             else {
                 continue;
             };
@@ -176,7 +182,7 @@ impl Collector<'_> {
     }
 
     fn totals(&mut self) {
-        let Survey { topics, groups, totals, .. } = &mut self.next;
+        let ClusterStats { topics, groups, totals, .. } = &mut self.next;
         let sizes =
             topics.values().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.sizes);
         let partitions = self.image.topics().flat_map(|topic| topic.partitions());
@@ -184,9 +190,9 @@ impl Collector<'_> {
             topics.values().filter_map(|topic| topic.rate).fold(0.0, |sum, rate| sum + rate),
             groups.values().flat_map(|group| &group.lags).filter_map(|it| it.lag).sum::<i64>() as f64,
             sizes.map(|(_, size)| size).sum::<u64>() as f64,
-            partitions.filter(|(_, partition)| !crate::overview::is_whole(partition)).count() as f64,
+            partitions.filter(|(_, partition)| !crate::overview::is_healthy(partition)).count() as f64,
         ];
-        totals.clone_from(&self.former.totals);
+        totals.clone_from(&self.previous.totals);
         totals.iter_mut().zip(values).for_each(|(series, value)| series.push(self.now, value));
     }
 }

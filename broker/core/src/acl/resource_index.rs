@@ -4,23 +4,23 @@
 use bytestring::ByteString;
 use imbl::{HashMap, OrdMap};
 
-use super::{ANY, Kind, LITERAL, PREFIXED, Place};
+use super::{ANY, AclKey, Kind, LITERAL, PREFIXED};
 
 /// Maps each principal and resource pattern to a value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Places<T: Clone>(HashMap<(ByteString, i8), Names<T>>);
+pub(super) struct ResourceIndex<T: Clone>(HashMap<(ByteString, i8), Names<T>>);
 
 /// The entries for one principal and one resource type.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Names<T: Clone> {
-    literal: HashMap<ByteString, (Place, T)>,
+    literal: HashMap<ByteString, (AclKey, T)>,
     /// Prefixed patterns, grouped by prefix length.
-    prefixed: OrdMap<usize, HashMap<ByteString, (Place, T)>>,
+    prefixed: OrdMap<usize, HashMap<ByteString, (AclKey, T)>>,
 }
 
-impl<T: Clone + Default + PartialEq> Places<T> {
+impl<T: Clone + Default + PartialEq> ResourceIndex<T> {
     /// Updates the value of a key. Removes the entry if the new value is the default.
-    pub(super) fn change(&mut self, acl_key: &Place, change: impl FnOnce(&mut T)) {
+    pub(super) fn change(&mut self, acl_key: &AclKey, change: impl FnOnce(&mut T)) {
         if ![LITERAL, PREFIXED].contains(&acl_key.pattern) {
             return;
         }
@@ -49,7 +49,7 @@ impl<T: Clone + Default + PartialEq> Places<T> {
         &self,
         principal: &ByteString,
         kind: Kind,
-    ) -> impl Iterator<Item = &(Place, T)> + use<'_, T> {
+    ) -> impl Iterator<Item = &(AclKey, T)> + use<'_, T> {
         let names = self.0.get(&(principal.clone(), kind as i8)).into_iter();
         names.flat_map(|names| names.prefixed.values().chain([&names.literal]).flat_map(HashMap::values))
     }
@@ -60,7 +60,7 @@ impl<T: Clone + Default + PartialEq> Places<T> {
         principal: &ByteString,
         kind: Kind,
         name: &'a str,
-    ) -> impl Iterator<Item = &'a (Place, T)> + use<'a, T> {
+    ) -> impl Iterator<Item = &'a (AclKey, T)> + use<'a, T> {
         self.0.get(&(principal.clone(), kind as i8)).into_iter().flat_map(move |names| {
             let prefixed =
                 names.prefixed.iter().filter_map(|(length, table)| table.get(name.get(..*length)?));

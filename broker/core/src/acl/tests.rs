@@ -7,7 +7,7 @@ use milena_protocol::Uuid;
 use super::Operation::{Delete, Describe, DescribeConfigs, Read, Write};
 use super::*;
 
-const HOME: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Parses `allow User:alice read topic orders [host]`. A name that ends in `~` is a prefix.
 fn record(text: &str) -> AccessControlEntryRecord {
@@ -28,19 +28,19 @@ fn record(text: &str) -> AccessControlEntryRecord {
     }
 }
 
-fn rules(lines: &[&str]) -> Rules {
-    let mut acls = Rules::default();
+fn acls(lines: &[&str]) -> Acls {
+    let mut acls = Acls::default();
     lines.iter().for_each(|line| acls.add(&record(line)));
     acls
 }
 
-fn judged(acls: &Rules, principal: &str, operation: Operation, topic: &str) -> Verdict {
-    acls.judge((&principal.into(), HOME), operation, (Kind::Topic, &topic.into()))
+fn authorize(acls: &Acls, principal: &str, operation: Operation, topic: &str) -> Verdict {
+    acls.authorize((&principal.into(), LOCALHOST), operation, (Kind::Topic, &topic.into()))
 }
 
 #[test]
-fn a_denial_wins_and_what_nobody_allows_is_denied() {
-    let acls = rules(&[
+fn deny_takes_precedence_and_the_default_is_deny() {
+    let acls = acls(&[
         "allow User:alice read topic orders",
         "allow User:alice write topic or~",
         "deny User:alice write topic orders",
@@ -62,34 +62,34 @@ fn a_denial_wins_and_what_nobody_allows_is_denied() {
         ("User:Alice", Read, "orders", Verdict::Denied),
     ] {
         assert_eq!(
-            judged(&acls, principal, operation, topic),
+            authorize(&acls, principal, operation, topic),
             expected,
             "{principal} {operation:?} {topic}"
         );
     }
     let from = |address: &str| {
         let bob = (&"User:bob".into(), address.parse().unwrap());
-        acls.judge(bob, Read, (Kind::Topic, &"orders".into()))
+        acls.authorize(bob, Read, (Kind::Topic, &"orders".into()))
     };
     assert_eq!(
         [from("10.0.0.1"), from("::ffff:10.0.0.1"), from("10.0.0.2")].map(|it| it == Verdict::Allowed),
         [true, true, false]
     );
-    let group = acls.judge((&"User:alice".into(), HOME), Read, (Kind::Group, &"orders".into()));
-    assert_eq!(group, Verdict::Unruled);
+    let group = acls.authorize((&"User:alice".into(), LOCALHOST), Read, (Kind::Group, &"orders".into()));
+    assert_eq!(group, Verdict::NoAcls);
 }
 
 /// The matching prefixes are mixed with other names that share their first letters.
 #[test]
-fn every_beginning_of_a_name_is_found() {
+fn every_prefix_of_a_name_is_found() {
     let names = ["a", "ab", "abc", "abd", "abcd", "abce", "abzz", "b", "ä", "äb", "", "abcde"];
     for skipped in 0..names.len() {
         let prefixes: Vec<_> =
             names.iter().enumerate().filter(|(at, _)| *at != skipped).map(|(_, name)| *name).collect();
-        let mut acls = Rules::default();
+        let mut acls = Acls::default();
         prefixes.iter().for_each(|name| acls.add(&record(&format!("allow User:a read topic {name}~"))));
         for name in ["abcd", "abcde", "ab", "äbc", "c", "abzzz"] {
-            let found = acls.by_place.covering(&"User:a".into(), Kind::Topic, name).count();
+            let found = acls.by_key.covering(&"User:a".into(), Kind::Topic, name).count();
             let expected = prefixes.iter().filter(|prefixes| name.starts_with(**prefixes)).count();
             assert_eq!(found, expected, "{name} among {prefixes:?}");
         }
@@ -97,18 +97,18 @@ fn every_beginning_of_a_name_is_found() {
 }
 
 #[test]
-fn rules_that_go_leave_nothing_behind() {
-    let mut acls = rules(&["allow User:a read topic t", "allow User:a write topic t"]);
+fn removed_acls_leave_no_index_entries() {
+    let mut acls = acls(&["allow User:a read topic t", "allow User:a write topic t"]);
     acls.remove(&record("allow User:a read topic t"));
-    assert_eq!(judged(&acls, "User:a", Read, "t"), Verdict::Denied);
+    assert_eq!(authorize(&acls, "User:a", Read, "t"), Verdict::Denied);
     acls.remove(&record("allow User:a write topic t"));
-    assert_eq!(acls, Rules::default());
-    assert_eq!(judged(&acls, "User:a", Read, "t"), Verdict::Unruled);
+    assert_eq!(acls, Acls::default());
+    assert_eq!(authorize(&acls, "User:a", Read, "t"), Verdict::NoAcls);
 }
 
 #[test]
 fn one_resource_is_enough_for_any() {
-    let allows = |lines: &[&str]| rules(lines).allows_any((&"User:a".into(), HOME), Write, Kind::Topic);
+    let allows = |lines: &[&str]| acls(lines).allows_any((&"User:a".into(), LOCALHOST), Write, Kind::Topic);
     assert!(allows(&["allow User:a write topic t"]));
     assert!(allows(&["allow User:* write topic t~", "deny User:a write topic ta"]));
     assert!(allows(&["allow User:a write topic *", "deny User:a write topic t~"]));

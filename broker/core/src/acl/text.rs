@@ -5,7 +5,7 @@ use core::fmt;
 /// An ACL or ACL filter to display. The numeric fields hold Kafka's codes.
 #[derive(Debug, Clone, Copy)]
 #[allow(missing_docs, reason = "named as in Kafka's records")]
-pub struct RuleText<'a> {
+pub struct AclText<'a> {
     pub permission: i8,
     pub principal: &'a str,
     pub host: &'a str,
@@ -15,12 +15,12 @@ pub struct RuleText<'a> {
     pub name: &'a str,
 }
 
-impl fmt::Display for RuleText<'_> {
+impl fmt::Display for AclText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { principal, host, name, .. } = self;
-        let permission = named(&PERMISSIONS, self.permission);
-        let (kind, pattern) = (named(&KINDS, self.kind), named(&PATTERNS, self.pattern));
-        let operation = named(&OPERATIONS, self.operation);
+        let permission = name_for_code(&PERMISSIONS, self.permission);
+        let (kind, pattern) = (name_for_code(&KINDS, self.kind), name_for_code(&PATTERNS, self.pattern));
+        let operation = name_for_code(&OPERATIONS, self.operation);
         write!(f, "{permission} {principal} from {host} to {operation} on {kind} {pattern}:{name}")
     }
 }
@@ -52,7 +52,7 @@ pub const OPERATIONS: [&str; 15] = [
 ];
 
 /// Returns the name for a code, or `Unknown`. The first entry of `names` has code 1.
-pub fn named(names: &[&'static str], number: i8) -> &'static str {
+pub fn name_for_code(names: &[&'static str], number: i8) -> &'static str {
     let index = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
     index.and_then(|index| names.get(index)).copied().unwrap_or("Unknown")
 }

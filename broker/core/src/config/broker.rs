@@ -40,13 +40,13 @@ pub fn listener_key(name: &str) -> Option<(&str, &str, &'static Key)> {
     let find_mechanism_key = || {
         let (_, name) = rest.split_once('.')?;
         find_key(name)
-            .filter(|key| OF_MECHANISMS.contains(&key.name) || key.name.starts_with("sasl.oauthbearer."))
+            .filter(|key| PER_MECHANISM_KEYS.contains(&key.name) || key.name.starts_with("sasl.oauthbearer."))
     };
     Some((listener, rest, find_key(rest).or_else(find_mechanism_key)?))
 }
 
 /// Keys that can be set per SASL mechanism of a listener, in addition to the `sasl.oauthbearer.*` keys.
-const OF_MECHANISMS: [&str; 5] = [
+const PER_MECHANISM_KEYS: [&str; 5] = [
     "connections.max.reauth.ms",
     "sasl.jaas.config",
     "sasl.login.callback.handler.class",

@@ -15,7 +15,7 @@ pub fn key(name: &str) -> Option<&'static Key> {
 }
 
 /// The client properties that a `match` pattern can refer to.
-const MATCHED: &[&str] = &[
+const MATCH_PROPERTIES: &[&str] = &[
     "client_instance_id",
     "client_id",
     "client_software_name",
@@ -49,9 +49,9 @@ pub fn validate<'a>(
 }
 
 fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
-    let known = pattern
-        .split_once('=')
-        .filter(|(name, regex)| MATCHED.contains(&name.trim()) && !regex.is_empty() && !regex.contains('='));
+    let known = pattern.split_once('=').filter(|(name, regex)| {
+        MATCH_PROPERTIES.contains(&name.trim()) && !regex.is_empty() && !regex.contains('=')
+    });
     known.map(drop).ok_or_else(|| ConfigError(format!("Illegal client matching pattern: {pattern}")))
 }
 

@@ -103,11 +103,11 @@ fn ordered(
     } else {
         (value, bound, format!("Value must be no more than {}", limit - distance))
     };
-    Some(refusal(properties, &[wrong, other], &format!("{reason}, because of {}", other.name)))
+    Some(conflict_for(properties, &[wrong, other], &format!("{reason}, because of {}", other.name)))
 }
 
 /// Builds a conflict that reports the first of `keys` as invalid.
-fn refusal(properties: &Properties, keys: &[&'static Key], reason: &str) -> Conflict {
+fn conflict_for(properties: &Properties, keys: &[&'static Key], reason: &str) -> Conflict {
     let key = keys[0];
     let value = properties.text(key).unwrap_or_default();
     let message = format!("Invalid value {value} for configuration {}: {reason}", key.name);
@@ -125,7 +125,7 @@ fn retention_key(properties: &Properties) -> (&'static Key, i64) {
 fn retention(properties: &Properties) -> Option<Conflict> {
     let (key, _) = retention_key(properties);
     (properties.long(key) == 0)
-        .then(|| refusal(properties, &[key], "Value must be at least 1, or -1 for no limit"))
+        .then(|| conflict_for(properties, &[key], "Value must be at least 1, or -1 for no limit"))
 }
 
 fn cleaner_memory(properties: &Properties) -> Option<Conflict> {
@@ -138,10 +138,10 @@ fn cleaner_memory(properties: &Properties) -> Option<Conflict> {
     Some(if properties.explicit(bytes).is_some() {
         let reason =
             format!("Value must be at least {}, because of {}", share.saturating_mul(count), threads.name);
-        refusal(properties, &[bytes, threads], &reason)
+        conflict_for(properties, &[bytes, threads], &reason)
     } else {
         let reason = format!("Value must be no more than {}, because of {}", memory / share, bytes.name);
-        refusal(properties, &[threads, bytes], &reason)
+        conflict_for(properties, &[threads, bytes], &reason)
     })
 }
 
@@ -150,7 +150,7 @@ fn queued_requests(properties: &Properties) -> Option<Conflict> {
     let (bytes, min) = (properties.long(queued), properties.long(largest));
     (1..min).contains(&bytes).then(|| {
         let reason = format!("Value must be at least {min}, the value of {}, or -1", largest.name);
-        refusal(properties, &[queued, largest], &reason)
+        conflict_for(properties, &[queued, largest], &reason)
     })
 }
 
@@ -164,7 +164,7 @@ fn connections_per_ip(properties: &Properties) -> Option<Conflict> {
     let keys = [&server::MAX_CONNECTIONS_PER_IP, &server::MAX_CONNECTIONS_PER_IP_OVERRIDES];
     per_ip::check(properties).err().map(|error| {
         let wrong = if properties.int(keys[0]) == 0 { keys } else { [keys[1], keys[0]] };
-        refusal(properties, &wrong, &error.0)
+        conflict_for(properties, &wrong, &error.0)
     })
 }
 
@@ -177,27 +177,27 @@ fn cordoned(properties: &Properties) -> Option<Conflict> {
     let is_known = entries == ["*"] || entries.iter().all(|entry| directories.contains(entry));
     (!is_known).then(|| {
         let reason = format!("Value must be * or some of {}", directories.join(","));
-        refusal(properties, &[key, all], &reason)
+        conflict_for(properties, &[key, all], &reason)
     })
 }
 
 fn inter_broker(properties: &Properties) -> Option<Conflict> {
     let keys = [&security::SECURITY_INTER_BROKER_PROTOCOL, &server::INTER_BROKER_LISTENER_NAME];
-    keys.iter()
-        .all(|key| properties.explicit(key).is_some())
-        .then(|| refusal(properties, &keys, &format!("Only one of it and {} should be set", keys[1].name)))
+    keys.iter().all(|key| properties.explicit(key).is_some()).then(|| {
+        conflict_for(properties, &keys, &format!("Only one of it and {} should be set", keys[1].name))
+    })
 }
 
 fn share_assignor(properties: &Properties) -> Option<Conflict> {
     let key = &groups::GROUP_SHARE_ASSIGNORS;
     (properties.list(key).len() != 1)
-        .then(|| refusal(properties, &[key], "Value must be exactly one assignor"))
+        .then(|| conflict_for(properties, &[key], "Value must be exactly one assignor"))
 }
 
 fn classic_groups(properties: &Properties) -> Option<Conflict> {
     let key = &groups::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
     (!properties.list(key).contains(&"classic"))
-        .then(|| refusal(properties, &[key], "Value must have classic among its entries"))
+        .then(|| conflict_for(properties, &[key], "Value must have classic among its entries"))
 }
 
 /// Checks that no listener is advertised twice.
@@ -206,7 +206,7 @@ fn advertised(properties: &Properties) -> Option<Conflict> {
     let mut names = BTreeSet::new();
     let name = |entry: &str| entry.split(':').next().unwrap_or_default().to_uppercase();
     let twice = properties.list(key).into_iter().map(name).find(|name| !names.insert(name.clone()))?;
-    Some(refusal(properties, &[key], &format!("The listener {twice} is listed twice")))
+    Some(conflict_for(properties, &[key], &format!("The listener {twice} is listed twice")))
 }
 
 /// Checks that two listeners share a port only if one has an IPv4 address and the other an IPv6 address. Port 0 never conflicts.
@@ -225,7 +225,7 @@ fn ports(properties: &Properties) -> Option<Conflict> {
         let is_other =
             |other: &str| matches!((kind(host), kind(other)), (Some(one), Some(two)) if one != two);
         if port != "0" && known.iter().any(|(other, taken)| *taken == port && !is_other(other)) {
-            return Some(refusal(
+            return Some(conflict_for(
                 properties,
                 &[key],
                 &format!("Each listener must have a different port, but {port} is used twice"),
@@ -252,7 +252,7 @@ fn protocols(properties: &Properties) -> Option<Conflict> {
     let (wrong, other) = if is_mapped { (map, names) } else { (names, map) };
     let reason =
         format!("listeners has {unknown}, and no security protocol is defined for it in {}", map.name);
-    Some(refusal(properties, &[wrong, other, &server::LISTENERS], &reason))
+    Some(conflict_for(properties, &[wrong, other, &server::LISTENERS], &reason))
 }
 
 /// Checks that the local retention of tiered partitions does not exceed the total retention.
@@ -263,7 +263,7 @@ fn local_retention(properties: &Properties) -> Option<Conflict> {
         let is_part = limit < 0 || value == -2 || (0..=limit).contains(&value);
         (!is_part).then(|| {
             let reason = format!("Value must be -2 or 0 to {limit}, because of {}", whole.name);
-            refusal(properties, &[local, whole], &reason)
+            conflict_for(properties, &[local, whole], &reason)
         })
     };
     within(&log::LOG_LOCAL_RETENTION_MS, time, properties.long(time).saturating_mul(unit_ms)).or_else(|| {

@@ -8,46 +8,46 @@ use super::{Key, broker, group, topic};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     /// The key works as documented.
-    Obeyed,
+    Supported,
     /// The value is stored and displayed, but the feature is not implemented yet.
-    Kept,
+    Unimplemented,
     /// The value is stored and displayed, but the part of Apache Kafka that it tunes does not exist in Milena.
     Unneeded,
     /// A non-default value fails startup, because ignoring it would be worse.
-    Refused,
+    Rejected,
 }
 
 impl Effect {
     /// Returns a short label for the reference table.
-    pub fn words(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
-            Self::Obeyed => "supported",
-            Self::Kept => "no effect yet",
+            Self::Supported => "supported",
+            Self::Unimplemented => "no effect yet",
             Self::Unneeded => "not needed",
-            Self::Refused => "rejected",
+            Self::Rejected => "rejected",
         }
     }
 }
 
 /// Returns the effect of setting a broker key.
-pub fn of_broker(key: &Key) -> Effect {
+pub fn for_broker_key(key: &Key) -> Effect {
     let among = |names: &[&str]| names.contains(&key.name);
     let defaults = topic::KEYS.iter().filter(|topic| topic::synonyms(topic).iter().any(|s| s.key == key));
     match () {
-        () if among(OBEYED) || is_of_served_groups(key) => Effect::Obeyed,
+        () if among(SUPPORTED) || is_group_default_or_bound(key) => Effect::Supported,
         () if among(UNNEEDED) => Effect::Unneeded,
-        () if OF_MECHANISMS.iter().any(|start| key.name.starts_with(start))
+        () if MECHANISM_PREFIXES.iter().any(|start| key.name.starts_with(start))
             && !key.name.ends_with("class") =>
         {
-            Effect::Kept
+            Effect::Unimplemented
         }
-        () if among(REFUSED) || broker::is_security(key.name) => Effect::Refused,
-        () => defaults.map(|topic| of_topic(topic)).next().unwrap_or(Effect::Kept),
+        () if among(REJECTED) || broker::is_security(key.name) => Effect::Rejected,
+        () => defaults.map(|topic| for_topic_key(topic)).next().unwrap_or(Effect::Unimplemented),
     }
 }
 
 /// Returns true if a broker key is the default, minimum or maximum of a consumer group or share group key.
-pub fn is_of_served_groups(key: &Key) -> bool {
+pub fn is_group_default_or_bound(key: &Key) -> bool {
     let Some((kind @ ("consumer" | "share"), rest)) =
         key.name.strip_prefix("group.").and_then(|it| it.split_once('.'))
     else {
@@ -57,18 +57,18 @@ pub fn is_of_served_groups(key: &Key) -> bool {
 }
 
 /// Returns the effect of setting a topic key.
-pub fn of_topic(key: &Key) -> Effect {
+pub fn for_topic_key(key: &Key) -> Effect {
     match key.name {
-        "remote.storage.enable" => Effect::Refused,
+        "remote.storage.enable" => Effect::Rejected,
         // The lz4 codec has only one compression level.
         "compression.lz4.level" => Effect::Unneeded,
-        name if TOPIC_KEPT.contains(&name) => Effect::Kept,
-        _ => Effect::Obeyed,
+        name if UNIMPLEMENTED_TOPIC_KEYS.contains(&name) => Effect::Unimplemented,
+        _ => Effect::Supported,
     }
 }
 
 /// Topic keys of tiered storage, which is not implemented.
-const TOPIC_KEPT: &[&str] = &[
+const UNIMPLEMENTED_TOPIC_KEYS: &[&str] = &[
     "local.retention.bytes",
     "local.retention.ms",
     "remote.log.copy.disable",
@@ -76,7 +76,7 @@ const TOPIC_KEPT: &[&str] = &[
 ];
 
 /// Supported broker keys, in addition to those that provide the default of a topic key.
-const OBEYED: &[&str] = &[
+const SUPPORTED: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",
     "advertised.listeners",
@@ -300,10 +300,10 @@ const UNNEEDED: &[&str] = &[
 ];
 
 /// Prefixes of the keys for Kerberos and for OAuth login between nodes. A listener that uses these mechanisms is rejected.
-const OF_MECHANISMS: &[&str] = &["sasl.kerberos.", "sasl.login.", "sasl.oauthbearer."];
+const MECHANISM_PREFIXES: &[&str] = &["sasl.kerberos.", "sasl.login.", "sasl.oauthbearer."];
 
 /// Broker keys that fail startup, in addition to the unsupported security keys.
-const REFUSED: &[&str] = &[
+const REJECTED: &[&str] = &[
     "alter.config.policy.class.name",
     "client.quota.callback.class",
     "config.providers",

@@ -10,7 +10,7 @@ use bytestring::ByteString;
 
 use super::topic::{self, Synonym};
 use super::{Key, Properties, Type, Value, broker, group};
-use crate::quota::Throttled;
+use crate::quota::ThrottledReplicas;
 
 /// Values of one resource in the metadata image.
 pub type Values = imbl::OrdMap<ByteString, ByteString>;
@@ -37,7 +37,7 @@ pub enum Source {
 
 /// A configuration value with its key name and source.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Found {
+pub struct ConfigEntry {
     /// The key name, including the listener prefix if it has one.
     pub name: ByteString,
     /// The value. `None` if the key is unset and has no default in Kafka.
@@ -62,7 +62,7 @@ pub struct Layers<'a> {
     pub file: &'a Properties,
 }
 
-impl Found {
+impl ConfigEntry {
     fn is_listed(&self) -> bool {
         self.listed && self.value.is_some()
     }
@@ -70,13 +70,13 @@ impl Found {
 
 impl Layers<'_> {
     /// Resolves a topic key. Returns the effective value first, then the values that it overrides.
-    pub fn topic(&self, key: &'static Key) -> Vec<Found> {
-        let mut found: Vec<Found> = own(self.own, key, Source::Topic).into_iter().collect();
+    pub fn topic(&self, key: &'static Key) -> Vec<ConfigEntry> {
+        let mut found: Vec<ConfigEntry> = own(self.own, key, Source::Topic).into_iter().collect();
         let synonyms = topic::synonyms(key);
         for synonym in &synonyms {
             let set = self.dynamic_and_file(synonym.key).into_iter();
             // An older version may have stored a value that this version rejects.
-            let is_valid = |found: &Found| {
+            let is_valid = |found: &ConfigEntry| {
                 found.source == Source::StaticBroker
                     || found.value.as_deref().is_some_and(|value| synonym.key.parse_change(value).is_ok())
             };
@@ -89,37 +89,38 @@ impl Layers<'_> {
 
     /// Resolves a topic key for DescribeConfigs. Returns the effective value, then the topic's own value and the values of the
     /// corresponding broker key. Values that are set only through a synonym of that broker key are not listed.
-    pub fn shown_topic(&self, key: &'static Key) -> Vec<Found> {
+    pub fn describe_topic(&self, key: &'static Key) -> Vec<ConfigEntry> {
         let own = own(self.own, key, Source::Topic);
         let strongest = topic::synonyms(key).first().map(|synonym| synonym.key);
         let broker_entries = strongest.map(|key| self.broker(key)).unwrap_or_default();
-        let listed: Vec<Found> =
-            own.into_iter().chain(broker_entries.into_iter().filter(Found::is_listed)).collect();
+        let listed: Vec<ConfigEntry> =
+            own.into_iter().chain(broker_entries.into_iter().filter(ConfigEntry::is_listed)).collect();
         let source = listed.first().map_or(Source::Default, |found| found.source);
         let in_effect = self.topic(key).into_iter().next();
-        let in_effect = in_effect.map(|found| Found { source, listed: false, ..found });
+        let in_effect = in_effect.map(|found| ConfigEntry { source, listed: false, ..found });
         in_effect.into_iter().chain(listed).collect()
     }
 
     /// Resolves a broker key for DescribeConfigs. Returns its value, then the values that it overrides, then the defaults. If the
     /// key itself is not set, returns only its default, even if a synonym is set.
-    pub fn broker(&self, key: &'static Key) -> Vec<Found> {
+    pub fn broker(&self, key: &'static Key) -> Vec<ConfigEntry> {
         if self.dynamic_and_file(key).is_empty() {
             return vec![default(key, Some(key))];
         }
         let synonyms = broker::synonyms(key);
         let set = synonyms.iter().flat_map(|synonym| self.dynamic_and_file(synonym));
         let defaults = synonyms.iter().map(|synonym| default(synonym, Some(synonym)));
-        set.chain(defaults.filter(Found::is_listed)).collect()
+        set.chain(defaults.filter(ConfigEntry::is_listed)).collect()
     }
 
     /// Returns the per-listener keys that are set, by full name. Each has its effective value first, then the values that it
     /// overrides, then the values of the key without the listener prefix.
-    pub fn of_listeners(&self) -> BTreeMap<ByteString, (&'static Key, Vec<Found>)> {
-        let mut all: BTreeMap<ByteString, (&'static Key, Vec<Found>)> = BTreeMap::new();
+    pub fn listener_entries(&self) -> BTreeMap<ByteString, (&'static Key, Vec<ConfigEntry>)> {
+        let mut all: BTreeMap<ByteString, (&'static Key, Vec<ConfigEntry>)> = BTreeMap::new();
         let mut add = |name: ByteString, value: &str, source| {
             let Some((_, _, key)) = broker::listener_key(&name) else { return };
-            let found = Found { name: name.clone(), value: Some(value.to_owned()), source, listed: true };
+            let found =
+                ConfigEntry { name: name.clone(), value: Some(value.to_owned()), source, listed: true };
             all.entry(name).or_insert_with(|| (key, Vec::new())).1.push(found);
         };
         for (name, value) in self.broker.into_iter().flatten() {
@@ -128,7 +129,7 @@ impl Layers<'_> {
         for (name, value) in self.cluster.into_iter().flatten() {
             add(name.clone(), value, Source::DynamicDefaultBroker);
         }
-        self.file.of_listeners().for_each(|(name, value)| add(name, value, Source::StaticBroker));
+        self.file.listener_values().for_each(|(name, value)| add(name, value, Source::StaticBroker));
         for (key, found) in all.values_mut() {
             found.extend(self.broker(key));
         }
@@ -136,8 +137,8 @@ impl Layers<'_> {
     }
 
     /// Resolves a group key. Returns the effective value first, then the values that it overrides.
-    pub fn group(&self, key: &'static Key) -> Vec<Found> {
-        let mut found: Vec<Found> = own(self.own, key, Source::Group).into_iter().collect();
+    pub fn group(&self, key: &'static Key) -> Vec<ConfigEntry> {
+        let mut found: Vec<ConfigEntry> = own(self.own, key, Source::Group).into_iter().collect();
         let synonym = group::synonym(key);
         found.extend(synonym.into_iter().flat_map(|synonym| self.dynamic_and_file(synonym)));
         found.push(default(key, synonym.or(Some(key))));
@@ -154,8 +155,8 @@ impl Layers<'_> {
         in_effect(self, key) == Value::Boolean(true)
     }
 
-    fn dynamic_and_file(&self, key: &'static Key) -> Vec<Found> {
-        let file = self.file.explicit(key).map(|value| Found {
+    fn dynamic_and_file(&self, key: &'static Key) -> Vec<ConfigEntry> {
+        let file = self.file.explicit(key).map(|value| ConfigEntry {
             name: ByteString::from_static(key.name),
             value: Some(value.to_owned()),
             source: Source::StaticBroker,
@@ -168,19 +169,19 @@ impl Layers<'_> {
 }
 
 /// Resolves a client-metrics key. Returns the effective value first.
-pub fn client_metrics(values: Option<&Values>, key: &'static Key) -> Vec<Found> {
+pub fn client_metrics(values: Option<&Values>, key: &'static Key) -> Vec<ConfigEntry> {
     own(values, key, Source::ClientMetrics).into_iter().chain([default(key, None)]).collect()
 }
 
-fn own(values: Option<&Values>, key: &'static Key, source: Source) -> Option<Found> {
+fn own(values: Option<&Values>, key: &'static Key, source: Source) -> Option<ConfigEntry> {
     let value = values?.get(key.name)?;
     let name = ByteString::from_static(key.name);
-    Some(Found { name, value: Some(value.to_string()), source, listed: true })
+    Some(ConfigEntry { name, value: Some(value.to_string()), source, listed: true })
 }
 
 /// Returns the default of `key`, listed under the name of the broker key `listed_as`.
-fn default(key: &'static Key, listed_as: Option<&'static Key>) -> Found {
-    Found {
+fn default(key: &'static Key, listed_as: Option<&'static Key>) -> ConfigEntry {
+    ConfigEntry {
         name: ByteString::from_static(listed_as.map_or(key.name, |listed| listed.name)),
         value: key.default.map(str::to_owned),
         source: Source::Default,
@@ -188,13 +189,13 @@ fn default(key: &'static Key, listed_as: Option<&'static Key>) -> Found {
     }
 }
 
-fn scaled(found: Found, synonym: &Synonym) -> Found {
+fn scaled(found: ConfigEntry, synonym: &Synonym) -> ConfigEntry {
     if synonym.scale == 1 {
         return found;
     }
     let number = found.value.as_deref().and_then(|text| text.trim().parse::<i64>().ok());
     let value = number.map(|n| if n < 0 { n } else { n.saturating_mul(synonym.scale) }.to_string());
-    Found { value, ..found }
+    ConfigEntry { value, ..found }
 }
 
 /// The codec of stored batches.
@@ -225,9 +226,9 @@ pub struct TopicConfig {
     pub file_delete_delay_ms: i64,
     pub flush_messages: i64,
     pub flush_ms: i64,
-    pub follower_replication_throttled_replicas: Throttled,
+    pub follower_replication_throttled_replicas: ThrottledReplicas,
     pub index_interval_bytes: i32,
-    pub leader_replication_throttled_replicas: Throttled,
+    pub leader_replication_throttled_replicas: ThrottledReplicas,
     pub max_compaction_lag_ms: i64,
     pub max_message_bytes: i32,
     pub message_timestamp_after_max_ms: i64,
@@ -255,8 +256,8 @@ impl TopicConfig {
         let int = |key| i32::try_from(long(key)).unwrap_or(i32::MAX);
         let flag = |key| layers.boolean(key);
         let replicas = |key| match text(key) {
-            Value::List(entries) => Throttled::of(&entries),
-            _ => Throttled::Nobody,
+            Value::List(entries) => ThrottledReplicas::from_entries(&entries),
+            _ => ThrottledReplicas::NoReplicas,
         };
         let policy = |word: &str| matches!(text(&topic::CLEANUP_POLICY), Value::List(l) if l.iter().any(|e| e == word));
         Self {
@@ -293,7 +294,7 @@ impl TopicConfig {
 }
 
 fn in_effect(layers: &Layers<'_>, key: &'static Key) -> Value {
-    let parsed = |found: Found| found.value.and_then(|text| key.parse(&text).ok());
+    let parsed = |found: ConfigEntry| found.value.and_then(|text| key.parse(&text).ok());
     layers.topic(key).into_iter().find_map(parsed).unwrap_or_else(|| match key.value_type {
         Type::List => Value::List(Vec::new()),
         Type::String => Value::Text(String::new()),

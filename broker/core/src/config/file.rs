@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_read_as_it_was_meant() {
+    fn written_lines_round_trip() {
         assert_eq!(read(b"a=\\ud834\\udd1e\\\\ud834\\u0041"), [("a".into(), "𝄞\\ud834A".into())]);
         let values = ["", " a = b ", "C:\\data\\", "ä€𝄞", "#a\nb\r\t!", "\\u0041"];
         for value in values {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_characters_whatever_they_are() {
+    fn bytes_are_decoded_as_latin_1() {
         assert_eq!(read(b"a=\xe4\x80\na = b\\\n  c\n!d"), [("a".into(), "bc".into())]);
         assert_eq!(read(b"1=\xc3\xa4"), [("1".into(), "\u{c3}\u{a4}".into())]);
         assert!(entries(b"a=\\u00g0").is_err());
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_what_it_begins_as_is_refused() {
+    fn invalid_bytes_for_the_detected_encoding_are_rejected() {
         let error_text = |file: &[u8]| entries(file).unwrap_err().to_string();
         assert!(error_text(b"\xef\xbb\xbfa=\xe4\n").contains("UTF-8"));
         assert!(error_text(b"\xff\xfea\0=").contains("UTF-16LE"));

@@ -10,7 +10,7 @@ use super::{ConfigError, Key, Update, Value, broker, constraints, parse};
 
 /// A stored dynamic value that is ignored because it is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ignored {
+pub struct IgnoredValue {
     /// The key name, including the listener prefix if it has one.
     pub name: ByteString,
     /// The reason why the value is invalid.
@@ -19,11 +19,11 @@ pub struct Ignored {
 
 /// The result of applying dynamic values to the static configuration.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Overlaid {
+pub struct EffectiveProperties {
     /// The static configuration, overridden by all valid dynamic values.
     pub properties: Properties,
     /// The dynamic values that were not applied.
-    pub ignored: Vec<Ignored>,
+    pub ignored: Vec<IgnoredValue>,
 }
 
 /// Broker properties as set by file, environment and overrides. Everything unset has its default.
@@ -32,7 +32,7 @@ pub struct Properties {
     values: BTreeMap<&'static str, String>,
     /// Per-listener values. The map key is the lowercase listener name and the rest of the key name, such as `ssl.client.auth` or
     /// `plain.sasl.jaas.config`.
-    of_listeners: BTreeMap<(String, String), String>,
+    per_listener: BTreeMap<(String, String), String>,
 }
 
 impl Properties {
@@ -40,7 +40,7 @@ impl Properties {
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
         if let Some((listener, rest, key)) = broker::listener_key(name) {
             key.parse(value)?;
-            self.of_listeners.insert((listener.to_lowercase(), rest.to_owned()), value.trim().to_owned());
+            self.per_listener.insert((listener.to_lowercase(), rest.to_owned()), value.trim().to_owned());
             return Ok(());
         }
         let key =
@@ -51,25 +51,29 @@ impl Properties {
     }
 
     /// Returns these properties with dynamic values applied: first the cluster-wide values, then the per-broker values.
-    pub fn overlaid(&self, cluster: Option<&Values>, broker: Option<&Values>) -> Overlaid {
+    pub fn with_dynamic_values(
+        &self,
+        cluster: Option<&Values>,
+        broker: Option<&Values>,
+    ) -> EffectiveProperties {
         let mut ignored = Vec::new();
-        let with_cluster = self.laid(cluster, |update| update == Update::ClusterWide, &mut ignored);
-        let properties = with_cluster.laid(broker, |update| update != Update::ReadOnly, &mut ignored);
-        Overlaid { properties, ignored }
+        let with_cluster = self.with_layer(cluster, |update| update == Update::ClusterWide, &mut ignored);
+        let properties = with_cluster.with_layer(broker, |update| update != Update::ReadOnly, &mut ignored);
+        EffectiveProperties { properties, ignored }
     }
 
     /// Applies one layer of dynamic values. An older version may have accepted values that this version rejects. Such values are
     /// skipped, so that they neither fail startup nor change the broker's behaviour.
-    fn laid(
+    fn with_layer(
         &self,
         values: Option<&Values>,
         is_allowed: fn(Update) -> bool,
-        ignored: &mut Vec<Ignored>,
+        ignored: &mut Vec<IgnoredValue>,
     ) -> Self {
         let mut properties = self.clone();
         for (name, value) in values.into_iter().flatten() {
             if let Err(reason) = properties.change(name, value, is_allowed) {
-                ignored.push(Ignored { name: name.clone(), reason });
+                ignored.push(IgnoredValue { name: name.clone(), reason });
             }
         }
         let stored_conflict = |properties: &Self| {
@@ -82,7 +86,7 @@ impl Properties {
         while let Some(conflict) = stored_conflict(&properties) {
             for key in conflict.keys {
                 properties.restore(key, self);
-                ignored.push(Ignored { name: key.name.into(), reason: conflict.error.clone() });
+                ignored.push(IgnoredValue { name: key.name.into(), reason: conflict.error.clone() });
             }
         }
         properties
@@ -109,25 +113,25 @@ impl Properties {
     }
 
     /// Returns the per-listener value of an `Int` key, such as `listener.name.external.max.connections`.
-    pub fn int_of_listener(&self, listener: &str, key: &Key) -> Option<i32> {
-        self.of_listener(listener, key.name)?.parse().ok()
+    pub fn listener_int(&self, listener: &str, key: &Key) -> Option<i32> {
+        self.listener_value(listener, key.name)?.parse().ok()
     }
 
     /// Returns the value that is set specifically for `listener`. `name` has no listener prefix: `ssl.client.auth`,
     /// `plain.sasl.jaas.config`.
-    pub fn of_listener(&self, listener: &str, name: &str) -> Option<&str> {
-        self.of_listeners.get(&(listener.to_lowercase(), name.to_owned())).map(String::as_str)
+    pub fn listener_value(&self, listener: &str, name: &str) -> Option<&str> {
+        self.per_listener.get(&(listener.to_lowercase(), name.to_owned())).map(String::as_str)
     }
 
     /// Returns the effective value of a key for a listener: the per-listener value, else the broker-wide value, else the default.
     pub fn text_for(&self, listener: &str, name: &str) -> Option<&str> {
-        self.of_listener(listener, name).or_else(|| self.text(broker::key(name)?))
+        self.listener_value(listener, name).or_else(|| self.text(broker::key(name)?))
     }
 
     /// Returns the full name and value of every per-listener key that is set.
-    pub fn of_listeners(&self) -> impl Iterator<Item = (ByteString, &str)> {
+    pub fn listener_values(&self) -> impl Iterator<Item = (ByteString, &str)> {
         let name = |listener: &str, key: &str| format!("listener.name.{listener}.{key}").into();
-        self.of_listeners.iter().map(move |((listener, key), value)| (name(listener, key), value.as_str()))
+        self.per_listener.iter().map(move |((listener, key), value)| (name(listener, key), value.as_str()))
     }
 
     /// Returns the value of `key` if it was set explicitly.

@@ -42,7 +42,7 @@ impl SecurityProtocol {
     }
 
     /// Returns true if clients authenticate with SASL.
-    pub fn has_login(self) -> bool {
+    pub fn has_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 
@@ -51,7 +51,7 @@ impl SecurityProtocol {
     ///
     /// # Errors
     /// Fails if the map has no entry for the listener or names an unknown protocol.
-    pub fn of_listener(
+    pub fn for_listener(
         properties: &Properties,
         listener: &str,
         is_controller: bool,

@@ -46,21 +46,26 @@ pub fn markdown() -> String {
         (
             "Broker: security",
             "TLS keys can be set per listener, and can then be changed while brokers run: \
-                      `listener.name.external.ssl.keystore.location`. [security.md](security.md) has examples.",
+                      `listener.name.external.ssl.keystore.location`. [TLS and authentication](operations/tls-and-authentication.md) has examples.",
             broker::security::KEYS,
         ),
         ("Broker: tiered storage", "Not implemented yet.", broker::tier::KEYS),
     ];
     for section in areas {
-        table(&mut page, section, update, effect::of_broker);
+        table(&mut page, section, update, effect::for_broker_key);
     }
     let topics = "Set with `kafka-topics.sh --create --config` or `kafka-configs.sh --entity-type topics`. An unset key \
                   takes its value from the broker key in the column *default from*.";
-    table(&mut page, ("Topic", topics, topic::KEYS), from_broker, effect::of_topic);
+    table(&mut page, ("Topic", topics, topic::KEYS), from_broker, effect::for_topic_key);
     let groups = "Set with `kafka-configs.sh --entity-type groups`.";
-    table(&mut page, ("Group", groups, group::KEYS), from_group, |_| Effect::Kept);
+    table(&mut page, ("Group", groups, group::KEYS), from_group, |_| Effect::Unimplemented);
     let metrics = "Set with `kafka-client-metrics.sh`.";
-    table(&mut page, ("Client metrics", metrics, client_metrics::KEYS), |_| String::new(), |_| Effect::Kept);
+    table(
+        &mut page,
+        ("Client metrics", metrics, client_metrics::KEYS),
+        |_| String::new(),
+        |_| Effect::Unimplemented,
+    );
     page
 }
 
@@ -88,7 +93,7 @@ fn table(
             valid(key),
             extra(key),
             importance(key).to_owned(),
-            effect(key).words().to_owned(),
+            effect(key).label().to_owned(),
             key.documentation.to_owned(),
         ];
         let cells = cells.map(|cell| cell.replace('|', "\\|"));

@@ -3,7 +3,7 @@
 use bytestring::ByteString;
 
 use super::broker::server;
-use super::effective::{CompressionType, Found, Layers, Source, TopicConfig, Values};
+use super::effective::{CompressionType, ConfigEntry, Layers, Source, TopicConfig, Values};
 use super::{Properties, broker, client_metrics, constraints, group, topic};
 
 #[test]
@@ -22,7 +22,7 @@ fn every_default_is_valid_and_every_name_is_declared_once() {
 }
 
 #[test]
-fn refusals_use_the_words_of_kafka() {
+fn error_messages_match_kafka() {
     let rejected = |name: &str, value: &str| {
         let key = topic::key(name).or_else(|| broker::key(name)).expect("known key");
         key.parse(value).expect_err("rejected").0
@@ -132,15 +132,16 @@ fn retention_shows_its_synonyms_unless_only_a_weaker_name_is_set() {
         set.iter().for_each(|(name, value)| file.set(name, value).unwrap());
         let layers = Layers { own: None, broker: None, cluster: None, file: &file };
         let keys = ["log.retention.ms", "log.retention.minutes"].map(|name| broker::key(name).unwrap());
-        let texts = |found: Vec<Found>| {
-            let text = |found: Found| {
+        let texts = |found: Vec<ConfigEntry>| {
+            let text = |found: ConfigEntry| {
                 let value = found.value.unwrap_or_default();
                 let mark = if found.listed { "" } else { "=" };
                 format!("{mark}{}:{value}:{}", found.name.rsplit('.').next().unwrap(), found.source as i8)
             };
             found.into_iter().map(text).collect::<Vec<_>>().join(" ")
         };
-        [layers.shown_topic(&topic::RETENTION_MS), layers.broker(keys[0]), layers.broker(keys[1])].map(texts)
+        [layers.describe_topic(&topic::RETENTION_MS), layers.broker(keys[0]), layers.broker(keys[1])]
+            .map(texts)
     };
     let (hours, minutes, ms) =
         (("log.retention.hours", "1"), ("log.retention.minutes", "5"), ("log.retention.ms", "7"));
@@ -170,7 +171,7 @@ fn pools_of_threads_at_most_double_or_halve() {
 }
 
 #[test]
-fn dynamic_values_lie_over_the_file_those_of_one_broker_on_top() {
+fn per_broker_values_override_cluster_values_and_the_file() {
     let values = |pairs: &[(&str, &str)]| -> Values {
         pairs.iter().map(|(name, value)| (ByteString::from(*name), ByteString::from(*value))).collect()
     };
@@ -187,7 +188,7 @@ fn dynamic_values_lie_over_the_file_those_of_one_broker_on_top() {
         ("gone", "1"),
     ]);
     let broker = values(&[("max.connections", "30"), ("listener.name.external.max.connections", "4")]);
-    let both = file.overlaid(Some(&cluster), Some(&broker)).properties;
+    let both = file.with_dynamic_values(Some(&cluster), Some(&broker)).properties;
     let ints = |properties: &Properties| {
         [&server::MAX_CONNECTIONS, &server::MAX_CONNECTIONS_PER_IP, &server::NUM_PARTITIONS]
             .map(|key| properties.int(key))
@@ -195,19 +196,19 @@ fn dynamic_values_lie_over_the_file_those_of_one_broker_on_top() {
     assert_eq!(ints(&both), [30, 2, 1]);
     assert_eq!(both.explicit(&server::LISTENERS), None);
     assert_eq!(both.int(&server::BACKGROUND_THREADS), 10);
-    assert_eq!(both.int_of_listener("External", &server::MAX_CONNECTIONS), Some(4));
-    let cluster_alone = file.overlaid(Some(&cluster), None);
+    assert_eq!(both.listener_int("External", &server::MAX_CONNECTIONS), Some(4));
+    let cluster_alone = file.with_dynamic_values(Some(&cluster), None);
     let ignored: Vec<&str> = cluster_alone.ignored.iter().map(|ignored| &*ignored.name).collect();
     assert_eq!(ignored, ["background.threads", "gone", "listeners", "num.partitions"]);
     let cluster_alone = cluster_alone.properties;
     assert_eq!(ints(&cluster_alone), [20, 2, 1]);
-    assert_eq!(cluster_alone.int_of_listener("EXTERNAL", &server::MAX_CONNECTIONS), Some(3));
-    assert_eq!(file.overlaid(None, None).properties, file);
+    assert_eq!(cluster_alone.listener_int("EXTERNAL", &server::MAX_CONNECTIONS), Some(3));
+    assert_eq!(file.with_dynamic_values(None, None).properties, file);
 }
 
 /// Apache Kafka also rejects each of these.
 #[test]
-fn values_that_do_not_go_together_are_refused_with_both_keys() {
+fn conflicting_values_are_rejected_with_both_keys() {
     let table: [(&[(&str, &str)], &str); 8] = [
         (
             &[("log.retention.hours", "0")],
@@ -263,7 +264,7 @@ fn stored_values_that_are_no_longer_valid_are_left_out_and_named() {
         ("num.io.threads", "4"),
     ];
     let (file, cluster) = (Properties::default(), values(&stored));
-    let overlaid = file.overlaid(Some(&cluster), None);
+    let overlaid = file.with_dynamic_values(Some(&cluster), None);
     let mut ignored: Vec<&str> = overlaid.ignored.iter().map(|ignored| &*ignored.name).collect();
     ignored.sort_unstable();
     assert_eq!(ignored, ["log.retention.ms", "log.roll.ms", "max.connections", "max.connections.per.ip"]);
@@ -274,5 +275,9 @@ fn stored_values_that_are_no_longer_valid_are_left_out_and_named() {
     let resolved = TopicConfig::resolve(&layers);
     assert_eq!((resolved.retention_ms, resolved.segment_ms), (604_800_000, 604_800_000));
     let described = layers.broker(broker::key("log.retention.ms").unwrap()).remove(0);
-    assert_eq!(described.value.as_deref(), Some("0"), "the invalid value is still listed, so it can be deleted");
+    assert_eq!(
+        described.value.as_deref(),
+        Some("0"),
+        "the invalid value is still listed, so it can be deleted"
+    );
 }

@@ -55,11 +55,11 @@ pub fn is_security(name: &str) -> bool {
 }
 
 /// Returns an error if an unsupported key has a non-default value, or if a key names an unsupported class.
-pub fn refuse(properties: &Properties) -> Result<(), ConfigError> {
+pub fn check(properties: &Properties) -> Result<(), ConfigError> {
     let changed = changed(properties);
-    let rejected = changed.iter().find(|(_, key, _)| effect::of_broker(key) == Effect::Refused);
+    let rejected = changed.iter().find(|(_, key, _)| effect::for_broker_key(key) == Effect::Rejected);
     if let Some((name, key, value)) = rejected {
-        let value = if key.is_sensitive() { "[hidden]".to_owned() } else { key.shown(value) };
+        let value = if key.is_sensitive() { "[hidden]".to_owned() } else { key.display_value(value) };
         return Err(ConfigError(format!("{name}={value} is not built yet: remove this line")));
     }
     check_classes(&changed)
@@ -73,10 +73,10 @@ fn changed(properties: &Properties) -> Vec<(ByteString, &'static Key, &str)> {
         Some((name, key, value))
     };
     let is_default = |key: &Key, value: &str| {
-        key.shown(value) == key.default.map(|text| key.shown(text)).unwrap_or_default()
+        key.display_value(value) == key.default.map(|text| key.display_value(text)).unwrap_or_default()
     };
     let broker_wide = properties.iter().map(|(name, value)| (ByteString::from(name), value));
-    let set = broker_wide.chain(properties.of_listeners()).filter_map(with_key);
+    let set = broker_wide.chain(properties.listener_values()).filter_map(with_key);
     set.filter(|(_, key, value)| !is_default(key, value)).collect()
 }
 

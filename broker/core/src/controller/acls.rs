@@ -12,7 +12,7 @@ use milena_protocol::messages::metadata_records::{
     AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord,
 };
 
-use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Refusal};
+use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
 use crate::acl::{CLUSTER, Kind};
 
 /// The code that matches any value in a filter.
@@ -27,15 +27,15 @@ const PERMISSIONS: std::ops::RangeInclusive<i8> = 2..=3;
 
 /// Selects ACLs for DescribeAcls and DeleteAcls.
 #[derive(Debug, Clone, PartialEq)]
-pub struct RuleFilter(DeleteAclsFilter);
+pub struct AclFilter(DeleteAclsFilter);
 
-impl From<DeleteAclsFilter> for RuleFilter {
+impl From<DeleteAclsFilter> for AclFilter {
     fn from(filter: DeleteAclsFilter) -> Self {
         Self(filter)
     }
 }
 
-impl From<DescribeAclsRequest> for RuleFilter {
+impl From<DescribeAclsRequest> for AclFilter {
     fn from(request: DescribeAclsRequest) -> Self {
         Self(DeleteAclsFilter {
             resource_type_filter: request.resource_type_filter,
@@ -49,9 +49,9 @@ impl From<DescribeAclsRequest> for RuleFilter {
     }
 }
 
-impl RuleFilter {
+impl AclFilter {
     /// Returns an error if the filter contains an unknown code.
-    pub fn check(&self) -> Result<(), Refusal> {
+    pub fn check(&self) -> Result<(), Rejection> {
         let Self(filter) = self;
         let is_known = (KINDS.contains(&filter.resource_type_filter) || filter.resource_type_filter == ANY)
             && (ANY..=PREFIXED).contains(&filter.pattern_type_filter)
@@ -59,7 +59,7 @@ impl RuleFilter {
             && (PERMISSIONS.contains(&filter.permission_type) || filter.permission_type == ANY);
         match is_known {
             true => Ok(()),
-            false => Err(Refusal::new(ErrorCode::InvalidRequest, "Filter contains UNKNOWN elements")),
+            false => Err(Rejection::new(ErrorCode::InvalidRequest, "Filter contains UNKNOWN elements")),
         }
     }
 
@@ -85,8 +85,8 @@ impl RuleFilter {
 
 impl Controller {
     /// Creates ACLs. Creating an ACL that already exists succeeds without a record.
-    pub(super) fn create_rules(&mut self, creations: Vec<AclCreation>) -> Decision {
-        let mut known: BTreeSet<_> = self.image.rule_records().map(identity).collect();
+    pub(super) fn create_acls(&mut self, creations: Vec<AclCreation>) -> Decision {
+        let mut known: BTreeSet<_> = self.image.acl_records().map(identity).collect();
         let mut records: Vec<MetadataRecord> = Vec::new();
         let mut results = Vec::with_capacity(creations.len());
         for creation in creations {
@@ -111,19 +111,19 @@ impl Controller {
         if records.len() > RECORDS_PER_REQUEST_MAX {
             let message =
                 format!("Cannot create more than {RECORDS_PER_REQUEST_MAX} acls in a single operation.");
-            let rejection = Refusal::new(ErrorCode::PolicyViolation, message);
-            return (Vec::new(), ControllerReply::RulesCreated(vec![Err(rejection); results.len()]));
+            let rejection = Rejection::new(ErrorCode::PolicyViolation, message);
+            return (Vec::new(), ControllerReply::AclsCreated(vec![Err(rejection); results.len()]));
         }
-        (records, ControllerReply::RulesCreated(results))
+        (records, ControllerReply::AclsCreated(results))
     }
 
-    pub(super) fn delete_rules(&self, filters: &[RuleFilter]) -> Decision {
+    pub(super) fn delete_acls(&self, filters: &[AclFilter]) -> Decision {
         let mut removed = BTreeSet::new();
         let mut results = Vec::with_capacity(filters.len());
         for filter in filters {
             results.push(filter.check().map(|()| {
                 let matching: Vec<_> =
-                    self.image.rule_records().filter(|acl| filter.matches(acl)).cloned().collect();
+                    self.image.acl_records().filter(|acl| filter.matches(acl)).cloned().collect();
                 removed.extend(matching.iter().map(|acl| acl.id));
                 matching
             }));
@@ -132,11 +132,11 @@ impl Controller {
             let message = format!(
                 "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
             );
-            let rejection = Refusal::new(ErrorCode::InvalidRequest, message);
-            return (Vec::new(), ControllerReply::RulesDeleted(vec![Err(rejection); results.len()]));
+            let rejection = Rejection::new(ErrorCode::InvalidRequest, message);
+            return (Vec::new(), ControllerReply::AclsDeleted(vec![Err(rejection); results.len()]));
         }
         let records = removed.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
-        (records, ControllerReply::RulesDeleted(results))
+        (records, ControllerReply::AclsDeleted(results))
     }
 }
 
@@ -150,8 +150,8 @@ fn identity(acl: &AccessControlEntryRecord) -> Identity {
     (kind, pattern, names.0, names.1, names.2, acl.operation, acl.permission_type)
 }
 
-fn check(creation: &AclCreation) -> Result<(), Refusal> {
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+fn check(creation: &AclCreation) -> Result<(), Rejection> {
+    let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     let AclCreation { resource_type, resource_name, resource_pattern_type, principal, host, .. } = creation;
     if !KINDS.contains(resource_type) {
         return invalid(format!("Invalid resourceType {resource_type}"));

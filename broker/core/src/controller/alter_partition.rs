@@ -20,7 +20,7 @@ use milena_protocol::messages::metadata_records::MetadataRecord;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::change::{Change, RECOVERED, RECOVERING};
-use super::{Controller, ControllerReply, Decision, OfTopicId};
+use super::{Controller, ControllerReply, Decision, TopicIdResults};
 use crate::metadata::{PartitionImage, TopicImage};
 
 impl Controller {
@@ -40,7 +40,7 @@ impl Controller {
         broker: NodeId,
         requested: &RequestTopicData,
         records: &mut Vec<MetadataRecord>,
-    ) -> OfTopicId<PartitionImage, ErrorCode> {
+    ) -> TopicIdResults<PartitionImage, ErrorCode> {
         let id = TopicId(requested.topic_id);
         let topic = self.image.topic_by_id(id);
         let alter = |requested: &RequestPartitionData| {
@@ -67,7 +67,7 @@ impl Controller {
             return Err(ErrorCode::IneligibleReplica);
         }
         let view = self.view();
-        let rules = view.rules(topic);
+        let rules = view.election_policy(topic);
         let mut change = Change::new(view, (topic.id, index), partition, rules);
         change.election = rules.election();
         change.isr = isr(requested);
@@ -92,7 +92,11 @@ fn isr(requested: &RequestPartitionData) -> Vec<NodeId> {
 }
 
 /// Validates the leader's request against the current partition state.
-fn check(broker: NodeId, partition: &PartitionImage, requested: &RequestPartitionData) -> Result<(), ErrorCode> {
+fn check(
+    broker: NodeId,
+    partition: &PartitionImage,
+    requested: &RequestPartitionData,
+) -> Result<(), ErrorCode> {
     let isr = isr(requested);
     let distinct: BTreeSet<NodeId> = isr.iter().copied().collect();
     let is_isr = distinct.len() == isr.len() && isr.iter().all(|node| partition.replicas.contains(node));
@@ -102,8 +106,8 @@ fn check(broker: NodeId, partition: &PartitionImage, requested: &RequestPartitio
         RECOVERING => partition.leader_recovery_state == RECOVERING && isr.len() <= 1,
         _ => false,
     };
-    let is_ahead =
-        requested.leader_epoch > partition.leader_epoch.0 || requested.partition_epoch > partition.partition_epoch;
+    let is_ahead = requested.leader_epoch > partition.leader_epoch.0
+        || requested.partition_epoch > partition.partition_epoch;
     match () {
         () if is_ahead => Err(ErrorCode::NotController),
         () if requested.leader_epoch < partition.leader_epoch.0 => Err(ErrorCode::FencedLeaderEpoch),

@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 use milena_protocol::messages::metadata_records::PartitionChangeRecord;
 use milena_protocol::{NodeId, PartitionIndex, TopicId, Uuid};
 
-use super::view::{NO_LEADER, Rules, Turnover, View};
+use super::view::{BrokerTransition, ElectionPolicy, NO_LEADER, View};
 use crate::metadata::PartitionImage;
 use crate::metadata::directory::{INCOMPLETE, LOST};
 
@@ -47,7 +47,7 @@ pub(super) enum Election {
     /// Accepts a leader that lacks committed records if there is no other candidate.
     Unclean,
     /// Like `Unclean`, but also accepts a leader with an empty log.
-    FromNothing,
+    UncleanAllowEmpty,
 }
 
 /// A builder for one partition change.
@@ -57,8 +57,8 @@ pub(super) struct Change<'a> {
     topic: TopicId,
     index: PartitionIndex,
     before: &'a PartitionImage,
-    rules: Rules,
-    pub(super) turnover: Turnover,
+    policy: ElectionPolicy,
+    pub(super) transition: BrokerTransition,
     pub(super) election: Election,
     pub(super) isr: Vec<NodeId>,
     pub(super) replicas: Vec<NodeId>,
@@ -66,13 +66,13 @@ pub(super) struct Change<'a> {
     pub(super) adding: Vec<NodeId>,
     pub(super) recovery: i8,
     /// A new log directory for one broker's replica.
-    pub(super) placed: Option<(NodeId, Uuid)>,
+    pub(super) new_directory: Option<(NodeId, Uuid)>,
     eligible: Vec<NodeId>,
 }
 
 /// The result of an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Elected {
+struct ElectionResult {
     leader: NodeId,
     is_clean: bool,
 }
@@ -82,22 +82,22 @@ impl<'a> Change<'a> {
         view: View<'a>,
         (topic, index): (TopicId, PartitionIndex),
         before: &'a PartitionImage,
-        policy: Rules,
+        policy: ElectionPolicy,
     ) -> Self {
         Self {
             view,
             topic,
             index,
             before,
-            rules: policy,
-            turnover: Turnover::None,
+            policy,
+            transition: BrokerTransition::None,
             election: Election::Online,
             isr: before.isr.clone(),
             replicas: before.replicas.clone(),
             removing: before.removing_replicas.clone(),
             adding: before.adding_replicas.clone(),
             recovery: before.leader_recovery_state,
-            placed: None,
+            new_directory: None,
             eligible: before.eligible_leader_replicas.clone(),
         }
     }
@@ -105,7 +105,7 @@ impl<'a> Change<'a> {
     /// Returns the record for this change, or `None` if nothing changes.
     pub(super) fn build(mut self) -> Option<PartitionChangeRecord> {
         self.complete_reassignment();
-        self.keep_eligible();
+        self.update_elr();
         let unchanged = PartitionChangeRecord {
             partition_id: self.index.0,
             topic_id: self.topic.0,
@@ -140,35 +140,37 @@ impl<'a> Change<'a> {
     }
 
     /// Updates the ELR. A replica that leaves an ISR smaller than the minimum still has all committed records.
-    fn keep_eligible(&mut self) {
+    fn update_elr(&mut self) {
         if !self.view.has_elr() {
             return;
         }
-        if self.isr.len() >= self.rules.min_isr {
+        if self.isr.len() >= self.policy.min_isr {
             self.eligible.clear();
             return;
         }
         let candidates: BTreeSet<NodeId> = self.eligible.iter().chain(&self.before.isr).copied().collect();
         let stays = |node: &NodeId| {
-            self.replicas.contains(node) && !self.isr.contains(node) && self.turnover != Turnover::Lost(*node)
+            self.replicas.contains(node)
+                && !self.isr.contains(node)
+                && self.transition != BrokerTransition::Lost(*node)
         };
         self.eligible = candidates.into_iter().filter(stays).collect();
     }
 
-    fn elect(&self) -> Elected {
-        let clean = |leader| Elected { leader, is_clean: true };
-        let unclean = |leader| Elected { leader, is_clean: false };
+    fn elect(&self) -> ElectionResult {
+        let clean = |leader| ElectionResult { leader, is_clean: true };
+        let unclean = |leader| ElectionResult { leader, is_clean: false };
         let preferred = self.replicas.first().filter(|_| self.election == Election::Preferred);
         let candidates = preferred.into_iter().chain([&self.before.leader]).chain(&self.replicas);
-        if let Some(leader) = candidates.copied().find(|node| self.loses_nothing(*node)) {
+        if let Some(leader) = candidates.copied().find(|node| self.is_clean_candidate(*node)) {
             return clean(leader);
         }
         if let Some(leader) = self.last_known_leader() {
             return unclean(leader);
         }
         let alive = || self.replicas.iter().copied().find(|node| self.may_lead(*node));
-        let is_forced = matches!(self.election, Election::Unclean | Election::FromNothing);
-        let forced = || alive().or_else(|| self.incomplete_leader()).or_else(|| self.leader_from_nothing());
+        let is_forced = matches!(self.election, Election::Unclean | Election::UncleanAllowEmpty);
+        let forced = || alive().or_else(|| self.incomplete_leader()).or_else(|| self.leader_with_empty_log());
         is_forced.then(forced).flatten().map_or(clean(NO_LEADER), unclean)
     }
 
@@ -176,18 +178,18 @@ impl<'a> Change<'a> {
     fn incomplete_leader(&self) -> Option<NodeId> {
         let is_incomplete = |node: &NodeId| self.before.directory(*node) == Some(INCOMPLETE);
         let mut incomplete = self.replicas.iter().copied().filter(is_incomplete);
-        incomplete.find(|node| self.view.may_lead(self.turnover, *node))
+        incomplete.find(|node| self.view.may_lead(self.transition, *node))
     }
 
     /// Returns a live broker to lead with an empty log. This requires that all logs are lost, or that an admin accepts the loss
     /// of logs that are unreachable.
-    fn leader_from_nothing(&self) -> Option<NodeId> {
+    fn leader_with_empty_log(&self) -> Option<NodeId> {
         let are_gone = || self.replicas.iter().all(|node| self.directory(*node) == LOST);
-        let may_begin = self.election == Election::FromNothing || are_gone();
-        self.replicas.iter().copied().find(|node| may_begin && self.view.may_lead(self.turnover, *node))
+        let may_begin = self.election == Election::UncleanAllowEmpty || are_gone();
+        self.replicas.iter().copied().find(|node| may_begin && self.view.may_lead(self.transition, *node))
     }
 
-    fn loses_nothing(&self, node: NodeId) -> bool {
+    fn is_clean_candidate(&self, node: NodeId) -> bool {
         let has_all = self.isr.contains(&node) || self.isr.is_empty() && self.eligible.contains(&node);
         has_all && self.may_lead(node)
     }
@@ -195,7 +197,7 @@ impl<'a> Change<'a> {
     /// Returns true if the broker is alive, already has a replica of the partition, and the replica's directory is online.
     fn may_lead(&self, node: NodeId) -> bool {
         let has_replica = self.before.replicas.contains(&node);
-        has_replica && self.view.may_lead(self.turnover, node) && self.is_online(node)
+        has_replica && self.view.may_lead(self.transition, node) && self.is_online(node)
     }
 
     /// Returns true if the replica's log directory is online.
@@ -212,7 +214,7 @@ impl<'a> Change<'a> {
     }
 
     fn set_leader(&mut self, record: &mut PartitionChangeRecord) {
-        let Elected { leader, is_clean } = self.elect();
+        let ElectionResult { leader, is_clean } = self.elect();
         if leader != self.before.leader {
             record.leader = leader.0;
             if self.eligible.contains(&leader) {
@@ -221,7 +223,7 @@ impl<'a> Change<'a> {
             }
             if !is_clean {
                 if !self.is_online(leader) {
-                    self.placed = Some((leader, self.view.image.default_directory(leader)));
+                    self.new_directory = Some((leader, self.view.image.default_directory(leader)));
                 }
                 record.isr = Some(vec![leader.0]);
                 if self.before.leader_recovery_state != RECOVERING {
@@ -238,12 +240,12 @@ impl<'a> Change<'a> {
             self.eligible.clear();
         }
         if self.eligible != self.before.eligible_leader_replicas {
-            record.eligible_leader_replicas = Some(numbers(&self.eligible));
+            record.eligible_leader_replicas = Some(raw_ids(&self.eligible));
         }
         // Without ELR, the last member stays in the ISR, because it is the only replica with all committed records.
         let may_empty = !self.isr.is_empty() || self.view.has_elr();
         if record.isr.is_none() && may_empty && self.isr != self.before.isr {
-            record.isr = Some(numbers(&self.isr));
+            record.isr = Some(raw_ids(&self.isr));
         }
     }
 
@@ -271,7 +273,7 @@ impl<'a> Change<'a> {
             (&mut record.adding_replicas, &self.adding, &self.before.adding_replicas),
         ] {
             if after != before {
-                *field = Some(numbers(after));
+                *field = Some(raw_ids(after));
             }
         }
         if self.recovery != self.before.leader_recovery_state {
@@ -280,12 +282,12 @@ impl<'a> Change<'a> {
     }
 
     fn directory(&self, node: NodeId) -> Uuid {
-        let placed = self.placed.filter(|(broker, _)| *broker == node).map(|(_, directory)| directory);
+        let placed = self.new_directory.filter(|(broker, _)| *broker == node).map(|(_, directory)| directory);
         let place = || placed.or_else(|| self.before.directory(node));
         place().unwrap_or_else(|| self.view.image.default_directory(node))
     }
 }
 
-pub(super) fn numbers(nodes: &[NodeId]) -> Vec<i32> {
+pub(super) fn raw_ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }

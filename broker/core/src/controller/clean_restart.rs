@@ -11,26 +11,29 @@ use milena_protocol::NodeId;
 use milena_protocol::messages::metadata_records::MetadataRecord;
 
 use super::Controller;
-use super::view::Turnover;
+use super::view::BrokerTransition;
 use crate::metadata::PartitionImage;
 
 impl Controller {
     /// Returns true if an ISR or ELR member other than `id` is known to be alive.
-    pub(super) fn is_kept_alive(&self, partition: &PartitionImage, id: NodeId) -> bool {
+    pub(super) fn has_other_live_replica(&self, partition: &PartitionImage, id: NodeId) -> bool {
         let mut complete = partition.isr.iter().chain(&partition.eligible_leader_replicas);
-        complete.any(|other| *other != id && self.sessions.has_spoken(*other))
+        complete.any(|other| *other != id && self.sessions.is_known_alive(*other))
     }
 
     /// Removes restarted brokers that are still fenced from each ISR that has another live replica after `records` are applied.
     /// Call this on a broker's first heartbeat and whenever a broker is fenced or unfenced.
-    pub(super) fn dismiss_returning(&mut self, records: &mut Vec<MetadataRecord>) {
+    pub(super) fn remove_restarted_from_isrs(&mut self, records: &mut Vec<MetadataRecord>) {
         for id in std::mem::take(&mut self.returning) {
             let image = self.image_after(records);
             let is_fenced = image.broker(id).is_some_and(|broker| broker.fenced);
             let mut partitions = image.topics().flat_map(|topic| topic.partitions());
             if is_fenced && partitions.any(|(_, partition)| partition.isr.contains(&id)) {
-                let must_leave = |p: &PartitionImage| p.isr.contains(&id) && self.is_kept_alive(p, id);
-                records.extend(self.view_of(&image).turn_over(Turnover::Leaves(id), must_leave));
+                let must_leave =
+                    |p: &PartitionImage| p.isr.contains(&id) && self.has_other_live_replica(p, id);
+                records.extend(
+                    self.view_of(&image).transition_records(BrokerTransition::Leaves(id), must_leave),
+                );
                 self.returning.insert(id);
             }
         }

@@ -12,7 +12,7 @@ use milena_protocol::messages::alter_client_quotas::{OpData, RequestEntryData};
 use milena_protocol::messages::metadata_records::MetadataRecord;
 
 use super::request::AlterClientQuotas;
-use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Refusal};
+use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
 use crate::metadata::{QuotaEntity, quota_record};
 use crate::quota::Kind;
 use crate::quota::limits::{CLIENT_ID, IP, USER};
@@ -24,7 +24,7 @@ const INT_MAX: f64 = i32::MAX as f64;
 impl Controller {
     pub(super) fn alter_quotas(&self, change: AlterClientQuotas) -> Decision {
         let AlterClientQuotas { entries, hosts, validate_only } = change;
-        let mut outcomes = BTreeMap::<QuotaEntity, Result<Vec<MetadataRecord>, Refusal>>::new();
+        let mut outcomes = BTreeMap::<QuotaEntity, Result<Vec<MetadataRecord>, Rejection>>::new();
         for RequestEntryData { entity, ops } in entries {
             let entity: QuotaEntity =
                 entity.into_iter().map(|named| (named.entity_type, named.entity_name)).collect();
@@ -38,7 +38,7 @@ impl Controller {
         if records.clone().count() > RECORDS_PER_REQUEST_MAX {
             let message =
                 format!("Cannot change more than {RECORDS_PER_REQUEST_MAX} quotas in a single operation.");
-            let rejection = Refusal::new(ErrorCode::PolicyViolation, message);
+            let rejection = Rejection::new(ErrorCode::PolicyViolation, message);
             let rejected = outcomes.into_keys().map(|entity| (entity, Err(rejection.clone())));
             return (Vec::new(), ControllerReply::QuotasAltered(rejected.collect()));
         }
@@ -52,13 +52,13 @@ impl Controller {
         entity: &QuotaEntity,
         ops: &[OpData],
         hosts: &BTreeSet<ByteString>,
-    ) -> Result<Vec<MetadataRecord>, Refusal> {
+    ) -> Result<Vec<MetadataRecord>, Rejection> {
         let kinds = kinds(entity, hosts)?;
         let mut keys = BTreeSet::new();
         if let Some(twice) = ops.iter().find(|op| !keys.insert(&op.key)) {
             return Err(invalid(format!("Duplicate quota key {}", twice.key)));
         }
-        let current = self.image.quotas().of(entity);
+        let current = self.image.quotas().get(entity);
         let mut records = Vec::new();
         for op in ops {
             let before = current.and_then(|values| values.get(&op.key)).copied();
@@ -74,8 +74,8 @@ impl Controller {
     }
 }
 
-fn invalid(message: String) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, message)
+fn invalid(message: String) -> Rejection {
+    Rejection::new(ErrorCode::InvalidRequest, message)
 }
 
 /// Formats an entity as Kafka does.
@@ -86,7 +86,7 @@ fn text(entity: &QuotaEntity) -> String {
 }
 
 /// Validates an entity and returns the quota types that apply to it. `hosts` contains the host names that could be resolved.
-fn kinds(entity: &QuotaEntity, hosts: &BTreeSet<ByteString>) -> Result<&'static [Kind], Refusal> {
+fn kinds(entity: &QuotaEntity, hosts: &BTreeSet<ByteString>) -> Result<&'static [Kind], Rejection> {
     if let Some(kind) = entity.keys().find(|kind| ![USER, CLIENT_ID, IP].contains(&&***kind)) {
         return Err(invalid(format!("Unhandled client quota entity type: {kind}")));
     }
@@ -96,7 +96,7 @@ fn kinds(entity: &QuotaEntity, hosts: &BTreeSet<ByteString>) -> Result<&'static 
     }
     match entity.get(IP) {
         None if entity.is_empty() => Err(invalid("Invalid empty client quota entity".to_owned())),
-        None => Ok(&Kind::OF_CLIENTS),
+        None => Ok(&Kind::CLIENT_QUOTAS),
         Some(_) if entity.len() > 1 => {
             let message =
                 "Invalid quota entity combination, IP entity should not be combined with User or ClientId";
@@ -109,7 +109,7 @@ fn kinds(entity: &QuotaEntity, hosts: &BTreeSet<ByteString>) -> Result<&'static 
     }
 }
 
-fn check_value(kinds: &[Kind], key: &str, value: f64) -> Result<(), Refusal> {
+fn check_value(kinds: &[Kind], key: &str, value: f64) -> Result<(), Rejection> {
     let Some(kind) = kinds.iter().find(|kind| kind.key() == key) else {
         return Err(invalid(format!("Invalid configuration key {key}")));
     };

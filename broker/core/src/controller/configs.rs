@@ -11,7 +11,7 @@ use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource,
 use milena_protocol::messages::metadata_records::{ConfigRecord, MetadataRecord};
 use milena_protocol::{ErrorCode, STRING_BYTES_MAX};
 
-use super::{Controller, ControllerReply, Decision, Refusal};
+use super::{Controller, ControllerReply, Decision, Rejection};
 use crate::config::broker::{log, security};
 use crate::config::effective::Values;
 use crate::config::{Key, Type, Update, broker, client_metrics, group, list, topic};
@@ -49,7 +49,8 @@ impl Controller {
         resources: &[AlterConfigsResource],
         validate_only: bool,
     ) -> Decision {
-        let id = |requested: &AlterConfigsResource| (requested.resource_type, requested.resource_name.clone());
+        let id =
+            |requested: &AlterConfigsResource| (requested.resource_type, requested.resource_name.clone());
         self.clear_eligible(decide(resources, validate_only, id, |requested| self.alter(requested)))
     }
 
@@ -65,11 +66,14 @@ impl Controller {
         self.clear_eligible(decide(resources, validate_only, id, |requested| self.replace(requested)))
     }
 
-    fn replace(&self, requested: &alter_configs::AlterConfigsResource) -> Result<Vec<MetadataRecord>, Refusal> {
+    fn replace(
+        &self,
+        requested: &alter_configs::AlterConfigsResource,
+    ) -> Result<Vec<MetadataRecord>, Rejection> {
         let kind = requested.resource_type;
         if ResourceType::from_code(kind).is_none_or(|kind| kind == ResourceType::BrokerLogger) {
             let message = format!("Unknown resource type {kind}");
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
         }
         let resource = self.check_resource(kind, &requested.resource_name, "")?;
         check_names(requested.configs.iter().map(|config| &config.name))?;
@@ -86,7 +90,7 @@ impl Controller {
         Ok(changes(&resource, &before, &after))
     }
 
-    fn alter(&self, requested: &AlterConfigsResource) -> Result<Vec<MetadataRecord>, Refusal> {
+    fn alter(&self, requested: &AlterConfigsResource) -> Result<Vec<MetadataRecord>, Rejection> {
         let logger = requested.configs.first().map_or("", |config| &config.name);
         let resource = self.check_resource(requested.resource_type, &requested.resource_name, logger)?;
         check_shape(&requested.configs)?;
@@ -103,8 +107,8 @@ impl Controller {
         Ok(changes(&resource, &before, &after))
     }
 
-    fn check_resource(&self, kind: i8, name: &ByteString, logger: &str) -> Result<ConfigResource, Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    fn check_resource(&self, kind: i8, name: &ByteString, logger: &str) -> Result<ConfigResource, Rejection> {
+        let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
         let Some(kind) = ResourceType::from_code(kind) else {
             return invalid(format!("Unsupported resource type {kind}"));
         };
@@ -122,7 +126,7 @@ impl Controller {
                 invalid(format!("Node id must be an integer, but it is: {name}"))
             }
             ResourceType::BrokerLogger => {
-                Err(Refusal::new(ErrorCode::InvalidConfig, format!("Logger {logger} does not exist!")))
+                Err(Rejection::new(ErrorCode::InvalidConfig, format!("Logger {logger} does not exist!")))
             }
             _ => Ok(ConfigResource::new(kind, name.clone())),
         }
@@ -135,8 +139,9 @@ impl Controller {
         resource: &ConfigResource,
         values: &Values,
         touched: &BTreeSet<&ByteString>,
-    ) -> Result<(), Refusal> {
-        let invalid = |code: ErrorCode| move |error: crate::config::ConfigError| Refusal::new(code, error.0);
+    ) -> Result<(), Rejection> {
+        let invalid =
+            |code: ErrorCode| move |error: crate::config::ConfigError| Rejection::new(code, error.0);
         let is_checked = |(name, value): &(&ByteString, &ByteString)| {
             touched.contains(name) || key(resource, name).is_some_and(|key| key.parse(value).is_ok())
         };
@@ -144,14 +149,14 @@ impl Controller {
         match resource.resource_type {
             ResourceType::Topic => {
                 let name = topic_name::validate(&resource.name);
-                name.map_err(|message| Refusal::new(ErrorCode::InvalidTopicException, message))?;
+                name.map_err(|message| Rejection::new(ErrorCode::InvalidTopicException, message))?;
                 topic::validate(checked).map_err(invalid(ErrorCode::InvalidConfig))
             }
             ResourceType::Group => {
                 group::validate(checked, &self.settings.properties).map_err(invalid(ErrorCode::InvalidConfig))
             }
             ResourceType::ClientMetrics => {
-                client_metrics::validate(checked).map_err(|(code, error)| Refusal::new(code, error.0))
+                client_metrics::validate(checked).map_err(|(code, error)| Rejection::new(code, error.0))
             }
             ResourceType::Broker => {
                 let set = values.iter().filter(|(name, _)| touched.contains(name));
@@ -170,21 +175,21 @@ impl Controller {
         resource: &ConfigResource,
         values: &Values,
         touched: impl Iterator<Item = &'a str>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let touched: BTreeSet<&str> = touched.collect();
         let file = &self.settings.properties;
         let effective = if resource.name.is_empty() {
-            file.overlaid(Some(values), None)
+            file.with_dynamic_values(Some(values), None)
         } else {
             let cluster_wide = self.image.config(&ConfigResource::new(ResourceType::Broker, ""));
-            file.overlaid(cluster_wide, None).properties.overlaid(None, Some(values))
+            file.with_dynamic_values(cluster_wide, None).properties.with_dynamic_values(None, Some(values))
         };
         // Other brokers have different log directories, so `cordoned.log.dirs` is checked only for this node.
         let is_own = *resource.name == *self.settings.node_id.to_string();
         let is_checked =
             |name: &str| touched.contains(name) && (is_own || name != log::CORDONED_LOG_DIRS.name);
         let ignored = effective.ignored.into_iter().find(|ignored| is_checked(&ignored.name));
-        ignored.map_or(Ok(()), |ignored| Err(Refusal::new(ErrorCode::InvalidRequest, ignored.reason.0)))
+        ignored.map_or(Ok(()), |ignored| Err(Rejection::new(ErrorCode::InvalidRequest, ignored.reason.0)))
     }
 
     /// With eligible leader replicas (KIP-966), all brokers must have the same `min.insync.replicas`, as in Apache Kafka.
@@ -193,13 +198,13 @@ impl Controller {
         resource: &ConfigResource,
         before: &Values,
         after: &Values,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let has_elr = self.image.features().contains_key(ELIGIBLE_LEADER_REPLICAS_VERSION);
         let key = topic::MIN_INSYNC_REPLICAS.name;
         if !has_elr || resource.resource_type != ResourceType::Broker || before.get(key) == after.get(key) {
             return Ok(());
         }
-        let reject = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        let reject = |message: String| Err(Rejection::new(ErrorCode::InvalidConfig, message));
         match after.get(key) {
             _ if !resource.name.is_empty() => {
                 reject(format!("Broker-level {key} cannot be altered while ELR is enabled."))
@@ -210,12 +215,12 @@ impl Controller {
     }
 
     /// Checks that the topic exists. This runs after the values are validated.
-    fn check_existence(&self, resource: &ConfigResource) -> Result<(), Refusal> {
+    fn check_existence(&self, resource: &ConfigResource) -> Result<(), Rejection> {
         if resource.resource_type != ResourceType::Topic || self.image.topic(&resource.name).is_some() {
             return Ok(());
         }
         let message = format!("The topic '{}' does not exist.", resource.name);
-        Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
+        Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message))
     }
 }
 
@@ -224,7 +229,7 @@ fn decide<R>(
     resources: &[R],
     validate_only: bool,
     id: impl Fn(&R) -> (i8, ByteString),
-    alter: impl Fn(&R) -> Result<Vec<MetadataRecord>, Refusal>,
+    alter: impl Fn(&R) -> Result<Vec<MetadataRecord>, Rejection>,
 ) -> Decision {
     let mut seen = BTreeSet::new();
     let twice: BTreeSet<_> = resources.iter().map(&id).filter(|id| !seen.insert(id.clone())).collect();
@@ -233,7 +238,7 @@ fn decide<R>(
     for resource in resources {
         let id = id(resource);
         let result = if twice.contains(&id) {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
+            Err(Rejection::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
             alter(resource)
         };
@@ -246,7 +251,7 @@ fn decide<R>(
 }
 
 /// Checks that names are unique, operations are known, and every operation except DELETE has a value.
-fn check_shape(configs: &[AlterableConfig]) -> Result<(), Refusal> {
+fn check_shape(configs: &[AlterableConfig]) -> Result<(), Rejection> {
     check_names(configs.iter().map(|config| &config.name))?;
     let null = |c: &&AlterableConfig| {
         Operation::from_code(c.config_operation) != Some(Operation::Delete) && c.value.is_none()
@@ -255,39 +260,39 @@ fn check_shape(configs: &[AlterableConfig]) -> Result<(), Refusal> {
     match configs.iter().find(|config| Operation::from_code(config.config_operation).is_none()) {
         Some(unknown) => {
             let message = format!("Unknown operation type {}", unknown.config_operation);
-            Err(Refusal::new(ErrorCode::InvalidRequest, message))
+            Err(Rejection::new(ErrorCode::InvalidRequest, message))
         }
         None => Ok(()),
     }
 }
 
-fn check_names<'a>(mut names: impl Iterator<Item = &'a ByteString>) -> Result<(), Refusal> {
+fn check_names<'a>(mut names: impl Iterator<Item = &'a ByteString>) -> Result<(), Rejection> {
     let mut seen = BTreeSet::new();
     if names.all(|name| seen.insert(name)) {
         return Ok(());
     }
-    Err(Refusal::new(ErrorCode::InvalidRequest, "Error due to duplicate config keys"))
+    Err(Rejection::new(ErrorCode::InvalidRequest, "Error due to duplicate config keys"))
 }
 
 /// Returns an error that lists the keys without a value, if there are any.
-fn check_values<'a>(lacking: impl Iterator<Item = &'a ByteString>) -> Result<(), Refusal> {
+fn check_values<'a>(lacking: impl Iterator<Item = &'a ByteString>) -> Result<(), Rejection> {
     let names: Vec<&str> = lacking.map(|name| &**name).collect();
     if names.is_empty() {
         return Ok(());
     }
     let message = format!("Null value not supported for : {}", names.join(", "));
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+    Err(Rejection::new(ErrorCode::InvalidRequest, message))
 }
 
 /// Rejects values that are too long for a record.
-pub(super) fn check_sizes<'a>(mut values: impl Iterator<Item = &'a ByteString>) -> Result<(), Refusal> {
+pub(super) fn check_sizes<'a>(mut values: impl Iterator<Item = &'a ByteString>) -> Result<(), Rejection> {
     if values.all(|value| value.len() <= STRING_BYTES_MAX) {
         return Ok(());
     }
     let message = format!(
         "The configuration value cannot be added because it exceeds the maximum value size of {STRING_BYTES_MAX} bytes."
     );
-    Err(Refusal::new(ErrorCode::InvalidConfig, message))
+    Err(Rejection::new(ErrorCode::InvalidConfig, message))
 }
 
 fn key(resource: &ConfigResource, name: &str) -> Option<&'static Key> {
@@ -300,7 +305,7 @@ fn key(resource: &ConfigResource, name: &str) -> Option<&'static Key> {
     }
 }
 
-fn apply(resource: &ConfigResource, config: &AlterableConfig, values: &mut Values) -> Result<(), Refusal> {
+fn apply(resource: &ConfigResource, config: &AlterableConfig, values: &mut Values) -> Result<(), Rejection> {
     let name = &config.name;
     let value = config.value.clone().unwrap_or_default();
     match Operation::from_code(config.config_operation) {
@@ -310,7 +315,7 @@ fn apply(resource: &ConfigResource, config: &AlterableConfig, values: &mut Value
             let key = key(resource, name).filter(|key| is_splittable(resource, key)).ok_or_else(|| {
                 let message =
                     format!("Can't {} to key {name} because its type is not LIST.", operation.name());
-                Refusal::new(ErrorCode::InvalidConfig, message)
+                Rejection::new(ErrorCode::InvalidConfig, message)
             })?;
             let current = values.get(name).map_or(key.default.unwrap_or_default(), |value| value);
             values.insert(name.clone(), combined(current, &value, operation).into())
@@ -339,8 +344,8 @@ fn combined(current: &str, change: &str, operation: Operation) -> String {
 }
 
 /// Checks that a broker key can be updated dynamically, either cluster-wide (`is_default`) or per broker.
-fn check_changeable(name: &str, is_default: bool) -> Result<(), Refusal> {
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+fn check_changeable(name: &str, is_default: bool) -> Result<(), Rejection> {
+    let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     let Some(key) = broker::key(name).or_else(|| broker::listener_key(name).map(|(_, _, key)| key)) else {
         return invalid(format!("Unknown broker config name: {name}"));
     };
@@ -350,8 +355,8 @@ fn check_changeable(name: &str, is_default: bool) -> Result<(), Refusal> {
             "Cannot update these configs at default cluster level, broker id must be specified: [{name}]"
         )),
         Update::PerBroker if key.name == log::CORDONED_LOG_DIRS.name => Ok(()),
-        Update::PerBroker if is_of_listeners(key) && key.name != name => Ok(()),
-        Update::PerBroker if is_of_listeners(key) => invalid(format!(
+        Update::PerBroker if is_listener_security_key(key) && key.name != name => Ok(()),
+        Update::PerBroker if is_listener_security_key(key) => invalid(format!(
             "These security configs can be dynamically updated only per-listener using the listener prefix: {name}"
         )),
         // Rejecting the change is better than accepting a value that has no effect.
@@ -361,7 +366,7 @@ fn check_changeable(name: &str, is_default: bool) -> Result<(), Refusal> {
 }
 
 /// Returns true for security keys that can be updated dynamically only per listener.
-fn is_of_listeners(key: &Key) -> bool {
+fn is_listener_security_key(key: &Key) -> bool {
     key.name.starts_with("ssl.")
         || [&security::SASL_ENABLED_MECHANISMS, &security::SASL_JAAS_CONFIG].contains(&key)
 }

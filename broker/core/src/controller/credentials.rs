@@ -11,7 +11,7 @@ use milena_protocol::messages::metadata_records::{
 };
 
 use super::request::{AlterUserScramCredentials, CredentialRemoval};
-use super::{Controller, ControllerReply, Decision, Refusal};
+use super::{Controller, ControllerReply, Decision, Rejection};
 
 /// The allowed range of SCRAM iteration counts.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
@@ -20,7 +20,7 @@ const MECHANISMS: std::ops::RangeInclusive<i8> = 1..=2;
 
 impl Controller {
     pub(super) fn alter_credentials(&self, change: AlterUserScramCredentials) -> Decision {
-        let mut outcomes: BTreeMap<ByteString, Result<MetadataRecord, Refusal>> = BTreeMap::new();
+        let mut outcomes: BTreeMap<ByteString, Result<MetadataRecord, Rejection>> = BTreeMap::new();
         let removals = change.removals.into_iter().map(|removal| {
             let outcome = self.check_removal(&removal);
             let CredentialRemoval { user, mechanism } = removal;
@@ -34,7 +34,7 @@ impl Controller {
         for (user, outcome) in removals.chain(credentials) {
             let twice = || {
                 let reason = "A user credential cannot be altered twice in the same request";
-                Err(Refusal::new(ErrorCode::DuplicateResource, reason))
+                Err(Rejection::new(ErrorCode::DuplicateResource, reason))
             };
             let outcome = match outcomes.remove(&user) {
                 None => outcome,
@@ -49,31 +49,31 @@ impl Controller {
         (records, ControllerReply::CredentialsAltered(results.collect()))
     }
 
-    fn check_removal(&self, removal: &CredentialRemoval) -> Result<(), Refusal> {
+    fn check_removal(&self, removal: &CredentialRemoval) -> Result<(), Rejection> {
         check_user(&removal.user, removal.mechanism)?;
         match self.image.credential(&removal.user, removal.mechanism) {
             Some(_) => Ok(()),
             None => {
                 let reason = "Attempt to delete a user credential that does not exist";
-                Err(Refusal::new(ErrorCode::ResourceNotFound, reason))
+                Err(Rejection::new(ErrorCode::ResourceNotFound, reason))
             }
         }
     }
 }
 
-fn check_user(user: &str, mechanism: i8) -> Result<(), Refusal> {
+fn check_user(user: &str, mechanism: i8) -> Result<(), Rejection> {
     if user.is_empty() {
-        return Err(Refusal::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
+        return Err(Rejection::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
     if !MECHANISMS.contains(&mechanism) {
-        return Err(Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"));
+        return Err(Rejection::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"));
     }
     Ok(())
 }
 
-fn check_credential(credential: &UserScramCredentialRecord) -> Result<(), Refusal> {
+fn check_credential(credential: &UserScramCredentialRecord) -> Result<(), Rejection> {
     check_user(&credential.name, credential.mechanism)?;
-    let reject = |reason| Err(Refusal::new(ErrorCode::UnacceptableCredential, reason));
+    let reject = |reason| Err(Rejection::new(ErrorCode::UnacceptableCredential, reason));
     match credential.iterations {
         few if few < *ITERATIONS.start() => reject("Too few iterations"),
         many if many > *ITERATIONS.end() => reject("Too many iterations"),

@@ -15,8 +15,8 @@ use milena_protocol::messages::metadata_records::MetadataRecord;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
 
 use super::change::Change;
-use super::view::Turnover;
-use super::{Controller, ControllerReply, Decision, OfTopicId};
+use super::view::BrokerTransition;
+use super::{Controller, ControllerReply, Decision, TopicIdResults};
 use crate::metadata::PartitionImage;
 use crate::metadata::directory::{INCOMPLETE, LOST};
 
@@ -43,7 +43,8 @@ impl Controller {
                 partition.isr.contains(&id) && is_offline && !is_lost(partition)
             };
             records.extend(self.view_of(&after).lose(id, is_lost));
-            records.extend(self.view_of(&after).turn_over(Turnover::Leaves(id), is_affected));
+            records
+                .extend(self.view_of(&after).transition_records(BrokerTransition::Leaves(id), is_affected));
         }
         (records, ControllerReply::ReplicasAssigned(Ok(results)))
     }
@@ -54,7 +55,7 @@ impl Controller {
         directory: Uuid,
         requested: &RequestTopicData,
         records: &mut Vec<MetadataRecord>,
-    ) -> OfTopicId<(), ErrorCode> {
+    ) -> TopicIdResults<(), ErrorCode> {
         let topic = TopicId(requested.topic_id);
         let mut assign = |index| {
             let record = self.assign_replica(id, directory, (topic, index))?;
@@ -79,8 +80,8 @@ impl Controller {
         let present = self.image.broker(id).map_or(&[][..], |broker| &broker.log_dirs);
         let is_behind = !partition.isr.contains(&id) && partition.is_lost_without(id, present);
         let view = self.view();
-        let mut change = Change::new(view, (topic.id, index), partition, view.rules(topic));
-        change.placed = Some((id, if is_behind { LOST } else { directory }));
+        let mut change = Change::new(view, (topic.id, index), partition, view.election_policy(topic));
+        change.new_directory = Some((id, if is_behind { LOST } else { directory }));
         Ok(change.build().map(MetadataRecord::from))
     }
 }

@@ -18,7 +18,7 @@ use milena_protocol::{ErrorCode, PartitionIndex, Timestamp};
 
 use super::change::{Change, Election};
 use super::view::NO_LEADER;
-use super::{Controller, ControllerReply, Decision, OfTopic, Refusal};
+use super::{Controller, ControllerReply, Decision, Rejection, TopicResults};
 use crate::metadata::{PartitionImage, TopicImage};
 
 /// The maximum number of leader changes in one periodic run.
@@ -26,13 +26,13 @@ pub(super) const ELECTIONS_AT_ONCE_MAX: usize = 1000;
 
 /// The times of the next periodic elections.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rounds {
+pub(super) struct ElectionSchedule {
     /// `None` if automatic leader rebalancing is disabled.
     preferred: Option<Timestamp>,
     unclean: Timestamp,
 }
 
-impl Rounds {
+impl ElectionSchedule {
     pub(super) fn next(&self) -> Timestamp {
         self.preferred.map_or(self.unclean, |preferred| preferred.min(self.unclean))
     }
@@ -40,17 +40,17 @@ impl Rounds {
 
 /// The type of a requested or periodic election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wanted {
+enum ElectionType {
     Preferred,
     Unclean,
     /// Also allows a broker that has lost its log.
-    UncleanAtAnyCost,
+    UncleanAllowEmpty,
 }
 
 impl Controller {
-    pub(super) fn first_rounds(settings: &super::Settings, now: Timestamp) -> Rounds {
+    pub(super) fn initial_schedule(settings: &super::Settings, now: Timestamp) -> ElectionSchedule {
         let preferred = settings.imbalance_interval_ms().map(|interval| later(now, interval));
-        Rounds { preferred, unclean: later(now, settings.unclean_interval_ms()) }
+        ElectionSchedule { preferred, unclean: later(now, settings.unclean_interval_ms()) }
     }
 
     pub(super) fn elect_leaders(
@@ -59,20 +59,18 @@ impl Controller {
         topics: Option<Vec<TopicPartitions>>,
     ) -> Decision {
         let kind = match election_type {
-            0 => Wanted::Preferred,
-            1 => Wanted::UncleanAtAnyCost,
+            0 => ElectionType::Preferred,
+            1 => ElectionType::UncleanAllowEmpty,
             unknown => {
                 let message = format!("Unknown election type {unknown}");
-                let rejection = Refusal::new(ErrorCode::InvalidRequest, message);
+                let rejection = Rejection::new(ErrorCode::InvalidRequest, message);
                 return (Vec::new(), ControllerReply::Partitions(Err(rejection)));
             }
         };
         let mut records = Vec::new();
         let results = match topics {
             None => self.elect_everywhere(kind, &mut records),
-            Some(topics) => {
-                topics.iter().map(|topic| self.elect_named(kind, topic, &mut records)).collect()
-            }
+            Some(topics) => topics.iter().map(|topic| self.elect_named(kind, topic, &mut records)).collect(),
         };
         (records, ControllerReply::Partitions(Ok(results)))
     }
@@ -80,9 +78,9 @@ impl Controller {
     /// Runs an election for all partitions. The result omits partitions that need no election.
     fn elect_everywhere(
         &self,
-        requested: Wanted,
+        requested: ElectionType,
         records: &mut Vec<MetadataRecord>,
-    ) -> Vec<OfTopic<(), Refusal>> {
+    ) -> Vec<TopicResults<(), Rejection>> {
         let mut results = Vec::new();
         for topic in self.image.topics() {
             let mut partitions = Vec::new();
@@ -99,12 +97,12 @@ impl Controller {
 
     fn elect_named(
         &self,
-        requested: Wanted,
+        requested: ElectionType,
         named: &TopicPartitions,
         records: &mut Vec<MetadataRecord>,
-    ) -> OfTopic<(), Refusal> {
+    ) -> TopicResults<(), Rejection> {
         let name = &named.topic;
-        let unknown = |message: String| Refusal::new(ErrorCode::UnknownTopicOrPartition, message);
+        let unknown = |message: String| Rejection::new(ErrorCode::UnknownTopicOrPartition, message);
         let mut elect = |index: &i32| {
             let topic = self.image.topic(name).ok_or_else(|| unknown(format!("No such topic as {name}")))?;
             let partition = topic.partition(PartitionIndex(*index));
@@ -118,23 +116,27 @@ impl Controller {
 
     fn elect(
         &self,
-        requested: Wanted,
+        requested: ElectionType,
         topic: &TopicImage,
         (index, partition): (PartitionIndex, &PartitionImage),
-    ) -> Result<PartitionChangeRecord, Refusal> {
+    ) -> Result<PartitionChangeRecord, Rejection> {
         let (is_needless, election, failed) = match requested {
-            Wanted::Preferred => (
+            ElectionType::Preferred => (
                 partition.has_preferred_leader(),
                 Election::Preferred,
-                Refusal::new(
+                Rejection::new(
                     ErrorCode::PreferredLeaderNotAvailable,
                     "The preferred leader was not available.",
                 ),
             ),
-            Wanted::Unclean | Wanted::UncleanAtAnyCost => (
+            ElectionType::Unclean | ElectionType::UncleanAllowEmpty => (
                 partition.leader != NO_LEADER,
-                if requested == Wanted::Unclean { Election::Unclean } else { Election::FromNothing },
-                Refusal::new(
+                if requested == ElectionType::Unclean {
+                    Election::Unclean
+                } else {
+                    Election::UncleanAllowEmpty
+                },
+                Rejection::new(
                     ErrorCode::EligibleLeadersNotAvailable,
                     "Eligible topic partition leaders are not available.",
                 ),
@@ -142,10 +144,10 @@ impl Controller {
         };
         if is_needless {
             let message = "Leader election not needed for topic partition.";
-            return Err(Refusal::new(ErrorCode::ElectionNotNeeded, message));
+            return Err(Rejection::new(ErrorCode::ElectionNotNeeded, message));
         }
         let view = self.view();
-        let mut change = Change::new(view, (topic.id, index), partition, view.rules(topic));
+        let mut change = Change::new(view, (topic.id, index), partition, view.election_policy(topic));
         change.election = election;
         change.build().ok_or(failed)
     }
@@ -156,7 +158,8 @@ impl Controller {
         let Some(interval) = self.settings.imbalance_interval_ms().filter(|_| due) else {
             return Vec::new();
         };
-        let records = self.elect_some(Wanted::Preferred, |_, partition| !partition.has_preferred_leader());
+        let records =
+            self.elect_some(ElectionType::Preferred, |_, partition| !partition.has_preferred_leader());
         self.rounds.preferred = Some(next_round(now, interval, &records));
         records
     }
@@ -167,16 +170,16 @@ impl Controller {
             return Vec::new();
         }
         let is_lost = |topic: &TopicImage, partition: &PartitionImage| {
-            partition.leader == NO_LEADER && self.view().rules(topic).unclean
+            partition.leader == NO_LEADER && self.view().election_policy(topic).unclean
         };
-        let records = self.elect_some(Wanted::Unclean, is_lost);
+        let records = self.elect_some(ElectionType::Unclean, is_lost);
         self.rounds.unclean = next_round(now, self.settings.unclean_interval_ms(), &records);
         records
     }
 
     fn elect_some(
         &self,
-        requested: Wanted,
+        requested: ElectionType,
         select: impl Fn(&TopicImage, &PartitionImage) -> bool,
     ) -> Vec<MetadataRecord> {
         let all =

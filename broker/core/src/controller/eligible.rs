@@ -9,7 +9,7 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::{PartitionIndex, TopicId};
 
-use super::change::numbers;
+use super::change::raw_ids;
 use super::{Controller, Decision};
 use crate::config::topic::MIN_INSYNC_REPLICAS;
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
@@ -18,14 +18,14 @@ use crate::metadata::{PartitionImage, ResourceType};
 impl Controller {
     /// Adds the records that clear the ELR if the decision changes `min.insync.replicas`.
     pub(super) fn clear_eligible(&self, (mut records, reply): Decision) -> Decision {
-        let cleared: Vec<ClearElrRecord> = records.iter().filter_map(clears).collect();
+        let cleared: Vec<ClearElrRecord> = records.iter().filter_map(clear_elr_record).collect();
         if self.view().has_elr() && !cleared.is_empty() {
             let is_cleared =
                 |name: &str| cleared.iter().any(|it| it.topic_name.is_empty() || *it.topic_name == *name);
             let preserved: Vec<_> = self
-                .eligible_alone(is_cleared, |partition| PartitionChangeRecord {
-                    eligible_leader_replicas: Some(numbers(&partition.eligible_leader_replicas)),
-                    last_known_elr: Some(numbers(&partition.last_known_elr)),
+                .change_elr_only_partitions(is_cleared, |partition| PartitionChangeRecord {
+                    eligible_leader_replicas: Some(raw_ids(&partition.eligible_leader_replicas)),
+                    last_known_elr: Some(raw_ids(&partition.last_known_elr)),
                     ..Default::default()
                 })
                 .collect();
@@ -45,16 +45,16 @@ impl Controller {
             return Vec::new();
         }
         let restored = |partition: &PartitionImage| PartitionChangeRecord {
-            isr: Some(numbers(&partition.eligible_leader_replicas)),
+            isr: Some(raw_ids(&partition.eligible_leader_replicas)),
             eligible_leader_replicas: Some(Vec::new()),
             last_known_elr: Some(Vec::new()),
             ..Default::default()
         };
-        self.eligible_alone(|_| true, restored).collect()
+        self.change_elr_only_partitions(|_| true, restored).collect()
     }
 
     /// Returns a change record for every partition of the selected topics that has an empty ISR and a non-empty ELR.
-    fn eligible_alone(
+    fn change_elr_only_partitions(
         &self,
         is_selected: impl Fn(&str) -> bool,
         change: impl Fn(&PartitionImage) -> PartitionChangeRecord,
@@ -71,7 +71,7 @@ impl Controller {
     }
 }
 
-fn clears(record: &MetadataRecord) -> Option<ClearElrRecord> {
+fn clear_elr_record(record: &MetadataRecord) -> Option<ClearElrRecord> {
     let MetadataRecord::ConfigRecord(config) = record else { return None };
     let is_topic = config.resource_type == ResourceType::Topic as i8;
     (*config.name == *MIN_INSYNC_REPLICAS.name).then(|| ClearElrRecord {

@@ -15,7 +15,7 @@ use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::{ErrorCode, NodeId};
 
 use super::activation::min_isr_record;
-use super::{Controller, ControllerReply, Decision, Refusal};
+use super::{Controller, ControllerReply, Decision, Rejection};
 use crate::config::topic::MIN_INSYNC_REPLICAS;
 use crate::metadata::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, KNOWN, KRAFT_VERSION, SUPPORTED};
 use crate::metadata::{ConfigResource, ResourceType};
@@ -58,14 +58,14 @@ impl Controller {
             *update.feature == *ELIGIBLE_LEADER_REPLICAS_VERSION && update.max_version_level > 0
         };
         if !validate_only && updates.iter().any(keeps_elr) {
-            records.splice(..0, self.min_isr_of_all());
+            records.splice(..0, self.cluster_wide_min_isr_records());
         }
         (records, ControllerReply::Done(Ok(())))
     }
 
     /// Returns the records that set a cluster-wide `min.insync.replicas` and remove per-broker values, as eligible leader
     /// replicas require.
-    fn min_isr_of_all(&self) -> Vec<MetadataRecord> {
+    fn cluster_wide_min_isr_records(&self) -> Vec<MetadataRecord> {
         let key = MIN_INSYNC_REPLICAS.name;
         let mut records = Vec::new();
         let all = ConfigResource::new(ResourceType::Broker, "");
@@ -81,11 +81,11 @@ impl Controller {
         records
     }
 
-    fn update_feature(&self, update: &FeatureUpdateKey) -> Result<Option<MetadataRecord>, Refusal> {
+    fn update_feature(&self, update: &FeatureUpdateKey) -> Result<Option<MetadataRecord>, Rejection> {
         let (name, level) = (&update.feature, update.max_version_level);
         let reject = |reason: &str| {
             let message = format!("Invalid update version {level} for feature {name}. {reason}");
-            Refusal::new(ErrorCode::InvalidUpdateVersion, message)
+            Rejection::new(ErrorCode::InvalidUpdateVersion, message)
         };
         let kind = UpgradeType::from_code(update.upgrade_type)
             .ok_or_else(|| reject("The controller does not support the given upgrade type."))?;
@@ -104,7 +104,9 @@ impl Controller {
             return Err(reject("Can't downgrade to a newer version."));
         }
         if **name == *KRAFT_VERSION {
-            return self.check_kraft_version(level).map(|is_changed| is_changed.then(|| level_record(name, level)));
+            return self
+                .check_kraft_version(level)
+                .map(|is_changed| is_changed.then(|| level_record(name, level)));
         }
         if !KNOWN.iter().any(|(known, _)| **known == **name) {
             return Err(reject(&format!("Feature {name} not found.")));
@@ -114,8 +116,8 @@ impl Controller {
 
     /// Returns true if `level` is higher than the current `kraft.version`. Rejects a downgrade, and a level that not all voters
     /// support.
-    fn check_kraft_version(&self, level: i16) -> Result<bool, Refusal> {
-        let reject = |message: String| Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
+    fn check_kraft_version(&self, level: i16) -> Result<bool, Rejection> {
+        let reject = |message: String| Err(Rejection::new(ErrorCode::InvalidUpdateVersion, message));
         if level < self.settings.kraft_version {
             let reason = "Can't downgrade the version of this feature.";
             return reject(format!("Invalid update version {level} for feature {KRAFT_VERSION}. {reason}"));

@@ -19,11 +19,11 @@ use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use milena_protocol::messages::metadata_records::MetadataRecord;
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
 
-use super::{Controller, ControllerReply, Decision, Heartbeat, Refusal};
+use super::{Controller, ControllerReply, Decision, Heartbeat, Rejection};
 
 /// The state of a broker as tracked by the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum BrokerControlState {
     Fenced,
     Unfenced,
     ControlledShutdown,
@@ -36,24 +36,26 @@ impl Controller {
         if let Err(rejection) = self.check_epoch(id, request.broker_epoch) {
             return (Vec::new(), ControllerReply::Heartbeat(Err(rejection)));
         }
-        let before = self.standing(id);
-        let next = self.next_standing(before, request);
-        let mut records = if before == next { Vec::new() } else { self.to_standing(id, next) };
+        let before = self.control_state(id);
+        let next = self.next_state(before, request);
+        let mut records = if before == next { Vec::new() } else { self.transition_records(id, next) };
         self.report_directories(request, &mut records);
-        let is_changed = before != next || !self.sessions.has_spoken(id);
-        self.sessions.heard(id, now, Offset(request.current_metadata_offset));
+        let is_changed = before != next || !self.sessions.is_known_alive(id);
+        self.sessions.record_heartbeat(id, now, Offset(request.current_metadata_offset));
         if is_changed {
-            self.dismiss_returning(&mut records);
+            self.remove_restarted_from_isrs(&mut records);
         }
         match next {
-            Standing::MayStop => self.sessions.end(id),
-            Standing::ControlledShutdown => self.sessions.leave(id, self.last_offset(&records)),
-            Standing::Fenced | Standing::Unfenced => {}
+            BrokerControlState::MayStop => self.sessions.end(id),
+            BrokerControlState::ControlledShutdown => {
+                self.sessions.begin_shutdown(id, self.last_offset(&records))
+            }
+            BrokerControlState::Fenced | BrokerControlState::Unfenced => {}
         }
         let heartbeat = Heartbeat {
-            is_caught_up: self.has_seen_itself(request),
-            is_fenced: matches!(next, Standing::Fenced | Standing::MayStop),
-            should_shut_down: next == Standing::MayStop,
+            is_caught_up: self.is_caught_up(request),
+            is_fenced: matches!(next, BrokerControlState::Fenced | BrokerControlState::MayStop),
+            should_shut_down: next == BrokerControlState::MayStop,
         };
         (records, ControllerReply::Heartbeat(Ok(heartbeat)))
     }
@@ -65,13 +67,13 @@ impl Controller {
         }
         self.sessions.end(id);
         let mut records = self.fence(id);
-        self.dismiss_returning(&mut records);
+        self.remove_restarted_from_isrs(&mut records);
         (records, ControllerReply::Done(Ok(())))
     }
 
     /// Fences one broker whose session has expired. Brokers are fenced one at a time, so that each decision sees the result of
     /// the previous one.
-    pub(super) fn fence_silent(&mut self, now: Timestamp) -> Vec<MetadataRecord> {
+    pub(super) fn fence_expired(&mut self, now: Timestamp) -> Vec<MetadataRecord> {
         let Some(id) = self.sessions.expired(now) else { return Vec::new() };
         self.sessions.end(id);
         self.fence(id)
@@ -82,17 +84,17 @@ impl Controller {
         if is_unfenced { self.view().fence(id) } else { Vec::new() }
     }
 
-    fn standing(&self, id: NodeId) -> Standing {
+    fn control_state(&self, id: NodeId) -> BrokerControlState {
         match self.image.broker(id) {
-            Some(broker) if !broker.fenced => match self.sessions.leaves_at(id) {
-                Some(_) => Standing::ControlledShutdown,
-                None => Standing::Unfenced,
+            Some(broker) if !broker.fenced => match self.sessions.shutdown_offset(id) {
+                Some(_) => BrokerControlState::ControlledShutdown,
+                None => BrokerControlState::Unfenced,
             },
-            _ => Standing::Fenced,
+            _ => BrokerControlState::Fenced,
         }
     }
 
-    fn next_standing(&self, state: Standing, request: &BrokerHeartbeatRequest) -> Standing {
+    fn next_state(&self, state: BrokerControlState, request: &BrokerHeartbeatRequest) -> BrokerControlState {
         let id = NodeId(request.broker_id);
         let leads = || {
             self.image
@@ -101,28 +103,34 @@ impl Controller {
                 .any(|(_, partition)| partition.leader == id)
         };
         match state {
-            Standing::Fenced if request.want_shut_down => Standing::MayStop,
-            Standing::Fenced if !request.want_fence && self.has_seen_itself(request) => Standing::Unfenced,
-            Standing::Unfenced if request.want_fence && request.want_shut_down => Standing::MayStop,
-            Standing::Unfenced if request.want_fence => Standing::Fenced,
-            Standing::Unfenced if request.want_shut_down && leads() => Standing::ControlledShutdown,
-            Standing::Unfenced if request.want_shut_down => Standing::MayStop,
-            Standing::ControlledShutdown if !leads() && self.others_have_seen_it_leave(id) => {
-                Standing::MayStop
+            BrokerControlState::Fenced if request.want_shut_down => BrokerControlState::MayStop,
+            BrokerControlState::Fenced if !request.want_fence && self.is_caught_up(request) => {
+                BrokerControlState::Unfenced
+            }
+            BrokerControlState::Unfenced if request.want_fence && request.want_shut_down => {
+                BrokerControlState::MayStop
+            }
+            BrokerControlState::Unfenced if request.want_fence => BrokerControlState::Fenced,
+            BrokerControlState::Unfenced if request.want_shut_down && leads() => {
+                BrokerControlState::ControlledShutdown
+            }
+            BrokerControlState::Unfenced if request.want_shut_down => BrokerControlState::MayStop,
+            BrokerControlState::ControlledShutdown if !leads() && self.shutdown_is_propagated(id) => {
+                BrokerControlState::MayStop
             }
             _ => state,
         }
     }
 
-    fn others_have_seen_it_leave(&self, id: NodeId) -> bool {
-        self.sessions.leaves_at(id) <= Some(self.sessions.seen_by_active(&self.image))
+    fn shutdown_is_propagated(&self, id: NodeId) -> bool {
+        self.sessions.shutdown_offset(id) <= Some(self.sessions.lowest_active_offset(&self.image))
     }
 
-    fn to_standing(&self, id: NodeId, next: Standing) -> Vec<MetadataRecord> {
+    fn transition_records(&self, id: NodeId, next: BrokerControlState) -> Vec<MetadataRecord> {
         match next {
-            Standing::Fenced | Standing::MayStop => self.fence(id),
-            Standing::Unfenced => self.view().unfence(id),
-            Standing::ControlledShutdown => self.view().begin_shutdown(id),
+            BrokerControlState::Fenced | BrokerControlState::MayStop => self.fence(id),
+            BrokerControlState::Unfenced => self.view().unfence(id),
+            BrokerControlState::ControlledShutdown => self.view().begin_shutdown(id),
         }
     }
 
@@ -137,12 +145,12 @@ impl Controller {
         }
     }
 
-    fn has_seen_itself(&self, request: &BrokerHeartbeatRequest) -> bool {
+    fn is_caught_up(&self, request: &BrokerHeartbeatRequest) -> bool {
         Offset(request.current_metadata_offset) >= self.sessions.registered_at(NodeId(request.broker_id))
     }
 
-    pub(super) fn check_epoch(&self, id: NodeId, epoch: i64) -> Result<(), Refusal> {
-        let stale = |message: String| Err(Refusal::new(ErrorCode::StaleBrokerEpoch, message));
+    pub(super) fn check_epoch(&self, id: NodeId, epoch: i64) -> Result<(), Rejection> {
+        let stale = |message: String| Err(Rejection::new(ErrorCode::StaleBrokerEpoch, message));
         match self.image.broker(id) {
             None => stale(format!("No broker registration found for broker id {id}")),
             Some(broker) if broker.epoch != epoch => {

@@ -8,9 +8,9 @@
 
 use milena_protocol::{ErrorCode, Timestamp};
 
-use super::{Client, Refusal, Settings};
+use super::{Client, Rejection, Settings};
 use crate::metadata::MetadataImage;
-use crate::quota::{Accounts, Kind, Limit, Limits, Payer};
+use crate::quota::{Accounts, Kind, Limit, Limits, QuotaKey};
 
 /// The quota usage of all clients and the cost of the current request.
 #[derive(Debug, Clone, Default)]
@@ -18,14 +18,14 @@ pub(super) struct Mutations {
     burst_ms: i64,
     /// Cached limits. `None` after the quotas have changed.
     limits: Option<Limits>,
-    accounts: Accounts<Payer>,
-    bill: Option<Bill>,
+    accounts: Accounts<QuotaKey>,
+    cost: Option<MutationCost>,
 }
 
 #[derive(Debug, Clone)]
-struct Bill {
+struct MutationCost {
     now: Timestamp,
-    payer: Payer,
+    key: QuotaKey,
     limit: Limit,
     is_strict: bool,
     wait_ms: i64,
@@ -37,16 +37,16 @@ impl Mutations {
     }
 
     /// Drops the cached limits after a quota change.
-    pub(super) fn forget_limits(&mut self) {
+    pub(super) fn invalidate_limits(&mut self) {
         self.limits = None;
     }
 
     /// Starts charging mutations to `client`.
     pub(super) fn begin(&mut self, now: Timestamp, image: &MetadataImage, client: &Client) {
         let limits = self.limits.get_or_insert_with(|| Limits::new(image.quotas(), Kind::Mutations));
-        self.bill = limits.of(&client.user, &client.client_id).map(|(rate, key)| Bill {
+        self.cost = limits.for_client(&client.user, &client.client_id).map(|(rate, key)| MutationCost {
             now,
-            payer: key,
+            key,
             limit: Limit { rate, burst_ms: self.burst_ms, pause_ms_max: i64::from(i32::MAX) },
             is_strict: client.is_strict,
             wait_ms: 0,
@@ -55,13 +55,13 @@ impl Mutations {
 
     /// Ends the request and returns the client's throttle time in milliseconds.
     pub(super) fn end(&mut self) -> i32 {
-        self.bill.take().map_or(0, |cost| i32::try_from(cost.wait_ms).unwrap_or(i32::MAX))
+        self.cost.take().map_or(0, |cost| i32::try_from(cost.wait_ms).unwrap_or(i32::MAX))
     }
 
     /// Charges the partitions of one topic to the quota.
-    pub(super) fn pay(&mut self, partitions: usize) -> Result<(), Refusal> {
-        let Some(cost) = &mut self.bill else { return Ok(()) };
-        let bucket = &mut self.accounts.of(cost.now, cost.payer.clone(), Payer::to_owned).bucket;
+    pub(super) fn charge(&mut self, partitions: usize) -> Result<(), Rejection> {
+        let Some(cost) = &mut self.cost else { return Ok(()) };
+        let bucket = &mut self.accounts.get_or_insert(cost.now, cost.key.clone(), QuotaKey::to_owned).bucket;
         let amount = partitions as f64;
         if !cost.is_strict {
             cost.wait_ms = bucket.take(cost.now, amount, cost.limit);
@@ -69,7 +69,7 @@ impl Mutations {
         }
         bucket.take_unless_spent(cost.now, amount, cost.limit).map_err(|wait_ms| {
             cost.wait_ms = wait_ms;
-            Refusal::new(ErrorCode::ThrottlingQuotaExceeded, "The throttling quota has been exceeded.")
+            Rejection::new(ErrorCode::ThrottlingQuotaExceeded, "The throttling quota has been exceeded.")
         })
     }
 }

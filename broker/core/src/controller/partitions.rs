@@ -8,15 +8,19 @@ use milena_protocol::messages::metadata_records::{MetadataRecord, PartitionRecor
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::topics::repeated;
-use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Refusal};
+use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
 use crate::metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use crate::placement::{self, Candidate};
 
 impl Controller {
     /// Places new partitions on the registered brokers.
-    pub(super) fn place(&mut self, partitions: usize, replicas: usize) -> Result<Vec<Vec<NodeId>>, Refusal> {
+    pub(super) fn place(
+        &mut self,
+        partitions: usize,
+        replicas: usize,
+    ) -> Result<Vec<Vec<NodeId>>, Rejection> {
         if partitions > RECORDS_PER_REQUEST_MAX {
-            return Err(excessive());
+            return Err(too_many_partitions());
         }
         let candidate = |broker: &BrokerImage| Candidate {
             id: broker.id,
@@ -26,7 +30,7 @@ impl Controller {
         let stays = |broker: &&BrokerImage| !broker.in_controlled_shutdown && broker.takes_replicas();
         let candidates: Vec<_> = self.image.brokers().filter(stays).map(candidate).collect();
         placement::place(&candidates, partitions, replicas, self.random.number())
-            .map_err(|error| Refusal::new(ErrorCode::InvalidReplicationFactor, error.to_string()))
+            .map_err(|error| Rejection::new(ErrorCode::InvalidReplicationFactor, error.to_string()))
     }
 
     pub(super) fn create_partitions(
@@ -35,15 +39,15 @@ impl Controller {
         validate_only: bool,
     ) -> Decision {
         let mut records = Vec::new();
-        let mut results: Vec<(ByteString, Result<(), Refusal>)> = Vec::with_capacity(topics.len());
+        let mut results: Vec<(ByteString, Result<(), Rejection>)> = Vec::with_capacity(topics.len());
         let twice = repeated(topics.iter().map(|topic| &topic.name));
         let mut named = BTreeSet::new();
         // A topic that appears twice gets a single error.
         for topic in topics.iter().filter(|topic| named.insert(&topic.name)) {
             let result = if twice.contains(&topic.name) {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
+                Err(Rejection::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
-                self.grow(topic)
+                self.add_partitions(topic)
             };
             results.push((topic.name.clone(), result.map(|new| records.extend(new))));
             if records.len() > RECORDS_PER_REQUEST_MAX {
@@ -51,7 +55,7 @@ impl Controller {
             }
         }
         if records.len() > RECORDS_PER_REQUEST_MAX {
-            results = topics.iter().map(|topic| (topic.name.clone(), Err(excessive()))).collect();
+            results = topics.iter().map(|topic| (topic.name.clone(), Err(too_many_partitions()))).collect();
             records.clear();
         }
         if validate_only {
@@ -60,7 +64,10 @@ impl Controller {
         (records, ControllerReply::PartitionsCreated(results))
     }
 
-    fn grow(&mut self, requested: &CreatePartitionsTopic) -> Result<Vec<MetadataRecord>, Refusal> {
+    fn add_partitions(
+        &mut self,
+        requested: &CreatePartitionsTopic,
+    ) -> Result<Vec<MetadataRecord>, Rejection> {
         let topic = self.image.topic(&requested.name).ok_or(ErrorCode::UnknownTopicOrPartition)?.clone();
         let additional = additional(&topic, requested.count)?;
         let replicas = match &requested.assignments {
@@ -70,7 +77,7 @@ impl Controller {
                 self.check_assignments(&topic, additional, lists.collect())?
             }
         };
-        self.mutations.pay(additional)?;
+        self.mutations.charge(additional)?;
         let indexes = (topic.partition_count()..).map(PartitionIndex);
         let new = |(index, replicas)| {
             new_partition(&self.image, topic.id, index, replicas).map(MetadataRecord::from)
@@ -83,13 +90,13 @@ impl Controller {
         topic: &TopicImage,
         additional: usize,
         lists: Vec<Vec<NodeId>>,
-    ) -> Result<Vec<Vec<NodeId>>, Refusal> {
+    ) -> Result<Vec<Vec<NodeId>>, Rejection> {
         if lists.len() != additional {
             let message = format!(
                 "Attempted to add {additional} additional partition(s), but only {} assignment(s) were specified.",
                 lists.len()
             );
-            return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+            return Err(Rejection::new(ErrorCode::InvalidReplicaAssignment, message));
         }
         let factor = usize::from(topic.replication_factor().unsigned_abs());
         lists.iter().try_for_each(|replicas| check_manual(&self.image, replicas, Some(factor)))?;
@@ -97,14 +104,14 @@ impl Controller {
     }
 }
 
-fn excessive() -> Refusal {
-    Refusal::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.")
+fn too_many_partitions() -> Rejection {
+    Rejection::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.")
 }
 
 /// Returns the number of partitions to add so that `topic` has the requested total. The partition count can only increase.
-fn additional(topic: &TopicImage, requested: i32) -> Result<usize, Refusal> {
+fn additional(topic: &TopicImage, requested: i32) -> Result<usize, Rejection> {
     let current = topic.partition_count();
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidPartitions, message));
+    let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidPartitions, message));
     if requested == current {
         return invalid(format!("Topic already has {current} partition(s)."));
     }
@@ -122,8 +129,8 @@ pub(super) fn check_manual(
     image: &MetadataImage,
     replicas: &[NodeId],
     replication_factor: Option<usize>,
-) -> Result<(), Refusal> {
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+) -> Result<(), Rejection> {
+    let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
         return invalid("The manual partition assignment includes an empty replica list.".to_owned());
     }
@@ -161,14 +168,14 @@ pub(super) fn new_partition(
     topic: TopicId,
     index: PartitionIndex,
     replicas: Vec<NodeId>,
-) -> Result<PartitionRecord, Refusal> {
+) -> Result<PartitionRecord, Rejection> {
     let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
     let Some(leader) = isr.first().copied() else {
         let message = format!(
             "All brokers specified in the manual partition assignment for partition {index} are fenced or in controlled \
              shutdown."
         );
-        return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+        return Err(Rejection::new(ErrorCode::InvalidReplicaAssignment, message));
     };
     let partition = PartitionImage {
         directories: replicas.iter().map(|node| image.default_directory(*node)).collect(),

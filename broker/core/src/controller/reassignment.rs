@@ -23,7 +23,7 @@ use milena_protocol::{ErrorCode, NodeId, PartitionIndex};
 
 use super::change::Change;
 use super::partitions::check_manual;
-use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Refusal};
+use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
 use crate::metadata::{PartitionImage, TopicImage};
 
 impl Controller {
@@ -49,8 +49,8 @@ impl Controller {
         name: &ByteString,
         requested: &ReassignablePartition,
         may_resize: bool,
-    ) -> Result<Option<PartitionChangeRecord>, Refusal> {
-        let unknown = |message: String| Refusal::new(ErrorCode::UnknownTopicOrPartition, message);
+    ) -> Result<Option<PartitionChangeRecord>, Rejection> {
+        let unknown = |message: String| Rejection::new(ErrorCode::UnknownTopicOrPartition, message);
         let topic = self.image.topic(name);
         let topic = topic.ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
         let index = PartitionIndex(requested.partition_index);
@@ -77,7 +77,7 @@ impl Controller {
         target: Vec<NodeId>,
     ) -> Option<PartitionChangeRecord> {
         let view = self.view();
-        let mut change = Change::new(view, (topic.id, index), partition, view.rules(topic));
+        let mut change = Change::new(view, (topic.id, index), partition, view.election_policy(topic));
         change.removing = sorted(partition.replicas.iter().copied().filter(|node| !target.contains(node)));
         // Replicas that an earlier reassignment was adding may not have caught up yet.
         let is_new =
@@ -92,13 +92,13 @@ impl Controller {
         &self,
         topic: &TopicImage,
         (index, partition): (PartitionIndex, &PartitionImage),
-    ) -> Result<Option<PartitionChangeRecord>, Refusal> {
+    ) -> Result<Option<PartitionChangeRecord>, Rejection> {
         if !partition.is_reassigning() {
             return Err(ErrorCode::NoReassignmentInProgress.into());
         }
-        let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
+        let invalid = |message: String| Rejection::new(ErrorCode::InvalidReplicaAssignment, message);
         let view = self.view();
-        let policy = view.rules(topic);
+        let policy = view.election_policy(topic);
         let mut change = Change::new(view, (topic.id, index), partition, policy);
         change.election = policy.election();
         change.replicas.retain(|node| !partition.adding_replicas.contains(node));
@@ -128,20 +128,20 @@ fn sorted(nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
     nodes
 }
 
-fn check_size(partition: &PartitionImage, target: &[NodeId]) -> Result<(), Refusal> {
+fn check_size(partition: &PartitionImage, target: &[NodeId]) -> Result<(), Rejection> {
     let stays = |node: &&NodeId| !partition.removing_replicas.contains(node);
     let (current, requested) = (partition.replicas.iter().filter(stays).count(), target.len());
     if current == requested {
         return Ok(());
     }
     let message = format!("The replication factor is changed from {current} to {requested}");
-    Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
+    Err(Rejection::new(ErrorCode::InvalidReplicationFactor, message))
 }
 
-fn bounded<T>(change: Option<T>, records: usize) -> Result<Option<T>, Refusal> {
+fn bounded<T>(change: Option<T>, records: usize) -> Result<Option<T>, Rejection> {
     if change.is_some() && records >= RECORDS_PER_REQUEST_MAX {
         let message = "Unable to perform excessively large batch operation.";
-        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        return Err(Rejection::new(ErrorCode::PolicyViolation, message));
     }
     Ok(change)
 }

@@ -23,7 +23,7 @@ use milena_protocol::messages::metadata_records::RegisterBrokerRecord;
 use milena_protocol::messages::metadata_records::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use milena_protocol::{ErrorCode, NodeId, Timestamp};
 
-use super::{Controller, ControllerReply, Decision, Refusal};
+use super::{Controller, ControllerReply, Decision, Rejection};
 use crate::metadata::directory::is_reserved;
 use crate::metadata::features::{KRAFT_VERSION, METADATA_VERSION, is_supported};
 use crate::metadata::{BrokerImage, PartitionImage};
@@ -37,20 +37,20 @@ impl Controller {
     ) -> Decision {
         let id = NodeId(request.broker_id);
         let before = self.image.broker(id);
-        let knows_epoch = has_previous_epoch
-            && before.is_some_and(|before| before.epoch == request.previous_broker_epoch);
+        let knows_epoch =
+            has_previous_epoch && before.is_some_and(|before| before.epoch == request.previous_broker_epoch);
         if let Err(rejection) = self.check_registration(now, request, knows_epoch) {
             return (Vec::new(), ControllerReply::Registration(Err(rejection)));
         }
         let amended = before.filter(|before| before.incarnation_id == request.incarnation_id);
-        let mut record = record_of(request);
+        let mut record = registration_record(request);
         let mut records = Vec::new();
         if let Some(amended) = amended {
             record.fenced = amended.fenced;
             record.in_controlled_shutdown = amended.in_controlled_shutdown;
             record.broker_epoch = amended.epoch;
         } else {
-            let stays = |partition: &PartitionImage| !self.is_kept_alive(partition, id);
+            let stays = |partition: &PartitionImage| !self.has_other_live_replica(partition, id);
             records = self.view().end_incarnation(id, knows_epoch, &request.log_dirs, stays);
             self.returning.insert(id);
             record.broker_epoch = self.offset_after(&records, &record.clone().into());
@@ -63,7 +63,7 @@ impl Controller {
     pub(super) fn unregister(&mut self, id: NodeId) -> Decision {
         let Some(broker) = self.image.broker(id) else {
             let message = format!("Broker ID {id} is not currently registered");
-            let rejection = Refusal::new(ErrorCode::BrokerIdNotRegistered, message);
+            let rejection = Rejection::new(ErrorCode::BrokerIdNotRegistered, message);
             return (Vec::new(), ControllerReply::Done(Err(rejection)));
         };
         (self.view().unregister(id, broker.epoch), ControllerReply::Done(Ok(())))
@@ -74,17 +74,17 @@ impl Controller {
         now: Timestamp,
         request: &BrokerRegistrationRequest,
         knows_epoch: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let expected = &self.settings.cluster_id;
         if request.cluster_id != *expected {
             let message =
                 format!("Expected cluster ID {expected}, but got cluster ID {}", request.cluster_id);
-            return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));
+            return Err(Rejection::new(ErrorCode::InconsistentClusterId, message));
         }
         self.check_incarnation(now, request, knows_epoch)?;
         if request.is_migrating_zk_broker {
             let message = "Controller does not support registering ZK brokers.";
-            return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, message));
+            return Err(Rejection::new(ErrorCode::BrokerIdNotRegistered, message));
         }
         self.check_directories(request)?;
         self.check_features(request)
@@ -95,7 +95,7 @@ impl Controller {
         now: Timestamp,
         request: &BrokerRegistrationRequest,
         knows_epoch: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let id = NodeId(request.broker_id);
         let is_other = |before: &&BrokerImage| before.incarnation_id != request.incarnation_id;
         let has_ended = |before: &BrokerImage| {
@@ -106,14 +106,14 @@ impl Controller {
             Some(other) if self.sessions.is_live(id, other.epoch, now) && !has_ended(other) => {
                 let message = "Another broker is registered with that broker id. If the broker was recently restarted \
                                this should self-resolve once the heartbeat manager expires the broker's session.";
-                Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, message))
+                Err(Rejection::new(ErrorCode::DuplicateBrokerRegistration, message))
             }
             _ => Ok(()),
         }
     }
 
-    fn check_directories(&self, request: &BrokerRegistrationRequest) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRegistration, message));
+    fn check_directories(&self, request: &BrokerRegistrationRequest) -> Result<(), Rejection> {
+        let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRegistration, message));
         let directories = &request.log_dirs;
         if directories.is_empty() {
             return invalid("No directories specified in request".to_owned());
@@ -139,7 +139,7 @@ impl Controller {
 
     /// Checks that the broker supports every finalized feature level. Levels that Milena stores but does not implement are not
     /// checked.
-    fn check_features(&self, request: &BrokerRegistrationRequest) -> Result<(), Refusal> {
+    fn check_features(&self, request: &BrokerRegistrationRequest) -> Result<(), Rejection> {
         let kraft_version = (ByteString::from_static(KRAFT_VERSION), self.settings.kraft_version);
         let levels = self.image.features().iter().map(|(name, level)| (name.clone(), *level));
         let finalized: Vec<(ByteString, i16)> = levels.chain([kraft_version]).collect();
@@ -152,7 +152,7 @@ impl Controller {
         }
         if !request.features.iter().any(|feature| *feature.name == *METADATA_VERSION) {
             let message = format!("Request features do not contain '{METADATA_VERSION}'");
-            return Err(Refusal::new(ErrorCode::InvalidRegistration, message));
+            return Err(Rejection::new(ErrorCode::InvalidRegistration, message));
         }
         let is_named = |name: &ByteString| request.features.iter().any(|feature| feature.name == *name);
         for (name, level) in finalized.into_iter().filter(|(name, level)| !is_named(name) && *level != 0) {
@@ -164,7 +164,7 @@ impl Controller {
     }
 }
 
-fn check_range(feature: &Feature, level: i16) -> Result<(), Refusal> {
+fn check_range(feature: &Feature, level: i16) -> Result<(), Rejection> {
     let Feature { name, min_supported_version: min, max_supported_version: max } = feature;
     if (*min..=*max).contains(&level) {
         return Ok(());
@@ -173,10 +173,10 @@ fn check_range(feature: &Feature, level: i16) -> Result<(), Refusal> {
         "Unable to register because the broker does not support finalized version {level} of {name}. The broker wants a \
          version between {min} and {max}, inclusive."
     );
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
+    Err(Rejection::new(ErrorCode::UnsupportedVersion, message))
 }
 
-fn record_of(request: &BrokerRegistrationRequest) -> RegisterBrokerRecord {
+fn registration_record(request: &BrokerRegistrationRequest) -> RegisterBrokerRecord {
     let end_points = request.listeners.iter().map(|listener| BrokerEndpoint {
         name: listener.name.clone(),
         host: listener.host.clone(),

@@ -22,20 +22,20 @@ use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 
 use super::Controller;
-use super::acls::RuleFilter;
-use crate::machine::{Question, questions};
+use super::acls::AclFilter;
+use crate::machine::{TypedRequest, typed_requests};
 use crate::metadata::{PartitionImage, QuotaEntity};
 
 /// An error code with an optional human-readable message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct Rejection {
     /// Kafka's error code.
     pub code: ErrorCode,
     /// Details in addition to the code.
     pub message: Option<String>,
 }
 
-impl Refusal {
+impl Rejection {
     /// Creates a rejection with a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()) }
@@ -47,7 +47,7 @@ impl Refusal {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for Rejection {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
@@ -64,7 +64,7 @@ pub enum TopicReference {
 
 /// Declares a struct for each controller request, together with its response type.
 macro_rules! requests {
-    ($($(#[$doc:meta])* $name:ident { $($(#[$of_field:meta])* $field:ident: $type:ty),* } -> $reply:ident($answer:ty);)*) => {
+    ($($(#[$doc:meta])* $name:ident { $($(#[$of_field:meta])* $field:ident: $type:ty),* } -> $reply:ident($response:ty);)*) => {
         $($(#[$doc])*
         #[derive(Debug, Clone, PartialEq)]
         #[allow(missing_docs, reason = "named as the fields of Kafka's requests")]
@@ -72,8 +72,8 @@ macro_rules! requests {
             $($(#[$of_field])* pub $field: $type),*
         }
 
-        questions! {
-            Controller: $name(it) => ControllerRequest::$name(it), ControllerReply::$reply(answer) => answer, $answer;
+        typed_requests! {
+            Controller: $name(it) => ControllerRequest::$name(it), ControllerReply::$reply(response) => response, $response;
         })*
     };
 }
@@ -81,43 +81,43 @@ macro_rules! requests {
 requests! {
     /// Creates topics.
     CreateTopics { topics: Vec<CreatableTopic>, validate_only: bool }
-        -> TopicsCreated(Vec<(ByteString, Result<CreatedTopic, Refusal>)>);
+        -> TopicsCreated(Vec<(ByteString, Result<CreatedTopic, Rejection>)>);
     /// Deletes topics.
     DeleteTopics { topics: Vec<TopicReference> } -> TopicsDeleted(Vec<DeletedTopic>);
     /// Adds partitions to topics.
     CreatePartitions { topics: Vec<CreatePartitionsTopic>, validate_only: bool }
-        -> PartitionsCreated(Vec<(ByteString, Result<(), Refusal>)>);
+        -> PartitionsCreated(Vec<(ByteString, Result<(), Rejection>)>);
     /// Changes individual configuration values.
     IncrementalAlterConfigs { resources: Vec<AlterConfigsResource>, validate_only: bool }
-        -> ConfigsAltered(Vec<(i8, ByteString, Result<(), Refusal>)>);
+        -> ConfigsAltered(Vec<(i8, ByteString, Result<(), Rejection>)>);
     /// Replaces all configuration values of a resource.
     AlterConfigs { resources: Vec<alter_configs::AlterConfigsResource>, validate_only: bool }
-        -> ConfigsAltered(Vec<(i8, ByteString, Result<(), Refusal>)>);
+        -> ConfigsAltered(Vec<(i8, ByteString, Result<(), Rejection>)>);
     /// Changes finalized feature levels.
-    UpdateFeatures { updates: Vec<FeatureUpdateKey>, validate_only: bool } -> Done(Result<(), Refusal>);
+    UpdateFeatures { updates: Vec<FeatureUpdateKey>, validate_only: bool } -> Done(Result<(), Rejection>);
     /// Allocates a block of producer ids to a broker.
-    AllocateProducerIds { broker: NodeId, broker_epoch: i64 } -> ProducerIds(Result<ProducerId, Refusal>);
+    AllocateProducerIds { broker: NodeId, broker_epoch: i64 } -> ProducerIds(Result<ProducerId, Rejection>);
     /// Registers a broker.
     BrokerRegistration {
         request: BrokerRegistrationRequest,
         /// Whether the request has the epoch of the previous incarnation (version 3 and later).
         tells_previous_epoch: bool
-    } -> Registration(Result<i64, Refusal>);
+    } -> Registration(Result<i64, Rejection>);
     /// Unregisters a broker.
-    UnregisterBroker { broker: NodeId } -> Done(Result<(), Refusal>);
+    UnregisterBroker { broker: NodeId } -> Done(Result<(), Rejection>);
     /// Reports that the process of this broker registration has exited.
-    ProcessGone { broker: NodeId, broker_epoch: i64 } -> Done(Result<(), Refusal>);
+    ProcessGone { broker: NodeId, broker_epoch: i64 } -> Done(Result<(), Rejection>);
     /// Runs leader elections.
     ElectLeaders {
         election_type: i8,
         /// `None` selects all partitions.
         topics: Option<Vec<TopicPartitions>>
-    } -> Partitions(Result<Vec<OfTopic<(), Refusal>>, Refusal>);
+    } -> Partitions(Result<Vec<TopicResults<(), Rejection>>, Rejection>);
     /// Sets and removes SCRAM credentials.
     AlterUserScramCredentials { removals: Vec<CredentialRemoval>, credentials: Vec<UserScramCredentialRecord> }
-        -> CredentialsAltered(Vec<(ByteString, Result<(), Refusal>)>);
+        -> CredentialsAltered(Vec<(ByteString, Result<(), Rejection>)>);
     /// Creates ACLs.
-    CreateRules { rules: Vec<AclCreation> } -> RulesCreated(Vec<Result<(), Refusal>>);
+    CreateAcls { rules: Vec<AclCreation> } -> AclsCreated(Vec<Result<(), Rejection>>);
     /// Creates a delegation token. Principals are strings such as `User:alice`.
     CreateToken {
         owner: ByteString,
@@ -125,41 +125,41 @@ requests! {
         renewers: Vec<ByteString>,
         /// The maximum lifetime, including renewals. If it is not positive, the configured maximum is used.
         lifetime_ms: i64
-    } -> TokenCreated(Result<DelegationTokenRecord, Refusal>);
+    } -> TokenCreated(Result<DelegationTokenRecord, Rejection>);
     /// Extends the expiry time of a delegation token.
     RenewToken { token_id: ByteString, requester: ByteString, period_ms: i64 }
-        -> TokenChanged(Result<i64, Refusal>);
+        -> TokenChanged(Result<i64, Rejection>);
     /// Makes a delegation token expire earlier.
     ExpireToken { token_id: ByteString, requester: ByteString, period_ms: i64 }
-        -> TokenChanged(Result<i64, Refusal>);
+        -> TokenChanged(Result<i64, Rejection>);
     /// Deletes the ACLs that match the filters.
-    DeleteRules { filters: Vec<RuleFilter> }
-        -> RulesDeleted(Vec<Result<Vec<AccessControlEntryRecord>, Refusal>>);
+    DeleteAcls { filters: Vec<AclFilter> }
+        -> AclsDeleted(Vec<Result<Vec<AccessControlEntryRecord>, Rejection>>);
     /// Sets and removes client quotas.
     AlterClientQuotas {
         entries: Vec<RequestEntryData>,
         /// The host names in `entries` that could be resolved.
         hosts: BTreeSet<ByteString>,
         validate_only: bool
-    } -> QuotasAltered(Vec<(QuotaEntity, Result<(), Refusal>)>);
+    } -> QuotasAltered(Vec<(QuotaEntity, Result<(), Rejection>)>);
 }
-questions! {
+typed_requests! {
     Controller:
     RegisterControllerRecord(it) =>
-        ControllerRequest::RegisterController(it), ControllerReply::Done(answer) => answer,
-        Result<(), Refusal>;
+        ControllerRequest::RegisterController(it), ControllerReply::Done(response) => response,
+        Result<(), Rejection>;
     BrokerHeartbeatRequest(it) =>
-        ControllerRequest::BrokerHeartbeat(it), ControllerReply::Heartbeat(answer) => answer,
-        Result<Heartbeat, Refusal>;
+        ControllerRequest::BrokerHeartbeat(it), ControllerReply::Heartbeat(response) => response,
+        Result<Heartbeat, Rejection>;
     AlterPartitionRequest(it) =>
-        ControllerRequest::AlterPartition(it), ControllerReply::PartitionsAltered(answer) => answer,
-        Result<Vec<OfTopicId<PartitionImage, ErrorCode>>, Refusal>;
+        ControllerRequest::AlterPartition(it), ControllerReply::PartitionsAltered(response) => response,
+        Result<Vec<TopicIdResults<PartitionImage, ErrorCode>>, Rejection>;
     AlterPartitionReassignmentsRequest(it) =>
-        ControllerRequest::AlterPartitionReassignments(it), ControllerReply::Partitions(answer) => answer,
-        Result<Vec<OfTopic<(), Refusal>>, Refusal>;
+        ControllerRequest::AlterPartitionReassignments(it), ControllerReply::Partitions(response) => response,
+        Result<Vec<TopicResults<(), Rejection>>, Rejection>;
     AssignReplicasToDirsRequest(it) =>
-        ControllerRequest::AssignReplicasToDirs(it), ControllerReply::ReplicasAssigned(answer) => answer,
-        Result<Vec<OfDirectory>, Refusal>;
+        ControllerRequest::AssignReplicasToDirs(it), ControllerReply::ReplicasAssigned(response) => response,
+        Result<Vec<DirectoryResults>, Rejection>;
 }
 
 /// A request that counts against a client's controller mutation quota.
@@ -168,7 +168,7 @@ pub struct ForClient<Q> {
     /// The client to charge.
     pub client: Client,
     /// The wrapped request.
-    pub question: Q,
+    pub request: Q,
 }
 
 /// The identity of a client for quotas.
@@ -182,17 +182,17 @@ pub struct Client {
     pub is_strict: bool,
 }
 
-impl<Q: Question<Controller>> Question<Controller> for ForClient<Q> {
+impl<Q: TypedRequest<Controller>> TypedRequest<Controller> for ForClient<Q> {
     /// The response and the throttle time in milliseconds.
-    type Answer = (Q::Answer, i32);
+    type Response = (Q::Response, i32);
 
     fn into_request(self) -> ControllerRequest {
-        ControllerRequest::ForClient(self.client, Box::new(self.question.into_request()))
+        ControllerRequest::ForClient(self.client, Box::new(self.request.into_request()))
     }
 
-    fn answer(reply: ControllerReply) -> Option<Self::Answer> {
+    fn from_reply(reply: ControllerReply) -> Option<Self::Response> {
         let ControllerReply::ForClient(reply, wait_ms) = reply else { return None };
-        Some((Q::answer(*reply)?, wait_ms))
+        Some((Q::from_reply(*reply)?, wait_ms))
     }
 }
 
@@ -218,8 +218,8 @@ pub enum ControllerRequest {
     ElectLeaders(ElectLeaders),
     AssignReplicasToDirs(AssignReplicasToDirsRequest),
     AlterUserScramCredentials(AlterUserScramCredentials),
-    CreateRules(CreateRules),
-    DeleteRules(DeleteRules),
+    CreateAcls(CreateAcls),
+    DeleteAcls(DeleteAcls),
     AlterClientQuotas(AlterClientQuotas),
     ForClient(Client, Box<ControllerRequest>),
     CreateToken(CreateToken),
@@ -255,7 +255,7 @@ pub struct DeletedTopic {
     /// The topic's name and id, if the topic exists.
     pub found: Option<(ByteString, TopicId)>,
     /// Whether the topic was deleted.
-    pub result: Result<(), Refusal>,
+    pub result: Result<(), Rejection>,
 }
 
 /// The controller's response to a broker heartbeat.
@@ -270,45 +270,45 @@ pub struct Heartbeat {
 }
 
 /// A topic name with a result per partition.
-pub type OfTopic<T, E> = (ByteString, Vec<(PartitionIndex, Result<T, E>)>);
+pub type TopicResults<T, E> = (ByteString, Vec<(PartitionIndex, Result<T, E>)>);
 /// A topic id with a result per partition.
-pub type OfTopicId<T, E> = (TopicId, Vec<(PartitionIndex, Result<T, E>)>);
+pub type TopicIdResults<T, E> = (TopicId, Vec<(PartitionIndex, Result<T, E>)>);
 
 /// A directory id with a result per topic and partition.
-pub type OfDirectory = (Uuid, Vec<OfTopicId<(), ErrorCode>>);
+pub type DirectoryResults = (Uuid, Vec<TopicIdResults<(), ErrorCode>>);
 
 /// The reply to a [`ControllerRequest`]. Results have the same order as in the request.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "named as the requests")]
 pub enum ControllerReply {
-    TopicsCreated(Vec<(ByteString, Result<CreatedTopic, Refusal>)>),
+    TopicsCreated(Vec<(ByteString, Result<CreatedTopic, Rejection>)>),
     TopicsDeleted(Vec<DeletedTopic>),
-    PartitionsCreated(Vec<(ByteString, Result<(), Refusal>)>),
+    PartitionsCreated(Vec<(ByteString, Result<(), Rejection>)>),
     /// Resource type, name, result.
-    ConfigsAltered(Vec<(i8, ByteString, Result<(), Refusal>)>),
+    ConfigsAltered(Vec<(i8, ByteString, Result<(), Rejection>)>),
     /// The first of [`PRODUCER_ID_BLOCK`] ids.
-    ProducerIds(Result<ProducerId, Refusal>),
+    ProducerIds(Result<ProducerId, Rejection>),
     /// The epoch of the registration.
-    Registration(Result<i64, Refusal>),
-    Heartbeat(Result<Heartbeat, Refusal>),
+    Registration(Result<i64, Rejection>),
+    Heartbeat(Result<Heartbeat, Rejection>),
     /// The partitions as they are after the change.
-    PartitionsAltered(Result<Vec<OfTopicId<PartitionImage, ErrorCode>>, Refusal>),
+    PartitionsAltered(Result<Vec<TopicIdResults<PartitionImage, ErrorCode>>, Rejection>),
     /// The outcome for each partition of AlterPartitionReassignments and ElectLeaders.
-    Partitions(Result<Vec<OfTopic<(), Refusal>>, Refusal>),
+    Partitions(Result<Vec<TopicResults<(), Rejection>>, Rejection>),
     /// The results per directory.
-    ReplicasAssigned(Result<Vec<OfDirectory>, Refusal>),
+    ReplicasAssigned(Result<Vec<DirectoryResults>, Rejection>),
     /// The result per user.
-    CredentialsAltered(Vec<(ByteString, Result<(), Refusal>)>),
-    RulesCreated(Vec<Result<(), Refusal>>),
+    CredentialsAltered(Vec<(ByteString, Result<(), Rejection>)>),
+    AclsCreated(Vec<Result<(), Rejection>>),
     /// The ACLs that each filter deleted.
-    RulesDeleted(Vec<Result<Vec<AccessControlEntryRecord>, Refusal>>),
-    QuotasAltered(Vec<(QuotaEntity, Result<(), Refusal>)>),
+    AclsDeleted(Vec<Result<Vec<AccessControlEntryRecord>, Rejection>>),
+    QuotasAltered(Vec<(QuotaEntity, Result<(), Rejection>)>),
     /// The inner reply and the throttle time in milliseconds.
     ForClient(Box<ControllerReply>, i32),
-    TokenCreated(Result<DelegationTokenRecord, Refusal>),
+    TokenCreated(Result<DelegationTokenRecord, Rejection>),
     /// The new expiry time of the token.
-    TokenChanged(Result<i64, Refusal>),
-    Done(Result<(), Refusal>),
+    TokenChanged(Result<i64, Rejection>),
+    Done(Result<(), Rejection>),
     /// No controller is available to handle the request.
-    Refused(Refusal),
+    Rejected(Rejection),
 }

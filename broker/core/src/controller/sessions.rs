@@ -34,19 +34,26 @@ struct Session {
     /// The offset of the broker's latest registration record, or a lower bound for it.
     registered_at: Offset,
     /// The time of the last heartbeat, or of the session start. `None` while there is no session.
-    heard: Option<Timestamp>,
+    last_contact: Option<Timestamp>,
     /// Whether this controller has received a heartbeat from the broker.
-    has_spoken: bool,
+    has_sent_heartbeat: bool,
     /// The last metadata offset that the broker reported.
-    seen: Offset,
+    metadata_offset: Offset,
     /// During controlled shutdown, the offset of the last record that moved leadership away from the broker when the shutdown
     /// began.
-    leaves_at: Option<Offset>,
+    shutdown_offset: Option<Offset>,
 }
 
 impl Session {
     fn new(epoch: i64, registered_at: Offset, last_contact: Option<Timestamp>) -> Self {
-        Self { epoch, registered_at, heard: last_contact, has_spoken: false, seen: Offset::NONE, leaves_at: None }
+        Self {
+            epoch,
+            registered_at,
+            last_contact,
+            has_sent_heartbeat: false,
+            metadata_offset: Offset::NONE,
+            shutdown_offset: None,
+        }
     }
 }
 
@@ -75,9 +82,9 @@ impl Sessions {
                 self.brokers.remove(&NodeId(record.broker_id));
             }
             MetadataRecord::BrokerRegistrationChangeRecord(record) if record.fenced > 0 => {
-                self.stay(NodeId(record.broker_id));
+                self.clear_shutdown(NodeId(record.broker_id));
             }
-            MetadataRecord::FenceBrokerRecord(record) => self.stay(NodeId(record.id)),
+            MetadataRecord::FenceBrokerRecord(record) => self.clear_shutdown(NodeId(record.id)),
             _ => {}
         }
     }
@@ -85,28 +92,32 @@ impl Sessions {
     /// Whether this registration of a broker has a session.
     pub(super) fn is_live(&self, id: NodeId, epoch: i64, now: Timestamp) -> bool {
         let session = self.brokers.get(&id).filter(|session| session.epoch == epoch);
-        session.and_then(|session| session.heard).is_some_and(|last_contact| now < self.expiry(last_contact))
+        session
+            .and_then(|session| session.last_contact)
+            .is_some_and(|last_contact| now < self.expiry(last_contact))
     }
 
     /// Returns true if the broker has a session and has sent a heartbeat to this controller. A session alone is not enough,
     /// because the process may have exited before this controller became active.
-    pub(super) fn has_spoken(&self, id: NodeId) -> bool {
-        self.brokers.get(&id).is_some_and(|session| session.has_spoken && session.heard.is_some())
+    pub(super) fn is_known_alive(&self, id: NodeId) -> bool {
+        self.brokers
+            .get(&id)
+            .is_some_and(|session| session.has_sent_heartbeat && session.last_contact.is_some())
     }
 
     /// Records a heartbeat from the broker's current registration.
-    pub(super) fn heard(&mut self, id: NodeId, now: Timestamp, metadata_offset: Offset) {
+    pub(super) fn record_heartbeat(&mut self, id: NodeId, now: Timestamp, metadata_offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
-            session.heard = Some(now);
-            session.has_spoken = true;
-            session.seen = metadata_offset;
+            session.last_contact = Some(now);
+            session.has_sent_heartbeat = true;
+            session.metadata_offset = metadata_offset;
         }
     }
 
     /// Ends the broker's session.
     pub(super) fn end(&mut self, id: NodeId) {
         if let Some(session) = self.brokers.get_mut(&id) {
-            session.heard = None;
+            session.last_contact = None;
         }
     }
 
@@ -116,39 +127,45 @@ impl Sessions {
     }
 
     /// Records that the broker's controlled shutdown began at offset `end`, unless it is already in progress.
-    pub(super) fn leave(&mut self, id: NodeId, end: Offset) {
+    pub(super) fn begin_shutdown(&mut self, id: NodeId, end: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
-            session.leaves_at.get_or_insert(end);
+            session.shutdown_offset.get_or_insert(end);
         }
     }
 
     /// Returns the offset that all other active brokers must reach before this broker may shut down.
-    pub(super) fn leaves_at(&self, id: NodeId) -> Option<Offset> {
-        self.brokers.get(&id).and_then(|session| session.leaves_at)
+    pub(super) fn shutdown_offset(&self, id: NodeId) -> Option<Offset> {
+        self.brokers.get(&id).and_then(|session| session.shutdown_offset)
     }
 
-    fn stay(&mut self, id: NodeId) {
+    fn clear_shutdown(&mut self, id: NodeId) {
         if let Some(session) = self.brokers.get_mut(&id) {
-            session.leaves_at = None;
+            session.shutdown_offset = None;
         }
     }
 
     /// Returns the lowest metadata offset of all active brokers, or `i64::MAX` if no broker is active.
-    pub(super) fn seen_by_active(&self, image: &MetadataImage) -> Offset {
+    pub(super) fn lowest_active_offset(&self, image: &MetadataImage) -> Offset {
         let active = self.brokers.iter().filter(|(id, session)| {
-            session.leaves_at.is_none() && image.broker(**id).is_some_and(|broker| !broker.fenced)
+            session.shutdown_offset.is_none() && image.broker(**id).is_some_and(|broker| !broker.fenced)
         });
-        active.map(|(_, session)| session.seen).min().unwrap_or(Offset(i64::MAX))
+        active.map(|(_, session)| session.metadata_offset).min().unwrap_or(Offset(i64::MAX))
     }
 
     /// Returns the time at which the next session expires.
     pub(super) fn next_expiry(&self) -> Option<Timestamp> {
-        self.brokers.values().filter_map(|session| session.heard).min().map(|last_contact| self.expiry(last_contact))
+        self.brokers
+            .values()
+            .filter_map(|session| session.last_contact)
+            .min()
+            .map(|last_contact| self.expiry(last_contact))
     }
 
     /// Returns a broker whose session has expired.
     pub(super) fn expired(&self, now: Timestamp) -> Option<NodeId> {
-        let is_over = |session: &Session| session.heard.is_some_and(|last_contact| now >= self.expiry(last_contact));
+        let is_over = |session: &Session| {
+            session.last_contact.is_some_and(|last_contact| now >= self.expiry(last_contact))
+        };
         self.brokers.iter().find(|(_, session)| is_over(session)).map(|(id, _)| *id)
     }
 
@@ -156,7 +173,7 @@ impl Sessions {
     /// during that time.
     pub(super) fn renew(&mut self, now: Timestamp) {
         for session in self.brokers.values_mut() {
-            session.heard = session.heard.map(|_| now);
+            session.last_contact = session.last_contact.map(|_| now);
         }
     }
 

@@ -18,7 +18,7 @@ use super::{
     TopicReference, bootstrap_records, feature_records,
 };
 use crate::config::Properties;
-use crate::machine::{Machine, Ticket};
+use crate::machine::{CallId, Machine};
 use crate::metadata::{ConfigResource, MetadataImage, MetadataLoader, ResourceType};
 
 mod brokers;
@@ -76,7 +76,7 @@ impl Quorum {
             offline_log_dirs: Vec::new(),
             cordoned_log_dirs: None,
         };
-        let (_, reply) = self.ask(ControllerRequest::BrokerHeartbeat(heartbeat));
+        let (_, reply) = self.send(ControllerRequest::BrokerHeartbeat(heartbeat));
         assert!(matches!(reply, ControllerReply::Heartbeat(Ok(heartbeat)) if !heartbeat.is_fenced));
     }
 
@@ -87,22 +87,22 @@ impl Quorum {
         let request = BrokerRegistrationRequest { previous_broker_epoch, ..incarnation(id, start) };
         let request =
             ControllerRequest::BrokerRegistration(BrokerRegistration { request, tells_previous_epoch: true });
-        match self.ask(request).1 {
+        match self.send(request).1 {
             ControllerReply::Registration(Ok(epoch)) => epoch,
             other => panic!("{other:?}"),
         }
     }
 
-    fn ask(&mut self, request: ControllerRequest) -> (Vec<MetadataRecord>, ControllerReply) {
-        self.ask_at(Timestamp(0), request)
+    fn send(&mut self, request: ControllerRequest) -> (Vec<MetadataRecord>, ControllerReply) {
+        self.send_at(Timestamp(0), request)
     }
 
-    fn ask_at(
+    fn send_at(
         &mut self,
         now: Timestamp,
         request: ControllerRequest,
     ) -> (Vec<MetadataRecord>, ControllerReply) {
-        let mut outcome = self.0.handle(now, Ticket(1), request);
+        let mut outcome = self.0.handle(now, CallId(1), request);
         outcome.records.iter().for_each(|record| self.0.replay(record));
         (outcome.records, outcome.replies.remove(0).1)
     }
@@ -113,8 +113,10 @@ impl Quorum {
 
     fn create(&mut self, topic: CreatableTopic) -> Result<(i32, i16), (ErrorCode, String)> {
         let before = self.image().clone();
-        let (records, reply) = self
-            .ask(ControllerRequest::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false }));
+        let (records, reply) = self.send(ControllerRequest::CreateTopics(CreateTopics {
+            topics: vec![topic],
+            validate_only: false,
+        }));
         let ControllerReply::TopicsCreated(mut results) = reply else { panic!("{reply:?}") };
         let result = results.remove(0).1;
         assert_eq!(result.is_err(), records.is_empty());
@@ -144,7 +146,7 @@ impl Quorum {
             resources: vec![resource],
             validate_only: false,
         });
-        let (records, reply) = self.ask(request);
+        let (records, reply) = self.send(request);
         let ControllerReply::ConfigsAltered(mut results) = reply else { panic!("{reply:?}") };
         results.remove(0).2.map(|()| records.len()).map_err(|r| (r.code, r.message.unwrap_or_default()))
     }
@@ -156,7 +158,7 @@ impl Quorum {
         configs: &[(&str, Option<&str>)],
     ) -> Result<usize, (ErrorCode, String)> {
         let resource = mk_replacement(kind, name, configs);
-        let (records, reply) = self.ask(ControllerRequest::AlterConfigs(AlterConfigs {
+        let (records, reply) = self.send(ControllerRequest::AlterConfigs(AlterConfigs {
             resources: vec![resource],
             validate_only: false,
         }));
@@ -164,12 +166,12 @@ impl Quorum {
         results.remove(0).2.map(|()| records.len()).map_err(|r| (r.code, r.message.unwrap_or_default()))
     }
 
-    fn grow(&mut self, name: &str, count: i32) -> Result<(), (ErrorCode, String)> {
-        self.grow_to(CreatePartitionsTopic { name: name.into(), count, assignments: None })
+    fn add_partitions(&mut self, name: &str, count: i32) -> Result<(), (ErrorCode, String)> {
+        self.create_partitions(CreatePartitionsTopic { name: name.into(), count, assignments: None })
     }
 
-    fn grow_to(&mut self, topic: CreatePartitionsTopic) -> Result<(), (ErrorCode, String)> {
-        let (_, reply) = self.ask(ControllerRequest::CreatePartitions(CreatePartitions {
+    fn create_partitions(&mut self, topic: CreatePartitionsTopic) -> Result<(), (ErrorCode, String)> {
+        let (_, reply) = self.send(ControllerRequest::CreatePartitions(CreatePartitions {
             topics: vec![topic],
             validate_only: false,
         }));
@@ -247,11 +249,11 @@ fn manual(name: &str, assignments: &[(i32, &[i32])]) -> CreatableTopic {
 }
 
 #[test]
-fn a_created_topic_is_a_topic_its_values_and_its_partitions() {
+fn topic_creation_writes_topic_config_and_partition_records() {
     let mut quorum = Quorum::new();
     let topics = vec![with_config(mk_topic("a", 1, 1), "retention.ms", Some("5"))];
     let (records, reply) =
-        quorum.ask(ControllerRequest::CreateTopics(CreateTopics { topics, validate_only: false }));
+        quorum.send(ControllerRequest::CreateTopics(CreateTopics { topics, validate_only: false }));
     let ControllerReply::TopicsCreated(results) = reply else { panic!("{reply:?}") };
     let id = results[0].1.as_ref().unwrap().id;
     let expected: [MetadataRecord; 3] = [
@@ -283,7 +285,7 @@ fn a_created_topic_is_a_topic_its_values_and_its_partitions() {
 }
 
 #[test]
-fn topics_are_refused_in_the_words_of_kafka() {
+fn invalid_topics_are_rejected_with_kafka_messages() {
     use ErrorCode::{
         InvalidConfig, InvalidPartitions, InvalidReplicaAssignment, InvalidReplicationFactor, InvalidRequest,
         InvalidTopicException, PolicyViolation, TopicAlreadyExists,
@@ -357,14 +359,14 @@ fn topics_are_refused_in_the_words_of_kafka() {
 }
 
 #[test]
-fn a_refused_topic_does_not_hold_up_the_others_and_validation_writes_nothing() {
+fn topics_fail_independently_and_validate_only_writes_nothing() {
     let mut quorum = Quorum::new();
     let topics = vec![mk_topic("a", 1, 1), mk_topic("b b", 1, 1), mk_topic("c", 1, 1), mk_topic("c", 1, 1)];
     let request = |validate_only| {
         ControllerRequest::CreateTopics(CreateTopics { topics: topics.clone(), validate_only })
     };
     for validate_only in [true, false] {
-        let (records, reply) = quorum.ask(request(validate_only));
+        let (records, reply) = quorum.send(request(validate_only));
         let ControllerReply::TopicsCreated(results) = reply else { panic!("{reply:?}") };
         let codes: Vec<_> = results.iter().map(|(_, result)| result.as_ref().err().map(|r| r.code)).collect();
         let (invalid, twice) = (ErrorCode::InvalidTopicException, ErrorCode::InvalidRequest);
@@ -388,7 +390,7 @@ fn topics_are_deleted_by_name_or_id() {
         TopicReference::Id(gone),
         TopicReference::Name("b".into()),
     ];
-    let (records, reply) = quorum.ask(ControllerRequest::DeleteTopics(DeleteTopics { topics }));
+    let (records, reply) = quorum.send(ControllerRequest::DeleteTopics(DeleteTopics { topics }));
     let ControllerReply::TopicsDeleted(results) = reply else { panic!("{reply:?}") };
     let codes: Vec<_> = results.iter().map(|deleted| deleted.result.as_ref().err().map(|r| r.code)).collect();
     use ErrorCode::{InvalidRequest, TopicDeletionDisabled, UnknownTopicId, UnknownTopicOrPartition};
@@ -400,7 +402,7 @@ fn topics_are_deleted_by_name_or_id() {
     assert_eq!(quorum.image().topics().count(), 0);
 
     quorum.0.settings.properties.set("delete.topic.enable", "false").unwrap();
-    let (_, reply) = quorum.ask(ControllerRequest::DeleteTopics(DeleteTopics {
+    let (_, reply) = quorum.send(ControllerRequest::DeleteTopics(DeleteTopics {
         topics: vec![TopicReference::Name("a".into())],
     }));
     let ControllerReply::TopicsDeleted(results) = reply else { panic!("{reply:?}") };
@@ -413,25 +415,29 @@ fn partitions_grow_and_never_shrink() {
     quorum.create(mk_topic("a", 3, 1)).unwrap();
     let rejected = |message: &str| Err((ErrorCode::InvalidPartitions, message.to_owned()));
     assert_eq!(
-        quorum.grow("a", 2),
+        quorum.add_partitions("a", 2),
         rejected("The topic a currently has 3 partition(s); 2 would not be an increase.")
     );
-    assert_eq!(quorum.grow("a", 3), rejected("Topic already has 3 partition(s)."));
-    assert_eq!(quorum.grow("nope", 3).unwrap_err().0, ErrorCode::UnknownTopicOrPartition);
-    assert_eq!(quorum.grow("a", i32::MAX).unwrap_err().0, ErrorCode::PolicyViolation);
-    quorum.grow("a", 5).unwrap();
+    assert_eq!(quorum.add_partitions("a", 3), rejected("Topic already has 3 partition(s)."));
+    assert_eq!(quorum.add_partitions("nope", 3).unwrap_err().0, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(quorum.add_partitions("a", i32::MAX).unwrap_err().0, ErrorCode::PolicyViolation);
+    quorum.add_partitions("a", 5).unwrap();
     let assignments =
         |brokers: &[i32]| Some(vec![CreatePartitionsAssignment { broker_ids: brokers.to_vec() }]);
     let wrong = CreatePartitionsTopic { name: "a".into(), count: 7, assignments: assignments(&[1]) };
-    assert_eq!(quorum.grow_to(wrong).unwrap_err().0, ErrorCode::InvalidReplicaAssignment);
+    assert_eq!(quorum.create_partitions(wrong).unwrap_err().0, ErrorCode::InvalidReplicaAssignment);
     quorum
-        .grow_to(CreatePartitionsTopic { name: "a".into(), count: 6, assignments: assignments(&[1]) })
+        .create_partitions(CreatePartitionsTopic {
+            name: "a".into(),
+            count: 6,
+            assignments: assignments(&[1]),
+        })
         .unwrap();
     assert_eq!(quorum.image().topic("a").unwrap().partition_count(), 6);
 }
 
 /// A test case: resource type and name, changes as (key, operation, value), and the expected error code and message.
-type Refused<'a> = (ResourceType, &'a str, Vec<(&'a str, i8, Option<&'a str>)>, ErrorCode, &'a str);
+type RejectionCase<'a> = (ResourceType, &'a str, Vec<(&'a str, i8, Option<&'a str>)>, ErrorCode, &'a str);
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -459,7 +465,7 @@ fn configurations_change_by_increments() {
 }
 
 #[test]
-fn a_value_has_a_longest_length_however_it_comes_about() {
+fn value_size_limit_applies_to_every_operation() {
     let mut quorum = Quorum::new();
     quorum.create(mk_topic("t", 1, 1)).unwrap();
     let (replicas, topic) = ("leader.replication.throttled.replicas", ResourceType::Topic);
@@ -479,7 +485,7 @@ fn a_value_has_a_longest_length_however_it_comes_about() {
 }
 
 #[test]
-fn a_change_of_more_bytes_than_a_batch_takes_is_one_transaction() {
+fn change_larger_than_a_batch_is_one_transaction() {
     let mut quorum = Quorum::new();
     let mut set = |subscriptions: usize, letter: &str| {
         let value = letter.repeat(32_767);
@@ -492,7 +498,7 @@ fn a_change_of_more_bytes_than_a_batch_takes_is_one_transaction() {
         };
         let resources = (0..subscriptions).map(resource).collect();
         quorum
-            .ask(ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+            .send(ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
                 resources,
                 validate_only: false,
             }))
@@ -523,7 +529,7 @@ fn configurations_are_replaced_as_a_whole() {
 }
 
 #[test]
-fn replacements_are_refused_each_by_itself() {
+fn replacements_are_rejected_per_resource() {
     use ErrorCode::{InvalidConfig, InvalidRequest, UnknownTopicOrPartition};
     let mut quorum = Quorum::new();
     quorum.create(with_config(mk_topic("t", 1, 1), "retention.ms", Some("1000"))).unwrap();
@@ -547,7 +553,7 @@ fn replacements_are_refused_each_by_itself() {
     let replacement = |name| mk_replacement(topic, name, &one);
     let resources = vec![replacement("t"), replacement("t"), replacement("nope")];
     let (records, reply) =
-        quorum.ask(ControllerRequest::AlterConfigs(AlterConfigs { resources, validate_only: false }));
+        quorum.send(ControllerRequest::AlterConfigs(AlterConfigs { resources, validate_only: false }));
     let ControllerReply::ConfigsAltered(results) = reply else { panic!("{reply:?}") };
     let codes: Vec<_> = results.into_iter().map(|(_, _, result)| result.unwrap_err().code).collect();
     assert_eq!((records, codes), (vec![], vec![InvalidRequest, InvalidRequest, UnknownTopicOrPartition]));
@@ -555,12 +561,12 @@ fn replacements_are_refused_each_by_itself() {
         resources: vec![replacement("t")],
         validate_only: true,
     });
-    let (records, reply) = quorum.ask(dry);
+    let (records, reply) = quorum.send(dry);
     let accepted = ControllerReply::ConfigsAltered(vec![(topic, "t".into(), Ok(()))]);
     assert_eq!((records, reply), (vec![], accepted));
 }
 
-fn check_refused(table: Vec<Refused<'_>>) {
+fn check_rejected(table: Vec<RejectionCase<'_>>) {
     let mut quorum = Quorum::new();
     quorum.create(mk_topic("t", 1, 1)).unwrap();
     for (kind, name, configs, code, message) in table {
@@ -573,13 +579,13 @@ fn set<'a>(key: &'a str, value: &'a str) -> Vec<(&'a str, i8, Option<&'a str>)> 
 }
 
 #[test]
-fn configurations_of_topics_are_refused_in_the_words_of_kafka() {
+fn invalid_topic_configs_are_rejected_with_kafka_messages() {
     use ErrorCode::{InvalidConfig, InvalidRequest, UnknownTopicOrPartition};
     let topic = ResourceType::Topic;
     let not_a_number = "Invalid value x for configuration retention.ms: Not a number of type LONG";
     let not_a_list = "Can't APPEND to key retention.ms because its type is not LIST.";
     let twice = vec![("retention.ms", SET, Some("1")), ("retention.ms", DELETE, None)];
-    check_refused(vec![
+    check_rejected(vec![
         (topic, "t", set("foo", "1"), InvalidConfig, "Unknown topic config name: foo"),
         (topic, "t", set("retention.ms", "x"), InvalidConfig, not_a_number),
         (
@@ -604,7 +610,7 @@ fn configurations_of_topics_are_refused_in_the_words_of_kafka() {
 }
 
 #[test]
-fn configurations_of_others_are_refused_in_the_words_of_kafka() {
+fn invalid_configs_of_other_resources_are_rejected_with_kafka_messages() {
     use ErrorCode::{InvalidConfig, InvalidRequest};
     let (broker, metrics) = (ResourceType::Broker, ResourceType::ClientMetrics);
     let read_only = "Cannot update these configs dynamically: [num.partitions]";
@@ -615,7 +621,7 @@ fn configurations_of_others_are_refused_in_the_words_of_kafka() {
                       ssl.keystore.location";
     let per_broker =
         "Cannot update these configs at default cluster level, broker id must be specified: [listeners]";
-    check_refused(vec![
+    check_rejected(vec![
         (broker, "", set("listeners", "A://:9092"), InvalidRequest, per_broker),
         (broker, "1", set("num.partitions", "5"), InvalidRequest, read_only),
         (broker, "1", set("principal.builder.class", "a.B"), InvalidRequest, unbuilt),
@@ -655,7 +661,7 @@ fn a_restarted_broker_leads_again_under_a_new_epoch() {
 }
 
 #[test]
-fn replica_leads_again_what_apache_kafka_left_without_an_isr() {
+fn restarted_replica_leads_a_partition_that_kafka_left_with_an_empty_isr() {
     for (eligible, last_known) in [(vec![1, 2], vec![]), (vec![], vec![1])] {
         let mut quorum = Quorum::new();
         quorum.restart_broker(2);
@@ -730,11 +736,12 @@ fn a_new_replica_on_another_broker_takes_over_when_the_leader_restarts() {
 fn producer_ids_are_given_in_blocks_and_never_twice() {
     let mut quorum = Quorum::new();
     let broker_epoch = quorum.image().broker(NodeId(1)).unwrap().epoch;
-    let request = ControllerRequest::AllocateProducerIds(AllocateProducerIds { broker: NodeId(1), broker_epoch });
-    assert_eq!(quorum.ask(request.clone()).1, ControllerReply::ProducerIds(Ok(ProducerId(0))));
-    assert_eq!(quorum.ask(request).1, ControllerReply::ProducerIds(Ok(ProducerId(PRODUCER_ID_BLOCK))));
+    let request =
+        ControllerRequest::AllocateProducerIds(AllocateProducerIds { broker: NodeId(1), broker_epoch });
+    assert_eq!(quorum.send(request.clone()).1, ControllerReply::ProducerIds(Ok(ProducerId(0))));
+    assert_eq!(quorum.send(request).1, ControllerReply::ProducerIds(Ok(ProducerId(PRODUCER_ID_BLOCK))));
     let stale =
         ControllerRequest::AllocateProducerIds(AllocateProducerIds { broker: NodeId(1), broker_epoch: -1 });
-    let ControllerReply::ProducerIds(Err(rejection)) = quorum.ask(stale).1 else { panic!("stale") };
+    let ControllerReply::ProducerIds(Err(rejection)) = quorum.send(stale).1 else { panic!("stale") };
     assert_eq!(rejection.code, ErrorCode::StaleBrokerEpoch);
 }

@@ -12,7 +12,7 @@ use milena_protocol::messages::metadata_records::{
 use milena_protocol::{ErrorCode, Timestamp};
 
 use super::request::{CreateToken, ExpireToken, RenewToken};
-use super::{Controller, ControllerReply, Decision, Refusal};
+use super::{Controller, ControllerReply, Decision, Rejection};
 
 /// The maximum number of expired tokens that one check removes.
 const SWEPT_MAX: usize = 1000;
@@ -36,7 +36,7 @@ impl Controller {
         };
         let record = MetadataRecord::from(token.clone());
         if record.to_bytes().len() > RECORD_BYTES_MAX {
-            let rejection = Refusal::new(ErrorCode::InvalidRequest, "The token has too many renewers");
+            let rejection = Rejection::new(ErrorCode::InvalidRequest, "The token has too many renewers");
             return (Vec::new(), ControllerReply::TokenCreated(Err(rejection)));
         }
         (vec![record], ControllerReply::TokenCreated(Ok(token)))
@@ -70,7 +70,7 @@ impl Controller {
         }
     }
 
-    fn find_token(&self, id: &str) -> Result<&DelegationTokenRecord, Refusal> {
+    fn find_token(&self, id: &str) -> Result<&DelegationTokenRecord, Rejection> {
         self.image.token(id).ok_or(ErrorCode::DelegationTokenNotFound.into())
     }
 
@@ -84,13 +84,13 @@ impl Controller {
         // If the limit was reached, run again immediately.
         let is_done = records.len() < SWEPT_MAX;
         let pause_ms = if is_done { self.settings.token_sweep_interval_ms() } else { 0 };
-        self.tokens_swept_next = Timestamp(later(now, pause_ms));
+        self.next_token_sweep_at = Timestamp(later(now, pause_ms));
         records
     }
 
     /// Returns the time of the next check for expired tokens, or `None` if there are no tokens.
     pub(super) fn next_token_sweep(&self) -> Option<Timestamp> {
-        self.image.tokens().next().map(|_| self.tokens_swept_next)
+        self.image.tokens().next().map(|_| self.next_token_sweep_at)
     }
 }
 
@@ -98,7 +98,7 @@ fn has_expired(token: &DelegationTokenRecord, now: Timestamp) -> bool {
     token.max_timestamp.min(token.expiration_timestamp) < now.0
 }
 
-fn check_renewer(token: &DelegationTokenRecord, requester: &ByteString) -> Result<(), Refusal> {
+fn check_renewer(token: &DelegationTokenRecord, requester: &ByteString) -> Result<(), Rejection> {
     let may = token.owner == *requester || token.renewers.contains(requester);
     if may { Ok(()) } else { Err(ErrorCode::DelegationTokenOwnerMismatch.into()) }
 }
@@ -112,7 +112,7 @@ fn removal(id: &ByteString) -> MetadataRecord {
     RemoveDelegationTokenRecord { token_id: id.clone() }.into()
 }
 
-fn changed(token: Result<DelegationTokenRecord, Refusal>) -> Decision {
+fn changed(token: Result<DelegationTokenRecord, Rejection>) -> Decision {
     match token {
         Ok(token) => {
             let expires_at = token.expiration_timestamp;

@@ -3,7 +3,7 @@
 use milena_protocol::ErrorCode;
 use regex::Regex;
 
-use super::Refusal;
+use super::Rejection;
 use crate::metadata::topic_name;
 
 /// A pattern that must match the whole topic name, with a human-readable description.
@@ -11,12 +11,12 @@ use crate::metadata::topic_name;
 pub struct TopicNames {
     pattern: String,
     regex: Regex,
-    words: String,
+    description: String,
 }
 
 impl PartialEq for TopicNames {
     fn eq(&self, other: &Self) -> bool {
-        (&self.pattern, &self.words) == (&other.pattern, &other.words)
+        (&self.pattern, &self.description) == (&other.pattern, &other.description)
     }
 }
 
@@ -27,15 +27,15 @@ impl TopicNames {
         Regex::new(pattern)?;
         let regex = Regex::new(&format!("^(?:{pattern})$"))?;
         let description = description.filter(|description| !description.is_empty()).unwrap_or(pattern);
-        Ok(Self { pattern: pattern.to_owned(), regex, words: description.to_owned() })
+        Ok(Self { pattern: pattern.to_owned(), regex, description: description.to_owned() })
     }
 
-    pub(super) fn check(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn check(&self, name: &str) -> Result<(), Rejection> {
         if topic_name::is_internal(name) || self.regex.is_match(name) {
             return Ok(());
         }
-        let message = format!("Topic '{name}' does not follow the rule for names: {}", self.words);
-        Err(Refusal::new(ErrorCode::PolicyViolation, message))
+        let message = format!("Topic '{name}' does not follow the rule for names: {}", self.description);
+        Err(Rejection::new(ErrorCode::PolicyViolation, message))
     }
 }
 

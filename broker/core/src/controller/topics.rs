@@ -12,7 +12,7 @@ use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
 use super::configs::check_sizes;
 use super::partitions::{check_manual, new_partition};
 use super::{
-    Controller, ControllerReply, CreatedTopic, Decision, DeletedTopic, RECORDS_PER_REQUEST_MAX, Refusal,
+    Controller, ControllerReply, CreatedTopic, Decision, DeletedTopic, RECORDS_PER_REQUEST_MAX, Rejection,
     TopicReference,
 };
 use crate::config::topic;
@@ -22,27 +22,28 @@ impl Controller {
     pub(super) fn create_topics(&mut self, topics: &[CreatableTopic], validate_only: bool) -> Decision {
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(topics.len());
-        let mut by_metric_name: InMetrics = self.image.topics().filter_map(|topic| in_metrics(&topic.name)).collect();
+        let mut by_metric_name: TopicsByMetricName =
+            self.image.topics().filter_map(|topic| metric_name_entry(&topic.name)).collect();
         let twice = repeated(topics.iter().map(|topic| &topic.name));
         let once = topics.iter().filter(|topic| !twice.contains(&topic.name));
-        if once.map(|topic| self.partitions_asked(topic)).sum::<usize>() > RECORDS_PER_REQUEST_MAX {
+        if once.map(|topic| self.requested_partitions(topic)).sum::<usize>() > RECORDS_PER_REQUEST_MAX {
             return too_many(topics);
         }
         let mut named = BTreeSet::new();
         // A topic that appears twice gets a single error.
         for topic in topics.iter().filter(|topic| named.insert(&topic.name)) {
             let result = if twice.contains(&topic.name) {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
+                Err(Rejection::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
-                let named =
-                    check_name(&self.image, &topic.name, &by_metric_name).and_then(|()| self.check_rule(topic));
+                let named = check_name(&self.image, &topic.name, &by_metric_name)
+                    .and_then(|()| self.check_naming_policy(topic));
                 named.and_then(|()| self.create_topic(topic))
             };
             results.push((
                 topic.name.clone(),
                 result.map(|(created, new)| {
                     records.extend(new);
-                    by_metric_name.extend(in_metrics(&topic.name));
+                    by_metric_name.extend(metric_name_entry(&topic.name));
                     created
                 }),
             ));
@@ -56,12 +57,12 @@ impl Controller {
         (records, ControllerReply::TopicsCreated(results))
     }
 
-    fn check_rule(&self, topic: &CreatableTopic) -> Result<(), Refusal> {
+    fn check_naming_policy(&self, topic: &CreatableTopic) -> Result<(), Rejection> {
         self.settings.topic_names.as_ref().map_or(Ok(()), |rule| rule.check(&topic.name))
     }
 
     /// Returns the number of partitions that the topic would have, assuming that the request is otherwise valid.
-    fn partitions_asked(&self, topic: &CreatableTopic) -> usize {
+    fn requested_partitions(&self, topic: &CreatableTopic) -> usize {
         match (topic.assignments.len(), topic.num_partitions) {
             (0, -1) => self.settings.num_partitions().try_into().unwrap_or(0),
             (0, partitions) => partitions.try_into().unwrap_or(0),
@@ -72,12 +73,12 @@ impl Controller {
     fn create_topic(
         &mut self,
         topic: &CreatableTopic,
-    ) -> Result<(CreatedTopic, Vec<MetadataRecord>), Refusal> {
+    ) -> Result<(CreatedTopic, Vec<MetadataRecord>), Rejection> {
         let configs = check_configs(topic)?;
         let replicas = self.replicas_of(topic)?;
         // Internal topics serve all clients, so the client that triggers their creation is not charged.
         if !topic_name::is_internal(&topic.name) {
-            self.mutations.pay(replicas.len())?;
+            self.mutations.charge(replicas.len())?;
         }
         let id = self.new_topic_id();
         let created = CreatedTopic {
@@ -106,7 +107,7 @@ impl Controller {
     }
 
     /// Returns the replicas of each partition, from the request's manual assignment or from automatic placement.
-    fn replicas_of(&mut self, topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
+    fn replicas_of(&mut self, topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, Rejection> {
         if !topic.assignments.is_empty() {
             return manual_replicas(&self.image, topic);
         }
@@ -115,7 +116,7 @@ impl Controller {
             partitions @ 1.. => partitions,
             _ => {
                 let message = "Number of partitions was set to an invalid non-positive value.";
-                return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
+                return Err(Rejection::new(ErrorCode::InvalidPartitions, message));
             }
         };
         let replicas = match topic.replication_factor {
@@ -123,7 +124,7 @@ impl Controller {
             replicas @ 1.. => replicas,
             _ => {
                 let message = "Replication factor must be larger than 0, or -1 to use the default value.";
-                return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
+                return Err(Rejection::new(ErrorCode::InvalidReplicationFactor, message));
             }
         };
         self.place(partitions.unsigned_abs() as usize, usize::from(replicas.unsigned_abs()))
@@ -141,7 +142,7 @@ impl Controller {
             let partitions = found.map_or(0, |topic| topic.partitions().count());
             let found = found.map(|topic| (topic.name.clone(), topic.id));
             let result = self.check_delete(&reference, found.as_ref(), &deleted);
-            let result = result.and_then(|()| self.mutations.pay(partitions));
+            let result = result.and_then(|()| self.mutations.charge(partitions));
             if let (Ok(()), Some((_, id))) = (&result, &found) {
                 deleted.insert(id.0);
                 records.push(RemoveTopicRecord { topic_id: id.0 }.into());
@@ -156,11 +157,11 @@ impl Controller {
         reference: &TopicReference,
         found: Option<&(ByteString, TopicId)>,
         deleted: &BTreeSet<Uuid>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         match (found, reference) {
             _ if !self.settings.delete_topic_enable() => Err(ErrorCode::TopicDeletionDisabled.into()),
             (Some((_, id)), _) if deleted.contains(&id.0) => {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name or id."))
+                Err(Rejection::new(ErrorCode::InvalidRequest, "Duplicate topic name or id."))
             }
             (Some(_), _) => Ok(()),
             (None, TopicReference::Name(_)) => Err(ErrorCode::UnknownTopicOrPartition.into()),
@@ -172,7 +173,7 @@ impl Controller {
 /// Rejects every topic of a request that has too many partitions in total.
 fn too_many(topics: &[CreatableTopic]) -> Decision {
     let rejection =
-        Refusal::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.");
+        Rejection::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.");
     let rejected = topics.iter().map(|topic| (topic.name.clone(), Err(rejection.clone())));
     (Vec::new(), ControllerReply::TopicsCreated(rejected.collect()))
 }
@@ -183,39 +184,44 @@ pub(super) fn repeated<'a>(names: impl Iterator<Item = &'a ByteString>) -> BTree
 }
 
 /// Maps normalized metric names to topic names. Two topics must not have the same normalized name.
-type InMetrics = BTreeMap<String, ByteString>;
+type TopicsByMetricName = BTreeMap<String, ByteString>;
 
-fn in_metrics(name: &ByteString) -> Option<(String, ByteString)> {
-    Some((topic_name::in_metrics(name)?, name.clone()))
+fn metric_name_entry(name: &ByteString) -> Option<(String, ByteString)> {
+    Some((topic_name::metric_name(name)?, name.clone()))
 }
 
-fn check_name(image: &MetadataImage, name: &ByteString, by_metric_name: &InMetrics) -> Result<(), Refusal> {
+fn check_name(
+    image: &MetadataImage,
+    name: &ByteString,
+    by_metric_name: &TopicsByMetricName,
+) -> Result<(), Rejection> {
     if *name == topic_name::CLUSTER_METADATA {
         let message = format!("Creation of internal topic {name} is prohibited.");
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(Rejection::new(ErrorCode::InvalidRequest, message));
     }
-    topic_name::validate(name).map_err(|message| Refusal::new(ErrorCode::InvalidTopicException, message))?;
+    topic_name::validate(name)
+        .map_err(|message| Rejection::new(ErrorCode::InvalidTopicException, message))?;
     if image.topic(name).is_some() {
-        return Err(Refusal::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
+        return Err(Rejection::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
-    match topic_name::in_metrics(name).and_then(|name| by_metric_name.get(&name)) {
+    match topic_name::metric_name(name).and_then(|name| by_metric_name.get(&name)) {
         None => Ok(()),
         Some(other) => {
             let message = format!("Topic '{name}' collides with existing topic: {other}");
-            Err(Refusal::new(ErrorCode::InvalidTopicException, message))
+            Err(Rejection::new(ErrorCode::InvalidTopicException, message))
         }
     }
 }
 
 /// Validates the configuration of a new topic and returns its records.
-fn check_configs(topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, Refusal> {
-    let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
+fn check_configs(topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, Rejection> {
+    let invalid = |message: String| Rejection::new(ErrorCode::InvalidConfig, message);
     let null: Vec<&str> = topic.configs.iter().filter(|c| c.value.is_none()).map(|c| &*c.name).collect();
     if !null.is_empty() {
         return Err(invalid(format!("Null value not supported for topic configs: {}", null.join(", "))));
     }
     if !repeated(topic.configs.iter().map(|config| &config.name)).is_empty() {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, "Error due to duplicate config keys"));
+        return Err(Rejection::new(ErrorCode::InvalidRequest, "Error due to duplicate config keys"));
     }
     check_sizes(topic.configs.iter().filter_map(|config| config.value.as_ref()))?;
     let values = topic.configs.iter().filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
@@ -230,8 +236,8 @@ fn check_configs(topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, Refusal>
     Ok(topic.configs.iter().map(|config| record(config).into()).collect())
 }
 
-fn manual_replicas(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
-    let request = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
+fn manual_replicas(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, Rejection> {
+    let request = |message: String| Rejection::new(ErrorCode::InvalidRequest, message);
     for (field, value) in
         [("numPartitions", topic.num_partitions), ("replicationFactor", i32::from(topic.replication_factor))]
     {
@@ -248,11 +254,11 @@ fn manual_replicas(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<
         let index = assignment.partition_index;
         if index >= 0 && index < expected {
             let message = format!("Found multiple manual partition assignments for partition {index}");
-            return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+            return Err(Rejection::new(ErrorCode::InvalidReplicaAssignment, message));
         }
         if index != expected {
             let message = "partitions should be a consecutive 0-based integer sequence";
-            return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+            return Err(Rejection::new(ErrorCode::InvalidReplicaAssignment, message));
         }
         let replicas: Vec<NodeId> = assignment.broker_ids.iter().copied().map(NodeId).collect();
         check_manual(image, &replicas, placed.first().map(Vec::len))?;

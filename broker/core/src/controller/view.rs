@@ -33,14 +33,14 @@ pub(super) struct View<'a> {
 
 /// The topic configuration that affects ISR changes and elections.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rules {
+pub(super) struct ElectionPolicy {
     /// `min.insync.replicas`, capped at the replication factor.
     pub(super) min_isr: usize,
     /// `unclean.leader.election.enable`.
     pub(super) unclean: bool,
 }
 
-impl Rules {
+impl ElectionPolicy {
     /// Returns the election type to use when a partition needs a new leader.
     pub(super) fn election(self) -> Election {
         if self.unclean { Election::Unclean } else { Election::Online }
@@ -49,7 +49,7 @@ impl Rules {
 
 /// A change of one broker's state that is being decided and is not yet in the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turnover {
+pub(super) enum BrokerTransition {
     /// No broker changes its state.
     None,
     /// The broker leaves all ISRs and gives up its leaderships.
@@ -62,7 +62,7 @@ pub(super) enum Turnover {
     Lost(NodeId),
 }
 
-impl Turnover {
+impl BrokerTransition {
     fn leaver(self) -> Option<NodeId> {
         match self {
             Self::Leaves(node) | Self::Lost(node) => Some(node),
@@ -77,58 +77,66 @@ impl<'a> View<'a> {
         self.image.features().get(ELIGIBLE_LEADER_REPLICAS_VERSION).is_some_and(|level| *level > 0)
     }
 
-    pub(super) fn rules(self, topic: &TopicImage) -> Rules {
+    pub(super) fn election_policy(self, topic: &TopicImage) -> ElectionPolicy {
         let resource = ConfigResource::new(ResourceType::Topic, topic.name.clone());
         let layers = self.image.layers(self.settings.node_id, Some(&resource), &self.settings.properties);
         let min_isr = layers.integer(&topic::MIN_INSYNC_REPLICAS);
         let replicas = usize::try_from(topic.replication_factor()).unwrap_or_default();
-        Rules {
+        ElectionPolicy {
             min_isr: usize::try_from(min_isr).unwrap_or_default().min(replicas),
             unclean: layers.boolean(&topic::UNCLEAN_LEADER_ELECTION_ENABLE),
         }
     }
 
     /// Returns true if `node` may lead after the transition.
-    pub(super) fn may_lead(self, transition: Turnover, node: NodeId) -> bool {
+    pub(super) fn may_lead(self, transition: BrokerTransition, node: NodeId) -> bool {
         let is_staying = |broker: &BrokerImage| !broker.in_controlled_shutdown;
         match transition {
-            Turnover::Leaves(id) | Turnover::Lost(id) | Turnover::Restarts(id) if id == node => false,
-            Turnover::Joins(joiner) if joiner == node => self.image.broker(node).is_some_and(is_staying),
+            BrokerTransition::Leaves(id) | BrokerTransition::Lost(id) | BrokerTransition::Restarts(id)
+                if id == node =>
+            {
+                false
+            }
+            BrokerTransition::Joins(joiner) if joiner == node => {
+                self.image.broker(node).is_some_and(is_staying)
+            }
             _ => self.image.is_active(node),
         }
     }
 
     /// Returns the change records that the transition causes for all partitions that match `select`.
-    pub(super) fn turn_over(
+    pub(super) fn transition_records(
         self,
-        transition: Turnover,
+        transition: BrokerTransition,
         select: impl Fn(&PartitionImage) -> bool,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for topic in self.image.topics() {
             let mut policy = None;
             for (index, partition) in topic.partitions().filter(|(_, partition)| select(partition)) {
-                let policy = *policy.get_or_insert_with(|| self.rules(topic));
-                let change = self.turned_over(transition, topic, (index, partition), policy);
+                let policy = *policy.get_or_insert_with(|| self.election_policy(topic));
+                let change = self.transition_change(transition, topic, (index, partition), policy);
                 records.extend(change.build().map(MetadataRecord::from));
             }
         }
         records
     }
 
-    fn turned_over(
+    fn transition_change(
         self,
-        transition: Turnover,
+        transition: BrokerTransition,
         topic: &'a TopicImage,
         (index, partition): (PartitionIndex, &'a PartitionImage),
-        policy: Rules,
+        policy: ElectionPolicy,
     ) -> Change<'a> {
         let mut change = Change::new(self, (topic.id, index), partition, policy);
-        change.turnover = transition;
+        change.transition = transition;
         change.election = policy.election();
         let leaver = match transition {
             // The replica moves from the ISR to the ELR.
-            Turnover::Restarts(node) if self.has_elr() && partition.isr.len() <= policy.min_isr => Some(node),
+            BrokerTransition::Restarts(node) if self.has_elr() && partition.isr.len() <= policy.min_isr => {
+                Some(node)
+            }
             _ => transition.leaver(),
         };
         change.isr.retain(|node| leaver != Some(*node));
@@ -137,7 +145,8 @@ impl<'a> View<'a> {
 
     /// Returns the records that remove the broker from all ISRs and leaderships, and then fence it.
     pub(super) fn fence(self, id: NodeId) -> Vec<MetadataRecord> {
-        let mut records = self.turn_over(Turnover::Leaves(id), |p| p.isr.contains(&id) || p.leader == id);
+        let mut records =
+            self.transition_records(BrokerTransition::Leaves(id), |p| p.isr.contains(&id) || p.leader == id);
         records.extend(self.registration_change(id, |change| change.fenced = FENCE));
         records
     }
@@ -146,7 +155,7 @@ impl<'a> View<'a> {
     pub(super) fn unfence(self, id: NodeId) -> Vec<MetadataRecord> {
         let mut records: Vec<_> =
             self.registration_change(id, |change| change.fenced = UNFENCE).into_iter().collect();
-        records.extend(self.turn_over(Turnover::Joins(id), |p| p.leader == NO_LEADER));
+        records.extend(self.transition_records(BrokerTransition::Joins(id), |p| p.leader == NO_LEADER));
         records
     }
 
@@ -159,7 +168,7 @@ impl<'a> View<'a> {
             };
             records.extend(self.registration_change(id, begin));
         }
-        records.extend(self.turn_over(Turnover::Leaves(id), |p| p.isr.contains(&id)));
+        records.extend(self.transition_records(BrokerTransition::Leaves(id), |p| p.isr.contains(&id)));
         records
     }
 
@@ -177,8 +186,8 @@ impl<'a> View<'a> {
         let counts = |p: &PartitionImage| !is_lost(p) && (p.isr.contains(&id) || p.leader == id);
         let mut records = self.lose(id, is_lost);
         let stays = |p: &PartitionImage| is_clean && stays(p);
-        records.extend(self.turn_over(Turnover::Leaves(id), |p| counts(p) && !stays(p)));
-        records.extend(self.turn_over(Turnover::Restarts(id), |p| counts(p) && stays(p)));
+        records.extend(self.transition_records(BrokerTransition::Leaves(id), |p| counts(p) && !stays(p)));
+        records.extend(self.transition_records(BrokerTransition::Restarts(id), |p| counts(p) && stays(p)));
         records
     }
 
@@ -187,13 +196,13 @@ impl<'a> View<'a> {
         let counts = |p: &PartitionImage| {
             p.isr.contains(&id) || p.eligible_leader_replicas.contains(&id) || p.leader == id
         };
-        self.turn_over(Turnover::Lost(id), |p| counts(p) && select(p))
+        self.transition_records(BrokerTransition::Lost(id), |p| counts(p) && select(p))
     }
 
     /// Returns the records that remove the broker from all ISRs and unregister it.
     pub(super) fn unregister(self, id: NodeId, epoch: i64) -> Vec<MetadataRecord> {
         let has = |p: &PartitionImage| p.isr.contains(&id) || p.eligible_leader_replicas.contains(&id);
-        let mut records = self.turn_over(Turnover::Leaves(id), has);
+        let mut records = self.transition_records(BrokerTransition::Leaves(id), has);
         records.push(UnregisterBrokerRecord { broker_id: id.0, broker_epoch: epoch }.into());
         records
     }
@@ -206,8 +215,9 @@ impl<'a> View<'a> {
         if lost.is_empty() {
             return Vec::new();
         }
-        let is_affected = |p: &PartitionImage| p.directory(id).is_some_and(|directory| lost.contains(&directory));
-        let mut records = self.turn_over(Turnover::Leaves(id), is_affected);
+        let is_affected =
+            |p: &PartitionImage| p.directory(id).is_some_and(|directory| lost.contains(&directory));
+        let mut records = self.transition_records(BrokerTransition::Leaves(id), is_affected);
         // A record cannot express an empty directory list. A broker without online directories shuts down anyway.
         if !online.is_empty() {
             records.extend(self.registration_change(id, |change| change.log_dirs = online));

@@ -14,7 +14,7 @@ pub const EVICTION_MS: i64 = 120_000;
 const IDLE_MS_MAX: i64 = 600_000;
 
 /// The eviction order as `(is_follower, size, id)`: consumers before followers, and small sessions before large ones.
-type Worth = (bool, usize, i32);
+type EvictionRank = (bool, usize, i32);
 
 #[derive(Debug)]
 pub(super) struct Cache {
@@ -23,9 +23,9 @@ pub(super) struct Cache {
     partitions: usize,
     by_last_use: BTreeSet<(Timestamp, i32)>,
     /// The sessions that a new consumer session may evict.
-    evictable_by_all: BTreeSet<Worth>,
+    evictable_by_all: BTreeSet<EvictionRank>,
     /// The sessions that a new follower session may evict.
-    evictable_by_followers: BTreeSet<Worth>,
+    evictable_by_followers: BTreeSet<EvictionRank>,
 }
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn worth(&self, id: i32) -> Worth {
+    fn rank(&self, id: i32) -> EvictionRank {
         (self.session.is_follower, self.size, id)
     }
 }
@@ -111,8 +111,8 @@ impl Cache {
     pub(super) fn touch(&mut self, id: i32, now: Timestamp) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         self.by_last_use.remove(&(entry.last_used, id));
-        self.evictable_by_all.remove(&entry.worth(id));
-        self.evictable_by_followers.remove(&entry.worth(id));
+        self.evictable_by_all.remove(&entry.rank(id));
+        self.evictable_by_followers.remove(&entry.rank(id));
         self.partitions -= entry.size;
         entry.last_used = now;
         entry.size = entry.session.partitions.len();
@@ -120,18 +120,18 @@ impl Cache {
         self.by_last_use.insert((now, id));
         let is_old = is_past(entry.created, now);
         if is_old || !entry.session.is_follower {
-            self.evictable_by_followers.insert(entry.worth(id));
+            self.evictable_by_followers.insert(entry.rank(id));
         }
         if is_old {
-            self.evictable_by_all.insert(entry.worth(id));
+            self.evictable_by_all.insert(entry.rank(id));
         }
     }
 
     pub(super) fn remove(&mut self, id: i32) {
         let Some(entry) = self.entries.remove(&id) else { return };
         self.by_last_use.remove(&(entry.last_used, id));
-        self.evictable_by_all.remove(&entry.worth(id));
-        self.evictable_by_followers.remove(&entry.worth(id));
+        self.evictable_by_all.remove(&entry.rank(id));
+        self.evictable_by_followers.remove(&entry.rank(id));
         self.partitions -= entry.size;
     }
 }

@@ -9,33 +9,36 @@ use bytestring::ByteString;
 use milena_protocol::messages::fetch::FetchPartition;
 use milena_protocol::{ErrorCode, Offset, TopicId};
 
-use super::{Outcome, PartitionKey, Wanted, name};
+use super::{FetchTarget, Outcome, PartitionKey, name};
 
 /// Marks an offset that has not been sent to the client yet.
-const UNTOLD: Offset = Offset(-1);
+const NOT_SENT: Offset = Offset(-1);
 
 #[derive(Debug, Default)]
 pub(super) struct CachedPartitions {
-    places: HashMap<PartitionKey, u64>,
-    in_order: BTreeMap<u64, Cached>,
-    place_next: u64,
+    positions: HashMap<PartitionKey, u64>,
+    in_order: BTreeMap<u64, CachedPartition>,
+    next_position: u64,
 }
 
 #[derive(Debug)]
-struct Cached {
-    wanted: Wanted,
+struct CachedPartition {
+    target: FetchTarget,
     high_watermark: Offset,
     log_start_offset: Offset,
 }
 
 impl CachedPartitions {
     /// Creates the partitions of a new session from the first fetch and its results.
-    pub(super) fn new(partitions: &[Wanted], outcomes: &[Outcome]) -> Self {
+    pub(super) fn new(partitions: &[FetchTarget], outcomes: &[Outcome]) -> Self {
         let mut cached = Self::default();
         for (target, outcome) in partitions.iter().zip(outcomes) {
-            let mut entry =
-                Cached { wanted: target.clone(), high_watermark: UNTOLD, log_start_offset: UNTOLD };
-            entry.learn(outcome);
+            let mut entry = CachedPartition {
+                target: target.clone(),
+                high_watermark: NOT_SENT,
+                log_start_offset: NOT_SENT,
+            };
+            entry.record_result(outcome);
             cached.push(entry);
         }
         cached
@@ -50,33 +53,33 @@ impl CachedPartitions {
     }
 
     /// Updates the fetch parameters of a partition. A new partition is added at the end.
-    pub(super) fn ask(&mut self, key: &PartitionKey, requested: &FetchPartition) {
-        match self.places.get(key).and_then(|position| self.in_order.get_mut(position)) {
+    pub(super) fn upsert(&mut self, key: &PartitionKey, requested: &FetchPartition) {
+        match self.positions.get(key).and_then(|position| self.in_order.get_mut(position)) {
             Some(cached) => {
                 // A client that has moved to another leader epoch ignored the last response.
-                if cached.wanted.asked.current_leader_epoch != requested.current_leader_epoch {
-                    cached.high_watermark = UNTOLD;
+                if cached.target.params.current_leader_epoch != requested.current_leader_epoch {
+                    cached.high_watermark = NOT_SENT;
                 }
-                cached.wanted.asked = requested.clone();
+                cached.target.params = requested.clone();
             }
-            None => self.push(Cached {
-                wanted: Wanted { key: key.clone(), name: None, asked: requested.clone() },
-                high_watermark: UNTOLD,
-                log_start_offset: UNTOLD,
+            None => self.push(CachedPartition {
+                target: FetchTarget { key: key.clone(), name: None, params: requested.clone() },
+                high_watermark: NOT_SENT,
+                log_start_offset: NOT_SENT,
             }),
         }
     }
 
-    pub(super) fn forget(&mut self, key: &PartitionKey) {
-        if let Some(position) = self.places.remove(key) {
+    pub(super) fn remove(&mut self, key: &PartitionKey) {
+        if let Some(position) = self.positions.remove(key) {
             self.in_order.remove(&position);
         }
     }
 
     /// Returns the partitions to read, in order. Retries the lookup of topic names that were unknown.
-    pub(super) fn wanted(&mut self, name_of: impl Fn(TopicId) -> Option<ByteString>) -> Vec<Wanted> {
-        let with_name = |cached: &mut Cached| {
-            let target = &mut cached.wanted;
+    pub(super) fn targets(&mut self, name_of: impl Fn(TopicId) -> Option<ByteString>) -> Vec<FetchTarget> {
+        let with_name = |cached: &mut CachedPartition| {
+            let target = &mut cached.target;
             if target.name.is_none() {
                 target.name = name(&target.key, &name_of);
             }
@@ -86,10 +89,11 @@ impl CachedPartitions {
     }
 
     /// Records the read results. Returns for each partition whether the response must include it.
-    pub(super) fn learn(&mut self, partitions: &[Wanted], outcomes: &[Outcome]) -> Vec<bool> {
-        let learn = |(target, outcome): (&Wanted, &Outcome)| {
-            let Some(position) = self.places.get(&target.key).copied() else { return false };
-            let is_included = self.in_order.get_mut(&position).is_some_and(|cached| cached.learn(outcome));
+    pub(super) fn record_results(&mut self, partitions: &[FetchTarget], outcomes: &[Outcome]) -> Vec<bool> {
+        let learn = |(target, outcome): (&FetchTarget, &Outcome)| {
+            let Some(position) = self.positions.get(&target.key).copied() else { return false };
+            let is_included =
+                self.in_order.get_mut(&position).is_some_and(|cached| cached.record_result(outcome));
             if outcome.records_bytes > 0
                 && let Some(cached) = self.in_order.remove(&position)
             {
@@ -100,24 +104,24 @@ impl CachedPartitions {
         partitions.iter().zip(outcomes).map(learn).collect()
     }
 
-    fn push(&mut self, cached: Cached) {
-        self.places.insert(cached.wanted.key.clone(), self.place_next);
-        self.in_order.insert(self.place_next, cached);
-        self.place_next += 1;
+    fn push(&mut self, cached: CachedPartition) {
+        self.positions.insert(cached.target.key.clone(), self.next_position);
+        self.in_order.insert(self.next_position, cached);
+        self.next_position += 1;
     }
 }
 
-impl Cached {
+impl CachedPartition {
     /// Records a read result. Returns true if the response must include it: it has records, an error, a redirection or changed
     /// offsets.
-    fn learn(&mut self, outcome: &Outcome) -> bool {
+    fn record_result(&mut self, outcome: &Outcome) -> bool {
         let is_failed = outcome.error != ErrorCode::None;
         let is_moved = self.high_watermark != outcome.high_watermark
             || self.log_start_offset != outcome.log_start_offset;
         // Send the high watermark again next time: the client must see that the error has cleared, and a follower with a
         // diverging log only truncates and ignores the rest of the response.
         let is_ignored = is_failed || outcome.is_redirected;
-        self.high_watermark = if is_ignored { UNTOLD } else { outcome.high_watermark };
+        self.high_watermark = if is_ignored { NOT_SENT } else { outcome.high_watermark };
         self.log_start_offset = outcome.log_start_offset;
         outcome.records_bytes > 0 || is_failed || is_moved || outcome.is_redirected
     }

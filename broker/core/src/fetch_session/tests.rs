@@ -40,8 +40,8 @@ fn mk_error(error: ErrorCode) -> Outcome {
     Outcome { error, log_start_offset: Offset(-1), ..mk_outcome(0, -1) }
 }
 
-fn mk_finished(session_id: i32, is_included: &[bool]) -> Finished {
-    Finished { error: ErrorCode::None, session_id, is_told: is_included.to_vec() }
+fn mk_response(session_id: i32, is_included: &[bool]) -> SessionResponse {
+    SessionResponse { error: ErrorCode::None, session_id, is_included: is_included.to_vec() }
 }
 
 fn nameless(_: TopicId) -> Option<ByteString> {
@@ -59,11 +59,11 @@ impl Broker {
         Self { sessions: Sessions::new(slots), now: START }
     }
 
-    fn begin(&mut self, request: SessionRequest) -> Result<Turn, ErrorCode> {
+    fn begin(&mut self, request: SessionRequest) -> Result<SessionFetch, ErrorCode> {
         self.sessions.begin(self.now, request, nameless)
     }
 
-    fn finish(&mut self, fetch: &Turn, outcomes: &[Outcome]) -> Finished {
+    fn finish(&mut self, fetch: &SessionFetch, outcomes: &[Outcome]) -> SessionResponse {
         self.sessions.finish(self.now, 2, fetch, outcomes)
     }
 
@@ -75,53 +75,65 @@ impl Broker {
     }
 
     /// Runs an incremental fetch without changes. Returns the partition order and the response.
-    fn go_on(&mut self, id: i32, epoch: i32, outcomes: &[Outcome]) -> (Vec<i32>, Finished) {
+    fn incremental_fetch(
+        &mut self,
+        id: i32,
+        epoch: i32,
+        outcomes: &[Outcome],
+    ) -> (Vec<i32>, SessionResponse) {
         let fetch = self.begin(mk_request(id, epoch, &[])).unwrap();
         (order(&fetch), self.finish(&fetch, outcomes))
     }
 }
 
-fn order(fetch: &Turn) -> Vec<i32> {
+fn order(fetch: &SessionFetch) -> Vec<i32> {
     fetch.partitions.iter().map(|target| target.key.partition.0).collect()
 }
 
 /// A follower with a diverging log truncates it and ignores the rest of the response.
 #[test]
-fn what_went_with_a_redirection_in_the_first_answer_is_told_again() {
+fn offsets_are_resent_after_a_redirection_in_the_first_response() {
     let mut broker = Broker::new(10);
     let fetch = broker.begin(mk_request(0, 0, &[mk_key("t", 0)])).unwrap();
     let same = mk_outcome(0, HW);
     let id = broker.finish(&fetch, &[Outcome { is_redirected: true, ..same }]).session_id;
-    assert_eq!(broker.go_on(id, 1, &[same]).1, mk_finished(id, &[true]));
-    assert_eq!(broker.go_on(id, 2, &[same]).1, mk_finished(id, &[false]));
+    assert_eq!(broker.incremental_fetch(id, 1, &[same]).1, mk_response(id, &[true]));
+    assert_eq!(broker.incremental_fetch(id, 2, &[same]).1, mk_response(id, &[false]));
 }
 
 #[test]
-fn session_tells_only_what_changed() {
+fn response_includes_only_changed_partitions() {
     let mut broker = Broker::new(10);
     let id = broker.open(false, 3);
     assert_eq!(id, 1);
     let same = mk_outcome(0, HW);
-    let response = |is_included: [bool; 3]| mk_finished(id, &is_included);
-    assert_eq!(broker.go_on(id, 1, &[same; 3]), (vec![0, 1, 2], response([false; 3])));
+    let response = |is_included: [bool; 3]| mk_response(id, &is_included);
+    assert_eq!(broker.incremental_fetch(id, 1, &[same; 3]), (vec![0, 1, 2], response([false; 3])));
     let moved = [mk_outcome(0, HW + 1), same, Outcome { log_start_offset: Offset(2), ..same }];
-    assert_eq!(broker.go_on(id, 2, &moved), (vec![0, 1, 2], response([true, false, true])));
-    assert_eq!(broker.go_on(id, 3, &moved).1, response([false; 3]), "each change is sent once");
+    assert_eq!(broker.incremental_fetch(id, 2, &moved), (vec![0, 1, 2], response([true, false, true])));
+    assert_eq!(broker.incremental_fetch(id, 3, &moved).1, response([false; 3]), "each change is sent once");
     let redirected = Outcome { is_redirected: true, ..same };
-    assert_eq!(broker.go_on(id, 4, &[moved[0], redirected, moved[2]]).1, response([false, true, false]));
-    assert_eq!(broker.go_on(id, 5, &moved).1, response([false, true, false]), "offsets are resent after a redirection");
+    assert_eq!(
+        broker.incremental_fetch(id, 4, &[moved[0], redirected, moved[2]]).1,
+        response([false, true, false])
+    );
+    assert_eq!(
+        broker.incremental_fetch(id, 5, &moved).1,
+        response([false, true, false]),
+        "offsets are resent after a redirection"
+    );
 }
 
 #[test]
-fn error_is_told_each_time_and_so_is_its_end() {
+fn errors_and_the_recovery_from_them_are_always_sent() {
     let mut broker = Broker::new(10);
     let id = broker.open(false, 1);
     let failed = mk_error(ErrorCode::NotLeaderOrFollower);
     for epoch in [1, 2] {
-        assert_eq!(broker.go_on(id, epoch, &[failed]).1, mk_finished(id, &[true]));
+        assert_eq!(broker.incremental_fetch(id, epoch, &[failed]).1, mk_response(id, &[true]));
     }
-    assert_eq!(broker.go_on(id, 3, &[mk_outcome(0, HW)]).1, mk_finished(id, &[true]));
-    assert_eq!(broker.go_on(id, 4, &[mk_outcome(0, HW)]).1, mk_finished(id, &[false]));
+    assert_eq!(broker.incremental_fetch(id, 3, &[mk_outcome(0, HW)]).1, mk_response(id, &[true]));
+    assert_eq!(broker.incremental_fetch(id, 4, &[mk_outcome(0, HW)]).1, mk_response(id, &[false]));
 }
 
 #[test]
@@ -129,9 +141,9 @@ fn partitions_that_got_records_come_last() {
     let mut broker = Broker::new(10);
     let id = broker.open(false, 3);
     let (full, empty) = (mk_outcome(9, HW), mk_outcome(0, HW));
-    assert_eq!(broker.go_on(id, 1, &[full, empty, empty]).0, [0, 1, 2]);
-    assert_eq!(broker.go_on(id, 2, &[full, full, empty]).0, [1, 2, 0]);
-    assert_eq!(broker.go_on(id, 3, &[empty; 3]).0, [0, 1, 2]);
+    assert_eq!(broker.incremental_fetch(id, 1, &[full, empty, empty]).0, [0, 1, 2]);
+    assert_eq!(broker.incremental_fetch(id, 2, &[full, full, empty]).0, [1, 2, 0]);
+    assert_eq!(broker.incremental_fetch(id, 3, &[empty; 3]).0, [0, 1, 2]);
 }
 
 #[test]
@@ -143,32 +155,39 @@ fn named_partitions_join_change_and_leave() {
     request.forgotten = vec![mk_key("t", 1), mk_key("t", 99)];
     let fetch = broker.begin(request).unwrap();
     assert_eq!(order(&fetch), [0, 7]);
-    assert_eq!((fetch.partitions[0].asked.fetch_offset, fetch.partitions[1].name.as_deref()), (42, Some("u")));
+    assert_eq!(
+        (fetch.partitions[0].params.fetch_offset, fetch.partitions[1].name.as_deref()),
+        (42, Some("u"))
+    );
     let outcomes = [mk_outcome(0, HW), mk_outcome(0, HW)];
-    assert_eq!(broker.finish(&fetch, &outcomes), mk_finished(id, &[false, true]), "a new partition is included");
+    assert_eq!(
+        broker.finish(&fetch, &outcomes),
+        mk_response(id, &[false, true]),
+        "a new partition is included"
+    );
     assert_eq!(broker.sessions.partitions(), 2);
     let mut request = mk_request(id, 2, &[]);
     request.forgotten = vec![mk_key("t", 0), mk_key("u", 7)];
     let fetch = broker.begin(request).unwrap();
-    assert_eq!(broker.finish(&fetch, &[]), mk_finished(0, &[]), "without partitions it is closed");
+    assert_eq!(broker.finish(&fetch, &[]), mk_response(0, &[]), "without partitions it is closed");
     assert_eq!(broker.begin(mk_request(id, 3, &[])), Err(ErrorCode::FetchSessionIdNotFound));
     assert!(broker.sessions.is_empty());
 }
 
 #[test]
-fn reader_of_another_epoch_is_told_again() {
+fn offsets_are_resent_when_the_leader_epoch_changes() {
     let mut broker = Broker::new(10);
     let id = broker.open(true, 1);
     for (session_epoch, leader_epoch, is_included) in [(1, 7, true), (2, 7, false), (3, 8, true)] {
         let mut request = mk_request(id, session_epoch, &[mk_key("t", 0)]);
         request.partitions[0].1.current_leader_epoch = leader_epoch;
         let fetch = broker.begin(request).unwrap();
-        assert_eq!(broker.finish(&fetch, &[mk_outcome(0, HW)]), mk_finished(id, &[is_included]));
+        assert_eq!(broker.finish(&fetch, &[mk_outcome(0, HW)]), mk_response(id, &[is_included]));
     }
 }
 
 #[test]
-fn refused_request_leaves_the_session_as_it_is() {
+fn rejected_request_leaves_the_session_unchanged() {
     let mut broker = Broker::new(10);
     let id = broker.open(false, 1);
     assert_eq!(broker.begin(mk_request(id + 1, 1, &[])), Err(ErrorCode::FetchSessionIdNotFound));
@@ -179,7 +198,7 @@ fn refused_request_leaves_the_session_as_it_is() {
     }
     let by_id = mk_request(id, 1, &[mk_id_key(1, 0)]);
     assert_eq!(broker.begin(by_id), Err(ErrorCode::FetchSessionTopicIdError));
-    assert_eq!(broker.go_on(id, 1, &[mk_outcome(0, HW)]), (vec![0], mk_finished(id, &[false])));
+    assert_eq!(broker.incremental_fetch(id, 1, &[mk_outcome(0, HW)]), (vec![0], mk_response(id, &[false])));
 }
 
 #[test]
@@ -191,18 +210,18 @@ fn overtaken_request_changes_nothing() {
     let next = broker.begin(mk_request(id, 2, &[])).unwrap();
     let overtaken = broker.finish(&pending, &[mk_outcome(9, HW + 1)]);
     let error = ErrorCode::InvalidFetchSessionEpoch;
-    assert_eq!(overtaken, Finished { error, session_id: id, is_told: vec![false] });
-    assert_eq!(broker.finish(&next, &[mk_outcome(0, HW + 1)]), mk_finished(id, &[true]));
+    assert_eq!(overtaken, SessionResponse { error, session_id: id, is_included: vec![false] });
+    assert_eq!(broker.finish(&next, &[mk_outcome(0, HW + 1)]), mk_response(id, &[true]));
 }
 
 #[test]
-fn request_whose_session_was_closed_is_answered_in_full() {
+fn request_whose_session_was_closed_gets_a_full_response() {
     let mut broker = Broker::new(10);
     let id = broker.open(false, 1);
     let pending = broker.begin(mk_request(id, 1, &[])).unwrap();
     let last = broker.begin(mk_request(id, -1, &[mk_key("t", 0)])).unwrap();
-    assert_eq!(broker.finish(&last, &[mk_outcome(0, HW)]), mk_finished(0, &[true]));
-    assert_eq!(broker.finish(&pending, &[mk_outcome(0, HW)]), mk_finished(id, &[true]));
+    assert_eq!(broker.finish(&last, &[mk_outcome(0, HW)]), mk_response(0, &[true]));
+    assert_eq!(broker.finish(&pending, &[mk_outcome(0, HW)]), mk_response(id, &[true]));
     assert!(broker.sessions.is_empty());
 }
 
@@ -212,12 +231,12 @@ fn epoch_after_the_largest_is_one() {
 }
 
 #[test]
-fn last_of_several_for_one_partition_counts() {
+fn last_entry_of_a_duplicate_partition_is_used() {
     let mut broker = Broker::new(10);
     let mut request = mk_request(0, 0, &[mk_key("t", 0), mk_key("t", 1), mk_key("t", 0)]);
     request.partitions[2].1.fetch_offset = 8;
     let fetch = broker.begin(request).unwrap();
-    assert_eq!((order(&fetch), fetch.partitions[0].asked.fetch_offset), (vec![0, 1], 8));
+    assert_eq!((order(&fetch), fetch.partitions[0].params.fetch_offset), (vec![0, 1], 8));
 }
 
 #[test]
@@ -235,7 +254,7 @@ fn name_of_an_id_is_found_later_and_then_kept() {
 
 /// Each case opens a third session in a full cache with two slots.
 #[test]
-fn full_cache_gives_up_what_is_worth_least() {
+fn full_cache_evicts_the_lowest_ranked_session() {
     struct Case {
         why: &'static str,
         /// The existing sessions as (is follower, partition count).
@@ -282,7 +301,14 @@ fn full_cache_gives_up_what_is_worth_least() {
             (consumer, 9),
             None,
         ),
-        case("unused followers are evicted too", [(follower, 9), (follower, 9)], 0, EVICTION_MS + 1, one, Some(1)),
+        case(
+            "unused followers are evicted too",
+            [(follower, 9), (follower, 9)],
+            0,
+            EVICTION_MS + 1,
+            one,
+            Some(1),
+        ),
     ];
     for Case { why, there, lived_ms, unused_ms, new, evicted } in cases {
         let mut broker = Broker::new(2);
@@ -291,7 +317,7 @@ fn full_cache_gives_up_what_is_worth_least() {
         broker.now.0 += lived_ms;
         for (id, (_, partitions)) in ids.into_iter().zip(there) {
             let same = vec![mk_outcome(0, HW); usize::try_from(partitions).unwrap()];
-            broker.go_on(id, 1, &same);
+            broker.incremental_fetch(id, 1, &same);
         }
         broker.now.0 += unused_ms;
         let id = broker.open(new.0, new.1);
@@ -314,11 +340,15 @@ fn partitions_are_bounded() {
     assert_eq!(broker.open(false, 1), 0, "there is no room for another");
     assert_eq!(broker.sessions.partitions(), PARTITIONS_MAX);
     let request = mk_request(id, 1, &[mk_key("u", 0)]);
-    assert_eq!(broker.begin(request), Err(ErrorCode::FetchSessionIdNotFound), "a session that grows too large is closed");
+    assert_eq!(
+        broker.begin(request),
+        Err(ErrorCode::FetchSessionIdNotFound),
+        "a session that grows too large is closed"
+    );
     assert_eq!(broker.sessions.partitions(), PARTITIONS_MAX / 2);
     let long: &'static str = Box::leak("n".repeat(TOPIC_NAME_BYTES_MAX + 1).into_boxed_str());
     let fetch = broker.begin(mk_request(0, 0, &[mk_key(long, 0)])).unwrap();
-    assert_eq!(broker.finish(&fetch, &[mk_outcome(0, HW)]), mk_finished(0, &[true]));
+    assert_eq!(broker.finish(&fetch, &[mk_outcome(0, HW)]), mk_response(0, &[true]));
 }
 
 #[test]
@@ -338,7 +368,7 @@ fn abandoned_sessions_expire_in_a_cache_that_is_not_full() {
     let (abandoned, active) = (broker.open(false, 3), broker.open(false, 1));
     for epoch in 1..=60 {
         broker.now.0 += 60_000;
-        broker.go_on(active, epoch, &[mk_outcome(0, HW)]);
+        broker.incremental_fetch(active, epoch, &[mk_outcome(0, HW)]);
         assert_eq!(broker.sessions.expire_one(broker.now), epoch == 11);
     }
     assert_eq!(broker.sessions.partitions(), 1);

@@ -27,11 +27,11 @@ const ID_NONE: i32 = 0;
 pub(super) struct Session {
     id: i32,
     epoch: i32,
-    asked: BTreeMap<Key, FetchPartition>,
+    requested: BTreeMap<Key, FetchPartition>,
 }
 
 /// The part of a request that concerns its session.
-pub(super) struct Asked {
+pub(super) struct SessionFields {
     pub(super) session_id: i32,
     pub(super) epoch: i32,
     pub(super) topics: Vec<FetchTopic>,
@@ -40,28 +40,29 @@ pub(super) struct Asked {
 
 impl Session {
     /// Returns the session fields of the next request for these partitions, or `None` if there is nothing to fetch or remove.
-    pub(super) fn next(&mut self, partitions: Vec<(Key, FetchPartition)>) -> Option<Asked> {
+    pub(super) fn next(&mut self, partitions: Vec<(Key, FetchPartition)>) -> Option<SessionFields> {
         let is_full = self.epoch == EPOCH_INITIAL;
-        let is_changed = |(key, requested): &&(Key, FetchPartition)| is_full || self.asked.get(key) != Some(requested);
+        let is_changed =
+            |(key, requested): &&(Key, FetchPartition)| is_full || self.requested.get(key) != Some(requested);
         let topics = topics(partitions.iter().filter(is_changed));
         let all: BTreeMap<Key, FetchPartition> = partitions.into_iter().collect();
-        let before = if is_full { BTreeMap::new() } else { std::mem::take(&mut self.asked) };
+        let before = if is_full { BTreeMap::new() } else { std::mem::take(&mut self.requested) };
         let gone: Vec<Key> = before.into_keys().filter(|key| !all.contains_key(key)).collect();
-        self.asked = all;
-        if self.asked.is_empty() && gone.is_empty() {
+        self.requested = all;
+        if self.requested.is_empty() && gone.is_empty() {
             return None;
         }
         let forgotten = forgotten(gone);
-        Some(Asked { session_id: self.id, epoch: self.epoch, topics, forgotten })
+        Some(SessionFields { session_id: self.id, epoch: self.epoch, topics, forgotten })
     }
 
     /// Returns the last fetch parameters of a partition.
-    pub(super) fn asked(&self, key: Key) -> Option<&FetchPartition> {
-        self.asked.get(&key)
+    pub(super) fn requested(&self, key: Key) -> Option<&FetchPartition> {
+        self.requested.get(&key)
     }
 
     /// Updates the session from a response.
-    pub(super) fn on_answer(&mut self, response: &FetchResponse) -> Result<(), ErrorCode> {
+    pub(super) fn on_response(&mut self, response: &FetchResponse) -> Result<(), ErrorCode> {
         match ErrorCode::from(response.error_code) {
             ErrorCode::None => {}
             code => {
@@ -84,7 +85,7 @@ impl Session {
 }
 
 /// Returns true for errors that affect only the session. The next request is then a full fetch.
-pub(super) fn is_of_session(code: ErrorCode) -> bool {
+pub(super) fn is_session_error(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch)
 }
 

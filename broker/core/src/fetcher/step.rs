@@ -26,12 +26,12 @@ pub enum Action {
     /// Deletes all records and restarts the log at this offset.
     Restart(Offset),
     /// Appends zero or more complete batches, unchanged, at the log end offset.
-    Append(Fetched),
+    Append(FetchedRecords),
 }
 
 /// Records fetched from the leader, with the leader's offsets.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Fetched {
+pub struct FetchedRecords {
     /// The offset to append at.
     pub offset: Offset,
     /// Whole batches.
@@ -46,7 +46,7 @@ pub struct Fetched {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepError {
     /// The step was not fully applied. Fetching resumes from this position.
-    Refused(Position),
+    Rejected(Position),
     /// The log has failed or was removed.
     Failed,
 }

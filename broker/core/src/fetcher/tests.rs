@@ -18,11 +18,11 @@ const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const EPOCH: LeaderEpoch = LeaderEpoch(5);
 
 #[derive(Default)]
-struct Starts {
+struct FakeLogs {
     throttled: RefCell<Vec<Key>>,
 }
 
-impl Logs for Starts {
+impl Logs for FakeLogs {
     fn log_start(&self, _key: Key) -> Option<Offset> {
         Some(Offset::ZERO)
     }
@@ -48,7 +48,7 @@ fn mk_fetcher(count: i32) -> Fetcher {
 }
 
 fn next(fetcher: &mut Fetcher) -> Option<FetchRequest> {
-    fetcher.next_fetch(NOW, 31, &Starts::default())
+    fetcher.next_fetch(NOW, 31, &FakeLogs::default())
 }
 
 fn mk_data(partition: i32, high_watermark: i64, records: &'static [u8]) -> PartitionData {
@@ -65,7 +65,7 @@ fn mk_error(partition: i32, code: ErrorCode) -> PartitionData {
     PartitionData { error_code: code.code(), ..mk_data(partition, -1, b"") }
 }
 
-fn mk_answer(session_id: i32, partitions: Vec<PartitionData>) -> FetchResponse {
+fn mk_response(session_id: i32, partitions: Vec<PartitionData>) -> FetchResponse {
     let topic_id = key(0).topic_id.0;
     let topic = FetchableTopicResponse { topic_id, partitions, ..FetchableTopicResponse::default() };
     FetchResponse { session_id, responses: vec![topic], ..FetchResponse::default() }
@@ -83,24 +83,24 @@ fn shape(request: FetchRequest) -> (i32, i32, Vec<(i32, i64)>, Vec<i32>) {
 fn session_names_only_what_changed() {
     let mut fetcher = mk_fetcher(2);
     assert_eq!(shape(next(&mut fetcher).unwrap()), (0, 0, vec![(0, 10), (1, 10)], vec![]));
-    let steps = fetcher.on_answer(NOW, mk_answer(77, vec![mk_data(0, 10, b""), mk_data(1, 12, b"xx")]));
+    let steps = fetcher.on_response(NOW, mk_response(77, vec![mk_data(0, 10, b""), mk_data(1, 12, b"xx")]));
     assert_eq!(steps.len(), 2);
     fetcher.on_position(NOW, (key(1), EPOCH), Ok(at(12, 5)));
     assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 1, vec![(1, 12)], vec![]));
-    assert_eq!(fetcher.on_answer(NOW, mk_answer(77, vec![])), []);
-    fetcher.forget(key(0));
+    assert_eq!(fetcher.on_response(NOW, mk_response(77, vec![])), []);
+    fetcher.unfollow(key(0));
     fetcher.follow(key(5), "truck_gps".into(), EPOCH, at(0, -1));
     assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 2, vec![(5, 0)], vec![0]));
-    fetcher.on_answer(NOW, mk_answer(77, vec![]));
-    fetcher.forget(key(1));
-    fetcher.forget(key(5));
+    fetcher.on_response(NOW, mk_response(77, vec![]));
+    fetcher.unfollow(key(1));
+    fetcher.unfollow(key(5));
     assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 3, vec![], vec![1, 5]));
-    fetcher.on_answer(NOW, mk_answer(0, vec![]));
+    fetcher.on_response(NOW, mk_response(0, vec![]));
     assert_eq!(next(&mut fetcher), None, "there is nothing to fetch");
 }
 
 #[test]
-fn broken_session_begins_anew() {
+fn broken_session_is_replaced() {
     let cases = [
         (Some(ErrorCode::FetchSessionIdNotFound), 0),
         (Some(ErrorCode::InvalidFetchSessionEpoch), 77),
@@ -109,12 +109,12 @@ fn broken_session_begins_anew() {
     for (code, id) in cases {
         let mut fetcher = mk_fetcher(1);
         next(&mut fetcher);
-        fetcher.on_answer(NOW, mk_answer(77, vec![mk_data(0, 10, b"")]));
+        fetcher.on_response(NOW, mk_response(77, vec![mk_data(0, 10, b"")]));
         next(&mut fetcher);
         match code {
             Some(code) => {
                 let response = FetchResponse { error_code: code.code(), ..FetchResponse::default() };
-                assert_eq!(fetcher.on_answer(NOW, response), []);
+                assert_eq!(fetcher.on_response(NOW, response), []);
             }
             None => fetcher.on_lost(),
         }
@@ -126,26 +126,29 @@ fn broken_session_begins_anew() {
 fn without_a_session_those_that_waited_come_first() {
     let mut fetcher = mk_fetcher(3);
     next(&mut fetcher);
-    fetcher.on_answer(NOW, mk_answer(0, vec![mk_data(0, 12, b"xx")]));
+    fetcher.on_response(NOW, mk_response(0, vec![mk_data(0, 12, b"xx")]));
     fetcher.on_position(NOW, (key(0), EPOCH), Ok(at(12, 5)));
     assert_eq!(shape(next(&mut fetcher).unwrap()), (0, 0, vec![(1, 10), (2, 10), (0, 12)], vec![]));
 }
 
 #[test]
-fn request_says_who_asks_and_what_it_has() {
+fn request_has_the_replica_state_and_log_position() {
     let request = next(&mut mk_fetcher(1)).unwrap();
     assert_eq!(request.replica_state, ReplicaState { replica_id: 2, replica_epoch: 31 });
     let requested = &request.topics[0].partitions[0];
-    assert_eq!((requested.current_leader_epoch, requested.last_fetched_epoch, requested.log_start_offset), (5, 4, 0));
+    assert_eq!(
+        (requested.current_leader_epoch, requested.last_fetched_epoch, requested.log_start_offset),
+        (5, 4, 0)
+    );
 }
 
 #[test]
-fn answer_becomes_steps_of_the_epoch_that_was_asked_for() {
+fn response_yields_steps_only_for_the_requested_epoch() {
     let mut fetcher = mk_fetcher(3);
     next(&mut fetcher);
     fetcher.follow(key(2), "truck_gps".into(), LeaderEpoch(6), at(10, 4));
     let diverging_epoch = EpochEndOffset { epoch: 3, end_offset: 7 };
-    let response = mk_answer(
+    let response = mk_response(
         77,
         vec![
             mk_data(0, 11, b"records"),
@@ -154,7 +157,7 @@ fn answer_becomes_steps_of_the_epoch_that_was_asked_for() {
             mk_data(9, 11, b"nobody asked"),
         ],
     );
-    let fetched = Fetched {
+    let fetched = FetchedRecords {
         offset: Offset(10),
         records: Records::Bytes(b"records"[..].into()),
         high_watermark: Offset(11),
@@ -163,17 +166,17 @@ fn answer_becomes_steps_of_the_epoch_that_was_asked_for() {
     let epoch_end = EpochEnd { epoch: LeaderEpoch(3), end_offset: Offset(7) };
     let step = |partition, action| Step { key: key(partition), leader_epoch: EPOCH, action };
     let expected = [step(0, Action::Append(fetched)), step(1, Action::Diverged(epoch_end))];
-    assert_eq!(fetcher.on_answer(NOW, response), expected);
+    assert_eq!(fetcher.on_response(NOW, response), expected);
 }
 
 #[test]
-fn log_that_parts_below_the_leaders_start_begins_anew() {
+fn log_that_diverges_below_the_leaders_start_is_restarted() {
     let step = |end_offset, log_start_offset| {
         let mut fetcher = mk_fetcher(1);
         next(&mut fetcher);
         let diverging_epoch = EpochEndOffset { epoch: 3, end_offset };
         let data = PartitionData { diverging_epoch, log_start_offset, ..mk_data(0, 11, b"") };
-        fetcher.on_answer(NOW, mk_answer(0, vec![data])).remove(0).action
+        fetcher.on_response(NOW, mk_response(0, vec![data])).remove(0).action
     };
     let diverged = |end| Action::Diverged(EpochEnd { epoch: LeaderEpoch(3), end_offset: Offset(end) });
     assert_eq!(step(7, 7), Action::Restart(Offset(7)));
@@ -187,10 +190,10 @@ fn errors_delay_fail_or_reset() {
     let after = |code| {
         let mut fetcher = mk_fetcher(1);
         next(&mut fetcher);
-        assert_eq!(fetcher.on_answer(NOW, mk_answer(0, vec![mk_error(0, code)])), []);
+        assert_eq!(fetcher.on_response(NOW, mk_response(0, vec![mk_error(0, code)])), []);
         let is_fetched_now = next(&mut fetcher).is_some();
         let later = NOW.plus_ms(DELAY_MS_MIN);
-        let is_fetched_later = fetcher.next_fetch(later, 31, &Starts::default()).is_some();
+        let is_fetched_later = fetcher.next_fetch(later, 31, &FakeLogs::default()).is_some();
         (is_fetched_now, is_fetched_later, fetcher.failed(), fetcher.resetting(NOW).len())
     };
     for code in [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownLeaderEpoch, ErrorCode::UnknownTopicId] {
@@ -206,10 +209,10 @@ fn delays_grow_to_the_backoff_and_bound_the_wait_of_the_others() {
     let mut now = NOW;
     let mut waits = Vec::new();
     for _ in 0..8 {
-        fetcher.next_fetch(now, 31, &Starts::default()).unwrap();
-        let response = mk_answer(0, vec![mk_error(0, ErrorCode::UnknownLeaderEpoch)]);
-        fetcher.on_answer(now, response);
-        waits.push(fetcher.next_fetch(now, 31, &Starts::default()).unwrap().max_wait_ms);
+        fetcher.next_fetch(now, 31, &FakeLogs::default()).unwrap();
+        let response = mk_response(0, vec![mk_error(0, ErrorCode::UnknownLeaderEpoch)]);
+        fetcher.on_response(now, response);
+        waits.push(fetcher.next_fetch(now, 31, &FakeLogs::default()).unwrap().max_wait_ms);
         now = fetcher.next_deadline(now).unwrap();
     }
     assert_eq!(waits, [20, 40, 80, 160, 320, 500, 500, 500]);
@@ -220,7 +223,7 @@ fn delays_grow_to_the_backoff_and_bound_the_wait_of_the_others() {
 fn failed_partition_is_followed_again_in_another_epoch_alone() {
     let mut fetcher = mk_fetcher(1);
     next(&mut fetcher);
-    fetcher.on_answer(NOW, mk_answer(0, vec![mk_error(0, ErrorCode::FencedLeaderEpoch)]));
+    fetcher.on_response(NOW, mk_response(0, vec![mk_error(0, ErrorCode::FencedLeaderEpoch)]));
     fetcher.follow(key(0), "truck_gps".into(), EPOCH, at(10, 4));
     assert_eq!(next(&mut fetcher), None);
     fetcher.follow(key(0), "truck_gps".into(), LeaderEpoch(6), at(10, 4));
@@ -232,9 +235,9 @@ fn log_out_of_range_follows_the_leaders_ends() {
     let step = |ends| {
         let mut fetcher = mk_fetcher(1);
         next(&mut fetcher);
-        fetcher.on_answer(NOW, mk_answer(0, vec![mk_error(0, ErrorCode::OffsetOutOfRange)]));
+        fetcher.on_response(NOW, mk_response(0, vec![mk_error(0, ErrorCode::OffsetOutOfRange)]));
         assert_eq!(fetcher.resetting(NOW), [(key(0), "truck_gps".into(), EPOCH)]);
-        let step = fetcher.on_ends(NOW, (key(0), EPOCH), Ok(ends));
+        let step = fetcher.on_leader_offsets(NOW, (key(0), EPOCH), Ok(ends));
         assert!(fetcher.resetting(NOW).is_empty());
         step.map(|step| step.action)
     };
@@ -246,11 +249,11 @@ fn log_out_of_range_follows_the_leaders_ends() {
 #[test]
 fn throttled_partition_waits_unless_it_is_in_sync() {
     let mut fetcher = mk_fetcher(2);
-    let logs = Starts::default();
+    let logs = FakeLogs::default();
     logs.throttled.borrow_mut().push(key(0));
     let named = |request: Option<FetchRequest>| shape(request.unwrap()).2;
     assert_eq!(named(fetcher.next_fetch(NOW, 31, &logs)), [(1, 10)]);
-    fetcher.on_answer(NOW, mk_answer(0, vec![mk_data(1, 10, b"")]));
+    fetcher.on_response(NOW, mk_response(0, vec![mk_data(1, 10, b"")]));
     logs.throttled.borrow_mut().push(key(1));
     assert_eq!(named(fetcher.next_fetch(NOW, 31, &logs)), [(1, 10)], "partition 1 is in sync");
 }
@@ -260,7 +263,7 @@ fn leader_waits_only_where_all_that_is_asked_for_is_caught_up() {
     let mut fetcher = mk_fetcher(2);
     next(&mut fetcher);
     assert!(!fetcher.is_caught_up(), "the leader's high watermark is still unknown");
-    fetcher.on_answer(NOW, mk_answer(0, vec![mk_data(0, 10, b""), mk_data(1, 12, b"xx")]));
+    fetcher.on_response(NOW, mk_response(0, vec![mk_data(0, 10, b""), mk_data(1, 12, b"xx")]));
     next(&mut fetcher);
     assert!(!fetcher.is_caught_up(), "the fetched records are not appended yet");
     fetcher.on_position(NOW, (key(1), EPOCH), Ok(at(12, 5)));
@@ -287,12 +290,12 @@ fn truncation_meets_the_leader_where_both_logs_agree() {
 }
 
 #[test]
-fn what_was_appended_before_a_refusal_is_not_asked_for_again() {
+fn records_appended_before_a_rejection_are_not_fetched_again() {
     let mut fetcher = mk_fetcher(1);
     next(&mut fetcher);
-    fetcher.on_answer(NOW, mk_answer(0, vec![mk_data(0, 12, b"xx")]));
-    fetcher.on_position(NOW, (key(0), EPOCH), Err(StepError::Refused(at(11, 5))));
+    fetcher.on_response(NOW, mk_response(0, vec![mk_data(0, 12, b"xx")]));
+    fetcher.on_position(NOW, (key(0), EPOCH), Err(StepError::Rejected(at(11, 5))));
     assert_eq!(next(&mut fetcher), None, "the partition backs off");
-    let request = fetcher.next_fetch(NOW.plus_ms(DELAY_MS_MIN), 31, &Starts::default()).unwrap();
+    let request = fetcher.next_fetch(NOW.plus_ms(DELAY_MS_MIN), 31, &FakeLogs::default()).unwrap();
     assert_eq!(shape(request), (0, 0, vec![(0, 11)], vec![]));
 }

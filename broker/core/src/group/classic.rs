@@ -21,7 +21,7 @@ use milena_protocol::{Decoder, ErrorCode, Message, Timestamp};
 
 use super::member::{Member, owned};
 use super::record::GroupRecord;
-use super::request::{Joined, JoinedMember, Protocol};
+use super::request::{JoinResult, JoinedMember, Protocol};
 use super::table::Group;
 
 /// The protocol type whose metadata the coordinator can read.
@@ -216,8 +216,7 @@ impl ClassicGroup {
     pub(super) fn vote<'a>(members: impl Iterator<Item = &'a Member> + Clone) -> Option<ByteString> {
         let names = |member: &'a Member| member.protocols.iter().map(|protocol| &protocol.name);
         let all_support = |name: &&ByteString| members.clone().all(|member| member.supports(name));
-        let candidates: BTreeSet<_> =
-            members.clone().take(1).flat_map(names).filter(all_support).collect();
+        let candidates: BTreeSet<_> = members.clone().take(1).flat_map(names).filter(all_support).collect();
         let mut votes: Vec<(&ByteString, usize)> = Vec::new();
         for choice in members.filter_map(|member| names(member).find(|name| candidates.contains(name))) {
             match votes.iter_mut().find(|(name, _)| *name == choice) {
@@ -246,7 +245,7 @@ impl ClassicGroup {
     }
 
     /// Reads the subscribed topics from the members' metadata. Every version of the metadata starts with the fields of version 0.
-    pub(super) fn learn_subscriptions(&mut self) {
+    pub(super) fn update_subscriptions(&mut self) {
         self.subscribed = if self.is_consumer() {
             let topics =
                 self.members.values().map(|member| subscription(member.metadata(self.protocol.as_ref())));
@@ -257,9 +256,9 @@ impl ClassicGroup {
     }
 
     /// Returns the JoinGroup response for a member of the current generation.
-    pub(super) fn joined(&self, member: &ByteString) -> Joined {
+    pub(super) fn join_response(&self, member: &ByteString) -> JoinResult {
         let members = if self.is_leader(member) { self.joined_members() } else { Vec::new() };
-        Joined {
+        JoinResult {
             member: member.clone(),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
@@ -306,7 +305,7 @@ impl ClassicGroup {
     }
 
     /// Applies a group record from the log.
-    pub(super) fn adopt(&mut self, value: &GroupMetadataValue) {
+    pub(super) fn apply_record(&mut self, value: &GroupMetadataValue) {
         if self.is(State::PreparingRebalance) && !self.members.is_empty() {
             // This record was written when the first member created the group. The state in memory is already newer.
             return;
@@ -314,9 +313,9 @@ impl ClassicGroup {
         let mut known = std::mem::take(&mut self.members);
         known.extend(self.arriving.take().map(|member| (member.id.clone(), member)));
         for record in &value.members {
-            let recorded = Member::recorded(record, value.protocol.as_ref());
+            let recorded = Member::from_record(record, value.protocol.as_ref());
             let member = match known.remove(&record.member_id) {
-                Some(member) => member.confirmed(recorded, value.protocol.as_ref()),
+                Some(member) => member.merge(recorded, value.protocol.as_ref()),
                 None => recorded,
             };
             self.members.insert(member.id.clone(), member);
@@ -332,7 +331,7 @@ impl ClassicGroup {
         self.since = Some(Timestamp(value.current_state_timestamp)).filter(|since| since.0 >= 0);
         self.state = if self.members.is_empty() { State::Empty } else { State::Stable };
         self.initial = None;
-        self.learn_subscriptions();
+        self.update_subscriptions();
     }
 }
 

@@ -3,24 +3,24 @@
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, PartitionIndex};
 
-use super::Turn;
+use super::StepContext;
 use super::classic::{ClassicGroup, State};
 use super::modern::ModernGroup;
 use super::modern::topics::Topics;
-use super::offsets::{Offsets, is_of};
+use super::offsets::{Offsets, matches_topic};
 use super::record::GroupRecord;
-use super::request::{Described, Description, ListFilter, Listed, Progress};
+use super::request::{DescribeResult, Description, GroupListing, ListFilter, Progress};
 use super::table::Groups;
 
 /// Kafka's name of this type of group.
 const CLASSIC: &str = "classic";
 const STREAMS: &str = "streams";
 
-pub(super) fn describe(groups: &Groups, ids: Vec<ByteString>) -> Vec<(ByteString, Described)> {
+pub(super) fn describe(groups: &Groups, ids: Vec<ByteString>) -> Vec<(ByteString, DescribeResult)> {
     let described = |id: &ByteString| match groups.classic(id) {
-        Some(group) => Described::Group(description(group)),
-        None if groups.contains(id) => Described::OfAnotherType,
-        None => Described::Unknown,
+        Some(group) => DescribeResult::Group(description(group)),
+        None if groups.contains(id) => DescribeResult::NotClassic,
+        None => DescribeResult::Unknown,
     };
     ids.into_iter().map(|id| (id.clone(), described(&id))).collect()
 }
@@ -35,20 +35,23 @@ fn description(group: &ClassicGroup) -> Description {
     }
 }
 
-pub(super) fn list(groups: &Groups, context: &Turn<'_>, filter: &ListFilter) -> Vec<Listed> {
+pub(super) fn list(groups: &Groups, context: &StepContext<'_>, filter: &ListFilter) -> Vec<GroupListing> {
     let passes = |names: &[ByteString], name: &str| {
         names.is_empty() || names.iter().any(|requested| requested.trim().eq_ignore_ascii_case(name))
     };
-    let others = groups.foreigners().map(|(id, group)| foreign(id, groups.has_members(group, context.now)));
-    let listed = groups.classics().map(listed).chain(groups.moderns().map(modern)).chain(others);
+    let others = groups
+        .streams_groups()
+        .map(|(id, group)| streams_listing(id, groups.has_members(group, context.now)));
+    let listed =
+        groups.classics().map(classic_listing).chain(groups.moderns().map(modern_listing)).chain(others);
     let passes =
-        |group: &Listed| passes(&filter.types, group.group_type) && passes(&filter.states, group.state);
+        |group: &GroupListing| passes(&filter.types, group.group_type) && passes(&filter.states, group.state);
     listed.filter(passes).collect()
 }
 
 /// Lists a streams group. Its real state is unknown, so it is reported as Stable if it has members and as Empty otherwise.
-fn foreign(id: &ByteString, has_members: bool) -> Listed {
-    Listed {
+fn streams_listing(id: &ByteString, has_members: bool) -> GroupListing {
+    GroupListing {
         group: id.clone(),
         protocol_type: STREAMS.into(),
         state: if has_members { State::Stable } else { State::Empty }.name(),
@@ -56,13 +59,18 @@ fn foreign(id: &ByteString, has_members: bool) -> Listed {
     }
 }
 
-fn modern(group: &ModernGroup) -> Listed {
+fn modern_listing(group: &ModernGroup) -> GroupListing {
     let name = group.kind.name();
-    Listed { group: group.id.clone(), protocol_type: name.into(), state: group.state(), group_type: name }
+    GroupListing {
+        group: group.id.clone(),
+        protocol_type: name.into(),
+        state: group.state(),
+        group_type: name,
+    }
 }
 
-fn listed(group: &ClassicGroup) -> Listed {
-    Listed {
+fn classic_listing(group: &ClassicGroup) -> GroupListing {
+    GroupListing {
         group: group.id.clone(),
         protocol_type: group.protocol_type.clone().unwrap_or_default(),
         state: group.state.name(),
@@ -75,9 +83,10 @@ pub(super) fn progress(groups: &Groups, offsets: &Offsets, topics: &Topics, max:
     let mut room = max;
     let classic = groups.classics().map(|group| (&group.id, group.members.len(), group.generation));
     let modern = groups.moderns().map(|group| (&group.id, group.len(), group.epoch));
-    let all = classic.chain(modern).chain(groups.foreigners().map(|(id, _)| (id, 0, 0)));
+    let all = classic.chain(modern).chain(groups.streams_groups().map(|(id, _)| (id, 0, 0)));
     let progress = |(id, members, generation): (&ByteString, usize, i32)| {
-        let offsets = offsets.of_group(id).filter(|(topic, _, it)| is_of(it, topics.id_of(topic))).take(room);
+        let offsets =
+            offsets.for_group(id).filter(|(topic, _, it)| matches_topic(it, topics.id_of(topic))).take(room);
         let offsets = offsets.map(|(topic, partition, committed)| {
             (topic.clone(), PartitionIndex(partition), committed.offset)
         });
@@ -92,7 +101,7 @@ pub(super) fn progress(groups: &Groups, offsets: &Offsets, topics: &Topics, max:
 pub(super) fn delete(
     groups: &Groups,
     offsets: &Offsets,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     ids: Vec<ByteString>,
 ) -> Vec<(ByteString, ErrorCode)> {
     let delete = |id: ByteString| {

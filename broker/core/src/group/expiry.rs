@@ -3,45 +3,53 @@
 use bytestring::ByteString;
 use milena_protocol::Timestamp;
 
-use super::Turn;
+use super::StepContext;
 use super::classic::{ClassicGroup, State};
 use super::deadlines::{Deadlines, Timer};
 use super::modern::ModernType;
 use super::offsets::Offsets;
 use super::record::GroupRecord;
-use super::settings::{EXPIRED_PER_TURN_MAX, EXPIRY_PAUSE_MS};
+use super::settings::{EXPIRED_PER_STEP_MAX, EXPIRY_PAUSE_MS};
 use super::table::Groups;
 
 /// Starts the timers of the groups that were loaded from the log.
-pub(super) fn watch_loaded(groups: &mut Groups, context: &mut Turn<'_>) {
-    context.deadlines.set(Timer::Retention, context.now.plus_ms(context.settings.offsets_retention_check_interval_ms));
-    groups.classics_mut().for_each(|group| watch(group, context));
-    groups.moderns().for_each(|group| group.watch(context));
+pub(super) fn start_loaded_timers(groups: &mut Groups, context: &mut StepContext<'_>) {
+    context
+        .deadlines
+        .set(Timer::Retention, context.now.plus_ms(context.settings.offsets_retention_check_interval_ms));
+    groups.classics_mut().for_each(|group| start_timers(group, context));
+    groups.moderns().for_each(|group| group.start_timers(context));
 }
 
 /// Starts the timers of a group that has changed its type.
-pub(super) fn watch_converted(groups: &mut Groups, context: &mut Turn<'_>, id: &str) {
+pub(super) fn start_converted_timers(groups: &mut Groups, context: &mut StepContext<'_>, id: &str) {
     if let Some(group) = groups.modern(id) {
-        group.watch(context);
+        group.start_timers(context);
     } else if let Some(group) = groups.classic_mut(id).filter(|group| group.is(State::Stable)) {
-        watch(group, context);
+        start_timers(group, context);
     }
 }
 
 /// Starts the session timers of a group. Starts a rebalance if the group exceeds a lowered size limit, or if it was converted
 /// from a consumer group and has no leader.
-fn watch(group: &mut ClassicGroup, context: &mut Turn<'_>) {
+fn start_timers(group: &mut ClassicGroup, context: &mut StepContext<'_>) {
     for id in group.members.keys() {
         group.renew_session(context, id);
     }
-    if group.members.len() > context.settings.group_max_size || group.is(State::Stable) && group.leader.is_none()
+    if group.members.len() > context.settings.group_max_size
+        || group.is(State::Stable) && group.leader.is_none()
     {
         group.prepare_rebalance(context);
     }
 }
 
 /// Handles the session timeout of a member or a pending member.
-pub(super) fn session(groups: &mut Groups, context: &mut Turn<'_>, group: &ByteString, member: &ByteString) {
+pub(super) fn session(
+    groups: &mut Groups,
+    context: &mut StepContext<'_>,
+    group: &ByteString,
+    member: &ByteString,
+) {
     let Some(group) = groups.classic_mut(group) else { return };
     if group.pending.remove(member) {
         if group.is(State::PreparingRebalance) && group.all_joined() {
@@ -49,7 +57,7 @@ pub(super) fn session(groups: &mut Groups, context: &mut Turn<'_>, group: &ByteS
         }
         return;
     }
-    if group.members.get(member).is_none_or(|member| member.is_parked()) {
+    if group.members.get(member).is_none_or(|member| member.is_awaiting_response()) {
         return;
     }
     group.expel(context, member);
@@ -61,7 +69,7 @@ pub(super) fn session(groups: &mut Groups, context: &mut Turn<'_>, group: &ByteS
 }
 
 /// Handles the join deadline of a group.
-pub(super) fn join(groups: &mut Groups, context: &mut Turn<'_>, group: &ByteString) {
+pub(super) fn join(groups: &mut Groups, context: &mut StepContext<'_>, group: &ByteString) {
     let Some(group) = groups.classic_mut(group).filter(|group| group.is(State::PreparingRebalance)) else {
         return;
     };
@@ -72,7 +80,7 @@ pub(super) fn join(groups: &mut Groups, context: &mut Turn<'_>, group: &ByteStri
 }
 
 /// Handles the sync deadline of a group by removing the members that have not synced.
-pub(super) fn sync(groups: &mut Groups, context: &mut Turn<'_>, group: &ByteString) {
+pub(super) fn sync(groups: &mut Groups, context: &mut StepContext<'_>, group: &ByteString) {
     let Some(group) = groups.classic_mut(group).filter(|group| !group.pending_sync.is_empty()) else {
         return;
     };
@@ -89,8 +97,8 @@ pub(super) fn sync(groups: &mut Groups, context: &mut Turn<'_>, group: &ByteStri
 ///
 /// As in Kafka, an offset stays while an open transaction holds a newer one for its partition: the tombstone would discard
 /// both.
-pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut Turn<'_>) {
-    groups.sweep_notes();
+pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut StepContext<'_>) {
+    groups.prune_transient();
     let pending_groups = offsets.pending_groups();
     for group in groups.classics() {
         let unused_since =
@@ -112,8 +120,9 @@ pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut Tu
             context.out.records.extend(group.tombstones());
         }
     }
-    let is_done = context.out.records.len() < EXPIRED_PER_TURN_MAX;
-    let pause_ms = if is_done { context.settings.offsets_retention_check_interval_ms } else { EXPIRY_PAUSE_MS };
+    let is_done = context.out.records.len() < EXPIRED_PER_STEP_MAX;
+    let pause_ms =
+        if is_done { context.settings.offsets_retention_check_interval_ms } else { EXPIRY_PAUSE_MS };
     context.deadlines.set(Timer::Retention, context.now.plus_ms(pause_ms));
 }
 
@@ -122,14 +131,14 @@ pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut Tu
 fn expire_offsets(
     group: &ByteString,
     offsets: &Offsets,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     unused_since: impl Fn(&ByteString, Timestamp) -> Option<Timestamp>,
 ) -> bool {
-    if context.out.records.len() >= EXPIRED_PER_TURN_MAX {
+    if context.out.records.len() >= EXPIRED_PER_STEP_MAX {
         return false;
     }
     let mut remains = false;
-    for (topic, partition, offset) in offsets.of_group(group) {
+    for (topic, partition, offset) in offsets.for_group(group) {
         let is_old = unused_since(topic, offset.committed_at).is_some_and(|start| {
             context.now >= offset.expires_at.unwrap_or(start.plus_ms(context.settings.offsets_retention_ms))
         });
@@ -155,7 +164,7 @@ fn retention_start(group: &ClassicGroup, committed_at: Timestamp) -> Option<Time
 }
 
 /// Stops all timers of a removed group.
-pub(super) fn forget(group: &ClassicGroup, deadlines: &mut Deadlines) {
+pub(super) fn cancel_timers(group: &ClassicGroup, deadlines: &mut Deadlines) {
     deadlines.cancel(&Timer::Join(group.id.clone()));
     deadlines.cancel(&Timer::Sync(group.id.clone()));
     for member in group.members.keys().chain(&group.pending) {

@@ -14,28 +14,28 @@ use super::classic::{ClassicGroup, State};
 use super::deadlines::Timer;
 use super::member::Member;
 use super::modern::classic_members;
-use super::rebalance::refuse_join;
-use super::request::{JoinGroup, Joined, Protocol, Reply};
+use super::rebalance::reject_join;
+use super::request::{JoinGroup, JoinResult, Protocol, Reply};
 use super::settings::{
     GROUPS_MAX, MEMBER_NAME_BYTES_MAX, NAME_BYTES_MAX, PENDING_MEMBERS_MAX, PROTOCOLS_MAX,
 };
 use super::table::Groups;
-use super::{Ticket, Turn};
+use super::{CallId, StepContext};
 
-pub(super) fn join(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket, request: JoinGroup) {
+pub(super) fn join(groups: &mut Groups, context: &mut StepContext<'_>, call_id: CallId, request: JoinGroup) {
     let settings = context.settings;
     if request.group.is_empty() || request.group.len() > NAME_BYTES_MAX {
-        return refuse_join(context, call_id, ErrorCode::InvalidGroupId, request.member);
+        return reject_join(context, call_id, ErrorCode::InvalidGroupId, request.member);
     }
     let bounds = settings.group_min_session_timeout_ms..=settings.group_max_session_timeout_ms;
     if !bounds.contains(&request.session_timeout_ms) {
-        return refuse_join(context, call_id, ErrorCode::InvalidSessionTimeout, request.member);
+        return reject_join(context, call_id, ErrorCode::InvalidSessionTimeout, request.member);
     }
     if request.instance.as_ref().is_some_and(|instance| instance.len() > MEMBER_NAME_BYTES_MAX) {
-        return refuse_join(context, call_id, ErrorCode::InvalidRequest, request.member);
+        return reject_join(context, call_id, ErrorCode::InvalidRequest, request.member);
     }
     if !are_bounded(&request.protocol_type, &request.protocols) {
-        return refuse_join(context, call_id, ErrorCode::InconsistentGroupProtocol, request.member);
+        return reject_join(context, call_id, ErrorCode::InconsistentGroupProtocol, request.member);
     }
     if groups.consumer(&request.group).is_some_and(|group| !group.is_empty()) {
         let joined = classic_members::join(groups, context, request);
@@ -43,17 +43,17 @@ pub(super) fn join(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket,
     }
     let tombstones = match groups.make_room(&request.group, context.now) {
         Ok(tombstones) => tombstones,
-        Err(error) => return refuse_join(context, call_id, error, ByteString::new()),
+        Err(error) => return reject_join(context, call_id, error, ByteString::new()),
     };
     if let Some(group) = groups.classic_mut(&request.group) {
         context.out.records = tombstones;
         return join_existing(group, context, call_id, request);
     }
     if !request.member.is_empty() {
-        return refuse_join(context, call_id, ErrorCode::UnknownMemberId, request.member);
+        return reject_join(context, call_id, ErrorCode::UnknownMemberId, request.member);
     }
     if groups.len() >= GROUPS_MAX {
-        return refuse_join(context, call_id, ErrorCode::GroupMaxSizeReached, ByteString::new());
+        return reject_join(context, call_id, ErrorCode::GroupMaxSizeReached, ByteString::new());
     }
     let mut group = ClassicGroup::new(request.group.clone());
     group.since = Some(context.now);
@@ -70,10 +70,15 @@ fn are_bounded(protocol_type: &ByteString, protocols: &[Protocol]) -> bool {
     protocols.len() <= PROTOCOLS_MAX && names.into_iter().all(|name| name.len() <= NAME_BYTES_MAX)
 }
 
-fn join_existing(group: &mut ClassicGroup, context: &mut Turn<'_>, call_id: Ticket, request: JoinGroup) {
+fn join_existing(
+    group: &mut ClassicGroup,
+    context: &mut StepContext<'_>,
+    call_id: CallId,
+    request: JoinGroup,
+) {
     if !has_room(group, context, &request.member) {
         group.expel(context, &request.member);
-        return refuse_join(context, call_id, ErrorCode::GroupMaxSizeReached, ByteString::new());
+        return reject_join(context, call_id, ErrorCode::GroupMaxSizeReached, ByteString::new());
     }
     if request.member.is_empty() {
         new_member(group, context, call_id, request);
@@ -84,7 +89,7 @@ fn join_existing(group: &mut ClassicGroup, context: &mut Turn<'_>, call_id: Tick
 
 /// Checks the group size limit. During a rebalance only the members that have joined count, so an oversized group drops the
 /// members that join last.
-fn has_room(group: &ClassicGroup, context: &Turn<'_>, member: &str) -> bool {
+fn has_room(group: &ClassicGroup, context: &StepContext<'_>, member: &str) -> bool {
     let (known, max) = (group.members.get(member), context.settings.group_max_size);
     match group.state {
         State::Empty => true,
@@ -96,9 +101,14 @@ fn has_room(group: &ClassicGroup, context: &Turn<'_>, member: &str) -> bool {
 }
 
 /// Handles a join without a member id. Returns true if the request changed the group.
-fn new_member(group: &mut ClassicGroup, context: &mut Turn<'_>, call_id: Ticket, request: JoinGroup) -> bool {
+fn new_member(
+    group: &mut ClassicGroup,
+    context: &mut StepContext<'_>,
+    call_id: CallId,
+    request: JoinGroup,
+) -> bool {
     if !group.supports(&request.protocol_type, &request.protocols) {
-        refuse_join(context, call_id, ErrorCode::InconsistentGroupProtocol, ByteString::new());
+        reject_join(context, call_id, ErrorCode::InconsistentGroupProtocol, ByteString::new());
         return false;
     }
     let name = request.instance.as_ref().unwrap_or(&request.client_id);
@@ -108,7 +118,7 @@ fn new_member(group: &mut ClassicGroup, context: &mut Turn<'_>, call_id: Ticket,
     match (&request.instance, current) {
         (Some(_), Some(current)) => replace_static(group, context, call_id, (current, id, request)),
         (None, _) if request.requires_known_member => {
-            return give_out_id(group, context, call_id, (id, &request));
+            return issue_member_id(group, context, call_id, (id, &request));
         }
         _ => {
             let protocol_type = request.protocol_type.clone();
@@ -118,33 +128,42 @@ fn new_member(group: &mut ClassicGroup, context: &mut Turn<'_>, call_id: Ticket,
     true
 }
 
-fn give_out_id(
+fn issue_member_id(
     group: &mut ClassicGroup,
-    context: &mut Turn<'_>,
-    call_id: Ticket,
+    context: &mut StepContext<'_>,
+    call_id: CallId,
     (id, request): (ByteString, &JoinGroup),
 ) -> bool {
     if group.pending.len() >= PENDING_MEMBERS_MAX {
-        refuse_join(context, call_id, ErrorCode::GroupMaxSizeReached, ByteString::new());
+        reject_join(context, call_id, ErrorCode::GroupMaxSizeReached, ByteString::new());
         return false;
     }
     group.pending.insert(id.clone());
     let timer = Timer::Session(group.id.clone(), id.clone());
     context.deadlines.set(timer, context.after_ms(request.session_timeout_ms));
-    refuse_join(context, call_id, ErrorCode::MemberIdRequired, id);
+    reject_join(context, call_id, ErrorCode::MemberIdRequired, id);
     true
 }
 
-fn known_member(group: &mut ClassicGroup, context: &mut Turn<'_>, call_id: Ticket, request: JoinGroup) {
+fn known_member(
+    group: &mut ClassicGroup,
+    context: &mut StepContext<'_>,
+    call_id: CallId,
+    request: JoinGroup,
+) {
     if !group.supports(&request.protocol_type, &request.protocols) {
-        return refuse_join(context, call_id, ErrorCode::InconsistentGroupProtocol, request.member);
+        return reject_join(context, call_id, ErrorCode::InconsistentGroupProtocol, request.member);
     }
     if group.pending.contains(&request.member) && request.instance.is_none() {
         let protocol_type = request.protocol_type.clone();
-        return group.admit(context, Member::joining(request.member.clone(), request, call_id), protocol_type);
+        return group.admit(
+            context,
+            Member::joining(request.member.clone(), request, call_id),
+            protocol_type,
+        );
     }
     if let Err(error) = group.validate_member(&request.member, request.instance.as_ref()) {
-        return refuse_join(context, call_id, error, request.member);
+        return reject_join(context, call_id, error, request.member);
     }
     let is_same =
         group.members.get(&request.member).is_some_and(|member| member.protocols == request.protocols);
@@ -154,7 +173,7 @@ fn known_member(group: &mut ClassicGroup, context: &mut Turn<'_>, call_id: Ticke
         State::Stable => is_same && !group.is_leader(&request.member),
     };
     if repeats {
-        context.reply(call_id, Reply::Join(Ok(group.joined(&request.member))));
+        context.reply(call_id, Reply::Join(Ok(group.join_response(&request.member))));
     } else {
         group.rejoin(context, call_id, request);
     }
@@ -163,15 +182,15 @@ fn known_member(group: &mut ClassicGroup, context: &mut Turn<'_>, call_id: Ticke
 /// Replaces the static member `current` with a new member `id`.
 fn replace_static(
     group: &mut ClassicGroup,
-    context: &mut Turn<'_>,
-    call_id: Ticket,
+    context: &mut StepContext<'_>,
+    call_id: CallId,
     (current, id, request): (ByteString, ByteString, JoinGroup),
 ) {
     let Some(old) = group.members.get_mut(&current) else { return };
     let (awaiting_join, awaiting_sync) = (old.awaiting_join.take(), old.awaiting_sync.take());
-    let new = old.returning(id, &request);
+    let new = old.replacement(id, &request);
     if let Some(fenced) = awaiting_join {
-        refuse_join(context, fenced, ErrorCode::FencedInstanceId, current.clone());
+        reject_join(context, fenced, ErrorCode::FencedInstanceId, current.clone());
     }
     if let Some(fenced) = awaiting_sync {
         context.reply(fenced, Reply::Sync(Err(ErrorCode::FencedInstanceId)));
@@ -179,7 +198,12 @@ fn replace_static(
     let timer = Timer::Session(group.id.clone(), new.id.clone());
     context.deadlines.set(timer, context.after_ms(new.session_timeout_ms));
     if group.is(State::Stable) && keeps_protocol(group, &current, &new) {
-        return write_return(group, context, call_id, (&current, new, request.may_skip_assignment));
+        return write_static_replacement(
+            group,
+            context,
+            call_id,
+            (&current, new, request.may_skip_assignment),
+        );
     }
     context.deadlines.cancel(&Timer::Session(group.id.clone(), current.clone()));
     group.replace(&current, Member { awaiting_join: Some(call_id), ..new });
@@ -193,23 +217,23 @@ fn keeps_protocol(group: &ClassicGroup, current: &ByteString, new: &Member) -> b
 }
 
 /// Writes the group with `new` instead of `current`; replaying the record makes the change.
-fn write_return(
+fn write_static_replacement(
     group: &mut ClassicGroup,
-    context: &mut Turn<'_>,
-    call_id: Ticket,
+    context: &mut StepContext<'_>,
+    call_id: CallId,
     (current, new, may_skip_assignment): (&ByteString, Member, bool),
 ) {
     let mut after = group.clone();
     after.replace(current, new.clone());
     let members = after.members.values().map(|member| (member, member.assignment.clone()));
     context.out.records.push(after.record(members));
-    let joined = after.joined(&new.id);
+    let joined = after.join_response(&new.id);
     let joined = if may_skip_assignment {
-        Joined { skip_assignment: after.is_leader(&new.id), ..joined }
+        JoinResult { skip_assignment: after.is_leader(&new.id), ..joined }
     } else {
         // An older client that was the leader must not see itself as the leader, or it would compute an assignment that is never
         // used. The response therefore names its previous member id as the leader.
-        Joined { leader: group.leader.clone().unwrap_or_default(), members: Vec::new(), ..joined }
+        JoinResult { leader: group.leader.clone().unwrap_or_default(), members: Vec::new(), ..joined }
     };
     context.reply(call_id, Reply::Join(Ok(joined)));
     group.arriving = Some(new);

@@ -5,11 +5,15 @@ use milena_protocol::ErrorCode;
 
 use super::classic::{ClassicGroup, State};
 use super::deadlines::Timer;
-use super::request::{Caller, LeaveGroup, Left, Reply};
+use super::request::{Caller, LeaveGroup, LeaveResult, Reply};
 use super::table::Groups;
-use super::{Ticket, Turn};
+use super::{CallId, StepContext};
 
-pub(super) fn heartbeat(groups: &Groups, context: &mut Turn<'_>, caller: &Caller) -> Result<(), ErrorCode> {
+pub(super) fn heartbeat(
+    groups: &Groups,
+    context: &mut StepContext<'_>,
+    caller: &Caller,
+) -> Result<(), ErrorCode> {
     if caller.group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
@@ -22,7 +26,12 @@ pub(super) fn heartbeat(groups: &Groups, context: &mut Turn<'_>, caller: &Caller
     if group.is(State::PreparingRebalance) { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
 }
 
-pub(super) fn leave(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket, request: LeaveGroup) {
+pub(super) fn leave(
+    groups: &mut Groups,
+    context: &mut StepContext<'_>,
+    call_id: CallId,
+    request: LeaveGroup,
+) {
     let mut group = groups.classic_mut(&request.group);
     let mut left = Vec::with_capacity(request.members.len());
     for (member, instance) in request.members {
@@ -30,7 +39,7 @@ pub(super) fn leave(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket
             Some(group) => remove(group, context, &member, instance.as_ref()),
             None => Err(ErrorCode::UnknownMemberId),
         };
-        left.push(Left { member, instance, error: removed.err().unwrap_or(ErrorCode::None) });
+        left.push(LeaveResult { member, instance, error: removed.err().unwrap_or(ErrorCode::None) });
     }
     let any_left = left.iter().any(|left| left.error == ErrorCode::None);
     context.reply(call_id, Reply::Leave(left));
@@ -41,7 +50,7 @@ pub(super) fn leave(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket
 
 fn remove(
     group: &mut ClassicGroup,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     member: &ByteString,
     instance: Option<&ByteString>,
 ) -> Result<(), ErrorCode> {

@@ -5,7 +5,7 @@ use bytestring::ByteString;
 use milena_protocol::messages::group_records::group_metadata::MemberMetadata;
 
 use super::request::{DescribedMember, JoinGroup, JoinedMember, Protocol};
-use crate::machine::Ticket;
+use crate::machine::CallId;
 
 /// Copies the string. Group state lives long, and a slice would keep the whole request or log buffer in memory.
 pub(super) fn owned(text: &ByteString) -> ByteString {
@@ -32,16 +32,16 @@ pub(super) struct Member {
     pub(super) protocols: Vec<Protocol>,
     pub(super) assignment: Bytes,
     /// The JoinGroup that waits for the rebalance to complete.
-    pub(super) awaiting_join: Option<Ticket>,
+    pub(super) awaiting_join: Option<CallId>,
     /// The SyncGroup that waits for the leader's assignment.
-    pub(super) awaiting_sync: Option<Ticket>,
+    pub(super) awaiting_sync: Option<CallId>,
     /// True until the member has received its id. Until then, its JoinGroup may time out.
     pub(super) is_new: bool,
 }
 
 impl Member {
     /// Creates a member from its JoinGroup request.
-    pub(super) fn joining(id: ByteString, request: JoinGroup, call_id: Ticket) -> Self {
+    pub(super) fn joining(id: ByteString, request: JoinGroup, call_id: CallId) -> Self {
         Self {
             id,
             instance: request.instance.as_ref().map(owned),
@@ -58,12 +58,12 @@ impl Member {
     }
 
     /// Replaces the member's supported protocols.
-    pub(super) fn learn(&mut self, protocols: Vec<Protocol>) {
+    pub(super) fn set_protocols(&mut self, protocols: Vec<Protocol>) {
         self.protocols = copied(protocols);
     }
 
     /// Returns the replacement of this static member, with a new id and the settings from `request`. The assignment is kept.
-    pub(super) fn returning(&self, id: ByteString, request: &JoinGroup) -> Self {
+    pub(super) fn replacement(&self, id: ByteString, request: &JoinGroup) -> Self {
         Self {
             id,
             rebalance_timeout_ms: request.rebalance_timeout_ms,
@@ -77,7 +77,7 @@ impl Member {
     }
 
     /// Creates a member from its record. The record contains only the protocol that the group selected.
-    pub(super) fn recorded(record: &MemberMetadata, protocol: Option<&ByteString>) -> Self {
+    pub(super) fn from_record(record: &MemberMetadata, protocol: Option<&ByteString>) -> Self {
         let name = protocol.cloned().unwrap_or_default();
         Self {
             id: owned(&record.member_id),
@@ -99,7 +99,7 @@ impl Member {
 
     /// Merges the member from the log with the state that exists only in memory: pending requests, and the protocols that were
     /// not selected.
-    pub(super) fn confirmed(self, recorded: Self, protocol: Option<&ByteString>) -> Self {
+    pub(super) fn merge(self, recorded: Self, protocol: Option<&ByteString>) -> Self {
         let is_current = self.metadata(protocol) == recorded.metadata(protocol);
         Self {
             protocols: if is_current { self.protocols } else { recorded.protocols },
@@ -135,7 +135,7 @@ impl Member {
     }
 
     /// Returns true if the member is waiting for the coordinator's response. Its session does not expire during that time.
-    pub(super) fn is_parked(&self) -> bool {
+    pub(super) fn is_awaiting_response(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 

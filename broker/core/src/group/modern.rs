@@ -7,7 +7,7 @@
 //! | Reconciling | a member has not reached its target assignment |
 //! | Stable | all members have reached their target assignments; a share group with members is always stable |
 //!
-//! A step works on a [`Draft`], a cheap copy of the group that applies each record immediately. The group itself changes only by
+//! A step works on a [`PendingChanges`], a cheap copy of the group that applies each record immediately. The group itself changes only by
 //! replay. Compaction may remove any earlier record, so replay accepts every record in every state.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ use milena_protocol::{ErrorCode, Offset, PartitionIndex, Timestamp, TopicId, Uui
 
 use super::member::owned;
 use super::record::GroupRecord;
-use crate::controller::Refusal;
+use crate::controller::Rejection;
 
 mod assignor;
 pub(super) mod classic_members;
@@ -41,8 +41,8 @@ pub(super) mod share_partitions;
 pub(super) mod topics;
 
 pub use assignor::Assignor;
-use pending_changes::Draft;
-use reconcile::{Current, MemberState};
+use pending_changes::PendingChanges;
+use reconcile::{CurrentAssignment, MemberState};
 use record::Change;
 pub use record::ModernRecord;
 use share_partitions::SharedTopics;
@@ -75,7 +75,7 @@ impl ModernType {
 #[derive(Debug, Clone, PartialEq)]
 struct Member {
     subscription: Arc<Subscription>,
-    current: Arc<Current>,
+    current: Arc<CurrentAssignment>,
 }
 
 impl Default for Member {
@@ -105,7 +105,7 @@ impl Member {
 
 /// The state of a group that exists only in memory. A new coordinator starts with the defaults.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Notes {
+pub(super) struct TransientState {
     /// The metadata offset and group epoch of the last check that found nothing to update.
     checked: Option<(Offset, i32)>,
     /// Until this time, a request handler is resolving the group's regular expressions.
@@ -183,20 +183,20 @@ impl ModernGroup {
         self.members.values().all(|member| member.current.has_reached(self.epoch))
     }
 
-    fn member(&self, id: &ByteString) -> Result<&Member, Refusal> {
+    fn member(&self, id: &ByteString) -> Result<&Member, Rejection> {
         let message = || format!("Member {id} is not a member of group {}.", self.id);
-        self.members.get(id).ok_or_else(|| Refusal::new(ErrorCode::UnknownMemberId, message()))
+        self.members.get(id).ok_or_else(|| Rejection::new(ErrorCode::UnknownMemberId, message()))
     }
 
     /// Returns the member that sent a request, after validating its instance id.
-    fn caller(&self, id: &ByteString, instance: Option<&ByteString>) -> Result<&Member, Refusal> {
+    fn caller(&self, id: &ByteString, instance: Option<&ByteString>) -> Result<&Member, Rejection> {
         let Some(instance) = instance else { return self.member(id) };
         match self.instances.get(instance) {
             None => {
-                Err(Refusal::new(ErrorCode::UnknownMemberId, format!("Instance id {instance} is unknown.")))
+                Err(Rejection::new(ErrorCode::UnknownMemberId, format!("Instance id {instance} is unknown.")))
             }
             Some(owner) if owner == id => self.member(id),
-            Some(owner) => Err(Refusal::new(
+            Some(owner) => Err(Rejection::new(
                 ErrorCode::FencedInstanceId,
                 format!("Static member {id} with instance id {instance} was fenced by member {owner}."),
             )),
@@ -308,6 +308,6 @@ pub fn by_topic(
 }
 
 /// Returns the partitions of `topic` with these indexes.
-pub fn of_topic(topic: Uuid, indexes: &[i32]) -> impl Iterator<Item = TopicPartition> {
+pub fn topic_partitions(topic: Uuid, indexes: &[i32]) -> impl Iterator<Item = TopicPartition> {
     indexes.iter().map(move |index| (TopicId(topic), PartitionIndex(*index)))
 }

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use milena_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerId, Timestamp, TopicId};
 
-use super::Turn;
+use super::StepContext;
 use super::classic::{ClassicGroup, State};
 use super::member::owned;
 use super::modern::topics::Topics;
@@ -21,7 +21,7 @@ use super::table::Groups;
 
 /// A committed offset as stored in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Committed {
+pub(super) struct CommittedOffset {
     pub(super) offset: Offset,
     leader_epoch: LeaderEpoch,
     metadata: ByteString,
@@ -33,7 +33,7 @@ pub(super) struct Committed {
     order: u64,
 }
 
-impl From<&OffsetCommitValue> for Committed {
+impl From<&OffsetCommitValue> for CommittedOffset {
     fn from(value: &OffsetCommitValue) -> Self {
         Self {
             offset: Offset(value.offset),
@@ -47,7 +47,7 @@ impl From<&OffsetCommitValue> for Committed {
     }
 }
 
-type ByPartition = BTreeMap<i32, Committed>;
+type ByPartition = BTreeMap<i32, CommittedOffset>;
 type ByTopic = BTreeMap<ByteString, ByPartition>;
 /// Group, topic and partition.
 type Key = (ByteString, ByteString, i32);
@@ -57,20 +57,20 @@ type Key = (ByteString, ByteString, i32);
 pub(super) struct Offsets {
     groups: BTreeMap<ByteString, ByTopic>,
     /// The offsets of open transactions, by producer.
-    pending: BTreeMap<ProducerId, BTreeMap<Key, Committed>>,
+    pending: BTreeMap<ProducerId, BTreeMap<Key, CommittedOffset>>,
     /// The number of offset records applied so far.
     order: u64,
 }
 
 impl Offsets {
     pub(super) fn put(&mut self, key: &OffsetCommitKey, value: &OffsetCommitValue) {
-        self.void_pending(key);
+        self.discard_pending(key);
         self.order += 1;
-        self.set(key, Committed { order: self.order, ..Committed::from(value) });
+        self.set(key, CommittedOffset { order: self.order, ..CommittedOffset::from(value) });
     }
 
     /// Discards pending transactional offsets for `key`. The later record wins, no matter when the transaction ends.
-    fn void_pending(&mut self, key: &OffsetCommitKey) {
+    fn discard_pending(&mut self, key: &OffsetCommitKey) {
         if self.pending.is_empty() {
             return;
         }
@@ -89,7 +89,7 @@ impl Offsets {
         value: &OffsetCommitValue,
     ) {
         self.order += 1;
-        let committed = Committed { order: self.order, ..Committed::from(value) };
+        let committed = CommittedOffset { order: self.order, ..CommittedOffset::from(value) };
         let key = (owned(&key.group), owned(&key.topic), key.partition);
         self.pending.entry(producer).or_default().insert(key, committed);
     }
@@ -121,7 +121,7 @@ impl Offsets {
         self.pending_keys().map(|(group, ..)| group).collect()
     }
 
-    fn set(&mut self, key: &OffsetCommitKey, committed: Committed) {
+    fn set(&mut self, key: &OffsetCommitKey, committed: CommittedOffset) {
         let topics = match self.groups.get_mut(&key.group) {
             Some(topics) => topics,
             None => self.groups.entry(owned(&key.group)).or_default(),
@@ -134,7 +134,7 @@ impl Offsets {
     }
 
     pub(super) fn remove(&mut self, key: &OffsetCommitKey) {
-        self.void_pending(key);
+        self.discard_pending(key);
         let Some(topics) = self.groups.get_mut(&key.group) else { return };
         let Some(partitions) = topics.get_mut(&key.topic) else { return };
         partitions.remove(&key.partition);
@@ -147,10 +147,10 @@ impl Offsets {
     }
 
     /// Returns the committed offsets of a group.
-    pub(super) fn of_group(
+    pub(super) fn for_group(
         &self,
         group: &ByteString,
-    ) -> impl Iterator<Item = (&ByteString, i32, &Committed)> {
+    ) -> impl Iterator<Item = (&ByteString, i32, &CommittedOffset)> {
         let topics = self.groups.get(group).into_iter().flatten();
         topics.flat_map(|(topic, partitions)| {
             partitions.iter().map(move |(partition, committed)| (topic, *partition, committed))
@@ -159,7 +159,7 @@ impl Offsets {
 
     /// Returns tombstones for the offsets of deleted topics. Skips partitions with a committed or pending offset for a recreated
     /// topic of the same name, because a tombstone would remove that offset too.
-    pub(super) fn of_deleted(&self, deleted: &[(ByteString, TopicId)]) -> Vec<GroupRecord> {
+    pub(super) fn tombstones_for_deleted(&self, deleted: &[(ByteString, TopicId)]) -> Vec<GroupRecord> {
         let (mut removed, mut retained) = (BTreeSet::new(), BTreeSet::new());
         let ids: BTreeSet<TopicId> = deleted.iter().map(|(_, id)| *id).collect();
         for (topic, _) in deleted {
@@ -182,8 +182,8 @@ impl Offsets {
 
     /// Returns tombstones for all committed and pending offsets of a group.
     pub(super) fn all_tombstones(&self, group: &ByteString) -> Vec<GroupRecord> {
-        let committed = self.of_group(group).map(|(topic, partition, _)| (topic, partition));
-        let pending = self.pending_keys().filter(|(of, ..)| of == group);
+        let committed = self.for_group(group).map(|(topic, partition, _)| (topic, partition));
+        let pending = self.pending_keys().filter(|(owner, ..)| owner == group);
         let keys: BTreeSet<_> =
             committed.chain(pending.map(|(_, topic, partition)| (topic, *partition))).collect();
         keys.into_iter()
@@ -195,7 +195,7 @@ impl Offsets {
     pub(super) fn delete(
         &self,
         groups: &Groups,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         request: DeleteOffsets,
     ) -> Result<Vec<DeletedOffsets>, ErrorCode> {
         groups.check_offset_delete(&request.group, context.now)?;
@@ -249,14 +249,17 @@ impl Offsets {
             group.check_fetch(caller)?;
         }
         let must_be_stable = |key: &&Key| request.requires_stable && key.0 == request.group;
-        let unstable =
-            self.pending_keys().filter(must_be_stable).map(|(_, topic, partition)| (topic.clone(), *partition));
+        let unstable = self
+            .pending_keys()
+            .filter(must_be_stable)
+            .map(|(_, topic, partition)| (topic.clone(), *partition));
         let unstable: BTreeSet<(ByteString, i32)> = unstable.collect();
         let mut found = self.find(metadata, request);
         for topic in found.iter_mut().filter(|_| !unstable.is_empty()) {
             for partition in &mut topic.partitions {
                 if unstable.contains(&(topic.name.clone(), partition.index.0)) {
-                    *partition = PartitionOffset { is_unstable: true, ..shown(partition.index, None) };
+                    *partition =
+                        PartitionOffset { is_unstable: true, ..partition_offset(partition.index, None) };
                 }
             }
         }
@@ -267,7 +270,7 @@ impl Offsets {
         let topics = self.groups.get(&request.group);
         let Some(requested) = request.topics else {
             let all = topics.into_iter().flatten();
-            let all = all.map(|(name, partitions)| all_of(name, metadata.id_of(name), partitions));
+            let all = all.map(|(name, partitions)| topic_offsets(name, metadata.id_of(name), partitions));
             return all.filter(|topic| !topic.partitions.is_empty()).collect();
         };
         let look_up = |(name, id, indexes): (ByteString, TopicId, Vec<PartitionIndex>)| {
@@ -275,7 +278,7 @@ impl Offsets {
             let expected = if id.is_zero() { metadata.id_of(&name) } else { id };
             let partition = |index: PartitionIndex| {
                 let committed = partitions.and_then(|partitions| partitions.get(&index.0));
-                shown(index, committed.filter(|committed| is_of(committed, expected)))
+                partition_offset(index, committed.filter(|committed| matches_topic(committed, expected)))
             };
             TopicOffsets { partitions: indexes.into_iter().map(partition).collect(), name, id }
         };
@@ -285,17 +288,18 @@ impl Offsets {
 
 /// Returns true if the offset can belong to the topic with this id. An offset that was stored without a topic id matches any
 /// topic.
-pub(super) fn is_of(committed: &Committed, topic: TopicId) -> bool {
+pub(super) fn matches_topic(committed: &CommittedOffset, topic: TopicId) -> bool {
     committed.topic_id.is_zero() || topic.is_zero() || committed.topic_id == topic
 }
 
-fn all_of(name: &ByteString, id: TopicId, partitions: &ByPartition) -> TopicOffsets {
-    let partitions = partitions.iter().filter(|(_, committed)| is_of(committed, id));
-    let partitions = partitions.map(|(index, committed)| shown(PartitionIndex(*index), Some(committed)));
+fn topic_offsets(name: &ByteString, id: TopicId, partitions: &ByPartition) -> TopicOffsets {
+    let partitions = partitions.iter().filter(|(_, committed)| matches_topic(committed, id));
+    let partitions =
+        partitions.map(|(index, committed)| partition_offset(PartitionIndex(*index), Some(committed)));
     TopicOffsets { name: name.clone(), id: TopicId::ZERO, partitions: partitions.collect() }
 }
 
-fn shown(index: PartitionIndex, committed: Option<&Committed>) -> PartitionOffset {
+fn partition_offset(index: PartitionIndex, committed: Option<&CommittedOffset>) -> PartitionOffset {
     match committed {
         Some(committed) => PartitionOffset {
             index,
@@ -317,13 +321,13 @@ fn shown(index: PartitionIndex, committed: Option<&Committed>) -> PartitionOffse
 /// Validates a commit and writes its offsets. A commit from a member also renews its session.
 pub(super) fn commit(
     groups: &Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     request: CommitOffsets,
 ) -> Result<Vec<TopicErrors>, ErrorCode> {
     if request.caller.group.len() > NAME_BYTES_MAX {
         return Err(ErrorCode::InvalidGroupId);
     }
-    let is_anonymous = request.transaction.is_some() && is_nobody(&request);
+    let is_anonymous = request.transaction.is_some() && has_no_member(&request);
     if !is_anonymous {
         groups.check_commit(&request.caller.group, request.caller.generation, context.now)?;
     }
@@ -363,7 +367,7 @@ pub(super) fn commit(
 
 /// Returns true if the request has no member id, instance id or generation. A transactional producer does not have to be a group
 /// member.
-fn is_nobody(request: &CommitOffsets) -> bool {
+fn has_no_member(request: &CommitOffsets) -> bool {
     let caller = &request.caller;
     caller.generation < 0 && caller.member.is_empty() && caller.instance.is_none()
 }
@@ -389,7 +393,7 @@ fn validate_generation(group: &ClassicGroup, request: &CommitOffsets) -> Result<
 }
 
 fn commit_topic(
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     group: &ByteString,
     topic: &TopicCommit,
     (expires_at, transaction): (Timestamp, Option<TransactionPart>),

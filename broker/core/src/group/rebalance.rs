@@ -5,15 +5,15 @@ use milena_protocol::ErrorCode;
 use super::classic::{ClassicGroup, InitialDelay, State};
 use super::deadlines::Timer;
 use super::member::Member;
-use super::request::{JoinGroup, JoinRefused, Reply};
+use super::request::{JoinGroup, JoinRejection, Reply};
 use super::settings::{EMPTY_GENERATION_RETRY_MS, NEW_MEMBER_JOIN_TIMEOUT_MS};
-use super::{Ticket, Turn};
+use super::{CallId, StepContext};
 
 impl ClassicGroup {
     /// Adds a member and starts or continues a rebalance.
     pub(super) fn admit(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         member: Member,
         protocol_type: bytestring::ByteString,
     ) {
@@ -22,25 +22,27 @@ impl ClassicGroup {
             initial.member_added = true;
         }
         self.add(member, protocol_type);
-        context.deadlines.set(Timer::Session(self.id.clone(), id), context.after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS));
+        context
+            .deadlines
+            .set(Timer::Session(self.id.clone(), id), context.after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS));
         self.rebalance_or_complete(context);
     }
 
     /// Updates a member from its new JoinGroup, keeps the request pending, and starts or continues a rebalance.
-    pub(super) fn rejoin(&mut self, context: &mut Turn<'_>, call_id: Ticket, request: JoinGroup) {
+    pub(super) fn rejoin(&mut self, context: &mut StepContext<'_>, call_id: CallId, request: JoinGroup) {
         if let Some(member) = self.members.get_mut(&request.member) {
-            member.learn(request.protocols);
+            member.set_protocols(request.protocols);
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
             member.session_timeout_ms = request.session_timeout_ms;
             if let Some(superseded) = member.awaiting_join.replace(call_id) {
-                refuse_join(context, superseded, ErrorCode::RebalanceInProgress, member.id.clone());
+                reject_join(context, superseded, ErrorCode::RebalanceInProgress, member.id.clone());
             }
         }
         self.rebalance_or_complete(context);
     }
 
     /// Starts a rebalance, or completes the join phase of the running one if all members have joined.
-    pub(super) fn rebalance_or_complete(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn rebalance_or_complete(&mut self, context: &mut StepContext<'_>) {
         if self.is(State::PreparingRebalance) {
             self.complete_if_all_joined(context);
         } else {
@@ -49,9 +51,9 @@ impl ClassicGroup {
     }
 
     /// Starts a rebalance. Members that are waiting for their assignment get an error and must rejoin.
-    pub(super) fn prepare_rebalance(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn prepare_rebalance(&mut self, context: &mut StepContext<'_>) {
         if self.is(State::CompletingRebalance) {
-            self.refuse_syncs(context);
+            self.reject_syncs(context);
         }
         self.pending_sync.clear();
         context.deadlines.cancel(&Timer::Sync(self.id.clone()));
@@ -67,20 +69,20 @@ impl ClassicGroup {
     }
 
     /// Delays the first rebalance of an empty group, so that more members can join it.
-    fn delay_initial(&mut self, context: &mut Turn<'_>) {
+    fn delay_initial(&mut self, context: &mut StepContext<'_>) {
         let delay_ms = context.settings.initial_delay_ms();
         let remaining_ms = self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0);
         self.initial = Some(InitialDelay { delay_ms, remaining_ms, member_added: false });
         context.deadlines.set(Timer::Join(self.id.clone()), context.after_ms(delay_ms));
     }
 
-    fn wait_for_joins(&self, context: &mut Turn<'_>) {
+    fn wait_for_joins(&self, context: &mut StepContext<'_>) {
         context.deadlines.set(Timer::Join(self.id.clone()), context.after_ms(self.rebalance_timeout_ms()));
     }
 
     /// Handles the end of the initial delay. Extends the delay if members joined during it, and otherwise completes the join
     /// phase.
-    pub(super) fn end_initial_delay(&mut self, context: &mut Turn<'_>, initial: InitialDelay) {
+    pub(super) fn end_initial_delay(&mut self, context: &mut StepContext<'_>, initial: InitialDelay) {
         if !initial.member_added || initial.remaining_ms == 0 {
             return self.complete_join(context);
         }
@@ -91,7 +93,7 @@ impl ClassicGroup {
     }
 
     /// Completes the join phase if all members have joined and the initial delay is not running.
-    pub(super) fn complete_if_all_joined(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn complete_if_all_joined(&mut self, context: &mut StepContext<'_>) {
         if self.is(State::PreparingRebalance) && self.initial.is_none() && self.all_joined() {
             self.complete_join(context);
         }
@@ -99,7 +101,7 @@ impl ClassicGroup {
 
     /// Completes the join phase. Dynamic members that have not joined are removed. Static members stay until their session
     /// expires.
-    pub(super) fn complete_join(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn complete_join(&mut self, context: &mut StepContext<'_>) {
         context.deadlines.cancel(&Timer::Join(self.id.clone()));
         let missing = |member: &&Member| member.awaiting_join.is_none() && !member.is_static();
         let missing: Vec<_> = self.members.values().filter(missing).map(|member| member.id.clone()).collect();
@@ -118,21 +120,21 @@ impl ClassicGroup {
 
     /// Writes the record of an empty generation. The group becomes empty when the record is replayed. The timer retries the write
     /// until then.
-    fn write_empty_generation(&mut self, context: &mut Turn<'_>) {
+    fn write_empty_generation(&mut self, context: &mut StepContext<'_>) {
         context.out.records.push(self.empty_record(self.generation.saturating_add(1), context.now));
         context.deadlines.set(Timer::Join(self.id.clone()), context.now.plus_ms(EMPTY_GENERATION_RETRY_MS));
     }
 
-    fn begin_generation(&mut self, context: &mut Turn<'_>) {
+    fn begin_generation(&mut self, context: &mut StepContext<'_>) {
         self.generation = self.generation.saturating_add(1);
         self.protocol = Self::vote(self.members.values());
-        self.learn_subscriptions();
+        self.update_subscriptions();
         self.initial = None;
         self.enter(State::CompletingRebalance, context.now);
         self.pending_sync = self.members.keys().cloned().collect();
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in ids {
-            let joined = self.joined(&id);
+            let joined = self.join_response(&id);
             let Some(member) = self.members.get_mut(&id) else { continue };
             member.is_new = false;
             if let Some(call_id) = member.awaiting_join.take() {
@@ -143,7 +145,7 @@ impl ClassicGroup {
         context.deadlines.set(Timer::Sync(self.id.clone()), context.after_ms(self.rebalance_timeout_ms()));
     }
 
-    fn refuse_syncs(&mut self, context: &mut Turn<'_>) {
+    fn reject_syncs(&mut self, context: &mut StepContext<'_>) {
         let mut responded = Vec::new();
         for member in self.members.values_mut() {
             member.assignment.clear();
@@ -158,7 +160,7 @@ impl ClassicGroup {
     }
 
     /// Restarts the member's session timer.
-    pub(super) fn renew_session(&self, context: &mut Turn<'_>, id: &str) {
+    pub(super) fn renew_session(&self, context: &mut StepContext<'_>, id: &str) {
         if let Some(member) = self.members.get(id) {
             let timer = Timer::Session(self.id.clone(), member.id.clone());
             context.deadlines.set(timer, context.after_ms(member.session_timeout_ms));
@@ -166,10 +168,10 @@ impl ClassicGroup {
     }
 
     /// Removes a member. Its pending requests fail with UNKNOWN_MEMBER_ID, so the client must join as a new member.
-    pub(super) fn expel(&mut self, context: &mut Turn<'_>, id: &str) {
+    pub(super) fn expel(&mut self, context: &mut StepContext<'_>, id: &str) {
         let Some(member) = self.remove(id) else { return };
         if let Some(call_id) = member.awaiting_join {
-            refuse_join(context, call_id, ErrorCode::UnknownMemberId, bytestring::ByteString::new());
+            reject_join(context, call_id, ErrorCode::UnknownMemberId, bytestring::ByteString::new());
         }
         if let Some(call_id) = member.awaiting_sync {
             context.reply(call_id, Reply::Sync(Err(ErrorCode::UnknownMemberId)));
@@ -179,11 +181,11 @@ impl ClassicGroup {
 }
 
 /// Responds to a JoinGroup with an error.
-pub(super) fn refuse_join(
-    context: &mut Turn<'_>,
-    call_id: Ticket,
+pub(super) fn reject_join(
+    context: &mut StepContext<'_>,
+    call_id: CallId,
     error: ErrorCode,
     member: bytestring::ByteString,
 ) {
-    context.reply(call_id, Reply::Join(Err(JoinRefused { error, member })));
+    context.reply(call_id, Reply::Join(Err(JoinRejection { error, member })));
 }

@@ -58,7 +58,7 @@ pub enum GroupRecord {
     /// A record of a consumer group or share group.
     Modern(ModernRecord),
     /// A record of a streams group.
-    Foreign {
+    Streams {
         /// The group.
         group: ByteString,
         /// The raw key.
@@ -85,7 +85,7 @@ impl GroupRecord {
         match self {
             Self::Group { key, .. } => Some(&key.group),
             Self::Modern(record) => Some(&record.group),
-            Self::Foreign { group, .. } => Some(group),
+            Self::Streams { group, .. } => Some(group),
             Self::Offset { .. } | Self::Pending { .. } | Self::Ended(_) => None,
         }
     }
@@ -103,7 +103,7 @@ impl GroupRecord {
                 (Bytes::copy_from_slice(&ended.kind().key()), Some(marker.to_versioned_bytes(0)))
             }
             Self::Modern(record) => (record.key(), record.value()),
-            Self::Foreign { key, value, .. } => (key.clone(), value.clone()),
+            Self::Streams { key, value, .. } => (key.clone(), value.clone()),
         }
     }
 
@@ -141,7 +141,7 @@ impl GroupRecord {
             17..=23 => {
                 // Copy the key, so that the group does not keep the log's read buffer in memory.
                 let group = decoder.string()?.as_deref().map(ByteString::from).unwrap_or_default();
-                Some(Self::Foreign { group, key: Bytes::copy_from_slice(&key), value })
+                Some(Self::Streams { group, key: Bytes::copy_from_slice(&key), value })
             }
             kind => ModernRecord::decode(kind, &mut decoder, value.as_deref())?.map(Self::Modern),
         })

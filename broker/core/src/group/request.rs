@@ -11,8 +11,8 @@ use milena_protocol::{
 use super::Coordinator;
 use super::modern::Partitions;
 use super::modern::request::*;
-use crate::controller::Refusal;
-use crate::machine::questions;
+use crate::controller::Rejection;
+use crate::machine::typed_requests;
 
 /// A request to the group coordinator.
 #[derive(Debug, Clone, PartialEq)]
@@ -59,31 +59,31 @@ pub enum Request {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
     /// The generation that the member joined, or an error.
-    Join(Result<Joined, JoinRefused>),
+    Join(Result<JoinResult, JoinRejection>),
     /// The member's assignment.
-    Sync(Result<Synced, ErrorCode>),
+    Sync(Result<SyncResult, ErrorCode>),
     /// Success, or an error such as REBALANCE_IN_PROGRESS.
     Heartbeat(Result<(), ErrorCode>),
     /// The result for each member in the request.
-    Leave(Vec<Left>),
+    Leave(Vec<LeaveResult>),
     /// The member's epoch and assignment.
-    Member(Result<Membership, Refusal>),
+    Member(Result<Membership, Rejection>),
     /// The topics are stored.
     Resolved,
     /// The group. A share group leaves some fields empty.
-    DescribeModern(Result<DescribedGroup, Refusal>),
+    DescribeModern(Result<DescribedGroup, Rejection>),
     /// The partitions that share coordinators must initialize.
-    AlterStarts(Result<Initialization, Refusal>),
+    AlterStarts(Result<Initialization, Rejection>),
     /// The affected partitions.
-    Shared(Result<Partitions, Refusal>),
+    Shared(Result<Partitions, Rejection>),
     /// The result per partition, or an error for the whole request.
     Commit(Result<Vec<TopicErrors>, ErrorCode>),
     /// Offsets by topic.
     Fetch(Result<Vec<TopicOffsets>, ErrorCode>),
     /// One entry per requested group.
-    Describe(Vec<(ByteString, Described)>),
+    Describe(Vec<(ByteString, DescribeResult)>),
     /// The groups that match the filter.
-    List(Vec<Listed>),
+    List(Vec<GroupListing>),
     /// The result per group.
     Delete(Vec<(ByteString, ErrorCode)>),
     /// The result per topic, or an error for the whole request.
@@ -96,29 +96,29 @@ pub enum Reply {
     TopicsDeleted,
 }
 
-questions! {
+typed_requests! {
     Coordinator:
-    JoinGroup(it) => Request::Join(it), Reply::Join(answer) => answer, Result<Joined, JoinRefused>;
-    SyncGroup(it) => Request::Sync(it), Reply::Sync(answer) => answer, Result<Synced, ErrorCode>;
-    Heartbeat(it) => Request::Heartbeat(it.0), Reply::Heartbeat(answer) => answer, Result<(), ErrorCode>;
-    LeaveGroup(it) => Request::Leave(it), Reply::Leave(answer) => answer, Vec<Left>;
-    CommitOffsets(it) => Request::Commit(it), Reply::Commit(answer) => answer,
+    JoinGroup(it) => Request::Join(it), Reply::Join(response) => response, Result<JoinResult, JoinRejection>;
+    SyncGroup(it) => Request::Sync(it), Reply::Sync(response) => response, Result<SyncResult, ErrorCode>;
+    Heartbeat(it) => Request::Heartbeat(it.0), Reply::Heartbeat(response) => response, Result<(), ErrorCode>;
+    LeaveGroup(it) => Request::Leave(it), Reply::Leave(response) => response, Vec<LeaveResult>;
+    CommitOffsets(it) => Request::Commit(it), Reply::Commit(response) => response,
         Result<Vec<TopicErrors>, ErrorCode>;
-    FetchOffsets(it) => Request::Fetch(it), Reply::Fetch(answer) => answer, Result<Vec<TopicOffsets>, ErrorCode>;
-    MemberHeartbeat(it) => Request::Member(Box::new(it)), Reply::Member(answer) => answer, Result<Membership, Refusal>;
+    FetchOffsets(it) => Request::Fetch(it), Reply::Fetch(response) => response, Result<Vec<TopicOffsets>, ErrorCode>;
+    MemberHeartbeat(it) => Request::Member(Box::new(it)), Reply::Member(response) => response, Result<Membership, Rejection>;
     ResolvedPattern(it) => Request::Resolved(it), Reply::Resolved => (), ();
-    DescribeModern(it) => Request::DescribeModern(it), Reply::DescribeModern(answer) => answer,
-        Result<DescribedGroup, Refusal>;
-    AlterStarts(it) => Request::AlterStarts(it), Reply::AlterStarts(answer) => answer, Result<Initialization, Refusal>;
-    SharedPartitions(it) => Request::Shared(it), Reply::Shared(answer) => answer, Result<Partitions, Refusal>;
-    DescribeGroups(it) => Request::Describe(it.0), Reply::Describe(answer) => answer,
-        Vec<(ByteString, Described)>;
-    ListFilter(it) => Request::List(it), Reply::List(answer) => answer, Vec<Listed>;
-    DeleteGroups(it) => Request::Delete(it.0), Reply::Delete(answer) => answer, Vec<(ByteString, ErrorCode)>;
-    DeleteOffsets(it) => Request::DeleteOffsets(it), Reply::DeleteOffsets(answer) => answer,
+    DescribeModern(it) => Request::DescribeModern(it), Reply::DescribeModern(response) => response,
+        Result<DescribedGroup, Rejection>;
+    AlterStarts(it) => Request::AlterStarts(it), Reply::AlterStarts(response) => response, Result<Initialization, Rejection>;
+    SharedPartitions(it) => Request::Shared(it), Reply::Shared(response) => response, Result<Partitions, Rejection>;
+    DescribeGroups(it) => Request::Describe(it.0), Reply::Describe(response) => response,
+        Vec<(ByteString, DescribeResult)>;
+    ListFilter(it) => Request::List(it), Reply::List(response) => response, Vec<GroupListing>;
+    DeleteGroups(it) => Request::Delete(it.0), Reply::Delete(response) => response, Vec<(ByteString, ErrorCode)>;
+    DeleteOffsets(it) => Request::DeleteOffsets(it), Reply::DeleteOffsets(response) => response,
         Result<Vec<DeletedOffsets>, ErrorCode>;
     EndTransaction(it) => Request::EndTransaction(it), Reply::EndTransaction => (), ();
-    ShowProgress(it) => Request::Progress(it.0), Reply::Progress(answer) => answer, Vec<Progress>;
+    ShowProgress(it) => Request::Progress(it.0), Reply::Progress(response) => response, Vec<Progress>;
 }
 
 /// Renews a classic member's session.
@@ -190,7 +190,7 @@ pub struct JoinGroup {
 
 /// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResult {
     /// The member's id.
     pub member: ByteString,
     /// The generation that was joined.
@@ -220,7 +220,7 @@ pub struct JoinedMember {
 
 /// A failed JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinRefused {
+pub struct JoinRejection {
     /// The error code.
     pub error: ErrorCode,
     /// The id to rejoin with, the id from the request, or empty, depending on the error.
@@ -242,7 +242,7 @@ pub struct SyncGroup {
 
 /// A successful SyncGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncResult {
     /// The protocol type of the group.
     pub protocol_type: Option<ByteString>,
     /// The selected protocol.
@@ -262,7 +262,7 @@ pub struct LeaveGroup {
 
 /// The LeaveGroup result for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Left {
+pub struct LeaveResult {
     /// The member id from the request.
     pub member: ByteString,
     /// The instance id from the request.
@@ -407,11 +407,11 @@ pub struct PartitionOffset {
 
 /// The DescribeGroups result for one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Described {
+pub enum DescribeResult {
     /// A classic group.
     Group(Description),
     /// The group exists but is not a classic group.
-    OfAnotherType,
+    NotClassic,
     /// The group does not exist.
     Unknown,
 }
@@ -470,7 +470,7 @@ pub struct Progress {
 
 /// A group's entry in a ListGroups response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct GroupListing {
     /// The group id.
     pub group: ByteString,
     /// Empty if the group has never had members.

@@ -30,14 +30,14 @@ pub(super) const PENDING_MEMBERS_MAX: usize = 10_000;
 pub(super) const PROTOCOLS_MAX: usize = 100;
 /// How long after loading the members of streams groups are assumed to be alive. This is the longest session timeout that Kafka's
 /// defaults allow.
-pub(super) const FOREIGN_SESSION_MS_MAX: i64 = 60_000;
+pub(super) const STREAMS_SESSION_MS_MAX: i64 = 60_000;
 /// The maximum length of a name in a record, where string lengths have 16 bits. A longer name would be truncated to a different
 /// name.
 pub(super) const NAME_BYTES_MAX: usize = i16::MAX as usize;
 /// The maximum length of the prefix of a member id. A dash and a 36-character UUID follow it.
 pub(super) const MEMBER_NAME_BYTES_MAX: usize = NAME_BYTES_MAX - 37;
 /// The maximum number of tombstones that one offset expiry check writes. The check continues after [`EXPIRY_PAUSE_MS`].
-pub(super) const EXPIRED_PER_TURN_MAX: usize = 5_000;
+pub(super) const EXPIRED_PER_STEP_MAX: usize = 5_000;
 /// The pause before an expiry check that reached its limit continues.
 pub(super) const EXPIRY_PAUSE_MS: i64 = 1_000;
 /// The delay before retrying an empty generation record that the log rejected.
@@ -70,19 +70,19 @@ pub struct GroupSettings {
 
 /// The effective timeouts and intervals of one consumer group or share group.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Pace {
+pub(super) struct GroupTimeouts {
     pub(super) session_timeout_ms: i32,
     pub(super) heartbeat_interval_ms: i32,
     pub(super) assignment_interval_ms: i32,
 }
 
 impl GroupSettings {
-    pub(super) fn pace(&self, image: &MetadataImage, id: &ByteString, kind: ModernType) -> Pace {
+    pub(super) fn timeouts(&self, image: &MetadataImage, id: &ByteString, kind: ModernType) -> GroupTimeouts {
         let config = GroupConfig::new(image, self.node_id, &self.file, id);
         let int = |consumer_key, share_key| {
             config.int(if kind == ModernType::Share { share_key } else { consumer_key })
         };
-        Pace {
+        GroupTimeouts {
             session_timeout_ms: int(&group::CONSUMER_SESSION_TIMEOUT_MS, &group::SHARE_SESSION_TIMEOUT_MS),
             heartbeat_interval_ms: int(
                 &group::CONSUMER_HEARTBEAT_INTERVAL_MS,

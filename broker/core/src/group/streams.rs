@@ -24,22 +24,22 @@ use super::table::Groups;
 
 /// A streams group, represented by the keys of its records.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct ForeignGroup {
+pub(super) struct StreamsGroup {
     /// The raw keys of the group's records.
     pub(super) keys: BTreeSet<Bytes>,
 }
 
-impl ForeignGroup {
+impl StreamsGroup {
     /// Returns tombstones for all records of the group. Member records come before group records, as Kafka's replay expects.
     pub(super) fn tombstones(&self, group: &ByteString) -> Vec<GroupRecord> {
         let tombstone =
-            |key: &Bytes| GroupRecord::Foreign { group: group.clone(), key: key.clone(), value: None };
+            |key: &Bytes| GroupRecord::Streams { group: group.clone(), key: key.clone(), value: None };
         self.keys.iter().rev().map(tombstone).collect()
     }
 }
 
 impl Groups {
-    pub(super) fn has_members(&self, group: &ForeignGroup, now: Timestamp) -> bool {
+    pub(super) fn has_members(&self, group: &StreamsGroup, now: Timestamp) -> bool {
         now < self.members_until && group.keys.iter().any(is_member)
     }
 
@@ -50,7 +50,7 @@ impl Groups {
         generation: i32,
         now: Timestamp,
     ) -> Result<(), ErrorCode> {
-        match self.foreign(group) {
+        match self.streams(group) {
             Some(found) if generation >= 0 || self.has_members(found, now) => Err(ErrorCode::UnknownMemberId),
             _ => Ok(()),
         }
@@ -58,7 +58,7 @@ impl Groups {
 
     /// Checks an offset deletion in a streams group. It fails if the group has members, because their subscriptions are unknown.
     pub(super) fn check_offset_delete(&self, group: &ByteString, now: Timestamp) -> Result<(), ErrorCode> {
-        match self.foreign(group) {
+        match self.streams(group) {
             Some(found) if self.has_members(found, now) => Err(ErrorCode::NonEmptyGroup),
             _ => Ok(()),
         }

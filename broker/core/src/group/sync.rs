@@ -11,11 +11,11 @@ use milena_protocol::ErrorCode;
 
 use super::classic::{ClassicGroup, State};
 use super::deadlines::Timer;
-use super::request::{Reply, SyncGroup, Synced};
+use super::request::{Reply, SyncGroup, SyncResult};
 use super::table::Groups;
-use super::{Ticket, Turn};
+use super::{CallId, StepContext};
 
-pub(super) fn sync(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket, request: SyncGroup) {
+pub(super) fn sync(groups: &mut Groups, context: &mut StepContext<'_>, call_id: CallId, request: SyncGroup) {
     if request.caller.group.is_empty() {
         return context.reply(call_id, Reply::Sync(Err(ErrorCode::InvalidGroupId)));
     }
@@ -32,7 +32,7 @@ pub(super) fn sync(groups: &mut Groups, context: &mut Turn<'_>, call_id: Ticket,
         context.deadlines.cancel(&Timer::Sync(group.id.clone()));
     }
     let is_stable = group.is(State::Stable);
-    let synced = |assignment| Synced {
+    let synced = |assignment| SyncResult {
         protocol_type: group.protocol_type.clone(),
         protocol: group.protocol.clone(),
         assignment,
@@ -68,16 +68,23 @@ fn validate(group: &ClassicGroup, request: &SyncGroup) -> Result<(), ErrorCode> 
 }
 
 /// Writes the generation and responds to the pending SyncGroup requests. Members that the leader omitted get an empty assignment.
-fn write_generation(group: &mut ClassicGroup, context: &mut Turn<'_>, assignments: Vec<(ByteString, Bytes)>) {
+fn write_generation(
+    group: &mut ClassicGroup,
+    context: &mut StepContext<'_>,
+    assignments: Vec<(ByteString, Bytes)>,
+) {
     let assignments: BTreeMap<_, _> = assignments.into_iter().collect();
     let assigned = |id: &ByteString| assignments.get(id).cloned().unwrap_or_default();
-    context.out.records.push(group.record(group.members.values().map(|member| (member, assigned(&member.id)))));
+    context
+        .out
+        .records
+        .push(group.record(group.members.values().map(|member| (member, assigned(&member.id)))));
     let (protocol_type, protocol) = (group.protocol_type.clone(), group.protocol.clone());
     let mut responded = Vec::new();
     for member in group.members.values_mut() {
         if let Some(call_id) = member.awaiting_sync.take() {
             let (protocol_type, protocol) = (protocol_type.clone(), protocol.clone());
-            let synced = Synced { protocol_type, protocol, assignment: assigned(&member.id) };
+            let synced = SyncResult { protocol_type, protocol, assignment: assigned(&member.id) };
             context.reply(call_id, Reply::Sync(Ok(synced)));
             responded.push(member.id.clone());
         }

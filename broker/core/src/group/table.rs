@@ -7,9 +7,9 @@ use bytestring::ByteString;
 use milena_protocol::{ErrorCode, Timestamp};
 
 use super::classic::ClassicGroup;
-use super::modern::{ModernGroup, ModernRecord, ModernType, Notes};
+use super::modern::{ModernGroup, ModernRecord, ModernType, TransientState};
 use super::record::GroupRecord;
-use super::streams::ForeignGroup;
+use super::streams::StreamsGroup;
 
 /// A group of any type.
 #[derive(Debug, Clone, PartialEq)]
@@ -18,7 +18,7 @@ pub(super) enum Group {
     Classic(ClassicGroup),
     Modern(ModernGroup),
     /// A streams group. This type is not implemented.
-    Foreign(ForeignGroup),
+    Streams(StreamsGroup),
 }
 
 /// All groups of a coordinator.
@@ -26,7 +26,7 @@ pub(super) enum Group {
 pub(super) struct Groups {
     by_id: BTreeMap<ByteString, Group>,
     /// The in-memory state of consumer groups and share groups.
-    pub(super) notes: BTreeMap<ByteString, Notes>,
+    pub(super) transient: BTreeMap<ByteString, TransientState>,
     /// Until this time, the members of streams groups in the log are assumed to be alive.
     pub(super) members_until: Timestamp,
 }
@@ -41,23 +41,23 @@ impl Groups {
     }
 
     pub(super) fn classic(&self, id: &str) -> Option<&ClassicGroup> {
-        self.by_id.get(id).and_then(of_classic)
+        self.by_id.get(id).and_then(as_classic)
     }
 
     pub(super) fn classic_mut(&mut self, id: &str) -> Option<&mut ClassicGroup> {
-        self.by_id.get_mut(id).and_then(of_classic_mut)
+        self.by_id.get_mut(id).and_then(as_classic_mut)
     }
 
     pub(super) fn classics(&self) -> impl Iterator<Item = &ClassicGroup> {
-        self.by_id.values().filter_map(of_classic)
+        self.by_id.values().filter_map(as_classic)
     }
 
     pub(super) fn classics_mut(&mut self) -> impl Iterator<Item = &mut ClassicGroup> {
-        self.by_id.values_mut().filter_map(of_classic_mut)
+        self.by_id.values_mut().filter_map(as_classic_mut)
     }
 
     pub(super) fn modern(&self, id: &str) -> Option<&ModernGroup> {
-        self.by_id.get(id).and_then(of_modern)
+        self.by_id.get(id).and_then(as_modern)
     }
 
     pub(super) fn consumer(&self, id: &str) -> Option<&ModernGroup> {
@@ -65,7 +65,7 @@ impl Groups {
     }
 
     pub(super) fn moderns(&self) -> impl Iterator<Item = &ModernGroup> {
-        self.by_id.values().filter_map(of_modern)
+        self.by_id.values().filter_map(as_modern)
     }
 
     /// Returns the non-classic group with this id. This includes a group that a classic group has replaced, until its records are
@@ -84,8 +84,8 @@ impl Groups {
         }
     }
 
-    pub(super) fn foreign(&self, id: &str) -> Option<&ForeignGroup> {
-        if let Group::Foreign(group) = self.other(id)? { Some(group) } else { None }
+    pub(super) fn streams(&self, id: &str) -> Option<&StreamsGroup> {
+        if let Group::Streams(group) = self.other(id)? { Some(group) } else { None }
     }
 
     /// Returns the tombstones that remove a non-classic group. The state of a share group must be deleted first.
@@ -99,7 +99,7 @@ impl Groups {
             Some(Group::Modern(group)) if group.is_empty() && !group.has_share_state() => {
                 Ok(group.tombstones())
             }
-            Some(Group::Foreign(group)) if !self.has_members(group, now) => Ok(group.tombstones(id)),
+            Some(Group::Streams(group)) if !self.has_members(group, now) => Ok(group.tombstones(id)),
             Some(_) => Err(ErrorCode::NonEmptyGroup),
         }
     }
@@ -111,13 +111,13 @@ impl Groups {
     }
 
     /// Removes the in-memory state of groups that do not exist because the log rejected their first records.
-    pub(super) fn sweep_notes(&mut self) {
-        self.notes.retain(|id, _| self.by_id.contains_key(id));
+    pub(super) fn prune_transient(&mut self) {
+        self.transient.retain(|id, _| self.by_id.contains_key(id));
     }
 
-    pub(super) fn foreigners(&self) -> impl Iterator<Item = (&ByteString, &ForeignGroup)> {
+    pub(super) fn streams_groups(&self) -> impl Iterator<Item = (&ByteString, &StreamsGroup)> {
         self.by_id.iter().filter_map(|(id, group)| match group {
-            Group::Foreign(group) => Some((id, group)),
+            Group::Streams(group) => Some((id, group)),
             _ => None,
         })
     }
@@ -150,21 +150,21 @@ impl Groups {
             self.by_id.insert(group.id.clone(), Group::Modern(group));
         }
         let Some(Group::Modern(group)) = self.other_mut(&record.group) else { return false };
-        group.kind == record.kind && group.replay(record) && self.forget_other(&record.group)
+        group.kind == record.kind && group.replay(record) && self.drop_other(&record.group)
     }
 
     /// Applies a record of a streams group. Returns true if the group's last record was removed.
-    pub(super) fn replay_foreign(&mut self, id: &ByteString, key: &Bytes, has_value: bool) -> bool {
-        if has_value && self.foreign(id).is_none() {
-            self.by_id.insert(id.clone(), Group::Foreign(ForeignGroup::default()));
+    pub(super) fn replay_streams(&mut self, id: &ByteString, key: &Bytes, has_value: bool) -> bool {
+        if has_value && self.streams(id).is_none() {
+            self.by_id.insert(id.clone(), Group::Streams(StreamsGroup::default()));
         }
-        let Some(Group::Foreign(group)) = self.other_mut(id) else { return false };
+        let Some(Group::Streams(group)) = self.other_mut(id) else { return false };
         let is_changed = if has_value { group.keys.insert(key.clone()) } else { group.keys.remove(key) };
-        is_changed && group.keys.is_empty() && self.forget_other(id)
+        is_changed && group.keys.is_empty() && self.drop_other(id)
     }
 
-    fn forget_other(&mut self, id: &str) -> bool {
-        self.notes.remove(id);
+    fn drop_other(&mut self, id: &str) -> bool {
+        self.transient.remove(id);
         match self.classic_mut(id) {
             Some(group) => group.replaces.take().is_some(),
             None => self.by_id.remove(id).is_some(),
@@ -172,14 +172,14 @@ impl Groups {
     }
 }
 
-fn of_modern(group: &Group) -> Option<&ModernGroup> {
+fn as_modern(group: &Group) -> Option<&ModernGroup> {
     if let Group::Modern(group) = group { Some(group) } else { None }
 }
 
-fn of_classic(group: &Group) -> Option<&ClassicGroup> {
+fn as_classic(group: &Group) -> Option<&ClassicGroup> {
     if let Group::Classic(group) = group { Some(group) } else { None }
 }
 
-fn of_classic_mut(group: &mut Group) -> Option<&mut ClassicGroup> {
+fn as_classic_mut(group: &mut Group) -> Option<&mut ClassicGroup> {
     if let Group::Classic(group) = group { Some(group) } else { None }
 }

@@ -26,19 +26,19 @@ const REBALANCE_MS: i32 = 60_000;
 const DELAY_MS: i64 = 3_000;
 
 /// A coordinator with an in-memory log and a virtual clock.
-struct World {
+struct Fixture {
     coordinator: Coordinator,
     log: Vec<(Bytes, Option<Bytes>)>,
     /// Transactional records by their position in the log. In a real log, the batch header identifies the producer.
     transactions: BTreeMap<usize, GroupRecord>,
     image: Arc<MetadataImage>,
     now: Timestamp,
-    tickets: u64,
-    refuses_appends: bool,
-    inbox: Vec<(Ticket, Reply)>,
+    last_call_id: u64,
+    rejects_appends: bool,
+    inbox: Vec<(CallId, Reply)>,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         Self::with(GroupSettings::default())
     }
@@ -50,18 +50,18 @@ impl World {
             transactions: BTreeMap::new(),
             now: Timestamp(1_000_000),
             image: Arc::default(),
-            tickets: 0,
-            refuses_appends: false,
+            last_call_id: 0,
+            rejects_appends: false,
             inbox: Vec::new(),
         };
         let outcome = fixture.coordinator.loaded(fixture.now);
-        fixture.take_in(outcome);
+        fixture.apply(outcome);
         fixture
     }
 
     /// Appends and replays an outcome, as the server does. If the append is rejected, the replies are dropped too.
-    fn take_in(&mut self, outcome: GroupOutcome) {
-        if self.refuses_appends && !outcome.records.is_empty() {
+    fn apply(&mut self, outcome: GroupOutcome) {
+        if self.rejects_appends && !outcome.records.is_empty() {
             return;
         }
         for record in &outcome.records {
@@ -75,21 +75,21 @@ impl World {
     }
 
     /// Sends a request and returns its call id.
-    fn send(&mut self, request: Request) -> Ticket {
-        self.tickets += 1;
-        let call_id = Ticket(self.tickets);
+    fn send(&mut self, request: Request) -> CallId {
+        self.last_call_id += 1;
+        let call_id = CallId(self.last_call_id);
         let outcome = self.coordinator.handle(self.now, call_id, request);
-        self.take_in(outcome);
+        self.apply(outcome);
         call_id
     }
 
     /// Returns the reply to a call, if it has arrived.
-    fn poll(&mut self, call_id: Ticket) -> Option<Reply> {
+    fn poll(&mut self, call_id: CallId) -> Option<Reply> {
         let at = self.inbox.iter().position(|(replied, _)| *replied == call_id)?;
         Some(self.inbox.remove(at).1)
     }
 
-    fn ask(&mut self, request: Request) -> Reply {
+    fn call(&mut self, request: Request) -> Reply {
         let call_id = self.send(request);
         self.poll(call_id).expect("the reply is immediate")
     }
@@ -100,7 +100,7 @@ impl World {
         while let Some(next) = self.coordinator.next_deadline().filter(|next| *next <= until) {
             self.now = next.max(self.now);
             let outcome = self.coordinator.on_deadline(self.now);
-            self.take_in(outcome);
+            self.apply(outcome);
         }
         self.now = until;
     }
@@ -109,7 +109,8 @@ impl World {
     fn fail_over(&mut self) {
         let mut coordinator = Coordinator::new(self.coordinator.settings.clone());
         for (position, (key, value)) in self.log.iter().enumerate() {
-            let read = || GroupRecord::decode(key.clone(), value.clone()).unwrap().expect("a known record type");
+            let read =
+                || GroupRecord::decode(key.clone(), value.clone()).unwrap().expect("a known record type");
             coordinator.replay(&match self.transactions.get(&position) {
                 Some(GroupRecord::Pending { producer, epoch, .. }) => read().pending(*producer, *epoch),
                 Some(ended) => ended.clone(),
@@ -119,7 +120,7 @@ impl World {
         coordinator.set_image(self.image.clone());
         self.coordinator = coordinator;
         let outcome = self.coordinator.loaded(self.now);
-        self.take_in(outcome);
+        self.apply(outcome);
     }
 
     fn group(&self) -> &ClassicGroup {
@@ -133,8 +134,8 @@ impl World {
     // Member actions.
 
     /// Joins as a new member, including the round trip that gets the member id.
-    fn join_new(&mut self, name: &str) -> (ByteString, Ticket) {
-        let Reply::Join(Err(rejection)) = self.ask(Request::Join(join(name))) else {
+    fn join_new(&mut self, name: &str) -> (ByteString, CallId) {
+        let Reply::Join(Err(rejection)) = self.call(Request::Join(join(name))) else {
             panic!("an id is required")
         };
         assert_eq!(rejection.error, ErrorCode::MemberIdRequired);
@@ -142,11 +143,11 @@ impl World {
         (rejection.member, call_id)
     }
 
-    fn rejoin(&mut self, name: &str, member: &ByteString) -> Ticket {
+    fn rejoin(&mut self, name: &str, member: &ByteString) -> CallId {
         self.send(Request::Join(JoinGroup { member: member.clone(), ..join(name) }))
     }
 
-    fn joined(&mut self, call_id: Ticket) -> Joined {
+    fn joined(&mut self, call_id: CallId) -> JoinResult {
         match self.poll(call_id) {
             Some(Reply::Join(Ok(joined))) => joined,
             other => panic!("not admitted: {other:?}"),
@@ -158,7 +159,7 @@ impl World {
         member: &ByteString,
         generation: i32,
         assignments: Vec<(ByteString, Bytes)>,
-    ) -> Ticket {
+    ) -> CallId {
         self.send(Request::Sync(SyncGroup {
             caller: caller(member, generation),
             protocol_type: Some("consumer".into()),
@@ -167,7 +168,7 @@ impl World {
         }))
     }
 
-    fn synced(&mut self, call_id: Ticket) -> Bytes {
+    fn synced(&mut self, call_id: CallId) -> Bytes {
         match self.poll(call_id) {
             Some(Reply::Sync(Ok(synced))) => synced.assignment,
             other => panic!("not synced: {other:?}"),
@@ -175,7 +176,7 @@ impl World {
     }
 
     fn heartbeat(&mut self, member: &ByteString, generation: i32) -> Result<(), ErrorCode> {
-        match self.ask(Request::Heartbeat(caller(member, generation))) {
+        match self.call(Request::Heartbeat(caller(member, generation))) {
             Reply::Heartbeat(result) => result,
             other => panic!("not a heartbeat: {other:?}"),
         }
@@ -183,7 +184,7 @@ impl World {
 
     fn leave(&mut self, member: &ByteString) -> ErrorCode {
         let members = vec![(member.clone(), None)];
-        match self.ask(Request::Leave(LeaveGroup { group: GROUP.into(), members })) {
+        match self.call(Request::Leave(LeaveGroup { group: GROUP.into(), members })) {
             Reply::Leave(left) => left[0].error,
             other => panic!("did not leave: {other:?}"),
         }
@@ -209,17 +210,17 @@ impl World {
         let followers: Vec<_> = members.iter().filter(|member| *member != leader).cloned().collect();
         let call_ids: Vec<_> =
             followers.iter().map(|member| self.sync(member, generation, Vec::new())).collect();
-        let assignments = members.iter().map(|member| (member.clone(), share_of(member))).collect();
+        let assignments = members.iter().map(|member| (member.clone(), assignment_for(member))).collect();
         let call_id = self.sync(leader, generation, assignments);
-        assert_eq!(self.synced(call_id), share_of(leader));
+        assert_eq!(self.synced(call_id), assignment_for(leader));
         for (member, call_id) in followers.iter().zip(call_ids) {
-            assert_eq!(self.synced(call_id), share_of(member));
+            assert_eq!(self.synced(call_id), assignment_for(member));
         }
         assert_eq!(self.state(), "Stable");
     }
 }
 
-fn share_of(member: &ByteString) -> Bytes {
+fn assignment_for(member: &ByteString) -> Bytes {
     member.clone().into_bytes()
 }
 
@@ -278,8 +279,8 @@ fn topic_id() -> TopicId {
     TopicId(Uuid::from_u128(7))
 }
 
-fn fetch(fixture: &mut World) -> Vec<TopicOffsets> {
-    match fixture.ask(Request::Fetch(FetchOffsets {
+fn fetch(fixture: &mut Fixture) -> Vec<TopicOffsets> {
+    match fixture.call(Request::Fetch(FetchOffsets {
         caller: None,
         group: GROUP.into(),
         topics: None,

@@ -8,8 +8,8 @@ const SETTINGS: Settings = Settings {
     controlled_shutdown_timeout_ms: 30_000,
 };
 const REGISTER: Option<Output> = Some(Output::Register { epoch_before: None });
-const FENCED: Answer = Answer { is_fenced: true, should_shut_down: false };
-const UNFENCED: Answer = Answer { is_fenced: false, should_shut_down: false };
+const FENCED: HeartbeatResponse = HeartbeatResponse { is_fenced: true, should_shut_down: false };
+const UNFENCED: HeartbeatResponse = HeartbeatResponse { is_fenced: false, should_shut_down: false };
 
 fn heartbeat(want_fence: bool, want_shut_down: bool) -> Option<Output> {
     let offline_log_dirs = BTreeSet::new();
@@ -68,7 +68,7 @@ fn a_registration_is_tried_until_its_time_is_over() {
         &mut broker,
         vec![
             (0, Input::Start, REGISTER, State::Starting, Some(60_000)),
-            (9000, Input::Unanswered, None, State::Starting, Some(9500)),
+            (9000, Input::NoResponse, None, State::Starting, Some(9500)),
             (9500, Input::Deadline, REGISTER, State::Starting, Some(60_000)),
             (9501, rejected(), None, State::Starting, Some(10_001)),
             (10_001, Input::Deadline, REGISTER, State::Starting, Some(60_000)),
@@ -79,7 +79,7 @@ fn a_registration_is_tried_until_its_time_is_over() {
 }
 
 #[test]
-fn a_broker_that_the_controller_forgot_registers_again() {
+fn a_broker_that_the_controller_does_not_know_registers_again() {
     for code in [ErrorCode::StaleBrokerEpoch, ErrorCode::BrokerIdNotRegistered] {
         let mut broker = running();
         let again = Some(Output::Register { epoch_before: Some(7) });
@@ -99,7 +99,7 @@ fn a_broker_that_the_controller_forgot_registers_again() {
 }
 
 #[test]
-fn other_errors_and_silence_are_answered_by_the_next_heartbeat() {
+fn other_errors_and_timeouts_wait_for_the_next_heartbeat() {
     let mut broker = running();
     check(
         &mut broker,
@@ -107,18 +107,18 @@ fn other_errors_and_silence_are_answered_by_the_next_heartbeat() {
             (2100, Input::Deadline, heartbeat(false, false), State::Running, None),
             (2200, Input::Heartbeat(Err(ErrorCode::NotController)), None, State::Running, Some(4200)),
             (4200, Input::Deadline, heartbeat(false, false), State::Running, None),
-            (9000, Input::Unanswered, None, State::Running, Some(11_000)),
+            (9000, Input::NoResponse, None, State::Running, Some(11_000)),
         ],
     );
 }
 
 #[test]
-fn a_new_controller_hears_of_the_broker_at_once() {
+fn a_new_controller_gets_a_heartbeat_immediately() {
     check(
         &mut running(),
         vec![
-            (300, Input::Awaited, heartbeat(false, false), State::Running, None),
-            (310, Input::Awaited, None, State::Running, None),
+            (300, Input::HeartbeatNeeded, heartbeat(false, false), State::Running, None),
+            (310, Input::HeartbeatNeeded, None, State::Running, None),
             (320, Input::Heartbeat(Ok(UNFENCED)), heartbeat(false, false), State::Running, None),
             (330, Input::Heartbeat(Ok(UNFENCED)), None, State::Running, Some(2330)),
         ],
@@ -129,7 +129,7 @@ fn a_new_controller_hears_of_the_broker_at_once() {
 fn a_stop_waits_until_the_leaderships_have_moved() {
     let mut broker = running();
     let (pending, go) =
-        (State::PendingControlledShutdown, Answer { is_fenced: false, should_shut_down: true });
+        (State::PendingControlledShutdown, HeartbeatResponse { is_fenced: false, should_shut_down: true });
     check(
         &mut broker,
         vec![
@@ -144,7 +144,7 @@ fn a_stop_waits_until_the_leaderships_have_moved() {
 }
 
 #[test]
-fn a_stop_does_not_wait_for_ever_nor_for_nobody_nor_twice() {
+fn controlled_shutdown_ends_on_timeout_without_peers_or_on_a_second_stop() {
     let table = [
         vec![
             (
@@ -176,7 +176,7 @@ fn a_stop_does_not_wait_for_ever_nor_for_nobody_nor_twice() {
                 State::PendingControlledShutdown,
                 Some(30_500),
             ),
-            (3500, Input::Unanswered, None, State::ShuttingDown, None),
+            (3500, Input::NoResponse, None, State::ShuttingDown, None),
         ],
     ];
     for events in table {
@@ -194,7 +194,7 @@ fn a_stop_does_not_wait_for_ever_nor_for_nobody_nor_twice() {
 }
 
 #[test]
-fn a_failed_log_directory_is_told_at_once_and_ever_after() {
+fn a_failed_log_directory_is_reported_immediately_and_in_every_later_heartbeat() {
     let mut broker = running();
     let id = Uuid::from_u128(5);
     for ms in [300, 4000] {

@@ -21,7 +21,7 @@ pub struct ClientQuotas(OrdMap<QuotaEntity, QuotaValues>);
 
 impl ClientQuotas {
     /// Returns the quotas of `entity`.
-    pub fn of(&self, entity: &QuotaEntity) -> Option<&QuotaValues> {
+    pub fn get(&self, entity: &QuotaEntity) -> Option<&QuotaValues> {
         self.0.get(entity)
     }
 

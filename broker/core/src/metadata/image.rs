@@ -7,9 +7,9 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 
-use super::retained::Kept;
+use super::retained::RetainedRecords;
 use super::{ClientQuotas, topic_name};
-use crate::acl::Rules;
+use crate::acl::Acls;
 use crate::config::effective::{Layers, TopicConfig, Values};
 use crate::config::{Properties, effective};
 
@@ -25,8 +25,8 @@ pub struct MetadataImage {
     pub(super) features: OrdMap<ByteString, i16>,
     pub(super) features_epoch: i64,
     pub(super) next_producer_id: i64,
-    pub(super) kept: Kept,
-    pub(super) rules: Rules,
+    pub(super) retained: RetainedRecords,
+    pub(super) acls: Acls,
     pub(super) quotas: ClientQuotas,
 }
 
@@ -293,22 +293,22 @@ impl MetadataImage {
 
     /// Returns a user's SCRAM credential. `mechanism` is Kafka's code for the SCRAM mechanism.
     pub fn credential(&self, user: &str, mechanism: i8) -> Option<&UserScramCredentialRecord> {
-        self.kept.credential(user, mechanism)
+        self.retained.credential(user, mechanism)
     }
 
     /// Iterates over all SCRAM credentials in user order.
     pub fn credentials(&self) -> impl Iterator<Item = &UserScramCredentialRecord> {
-        self.kept.credentials()
+        self.retained.credentials()
     }
 
     /// Returns the ACL index used for authorization.
-    pub fn rules(&self) -> &Rules {
-        &self.rules
+    pub fn acls(&self) -> &Acls {
+        &self.acls
     }
 
     /// Iterates over the records of all ACLs.
-    pub fn rule_records(&self) -> impl Iterator<Item = &AccessControlEntryRecord> {
-        self.kept.rules()
+    pub fn acl_records(&self) -> impl Iterator<Item = &AccessControlEntryRecord> {
+        self.retained.acls()
     }
 
     /// Returns the client quotas.
@@ -318,12 +318,12 @@ impl MetadataImage {
 
     /// Returns the delegation token with this id.
     pub fn token(&self, id: &str) -> Option<&DelegationTokenRecord> {
-        self.kept.token(id)
+        self.retained.token(id)
     }
 
     /// Iterates over all delegation tokens in id order.
     pub fn tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
-        self.kept.tokens()
+        self.retained.tokens()
     }
 
     /// Returns the first producer id that has not been allocated to a broker.

@@ -73,23 +73,23 @@ impl MetadataImage {
             | MetadataRecord::EndTransactionRecord(_)
             | MetadataRecord::AbortTransactionRecord(_) => {}
             MetadataRecord::AccessControlEntryRecord(acl) => {
-                self.forget_rule(acl.id);
-                self.rules.add(acl);
-                self.kept.replay(record);
+                self.unindex_acl(acl.id);
+                self.acls.add(acl);
+                self.retained.replay(record);
             }
             MetadataRecord::RemoveAccessControlEntryRecord(removed) => {
-                self.forget_rule(removed.id);
-                self.kept.replay(record);
+                self.unindex_acl(removed.id);
+                self.retained.replay(record);
             }
             MetadataRecord::ClientQuotaRecord(record) => self.quotas.replay(record),
-            other => self.kept.replay(other),
+            other => self.retained.replay(other),
         }
         Ok(())
     }
 
-    fn forget_rule(&mut self, id: Uuid) {
-        if let Some(acl) = self.kept.rule(id).cloned() {
-            self.rules.remove(&acl);
+    fn unindex_acl(&mut self, id: Uuid) {
+        if let Some(acl) = self.retained.acl(id).cloned() {
+            self.acls.remove(&acl);
         }
     }
 
@@ -176,7 +176,7 @@ impl MetadataImage {
             adding_replicas: nodes(&record.adding_replicas),
             eligible_leader_replicas: nodes(record.eligible_leader_replicas.as_deref().unwrap_or_default()),
             last_known_elr: nodes(record.last_known_elr.as_deref().unwrap_or_default()),
-            directories: placed(record.directories.clone(), record.replicas.len()),
+            directories: fill_directories(record.directories.clone(), record.replicas.len()),
             leader: NodeId(record.leader),
             leader_recovery_state: record.leader_recovery_state,
             leader_epoch: LeaderEpoch(record.leader_epoch),
@@ -274,7 +274,7 @@ impl PartitionImage {
         if let Some(directories) = &record.directories {
             self.directories.clone_from(directories);
         }
-        self.directories = placed(std::mem::take(&mut self.directories), self.replicas.len());
+        self.directories = fill_directories(std::mem::take(&mut self.directories), self.replicas.len());
         if record.leader_recovery_state >= 0 {
             self.leader_recovery_state = record.leader_recovery_state;
         }
@@ -293,7 +293,7 @@ fn owned(text: &ByteString) -> ByteString {
 }
 
 /// Returns one directory per replica. Records that predate KIP-858 have no directories, so all replicas get `MIGRATING`.
-fn placed(directories: Vec<Uuid>, replicas: usize) -> Vec<Uuid> {
+fn fill_directories(directories: Vec<Uuid>, replicas: usize) -> Vec<Uuid> {
     if directories.iter().all(|directory| *directory == MIGRATING) {
         return vec![MIGRATING; replicas];
     }

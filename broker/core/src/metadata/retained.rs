@@ -22,9 +22,9 @@ enum Key {
 
 /// Retained records by key. A later record replaces or removes an earlier one with the same key.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Kept(OrdMap<Key, MetadataRecord>);
+pub(super) struct RetainedRecords(OrdMap<Key, MetadataRecord>);
 
-impl Kept {
+impl RetainedRecords {
     /// Applies `record` if it has one of the retained types.
     pub(super) fn replay(&mut self, record: &MetadataRecord) {
         let (key, removes) = match record {
@@ -55,13 +55,13 @@ impl Kept {
         as_credential(self.0.get(&Key::Scram(user.into(), mechanism))?)
     }
 
-    pub(super) fn rule(&self, id: Uuid) -> Option<&AccessControlEntryRecord> {
-        as_rule(self.0.get(&Key::Acl(id))?)
+    pub(super) fn acl(&self, id: Uuid) -> Option<&AccessControlEntryRecord> {
+        as_acl(self.0.get(&Key::Acl(id))?)
     }
 
-    pub(super) fn rules(&self) -> impl Iterator<Item = &AccessControlEntryRecord> {
+    pub(super) fn acls(&self) -> impl Iterator<Item = &AccessControlEntryRecord> {
         let all = self.0.range(Key::Acl(Uuid::nil())..);
-        all.map_while(|(key, record)| matches!(key, Key::Acl(_)).then_some(record)).filter_map(as_rule)
+        all.map_while(|(key, record)| matches!(key, Key::Acl(_)).then_some(record)).filter_map(as_acl)
     }
 
     pub(super) fn credentials(&self) -> impl Iterator<Item = &UserScramCredentialRecord> {
@@ -93,7 +93,7 @@ impl Kept {
     }
 }
 
-fn as_rule(record: &MetadataRecord) -> Option<&AccessControlEntryRecord> {
+fn as_acl(record: &MetadataRecord) -> Option<&AccessControlEntryRecord> {
     if let MetadataRecord::AccessControlEntryRecord(acl) = record { Some(acl) } else { None }
 }
 

@@ -41,7 +41,7 @@ impl MetadataImage {
             }));
         }
         records.extend(self.quotas.records());
-        records.extend(self.kept.records().cloned());
+        records.extend(self.retained.records().cloned());
         if self.next_producer_id > 0 {
             let next_producer_id = self.next_producer_id;
             records.push(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into());
@@ -84,14 +84,14 @@ pub(crate) fn partition_record(
     index: PartitionIndex,
     partition: &PartitionImage,
 ) -> PartitionRecord {
-    let optional = |nodes: &[NodeId]| (!nodes.is_empty()).then(|| numbers(nodes));
+    let optional = |nodes: &[NodeId]| (!nodes.is_empty()).then(|| raw_ids(nodes));
     PartitionRecord {
         partition_id: index.0,
         topic_id: topic.0,
-        replicas: numbers(&partition.replicas),
-        isr: numbers(&partition.isr),
-        removing_replicas: numbers(&partition.removing_replicas),
-        adding_replicas: numbers(&partition.adding_replicas),
+        replicas: raw_ids(&partition.replicas),
+        isr: raw_ids(&partition.isr),
+        removing_replicas: raw_ids(&partition.removing_replicas),
+        adding_replicas: raw_ids(&partition.adding_replicas),
         leader: partition.leader.0,
         leader_recovery_state: partition.leader_recovery_state,
         leader_epoch: partition.leader_epoch.0,
@@ -102,6 +102,6 @@ pub(crate) fn partition_record(
     }
 }
 
-fn numbers(nodes: &[NodeId]) -> Vec<i32> {
+fn raw_ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }

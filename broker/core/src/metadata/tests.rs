@@ -93,7 +93,7 @@ fn a_record_that_does_not_fit_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn a_transaction_is_published_when_it_ends_and_forgotten_when_it_aborts() {
+fn a_transaction_is_published_when_it_ends_and_discarded_when_it_aborts() {
     let mut loader = MetadataLoader::default();
     let mut offset = -1;
     let mut replay = |loader: &mut MetadataLoader, record: MetadataRecord| {
@@ -172,7 +172,7 @@ fn a_snapshot_replays_into_the_same_image() {
 }
 
 #[test]
-fn a_second_topic_of_one_id_is_refused() {
+fn a_second_topic_with_the_same_id_is_rejected() {
     let mut image = replay(&[topic("a", TOPIC)]);
     assert!(image.replay(Offset(1), &topic("b", TOPIC)).is_err());
     assert_eq!(image, replay(&[topic("a", TOPIC)]));

@@ -34,13 +34,13 @@ pub fn validate(name: &str) -> Result<(), String> {
 
 /// Returns the name as it appears in metric names, where `.` becomes `_`. Returns `None` if it has neither character and so
 /// cannot collide. Metrics cannot distinguish two topics with the same result.
-pub fn in_metrics(name: &str) -> Option<String> {
+pub fn metric_name(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{in_metrics, validate};
+    use super::{metric_name, validate};
 
     #[test]
     fn names_follow_the_rules_of_kafka() {
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn names_look_alike_when_only_dots_and_underscores_differ() {
-        assert_eq!(in_metrics("a.b"), in_metrics("a_b"));
-        assert_eq!(in_metrics("a-b"), None);
+        assert_eq!(metric_name("a.b"), metric_name("a_b"));
+        assert_eq!(metric_name("a-b"), None);
     }
 }

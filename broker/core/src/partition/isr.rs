@@ -33,7 +33,7 @@ pub struct IsrProposal {
 
 /// The partition state that the controller returns for an accepted proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct IsrAnswer {
+pub struct IsrResponse {
     /// The epoch of the leader.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch after the change.
@@ -44,7 +44,7 @@ pub struct IsrAnswer {
 
 /// An ISR change that awaits the controller's response.
 #[derive(Debug, Clone)]
-pub(super) struct Pending {
+pub(super) struct PendingIsrChange {
     pub(super) proposal: IsrProposal,
     /// The replica that the change adds, if any.
     pub(super) added: Option<NodeId>,
@@ -56,7 +56,7 @@ impl Replica {
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` if this replica is not the leader, if the leader epoch changed after the log was read, or if the
     /// follower's broker epoch is stale (KIP-903). `UNKNOWN_LEADER_EPOCH` if the node is not a replica yet.
-    pub fn fetched(
+    pub fn on_follower_fetch(
         &mut self,
         fetch: &FollowerFetch,
         now: Timestamp,
@@ -89,9 +89,9 @@ impl Replica {
         let leadership = self.leadership.as_ref().filter(|_| self.pending.is_none())?;
         let stays = |node: &NodeId| {
             *node == self.node_id
-                || self
-                    .follower(*node)
-                    .is_some_and(|follower| follower.is_caught_up(self.log_end, now, self.rules.lag_ms_max))
+                || self.follower(*node).is_some_and(|follower| {
+                    follower.is_caught_up(self.log_end, now, self.settings.lag_ms_max)
+                })
         };
         let isr: Vec<NodeId> = leadership.isr.iter().copied().filter(stays).collect();
         (isr.len() < leadership.isr.len()).then(|| self.propose(isr, None))
@@ -104,15 +104,15 @@ impl Replica {
             partition_epoch: self.partition_epoch,
             isr: isr.into_iter().map(|node| (node, epoch_of(node))).collect(),
         };
-        self.pending = Some(Pending { proposal: proposal.clone(), added });
+        self.pending = Some(PendingIsrChange { proposal: proposal.clone(), added });
         proposal
     }
 
     /// Handles the controller's response to a proposal. Returns true if the proposal should be retried.
-    pub fn on_isr_answer(
+    pub fn on_isr_response(
         &mut self,
         proposal: &IsrProposal,
-        response: Result<IsrAnswer, ErrorCode>,
+        response: Result<IsrResponse, ErrorCode>,
         now: Timestamp,
     ) -> bool {
         if self.pending.as_ref().is_none_or(|pending| pending.proposal != *proposal) {
@@ -121,7 +121,8 @@ impl Replica {
         match response {
             Ok(response) => {
                 let Some(leadership) = self.leadership.as_mut() else { return false };
-                if response.leader_epoch == self.leader_epoch && response.partition_epoch >= self.partition_epoch
+                if response.leader_epoch == self.leader_epoch
+                    && response.partition_epoch >= self.partition_epoch
                 {
                     leadership.isr = response.isr;
                     self.partition_epoch = response.partition_epoch;
@@ -140,7 +141,7 @@ impl Replica {
     }
 
     pub(super) fn is_in_maximal_isr(&self, leadership: &Leadership, node: NodeId) -> bool {
-        let is_added = |pending: &Pending| pending.added == Some(node);
+        let is_added = |pending: &PendingIsrChange| pending.added == Some(node);
         leadership.isr.contains(&node) || self.pending.as_ref().is_some_and(is_added)
     }
 

@@ -54,7 +54,7 @@ pub struct BatchMetadata {
 }
 
 impl BatchMetadata {
-    fn of(header: &BatchHeader, base_offset: Offset) -> Self {
+    fn from_header(header: &BatchHeader, base_offset: Offset) -> Self {
         Self {
             last_sequence: header.last_sequence(),
             last_offset: base_offset + i64::from(header.last_offset_delta),
@@ -76,7 +76,7 @@ impl BatchMetadata {
 
 /// The state of one producer in a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Restored {
+pub struct ProducerSnapshotEntry {
     /// The producer.
     pub producer_id: ProducerId,
     /// The producer's latest epoch.
@@ -104,7 +104,7 @@ pub struct Marker {
 
 /// The result of a successful sequence check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sequenced {
+pub(super) enum SequenceCheck {
     Next,
     Duplicate(BatchMetadata),
 }
@@ -121,7 +121,7 @@ pub struct Producers {
     guards: BTreeMap<(ProducerId, ProducerEpoch), Guard>,
     last_guard: u64,
     /// True if producers were restored from a snapshot, so the log may have earlier batches that are not cached.
-    has_forgotten: bool,
+    has_uncached_batches: bool,
 }
 
 /// A verification guard. It proves that the producer's state has not changed since verification with the coordinator began.
@@ -170,8 +170,8 @@ impl Producers {
     }
 
     /// Iterates over the snapshot entries of all producers.
-    pub fn iter(&self) -> impl Iterator<Item = Restored> {
-        self.by_id.iter().map(|(producer_id, producer)| Restored {
+    pub fn iter(&self) -> impl Iterator<Item = ProducerSnapshotEntry> {
+        self.by_id.iter().map(|(producer_id, producer)| ProducerSnapshotEntry {
             producer_id: *producer_id,
             epoch: producer.epoch,
             last_batch: producer.batches.back().copied(),
@@ -199,7 +199,7 @@ impl Producers {
     }
 
     /// Removes the transactions whose markers are below `high_watermark`.
-    pub(super) fn committed(&mut self, high_watermark: Offset) {
+    pub(super) fn on_high_watermark(&mut self, high_watermark: Offset) {
         if !self.ending.is_empty() {
             self.ending.retain(|(_, marker)| *marker >= high_watermark);
         }
@@ -285,7 +285,7 @@ impl Producers {
     }
 
     /// Records the coordinator epoch of an appended marker and invalidates the guards of the ended transaction.
-    pub(super) fn marked(&mut self, header: &BatchHeader, marker: Marker) {
+    pub(super) fn on_marker(&mut self, header: &BatchHeader, marker: Marker) {
         if let Some(producer) = self.by_id.get_mut(&header.producer_id) {
             producer.coordinator_epoch = marker.coordinator_epoch;
         }
@@ -299,7 +299,7 @@ impl Producers {
     }
 
     /// Restores the ended transactions from these batches of the log. A snapshot does not store them.
-    pub(super) fn recall_endings(&mut self, headers: &[BatchHeader]) {
+    pub(super) fn reload_unreplicated_markers(&mut self, headers: &[BatchHeader]) {
         let mut starts = BTreeMap::new();
         for header in headers.iter().filter(|header| header.attributes.is_transactional()) {
             if header.attributes.is_control() {
@@ -311,8 +311,8 @@ impl Producers {
         }
     }
 
-    pub(super) fn restore(&mut self, entry: Restored) {
-        self.has_forgotten = true;
+    pub(super) fn restore(&mut self, entry: ProducerSnapshotEntry) {
+        self.has_uncached_batches = true;
         let batches = entry.last_batch.into_iter().collect();
         self.open.extend(entry.transaction_start.map(|start| (start, entry.producer_id)));
         let producer = Producer {
@@ -327,15 +327,15 @@ impl Producers {
     }
 
     /// Returns true if the rejected batch may be in the log without being cached. Returns true at most once after a restore.
-    pub(super) fn may_recall(&mut self, header: &BatchHeader) -> bool {
+    pub(super) fn needs_batch_reload(&mut self, header: &BatchHeader) -> bool {
         let is_known = self.by_id.contains_key(&header.producer_id);
-        is_known && std::mem::take(&mut self.has_forgotten)
+        is_known && std::mem::take(&mut self.has_uncached_batches)
     }
 
     /// Caches a batch of the log that precedes the producer's cached batches. Pass the newest batches first.
-    pub(super) fn recall(&mut self, header: &BatchHeader) {
+    pub(super) fn reload_batch(&mut self, header: &BatchHeader) {
         let Some(producer) = self.by_id.get_mut(&header.producer_id) else { return };
-        let batch = BatchMetadata::of(header, header.base_offset);
+        let batch = BatchMetadata::from_header(header, header.base_offset);
         let is_older = producer.batches.front().is_some_and(|first| batch.last_offset < first.first_offset());
         let is_current_data = header.producer_epoch == producer.epoch && !header.attributes.is_control();
         if is_older && is_current_data && producer.batches.len() < BATCHES_KEPT_MAX {
@@ -344,39 +344,39 @@ impl Producers {
     }
 
     /// Validates the epoch and sequence of a client's batch.
-    pub(super) fn check(&self, header: &BatchHeader) -> Result<Sequenced, ErrorCode> {
+    pub(super) fn check(&self, header: &BatchHeader) -> Result<SequenceCheck, ErrorCode> {
         if !header.has_producer_id() {
-            return Ok(Sequenced::Next);
+            return Ok(SequenceCheck::Next);
         }
         let Some(producer) = self.by_id.get(&header.producer_id) else {
             let is_epoch = header.producer_epoch >= ProducerEpoch::NONE;
-            return is_epoch.then_some(Sequenced::Next).ok_or(ErrorCode::InvalidProducerEpoch);
+            return is_epoch.then_some(SequenceCheck::Next).ok_or(ErrorCode::InvalidProducerEpoch);
         };
         if header.producer_epoch < producer.epoch {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
         if header.producer_epoch > producer.epoch {
             let begins = header.base_sequence == 0;
-            return if begins { Ok(Sequenced::Next) } else { Err(ErrorCode::OutOfOrderSequenceNumber) };
+            return if begins { Ok(SequenceCheck::Next) } else { Err(ErrorCode::OutOfOrderSequenceNumber) };
         }
         let sequences = (header.base_sequence, header.last_sequence());
         let same = |batch: &&BatchMetadata| (batch.first_sequence(), batch.last_sequence) == sequences;
         if let Some(batch) = producer.batches.iter().find(same) {
-            return Ok(Sequenced::Duplicate(*batch));
+            return Ok(SequenceCheck::Duplicate(*batch));
         }
         let last_sequence = producer.batches.back().map_or(-1, |batch| batch.last_sequence);
         if header.base_sequence == advance_sequence(last_sequence, 1) {
-            Ok(Sequenced::Next)
+            Ok(SequenceCheck::Next)
         } else {
             Err(ErrorCode::OutOfOrderSequenceNumber)
         }
     }
 
     /// Registers an unknown producer whose first batch was rejected temporarily, so that only sequence 0 is accepted next.
-    pub(super) fn expect(&mut self, header: &BatchHeader, now: Timestamp) {
+    pub(super) fn expect_retry(&mut self, header: &BatchHeader, now: Timestamp) {
         if header.has_producer_id() && header.base_sequence == 0 {
             self.by_id.entry(header.producer_id).or_insert_with(|| Producer::new(header.producer_epoch, now));
-            self.bound();
+            self.enforce_limit();
         }
     }
 
@@ -399,12 +399,12 @@ impl Producers {
                 self.open.remove(&(start, header.producer_id));
                 self.ending.insert((start, base_offset));
             }
-            return self.bound();
+            return self.enforce_limit();
         }
         if producer.batches.len() == BATCHES_KEPT_MAX {
             producer.batches.pop_front();
         }
-        producer.batches.push_back(BatchMetadata::of(header, base_offset));
+        producer.batches.push_back(BatchMetadata::from_header(header, base_offset));
         if header.attributes.is_transactional() {
             if producer.transaction_start.is_none() {
                 producer.transaction_start = Some(base_offset);
@@ -412,7 +412,7 @@ impl Producers {
             }
             self.end_guards(header.producer_id, header.producer_epoch);
         }
-        self.bound();
+        self.enforce_limit();
     }
 
     pub(super) fn expire(&mut self, now: Timestamp, idle_ms_max: i64) {
@@ -423,7 +423,7 @@ impl Producers {
     }
 
     /// Enforces `PRODUCERS_MAX`. Removes a tenth of the producers at a time, so that the search for the oldest is rarely needed.
-    fn bound(&mut self) {
+    fn enforce_limit(&mut self) {
         if self.by_id.len() <= PRODUCERS_MAX {
             return;
         }

@@ -14,12 +14,12 @@
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
 
 use super::followers::Follower;
-use super::{Leadership, LiveBroker, Producers, Replica, ReplicaRules};
+use super::{Leadership, LiveBroker, Producers, Replica, ReplicaSettings};
 
 impl Replica {
     /// Applies changed settings.
-    pub fn set_rules(&mut self, settings: ReplicaRules, now: Timestamp) {
-        self.rules = settings;
+    pub fn set_settings(&mut self, settings: ReplicaSettings, now: Timestamp) {
+        self.settings = settings;
         self.move_high_watermark(now);
     }
 
@@ -40,7 +40,8 @@ impl Replica {
         }
         // One image may contain several changes. If another replica led in between, the epoch has advanced by at least two, and
         // the followers may have truncated records that they had reported to this leader.
-        let is_uninterrupted = self.is_leader() && leadership.epoch.0 <= self.leader_epoch.0.saturating_add(1);
+        let is_uninterrupted =
+            self.is_leader() && leadership.epoch.0 <= self.leader_epoch.0.saturating_add(1);
         if !is_uninterrupted {
             self.led_since = leadership.epoch;
             self.followers.clear();
@@ -87,7 +88,7 @@ impl Replica {
     }
 
     /// Updates which followers are alive.
-    pub fn see_brokers(&mut self, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>, now: Timestamp) {
+    pub fn update_live_brokers(&mut self, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>, now: Timestamp) {
         self.followers.iter_mut().for_each(|follower| follower.live = brokers(follower.node));
         self.move_high_watermark(now);
     }
@@ -101,9 +102,9 @@ impl Replica {
     }
 
     /// Updates a follower's high watermark from the leader's, capped at the follower's log end offset.
-    pub fn learn_high_watermark(&mut self, offset: Offset) {
+    pub fn update_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = self.high_watermark.max(offset.min(self.log_end));
-        self.producers.committed(self.high_watermark);
+        self.producers.on_high_watermark(self.high_watermark);
     }
 
     /// Checks that this replica is a follower in `epoch`.

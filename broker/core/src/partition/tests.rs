@@ -10,14 +10,15 @@ use super::*;
 
 const NODE: NodeId = NodeId(1);
 /// Disables transaction verification.
-const TERMS: TransactionTerms = TransactionTerms { guard: None, is_unchecked: true, begins_at_zero: false };
-const CLIENT: AppendOrigin = AppendOrigin::Client { acks_all: true, transaction: TERMS };
+const UNVERIFIED: TransactionCheck =
+    TransactionCheck { guard: None, is_unchecked: true, begins_at_zero: false };
+const CLIENT: AppendOrigin = AppendOrigin::Client { acks_all: true, transaction: UNVERIFIED };
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
 const LAG_MS_MAX: i64 = 30_000;
 
 fn mk_replica(log_end: i64) -> Replica {
-    Replica::new(NODE, Offset(log_end), ReplicaRules { min_insync_replicas: 1, lag_ms_max: LAG_MS_MAX })
+    Replica::new(NODE, Offset(log_end), ReplicaSettings { min_insync_replicas: 1, lag_ms_max: LAG_MS_MAX })
 }
 
 fn mk_leader(isr: &[i32]) -> Replica {
@@ -53,7 +54,7 @@ fn fetch_at(
     at_ms: i64,
 ) -> Result<Option<IsrProposal>, ErrorCode> {
     let fetch = mk_fetch(replica, node, offset);
-    replica.fetched(&fetch, NOW.plus_ms(at_ms))
+    replica.on_follower_fetch(&fetch, NOW.plus_ms(at_ms))
 }
 
 fn fetch(replica: &mut Replica, node: i32, offset: i64) -> Option<IsrProposal> {
@@ -109,14 +110,14 @@ fn high_watermark_is_the_smallest_log_end_in_the_isr() {
 }
 
 #[test]
-fn what_follows_a_first_batch_that_was_refused_waits_for_it() {
-    let two = ReplicaRules { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX };
+fn later_batches_wait_for_a_rejected_first_batch() {
+    let two = ReplicaSettings { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX };
     let mut replica = mk_leader(&[1, 2, 3]);
-    replica.set_rules(two, NOW);
+    replica.set_settings(two, NOW);
     lead(&mut replica, Leadership { isr: vec![NodeId(1)], ..mk_leadership(0, &[1, 2, 3]) });
     let (first, second) = (mk_batch(0, 0, 2), mk_batch(0, 2, 1));
     assert_eq!(append(&mut replica, &first), Err(ErrorCode::NotEnoughReplicas));
-    replica.expect(first.header(), NOW);
+    replica.expect_retry(first.header(), NOW);
     lead(&mut replica, mk_leadership(0, &[1, 2, 3]));
     assert_eq!(append(&mut replica, &second), Err(ErrorCode::OutOfOrderSequenceNumber));
     assert_eq!(append(&mut replica, &first), Ok((0, false)));
@@ -124,10 +125,10 @@ fn what_follows_a_first_batch_that_was_refused_waits_for_it() {
 }
 
 #[test]
-fn too_few_in_sync_replicas_refuse_acks_all_alone() {
-    let two = ReplicaRules { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX };
+fn too_few_in_sync_replicas_reject_only_acks_all() {
+    let two = ReplicaSettings { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX };
     let mut replica = mk_leader(&[1, 2, 3]);
-    replica.set_rules(two, NOW);
+    replica.set_settings(two, NOW);
     let mut shrunk = mk_leadership(0, &[1, 2, 3]);
     shrunk.isr.truncate(1);
     lead(&mut replica, shrunk);
@@ -135,9 +136,9 @@ fn too_few_in_sync_replicas_refuse_acks_all_alone() {
     let plan = |replica: &Replica, origin| replica.plan_append(batch.header(), origin);
     assert_eq!(plan(&replica, CLIENT), Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(plan(&replica, AppendOrigin::Coordinator), Err(ErrorCode::NotEnoughReplicas));
-    assert!(plan(&replica, AppendOrigin::Client { acks_all: false, transaction: TERMS }).is_ok());
+    assert!(plan(&replica, AppendOrigin::Client { acks_all: false, transaction: UNVERIFIED }).is_ok());
     let mut sole = mk_leader(&[1]);
-    sole.set_rules(two, NOW);
+    sole.set_settings(two, NOW);
     assert!(plan(&sole, CLIENT).is_ok(), "the minimum is capped at the replication factor");
 }
 
@@ -154,7 +155,7 @@ fn appends_need_leadership() {
 }
 
 #[test]
-fn believed_epoch_decides_the_error() {
+fn client_epoch_decides_the_error() {
     let mut replica = mk_leader(&[1]);
     lead(&mut replica, mk_leadership(4, &[1]));
     let check = |replica: &Replica, epoch| replica.check_leader(LeaderEpoch(epoch));
@@ -182,7 +183,7 @@ fn retry_of_one_of_the_last_five_batches_is_a_duplicate() {
 }
 
 #[test]
-fn gap_in_sequences_is_refused() {
+fn gap_in_sequences_is_rejected() {
     let mut replica = mk_leader(&[1]);
     append(&mut replica, &mk_batch(0, 0, 2)).unwrap();
     assert_eq!(append(&mut replica, &mk_batch(0, 3, 1)), Err(ErrorCode::OutOfOrderSequenceNumber));

@@ -61,9 +61,9 @@ fn fenced_brokers_never_lead_and_come_last() {
 }
 
 #[test]
-fn what_cannot_be_placed_is_refused_with_both_numbers() {
+fn placement_error_has_both_numbers() {
     let error = place(&brokers(&[""]), 1, 3, 0).unwrap_err();
-    assert_eq!(error, PlacementError::TooFewBrokers { wanted: 3, registered: 1 });
+    assert_eq!(error, PlacementError::TooFewBrokers { requested: 3, registered: 1 });
     assert_eq!(
         error.to_string(),
         "Unable to replicate the partition 3 time(s): The target replication factor of 3 cannot be reached because only \
@@ -71,5 +71,5 @@ fn what_cannot_be_placed_is_refused_with_both_numbers() {
     );
     let mut candidates = brokers(&[""]);
     candidates[0].fenced = true;
-    assert_eq!(place(&candidates, 1, 1, 0).unwrap_err(), PlacementError::AllFenced { wanted: 1 });
+    assert_eq!(place(&candidates, 1, 1, 0).unwrap_err(), PlacementError::AllFenced { requested: 1 });
 }

@@ -25,7 +25,7 @@ enum Rule {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Case {
-    Kept,
+    Unchanged,
     Lower,
     Upper,
 }
@@ -60,7 +60,7 @@ impl MappingRules {
             Rule::Mapping { pattern, replacement, case } => {
                 let name = replaced(replacement, &pattern.captures(subject)?);
                 Some(match case {
-                    Case::Kept => name,
+                    Case::Unchanged => name,
                     Case::Lower => name.to_lowercase(),
                     Case::Upper => name.to_uppercase(),
                 })
@@ -78,7 +78,7 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
     let (case, rest) = match rest.chars().next() {
         Some('L') => (Case::Lower, &rest[1..]),
         Some('U') => (Case::Upper, &rest[1..]),
-        _ => (Case::Kept, rest),
+        _ => (Case::Unchanged, rest),
     };
     if !rest.trim_start().is_empty() && !rest.trim_start().starts_with(',') {
         return Err(form.to_owned());
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn malformed_rules_are_rejected() {
         for rules in ["RULE:^CN=(.*)$", "RULE:^CN=(.*)$/$1/X", "CN=a", "RULE:(/a/", "RULE:(?=a)/a/"] {
             let error = MappingRules::parse(rules).expect_err(rules);
             assert!(error.0.contains(KEY), "{error}");

@@ -32,7 +32,7 @@ pub struct Account {
 
 impl Account {
     /// Records a throttle time, if it is positive.
-    pub fn paused(&mut self, pause_ms: i64) {
+    pub fn record_pause(&mut self, pause_ms: i64) {
         if let Ok(pause_ms @ 1..) = u64::try_from(pause_ms) {
             self.pauses += 1;
             self.paused_ms = self.paused_ms.saturating_add(pause_ms);
@@ -55,7 +55,7 @@ impl<K> Default for Accounts<K> {
 
 impl<K: Eq + Hash> Accounts<K> {
     /// Returns the account of `owner`, creating it if necessary. `own` copies the key before a new account is stored.
-    pub fn of(&mut self, now: Timestamp, owner: K, own: impl FnOnce(&K) -> K) -> &mut Account {
+    pub fn get_or_insert(&mut self, now: Timestamp, owner: K, own: impl FnOnce(&K) -> K) -> &mut Account {
         if now.ms_since(self.swept) >= SWEEP_INTERVAL_MS {
             self.swept = now;
             self.accounts.retain(|_, account| now.ms_since(account.bucket.at()) < IDLE_MS);
@@ -96,7 +96,11 @@ mod tests {
 
     fn used_at(accounts: &mut Accounts<usize>, now: i64, owners: std::ops::Range<usize>) {
         for owner in owners {
-            accounts.of(Timestamp(now), owner, |owner| *owner).bucket.take(Timestamp(now), 1.0, LIMIT);
+            accounts.get_or_insert(Timestamp(now), owner, |owner| *owner).bucket.take(
+                Timestamp(now),
+                1.0,
+                LIMIT,
+            );
         }
     }
 

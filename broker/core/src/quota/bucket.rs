@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_the_burst_comes_alone_and_is_paid_for() {
+    fn amount_above_the_burst_needs_an_empty_bucket_and_delays_the_next() {
         let mut bucket = Bucket::default();
         assert_eq!(bucket.take_if_room(NOW, 50_000.0, LIMIT), Ok(()));
         assert_eq!(bucket.take_if_room(NOW, 50_000.0, LIMIT), Err(50_000));
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn spent_limit_refuses_until_it_has_recovered() {
+    fn exceeded_limit_rejects_until_it_has_recovered() {
         let mut bucket = Bucket::default();
         assert_eq!(bucket.take_unless_spent(NOW, 12_000.0, LIMIT), Ok(()), "there was room before");
         assert_eq!(bucket.take_unless_spent(NOW, 1.0, LIMIT), Err(2_000));

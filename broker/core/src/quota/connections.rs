@@ -29,11 +29,11 @@ pub struct Limits {
     /// `max.connections.per.ip`.
     pub per_ip_max: usize,
     /// `max.connections.per.ip.overrides`.
-    pub of_ip: HashMap<IpAddr, usize>,
+    pub max_by_ip: HashMap<IpAddr, usize>,
     /// `connection_creation_rate` by address.
-    pub rate_of_ip: HashMap<IpAddr, i32>,
+    pub rate_by_ip: HashMap<IpAddr, i32>,
     /// The default `connection_creation_rate` for all other addresses.
-    pub rate_per_ip: Option<i32>,
+    pub default_ip_rate: Option<i32>,
     /// The limits of each listener that shares the limits above.
     pub listeners: BTreeMap<String, ListenerLimits>,
 }
@@ -78,7 +78,7 @@ impl Connections {
     }
 
     /// Replaces the limits. The set of listeners must stay the same.
-    pub fn limit(&mut self, limits: Limits) {
+    pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
@@ -88,7 +88,9 @@ impl Connections {
     /// If the rate is exceeded, the milliseconds after which to close the connection.
     pub fn arrive_from(&mut self, now: Timestamp, ip: IpAddr) -> Result<(), i64> {
         let limits = &self.limits;
-        let Some(rate) = limits.rate_of_ip.get(&ip).copied().or(limits.rate_per_ip) else { return Ok(()) };
+        let Some(rate) = limits.rate_by_ip.get(&ip).copied().or(limits.default_ip_rate) else {
+            return Ok(());
+        };
         let Windows { count, length_ms } = self.windows;
         let windows = i64::try_from(count).unwrap_or(i64::MAX) - 1;
         let limit = Limit {
@@ -96,7 +98,7 @@ impl Connections {
             burst_ms: windows.saturating_mul(length_ms),
             pause_ms_max: length_ms,
         };
-        self.rate_by_ip.of(now, ip, |ip| *ip).bucket.take_if_room(now, 1.0, limit)
+        self.rate_by_ip.get_or_insert(now, ip, |ip| *ip).bucket.take_if_room(now, 1.0, limit)
     }
 
     /// Counts a new connection against the broker's and the listener's creation rates. Returns the milliseconds to wait before
@@ -121,7 +123,7 @@ impl Connections {
     /// # Errors
     /// The limit of the connection's address, if that limit is already reached.
     pub fn open(&mut self, listener: &str, ip: IpAddr) -> Result<(), usize> {
-        let max = *self.limits.of_ip.get(&ip).unwrap_or(&self.limits.per_ip_max);
+        let max = *self.limits.max_by_ip.get(&ip).unwrap_or(&self.limits.per_ip_max);
         let ip_count = self.by_ip.get(&ip).copied().unwrap_or(0);
         if ip_count >= max {
             return Err(max);
@@ -164,8 +166,8 @@ mod tests {
     use super::*;
 
     const NOW: Timestamp = Timestamp(1_000_000);
-    const HOME: IpAddr = IpAddr::V4(core::net::Ipv4Addr::LOCALHOST);
-    const AWAY: IpAddr = IpAddr::V6(core::net::Ipv6Addr::LOCALHOST);
+    const IP_A: IpAddr = IpAddr::V4(core::net::Ipv4Addr::LOCALHOST);
+    const IP_B: IpAddr = IpAddr::V6(core::net::Ipv6Addr::LOCALHOST);
 
     fn mk_limits(total_max: usize, client_max: usize) -> Limits {
         let listener = |max, is_protected| ListenerLimits { max, creation_rate: 5, is_protected };
@@ -174,9 +176,9 @@ mod tests {
             total_max,
             creation_rate: 2,
             per_ip_max: 100,
-            of_ip: HashMap::new(),
-            rate_of_ip: HashMap::new(),
-            rate_per_ip: None,
+            max_by_ip: HashMap::new(),
+            rate_by_ip: HashMap::new(),
+            default_ip_rate: None,
             listeners: listeners.map(|(name, limits)| (name.to_owned(), limits)).into(),
         }
     }
@@ -188,25 +190,25 @@ mod tests {
     #[test]
     fn listener_waits_for_its_own_limit_and_that_of_the_broker() {
         let mut connections = mk_connections(mk_limits(3, 2));
-        connections.open("CLIENT", HOME).unwrap();
-        connections.open("CLIENT", HOME).unwrap();
+        connections.open("CLIENT", IP_A).unwrap();
+        connections.open("CLIENT", IP_A).unwrap();
         assert!(!connections.has_room("CLIENT"));
-        connections.close("CLIENT", HOME);
+        connections.close("CLIENT", IP_A);
         assert!(connections.has_room("CLIENT"));
-        connections.open("BROKER", HOME).unwrap();
-        connections.open("BROKER", HOME).unwrap();
+        connections.open("BROKER", IP_A).unwrap();
+        connections.open("BROKER", IP_A).unwrap();
         assert!(!connections.has_room("CLIENT"), "the broker is full");
     }
 
     #[test]
     fn protected_listener_is_served_at_the_cost_of_others() {
         let mut connections = mk_connections(mk_limits(2, 9));
-        connections.open("CLIENT", HOME).unwrap();
-        connections.open("CLIENT", HOME).unwrap();
+        connections.open("CLIENT", IP_A).unwrap();
+        connections.open("CLIENT", IP_A).unwrap();
         assert_eq!(connections.excess(), 0);
         for open in 1..=3 {
             assert!(connections.has_room("BROKER"), "{open}");
-            connections.open("BROKER", HOME).unwrap();
+            connections.open("BROKER", IP_A).unwrap();
             assert_eq!(connections.excess(), open);
         }
         assert!(!connections.has_room("BROKER"), "its own limit holds");
@@ -215,34 +217,34 @@ mod tests {
 
     #[test]
     fn address_has_its_own_limit() {
-        let of_ip = HashMap::from([(AWAY, 0)]);
-        let mut connections = mk_connections(Limits { per_ip_max: 1, of_ip, ..mk_limits(9, 9) });
-        connections.open("CLIENT", HOME).unwrap();
-        assert_eq!(connections.open("BROKER", HOME), Err(1));
-        assert_eq!(connections.open("CLIENT", AWAY), Err(0));
-        connections.close("CLIENT", HOME);
+        let of_ip = HashMap::from([(IP_B, 0)]);
+        let mut connections = mk_connections(Limits { per_ip_max: 1, max_by_ip: of_ip, ..mk_limits(9, 9) });
+        connections.open("CLIENT", IP_A).unwrap();
+        assert_eq!(connections.open("BROKER", IP_A), Err(1));
+        assert_eq!(connections.open("CLIENT", IP_B), Err(0));
+        connections.close("CLIENT", IP_A);
         assert!(connections.by_ip.is_empty() && connections.total == 0);
-        connections.open("BROKER", HOME).unwrap();
+        connections.open("BROKER", IP_A).unwrap();
     }
 
     #[test]
     fn address_has_its_own_rate() {
-        let limits = Limits { rate_of_ip: [(AWAY, 1)].into(), rate_per_ip: Some(2), ..mk_limits(9, 9) };
+        let limits = Limits { rate_by_ip: [(IP_B, 1)].into(), default_ip_rate: Some(2), ..mk_limits(9, 9) };
         let mut connections = mk_connections(limits);
         let mut served = |now: i64, ip| {
             (0..100).take_while(|_| connections.arrive_from(Timestamp(NOW.0 + now), ip).is_ok()).count()
         };
-        assert_eq!((served(0, AWAY), served(0, HOME)), (10, 20), "a burst of ten seconds");
-        assert_eq!((served(3_000, AWAY), served(3_000, HOME)), (3, 6));
-        connections.limit(mk_limits(9, 9));
-        assert_eq!(connections.arrive_from(NOW, AWAY), Ok(()));
+        assert_eq!((served(0, IP_B), served(0, IP_A)), (10, 20), "a burst of ten seconds");
+        assert_eq!((served(3_000, IP_B), served(3_000, IP_A)), (3, 6));
+        connections.set_limits(mk_limits(9, 9));
+        assert_eq!(connections.arrive_from(NOW, IP_B), Ok(()));
     }
 
     #[test]
     fn lower_limits_put_connections_in_excess() {
         let mut connections = mk_connections(mk_limits(9, 9));
-        (0..5).for_each(|_| connections.open("CLIENT", HOME).unwrap());
-        connections.limit(mk_limits(2, 9));
+        (0..5).for_each(|_| connections.open("CLIENT", IP_A).unwrap());
+        connections.set_limits(mk_limits(2, 9));
         assert_eq!(connections.excess(), 3);
     }
 

@@ -47,7 +47,7 @@ pub enum Kind {
 
 impl Kind {
     /// The quota types that apply to users and client ids.
-    pub const OF_CLIENTS: [Self; 4] = [Self::Produced, Self::Fetched, Self::Time, Self::Mutations];
+    pub const CLIENT_QUOTAS: [Self; 4] = [Self::Produced, Self::Fetched, Self::Time, Self::Mutations];
 
     /// Returns Kafka's configuration key for this quota type.
     pub const fn key(self) -> &'static str {
@@ -63,14 +63,14 @@ impl Kind {
 
 /// Identifies the connections that share a quota: those of a user, of a client id, or of both.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Payer {
+pub struct QuotaKey {
     /// `None` if the quota is shared across users.
     pub user: Option<ByteString>,
     /// `None` if the quota is shared across client ids.
     pub client_id: Option<ByteString>,
 }
 
-impl Payer {
+impl QuotaKey {
     /// Returns a copy that does not keep the request's buffer in memory.
     pub fn to_owned(&self) -> Self {
         let owned = |name: &ByteString| ByteString::from(&**name);
@@ -81,24 +81,24 @@ impl Payer {
 /// All configured limits of one quota type.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Limits {
-    users: HashMap<ByteString, OfUser>,
-    all_users: OfUser,
-    clients: OfClients,
+    users: HashMap<ByteString, UserLimits>,
+    all_users: UserLimits,
+    clients: ClientLimits,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-struct OfUser {
-    clients: OfClients,
-    together: Option<f64>,
+struct UserLimits {
+    clients: ClientLimits,
+    user_rate: Option<f64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-struct OfClients {
+struct ClientLimits {
     named: HashMap<ByteString, f64>,
     all: Option<f64>,
 }
 
-impl OfClients {
+impl ClientLimits {
     fn set(&mut self, name: Option<&ByteString>, rate: f64) {
         match name {
             Some(name) => drop(self.named.insert(name.clone(), rate)),
@@ -106,7 +106,7 @@ impl OfClients {
         }
     }
 
-    fn of(&self, name: &ByteString) -> Option<f64> {
+    fn get(&self, name: &ByteString) -> Option<f64> {
         self.named.get(name).copied().or(self.all)
     }
 }
@@ -132,7 +132,7 @@ impl Limits {
         });
         match (user, client) {
             (Some(user), Some(client)) => user.clients.set(client, rate),
-            (Some(user), None) => user.together = Some(rate),
+            (Some(user), None) => user.user_rate = Some(rate),
             (None, Some(client)) => self.clients.set(client, rate),
             (None, None) => {}
         }
@@ -144,17 +144,17 @@ impl Limits {
     }
 
     /// Returns the rate per second that applies to a client, and the key under which it is shared.
-    pub fn of(&self, user: &ByteString, client_id: &ByteString) -> Option<(f64, Payer)> {
-        let key = |by_user: bool, by_client: bool| Payer {
+    pub fn for_client(&self, user: &ByteString, client_id: &ByteString) -> Option<(f64, QuotaKey)> {
+        let key = |by_user: bool, by_client: bool| QuotaKey {
             user: by_user.then(|| user.clone()),
             client_id: by_client.then(|| client_id.clone()),
         };
-        let user_limit = |limits: &OfUser| {
-            let alone = limits.clients.of(client_id).map(|rate| (rate, key(true, true)));
-            alone.or_else(|| limits.together.map(|rate| (rate, key(true, false))))
+        let user_limit = |limits: &UserLimits| {
+            let alone = limits.clients.get(client_id).map(|rate| (rate, key(true, true)));
+            alone.or_else(|| limits.user_rate.map(|rate| (rate, key(true, false))))
         };
         let named = self.users.get(user).and_then(user_limit);
-        let client_limit = || self.clients.of(client_id).map(|rate| (rate, key(false, true)));
+        let client_limit = || self.clients.get(client_id).map(|rate| (rate, key(false, true)));
         named.or_else(|| user_limit(&self.all_users)).or_else(client_limit)
     }
 }
@@ -187,7 +187,7 @@ mod tests {
     ];
 
     #[test]
-    fn first_level_that_is_set_holds_and_says_who_shares_it() {
+    fn first_configured_level_applies_and_determines_the_key() {
         let (user, client_id) = (ByteString::from("alice"), ByteString::from("app"));
         for first in 0..=LEVELS.len() {
             let mut image = MetadataImage::default();
@@ -197,13 +197,13 @@ mod tests {
             }
             let limits = Limits::new(image.quotas(), Kind::Produced);
             let expected = LEVELS.get(first).map(|(_, (by_user, by_client))| {
-                let key = Payer {
+                let key = QuotaKey {
                     user: by_user.then(|| user.clone()),
                     client_id: by_client.then(|| client_id.clone()),
                 };
                 ((first + 1) as f64, key)
             });
-            assert_eq!(limits.of(&user, &client_id), expected, "{first}");
+            assert_eq!(limits.for_client(&user, &client_id), expected, "{first}");
             assert_eq!(limits.is_empty(), first == LEVELS.len());
             assert!(Limits::new(image.quotas(), Kind::Fetched).is_empty());
         }
@@ -217,7 +217,7 @@ mod tests {
         }
         let limits = Limits::new(image.quotas(), Kind::Time);
         let rate = |user: &'static str, client: &'static str| {
-            limits.of(&user.into(), &client.into()).map(|(rate, _)| rate)
+            limits.for_client(&user.into(), &client.into()).map(|(rate, _)| rate)
         };
         assert_eq!(rate("alice", "app"), Some(1.0));
         assert_eq!(rate("alice", "other"), Some(2.0));

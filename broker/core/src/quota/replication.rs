@@ -13,26 +13,26 @@ use super::Windows;
 
 /// The value of `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Throttled {
+pub enum ThrottledReplicas {
     /// No replicas are throttled.
     #[default]
-    Nobody,
+    NoReplicas,
     /// All replicas of the topic: `*`.
-    Everybody,
+    AllReplicas,
     /// The listed replicas: `partition:broker,...`.
     Replicas(BTreeSet<(PartitionIndex, NodeId)>),
 }
 
-impl Throttled {
+impl ThrottledReplicas {
     /// Parses the entries of a configuration value. Malformed entries are skipped.
-    pub fn of(entries: &[String]) -> Self {
+    pub fn from_entries(entries: &[String]) -> Self {
         let replica = |entry: &String| {
             let (partition, broker) = entry.split_once(':')?;
             Some((PartitionIndex(partition.trim().parse().ok()?), NodeId(broker.trim().parse().ok()?)))
         };
         match entries {
-            [] => Self::Nobody,
-            [all] if all == "*" => Self::Everybody,
+            [] => Self::NoReplicas,
+            [all] if all == "*" => Self::AllReplicas,
             entries => Self::Replicas(entries.iter().filter_map(replica).collect()),
         }
     }
@@ -40,8 +40,8 @@ impl Throttled {
     /// Returns true if the replica of `partition` on `node` is throttled.
     pub fn includes(&self, partition: PartitionIndex, node: NodeId) -> bool {
         match self {
-            Self::Nobody => false,
-            Self::Everybody => true,
+            Self::NoReplicas => false,
+            Self::AllReplicas => true,
             Self::Replicas(replicas) => replicas.contains(&(partition, node)),
         }
     }
@@ -63,7 +63,7 @@ impl ByteRate {
 
     /// Counts bytes.
     pub fn record(&mut self, now: Timestamp, bytes: u64) {
-        self.forget(now);
+        self.drop_expired(now);
         match self.samples.back_mut() {
             Some((begin, sum)) if now.ms_since(*begin) < self.windows.length_ms => {
                 *sum = sum.saturating_add(bytes);
@@ -75,7 +75,7 @@ impl ByteRate {
     /// Returns true if the rate exceeds `limit` bytes per second. It is measured since the oldest retained window began, and over
     /// at least one window.
     pub fn is_above(&mut self, now: Timestamp, limit: u64) -> bool {
-        self.forget(now);
+        self.drop_expired(now);
         let Some((begin, _)) = self.samples.front() else { return false };
         let elapsed_ms = now.ms_since(*begin).max(self.windows.length_ms);
         let bytes: u64 = self.samples.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
@@ -83,7 +83,7 @@ impl ByteRate {
         u128::from(bytes) * 1_000 > u128::from(limit) * u128::from(elapsed_ms)
     }
 
-    fn forget(&mut self, now: Timestamp) {
+    fn drop_expired(&mut self, now: Timestamp) {
         let count = i64::try_from(self.windows.count).unwrap_or(i64::MAX);
         let span_ms = self.windows.length_ms.saturating_mul(count);
         self.samples.retain(|(begin, _)| now.ms_since(*begin) < span_ms);
@@ -96,14 +96,17 @@ mod tests {
 
     #[test]
     fn entries_name_replicas() {
-        let parse = |text: &str| Throttled::of(&text.split(',').map(str::to_owned).collect::<Vec<_>>());
-        let includes = |throttled: &Throttled, partition, node| {
+        let parse = |text: &str| {
+            ThrottledReplicas::from_entries(&text.split(',').map(str::to_owned).collect::<Vec<_>>())
+        };
+        let includes = |throttled: &ThrottledReplicas, partition, node| {
             throttled.includes(PartitionIndex(partition), NodeId(node))
         };
-        assert!(!includes(&Throttled::of(&[]), 0, 1));
+        assert!(!includes(&ThrottledReplicas::from_entries(&[]), 0, 1));
         assert!(includes(&parse("*"), 7, 9));
         let some = parse("0:1,3:2");
-        let included = [(0, 1), (3, 2), (0, 2), (3, 1)].map(|(partition, node)| includes(&some, partition, node));
+        let included =
+            [(0, 1), (3, 2), (0, 2), (3, 1)].map(|(partition, node)| includes(&some, partition, node));
         assert_eq!(included, [true, true, false, false]);
     }
 

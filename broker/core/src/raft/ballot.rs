@@ -10,20 +10,20 @@ use super::voters::VoterSet;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ballot {
     granting: BTreeSet<NodeId>,
-    refusing: BTreeSet<NodeId>,
+    rejecting: BTreeSet<NodeId>,
 }
 
 impl Ballot {
     /// Creates a ballot that has only the local node's vote.
-    pub(super) fn of(local: NodeId) -> Self {
-        Self { granting: BTreeSet::from([local]), refusing: BTreeSet::new() }
+    pub(super) fn new(local: NodeId) -> Self {
+        Self { granting: BTreeSet::from([local]), rejecting: BTreeSet::new() }
     }
 
     pub(super) fn record(&mut self, from: NodeId, granted: bool) {
         let (into, other) = if granted {
-            (&mut self.granting, &mut self.refusing)
+            (&mut self.granting, &mut self.rejecting)
         } else {
-            (&mut self.refusing, &mut self.granting)
+            (&mut self.rejecting, &mut self.granting)
         };
         other.remove(&from);
         into.insert(from);
@@ -34,7 +34,7 @@ impl Ballot {
     }
 
     pub(super) fn is_open(&self, id: NodeId) -> bool {
-        !self.granting.contains(&id) && !self.refusing.contains(&id)
+        !self.granting.contains(&id) && !self.rejecting.contains(&id)
     }
 
     pub(super) fn is_won(&self, voters: &VoterSet) -> bool {
@@ -42,7 +42,7 @@ impl Ballot {
     }
 
     pub(super) fn is_lost(&self, voters: &VoterSet) -> bool {
-        count(&self.refusing, voters) > voters.voters.len() - voters.majority()
+        count(&self.rejecting, voters) > voters.voters.len() - voters.majority()
     }
 }
 

@@ -4,8 +4,8 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp};
 
 use super::voters::{Address, Endpoint};
 use super::{
-    Answer, Ballot, EPOCH_NEVER, ElectionState, Following, Lost, PeerRequest, Raft, ReplicaKey, Role, Turn,
-    VoteRequest,
+    Ballot, EPOCH_NEVER, ElectionState, FollowerState, PeerRequest, Raft, ReplicaKey, RequestFailure,
+    ResponseStatus, Role, StepContext, VoteRequest,
 };
 
 /// The initial backoff after a lost election. It doubles with each consecutive election that has no winner.
@@ -16,28 +16,28 @@ pub(super) const STAGGER_MS: i64 = 40;
 
 impl Raft {
     /// Becomes prospective and requests pre-votes in the current epoch.
-    pub(super) fn become_prospective(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn become_prospective(&mut self, context: &mut StepContext<'_>) {
         let deadline = self.election_deadline(context.now);
         self.peers.reset();
-        self.role = Role::Prospective { ballot: Ballot::of(self.settings.local.id), deadline };
+        self.role = Role::Prospective { ballot: Ballot::new(self.settings.local.id), deadline };
         self.count(context);
     }
 
-    fn become_candidate(&mut self, context: &mut Turn<'_>) {
+    fn become_candidate(&mut self, context: &mut StepContext<'_>) {
         let epoch = LeaderEpoch(self.election.epoch.0 + 1);
         self.election = ElectionState { epoch, leader: None, voted: Some(self.settings.local) };
         self.leader_endpoints.clear();
         self.persist(context);
         let deadline = self.election_deadline(context.now);
         self.peers.reset();
-        self.role = Role::Candidate { ballot: Ballot::of(self.settings.local.id), deadline };
+        self.role = Role::Candidate { ballot: Ballot::new(self.settings.local.id), deadline };
         self.count(context);
     }
 
     /// Becomes unattached in `epoch`, which is the current epoch or a higher one. A running election timer is kept.
     pub(super) fn become_unattached(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         epoch: LeaderEpoch,
         leader: Option<NodeId>,
     ) {
@@ -57,10 +57,11 @@ impl Raft {
             | Role::Resigned { deadline, .. } => Some(*deadline),
             _ => None,
         };
-        let deadline = self.may_stand().then(|| match running.filter(|deadline| *deadline > context.now) {
-            Some(deadline) => deadline,
-            None => self.election_deadline(context.now),
-        });
+        let deadline =
+            self.may_campaign().then(|| match running.filter(|deadline| *deadline > context.now) {
+                Some(deadline) => deadline,
+                None => self.election_deadline(context.now),
+            });
         self.peers.reset();
         self.role = Role::Unattached { deadline };
     }
@@ -68,7 +69,7 @@ impl Raft {
     /// Becomes a follower of the leader of `epoch`, which has these endpoints.
     pub(super) fn become_follower(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         epoch: LeaderEpoch,
         leader: NodeId,
         endpoints: Vec<Endpoint>,
@@ -77,7 +78,7 @@ impl Raft {
         self.leave_leadership(context);
         let voted = self.election.voted.filter(|_| epoch == self.election.epoch);
         if voted.is_some_and(|voted| voted.id == leader) {
-            self.follows_its_choice(context, epoch);
+            self.on_voted_leader(context, epoch);
         }
         let election = ElectionState { epoch, leader: Some(leader), voted };
         if election != self.election {
@@ -89,16 +90,16 @@ impl Raft {
     }
 
     /// Becomes a follower of the leader that is already recorded.
-    pub(super) fn follow_known(&mut self, context: &mut Turn<'_>, endpoints: Vec<Endpoint>) {
+    pub(super) fn follow_known(&mut self, context: &mut StepContext<'_>, endpoints: Vec<Endpoint>) {
         self.leader_endpoints = endpoints;
         self.peers.reset();
-        self.role = Role::Follower(Following::new(context.now, &self.settings));
+        self.role = Role::Follower(FollowerState::new(context.now, &self.settings));
     }
 
     /// Applies the leader and epoch that another node reported. A leader is followed only once its address is known.
-    pub(super) fn learn(
+    pub(super) fn observe_leader(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         epoch: LeaderEpoch,
         leader: Option<NodeId>,
         endpoints: &[Endpoint],
@@ -137,21 +138,21 @@ impl Raft {
     }
 
     /// Starts an election when a voter's timeout expires. Until then, fetches from other nodes to discover the leader.
-    pub(super) fn poll_unattached(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
+    pub(super) fn poll_unattached(&mut self, context: &mut StepContext<'_>) -> Option<Timestamp> {
         let Role::Unattached { deadline } = self.role else { return None };
-        if self.may_stand() && !self.is_stopping {
+        if self.may_campaign() && !self.is_stopping {
             let deadline = deadline.unwrap_or(context.now);
             if deadline <= context.now {
                 self.become_prospective(context);
                 return Some(context.now);
             }
         }
-        self.fetch_from_anybody(context);
-        deadline.filter(|_| self.may_stand() && !self.is_stopping)
+        self.fetch_from_random_peer(context);
+        deadline.filter(|_| self.may_campaign() && !self.is_stopping)
     }
 
     /// Sends vote requests to the voters that have not responded, and handles the election timeout.
-    pub(super) fn poll_election(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
+    pub(super) fn poll_election(&mut self, context: &mut StepContext<'_>) -> Option<Timestamp> {
         let (ballot, deadline, pre_vote) = match &self.role {
             Role::Prospective { ballot, deadline } => (ballot.clone(), *deadline, true),
             Role::Candidate { ballot, deadline } => (ballot.clone(), *deadline, false),
@@ -200,17 +201,17 @@ impl Raft {
 
     pub(super) fn on_vote(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         request: &VoteRequest,
-        response: &Answer,
+        response: &ResponseStatus,
         granted: bool,
     ) {
         if response.epoch > self.election.epoch || response.leader.is_some() {
-            self.learn(context, response.epoch, response.leader, &response.endpoints);
+            self.observe_leader(context, response.epoch, response.leader, &response.endpoints);
         }
         let Some(voter) = request.voter else { return };
         if request.pre_vote && response.error == ErrorCode::None && response.leader.is_none() {
-            self.met(voter.id, granted);
+            self.record_pre_vote(voter.id, granted);
         }
         match &mut self.role {
             Role::Prospective { ballot, .. } if request.pre_vote => ballot.record(voter.id, granted),
@@ -224,18 +225,26 @@ impl Raft {
 
     /// Handles a vote request that got no response. If the peer does not support pre-votes, this node becomes a candidate without
     /// them (KIP-996).
-    pub(super) fn on_vote_lost(&mut self, context: &mut Turn<'_>, request: &VoteRequest, failure: Lost) {
-        if let Some(voter) = request.voter.filter(|_| request.pre_vote && self.newcomer.is_some()) {
-            self.missed(voter.id);
+    pub(super) fn on_vote_failed(
+        &mut self,
+        context: &mut StepContext<'_>,
+        request: &VoteRequest,
+        failure: RequestFailure,
+    ) {
+        if let Some(voter) = request.voter.filter(|_| request.pre_vote && self.recovering.is_some()) {
+            self.record_pre_vote_failure(voter.id);
             return self.count(context);
         }
-        if failure == Lost::Unsupported && request.pre_vote && matches!(self.role, Role::Prospective { .. }) {
+        if failure == RequestFailure::Unsupported
+            && request.pre_vote
+            && matches!(self.role, Role::Prospective { .. })
+        {
             self.become_candidate(context);
         }
     }
 
     /// Changes the role once a majority has granted or rejected the vote.
-    fn count(&mut self, context: &mut Turn<'_>) {
+    fn count(&mut self, context: &mut StepContext<'_>) {
         let voters = self.voters.current();
         match &self.role {
             Role::Prospective { ballot, .. } if ballot.is_won(voters) && self.may_be_candidate(false) => {
@@ -254,7 +263,7 @@ impl Raft {
     }
 
     /// Ends an election without a winner. The node returns to the known leader or retries after a backoff.
-    fn end_election(&mut self, context: &mut Turn<'_>, was_prospective: bool) {
+    fn end_election(&mut self, context: &mut StepContext<'_>, was_prospective: bool) {
         if !was_prospective {
             return self.become_prospective(context);
         }
@@ -264,7 +273,7 @@ impl Raft {
             let endpoints = self.leader_endpoints.clone();
             let pause = context.now.plus_ms(self.pause_ms());
             self.follow_known(context, endpoints);
-            return self.rest_until(pause);
+            return self.back_off_until(pause);
         }
         let pause = context.now.plus_ms(self.pause_ms());
         self.become_unattached(context, self.election.epoch, self.election.leader);
@@ -279,9 +288,9 @@ impl Raft {
         base_ms / 2 + self.random_below(base_ms)
     }
 
-    fn leave_leadership(&mut self, context: &mut Turn<'_>) {
+    fn leave_leadership(&mut self, context: &mut StepContext<'_>) {
         if matches!(self.role, Role::Leader(_)) {
-            self.refuse_parked(context);
+            self.reject_pending(context);
             context.outputs.push(super::Output::Resigned);
         }
     }

@@ -5,8 +5,8 @@ use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
 use super::election::STAGGER_MS;
 use super::voters::Address;
 use super::{
-    Answer, FetchContent, FetchRequest, LogEnd, Lost, Output, PeerRequest, Raft, ReplicaKey, Role, Settings,
-    SnapshotChunk, Turn, voters,
+    FetchContent, FetchRequest, LogEnd, Output, PeerRequest, Raft, ReplicaKey, RequestFailure,
+    ResponseStatus, Role, Settings, SnapshotChunk, StepContext, voters,
 };
 
 /// The interval, in fetch timeouts, between checks that the leader has this voter's current endpoints.
@@ -16,14 +16,14 @@ const FETCH_WAIT_MS_MAX: i64 = 500;
 
 /// The state of the follower role.
 #[derive(Debug, Clone)]
-pub(super) struct Following {
+pub(super) struct FollowerState {
     /// A voter starts an election if no fetch succeeds before this time.
     fetch_deadline: Timestamp,
     /// An earlier time to start an election, set when the connection breaks or the leader ends its epoch.
-    stand_at: Option<Timestamp>,
+    campaign_at: Option<Timestamp>,
     /// Set after a lost pre-vote, which shows that other voters still reach the leader. Until this time, a broken connection does
     /// not start an election.
-    rests_until: Option<Timestamp>,
+    backoff_until: Option<Timestamp>,
     /// True if a fetch from the leader has succeeded in this epoch.
     has_fetched: bool,
     /// True while the caller changes the log. The next Fetch waits for the new log end.
@@ -36,12 +36,12 @@ pub(super) struct Following {
     has_updated_leader: bool,
 }
 
-impl Following {
+impl FollowerState {
     pub(super) fn new(now: Timestamp, settings: &Settings) -> Self {
         Self {
             fetch_deadline: now.plus_ms(settings.fetch_timeout_ms),
-            stand_at: None,
-            rests_until: None,
+            campaign_at: None,
+            backoff_until: None,
             has_fetched: false,
             is_appending: false,
             leader_committed: None,
@@ -52,23 +52,24 @@ impl Following {
     }
 
     /// Returns true if a fetch from the leader succeeded within the fetch timeout.
-    pub(super) fn hears(&self, now: Timestamp) -> bool {
+    pub(super) fn has_live_leader(&self, now: Timestamp) -> bool {
         self.has_fetched && now < self.fetch_deadline
     }
 
-    fn heard(&mut self, now: Timestamp, fetch_timeout_ms: i64) {
+    fn on_fetch_success(&mut self, now: Timestamp, fetch_timeout_ms: i64) {
         self.fetch_deadline = now.plus_ms(fetch_timeout_ms);
-        self.stand_at = None;
-        self.rests_until = None;
+        self.campaign_at = None;
+        self.backoff_until = None;
         self.has_fetched = true;
     }
 }
 
 impl Raft {
-    pub(super) fn poll_follower(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
-        let may_campaign = self.may_stand() && !self.is_stopping;
+    pub(super) fn poll_follower(&mut self, context: &mut StepContext<'_>) -> Option<Timestamp> {
+        let may_campaign = self.may_campaign() && !self.is_stopping;
         let Role::Follower(follower) = &self.role else { return None };
-        let campaign_at = follower.stand_at.unwrap_or(follower.fetch_deadline).min(follower.fetch_deadline);
+        let campaign_at =
+            follower.campaign_at.unwrap_or(follower.fetch_deadline).min(follower.fetch_deadline);
         if may_campaign && campaign_at <= context.now {
             self.become_prospective(context);
             return Some(context.now);
@@ -79,15 +80,16 @@ impl Raft {
         let update_at = follower.update_voter_at;
         let leader = self.leader_address();
         if leader.as_ref().is_none_or(|address| self.peers.is_backing_off(address)) {
-            self.fetch_from_anybody(context);
+            self.fetch_from_random_peer(context);
         } else if let Some(leader) = leader {
-            self.ask_leader(context, leader);
+            self.send_to_leader(context, leader);
         }
-        let update_at = Some(update_at).filter(|update_at| *update_at > context.now && self.settings.can_vote);
+        let update_at =
+            Some(update_at).filter(|update_at| *update_at > context.now && self.settings.can_vote);
         [may_campaign.then_some(campaign_at), update_at].into_iter().flatten().min()
     }
 
-    fn ask_leader(&mut self, context: &mut Turn<'_>, leader: Address) {
+    fn send_to_leader(&mut self, context: &mut StepContext<'_>, leader: Address) {
         if self.peers.has_any_in_flight() {
             return;
         }
@@ -99,7 +101,7 @@ impl Raft {
     }
 
     /// Fetches from a random node to discover the leader, which every response names.
-    pub(super) fn fetch_from_anybody(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn fetch_from_random_peer(&mut self, context: &mut StepContext<'_>) {
         if self.peers.has_any_in_flight() {
             return;
         }
@@ -118,7 +120,7 @@ impl Raft {
 
     fn fetch_request(&self) -> PeerRequest {
         let replica = self.settings.local;
-        if let Role::Follower(Following { snapshot: Some((id, position)), .. }) = &self.role {
+        if let Role::Follower(FollowerState { snapshot: Some((id, position)), .. }) = &self.role {
             let (id, position) = (*id, *position);
             return PeerRequest::FetchSnapshot { replica, epoch: self.election.epoch, id, position };
         }
@@ -135,7 +137,7 @@ impl Raft {
     /// auto-join asks to be added (KIP-853, KIP-1186).
     fn membership_request(&mut self, now: Timestamp) -> Option<PeerRequest> {
         let period_ms = UPDATE_VOTER_FETCH_TIMEOUTS * self.settings.fetch_timeout_ms;
-        let (me, is_voter, can_vote) = (self.introduction(), self.is_voter(), self.settings.can_vote);
+        let (me, is_voter, can_vote) = (self.local_voter(), self.is_voter(), self.settings.can_vote);
         let current = self.voters.current();
         let Role::Follower(follower) = &mut self.role else { return None };
         if !can_vote || follower.update_voter_at > now {
@@ -162,7 +164,7 @@ impl Raft {
         })
     }
 
-    pub(super) fn told_leader(&mut self) {
+    pub(super) fn mark_leader_updated(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             follower.has_updated_leader = true;
         }
@@ -170,17 +172,18 @@ impl Raft {
 
     pub(super) fn on_fetched(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         from: &Address,
-        response: &Answer,
+        response: &ResponseStatus,
         (high_watermark, content): (Offset, FetchContent),
     ) {
         let epoch = self.election.epoch;
-        self.learn(context, response.epoch, response.leader, &response.endpoints);
+        self.observe_leader(context, response.epoch, response.leader, &response.endpoints);
         let is_current = response.epoch == epoch && self.election.epoch == epoch;
-        let is_leader = self.leader_address().as_ref() == Some(from) && response.leader == self.election.leader;
+        let is_leader =
+            self.leader_address().as_ref() == Some(from) && response.leader == self.election.leader;
         if response.error == ErrorCode::NotLeaderOrFollower && is_current && is_leader {
-            self.leader_is_gone(context.now);
+            self.on_leader_lost(context.now);
         }
         let Role::Follower(follower) = &mut self.role else {
             return self.peers.back_off(from, context.now, self.settings.retry_backoff_ms);
@@ -188,14 +191,14 @@ impl Raft {
         if response.error != ErrorCode::None || !is_current || !is_leader {
             return self.peers.back_off(from, context.now, self.settings.retry_backoff_ms);
         }
-        follower.heard(context.now, self.settings.fetch_timeout_ms);
+        follower.on_fetch_success(context.now, self.settings.fetch_timeout_ms);
         self.failed_elections = 0;
         match content {
             FetchContent::Records(records) => {
                 follower.leader_committed = Some(high_watermark).filter(|offset| offset.0 >= 0);
                 if records.is_empty() {
-                    self.has_all_of(context, high_watermark);
-                    self.take_commit(context);
+                    self.end_recovery_if_caught_up(context, high_watermark);
+                    self.apply_leader_commit(context);
                 } else {
                     follower.is_appending = true;
                     context.outputs.push(Output::Append(records));
@@ -222,15 +225,15 @@ impl Raft {
     }
 
     /// Handles a completed append. Commits up to the leader's high watermark, capped at the local log end.
-    pub(super) fn appended(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn appended(&mut self, context: &mut StepContext<'_>) {
         if let Role::Follower(follower) = &mut self.role {
             follower.is_appending = false;
         }
-        self.take_commit(context);
+        self.apply_leader_commit(context);
     }
 
-    fn take_commit(&mut self, context: &mut Turn<'_>) {
-        let Role::Follower(Following { leader_committed: Some(offset), .. }) = &self.role else { return };
+    fn apply_leader_commit(&mut self, context: &mut StepContext<'_>) {
+        let Role::Follower(FollowerState { leader_committed: Some(offset), .. }) = &self.role else { return };
         let offset = (*offset).min(self.log_end.offset);
         self.commit(context, offset);
     }
@@ -241,14 +244,14 @@ impl Raft {
         }
     }
 
-    pub(super) fn on_snapshot_piece(
+    pub(super) fn on_snapshot_chunk(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         (id, position): (LogEnd, u64),
-        response: &Answer,
+        response: &ResponseStatus,
         chunk: Option<SnapshotChunk>,
     ) {
-        self.learn(context, response.epoch, response.leader, &response.endpoints);
+        self.observe_leader(context, response.epoch, response.leader, &response.endpoints);
         let leader = self.leader_address();
         let Role::Follower(follower) = &mut self.role else { return };
         if follower.snapshot != Some((id, position)) {
@@ -266,7 +269,7 @@ impl Raft {
             }
             return;
         };
-        follower.heard(context.now, self.settings.fetch_timeout_ms);
+        follower.on_fetch_success(context.now, self.settings.fetch_timeout_ms);
         follower.snapshot = Some((id, position + chunk.bytes.len() as u64));
         if chunk.is_last() {
             follower.snapshot = None;
@@ -277,25 +280,30 @@ impl Raft {
     }
 
     /// Handles a Fetch that got no response.
-    pub(super) fn on_fetch_lost(&mut self, context: &Turn<'_>, to: &Address, failure: Lost) {
-        if failure == Lost::Closed && self.leader_address().as_ref() == Some(to) {
-            self.leader_is_gone(context.now);
+    pub(super) fn on_fetch_failed(
+        &mut self,
+        context: &StepContext<'_>,
+        to: &Address,
+        failure: RequestFailure,
+    ) {
+        if failure == RequestFailure::Closed && self.leader_address().as_ref() == Some(to) {
+            self.on_leader_lost(context.now);
         }
     }
 
     /// Schedules an election after the connection to the leader broke or the leader reported that it no longer leads. Voters
     /// start at staggered times.
-    fn leader_is_gone(&mut self, now: Timestamp) {
+    fn on_leader_lost(&mut self, now: Timestamp) {
         let rank = self.rank();
         let Role::Follower(follower) = &mut self.role else { return };
         let staggered_at = now.plus_ms(STAGGER_MS * rank);
-        follower.stand_at.get_or_insert(staggered_at.max(follower.rests_until.unwrap_or(staggered_at)));
+        follower.campaign_at.get_or_insert(staggered_at.max(follower.backoff_until.unwrap_or(staggered_at)));
     }
 
     /// Prevents a broken connection to the leader from starting an election before `until`.
-    pub(super) fn rest_until(&mut self, until: Timestamp) {
+    pub(super) fn back_off_until(&mut self, until: Timestamp) {
         if let Role::Follower(follower) = &mut self.role {
-            follower.rests_until = Some(until);
+            follower.backoff_until = Some(until);
         }
     }
 
@@ -307,7 +315,12 @@ impl Raft {
     }
 
     /// Handles EndQuorumEpoch. The most up-to-date voter starts an election immediately, and the others after increasing delays.
-    pub(super) fn leader_ends(&mut self, context: &Turn<'_>, leader: NodeId, successors: &[ReplicaKey]) {
+    pub(super) fn on_end_epoch(
+        &mut self,
+        context: &StepContext<'_>,
+        leader: NodeId,
+        successors: &[ReplicaKey],
+    ) {
         let is_leader = self.election.leader == Some(leader);
         let position = successors.iter().position(|key| key.matches(&self.settings.local));
         let pause_ms = match position {
@@ -320,7 +333,7 @@ impl Raft {
         };
         let Role::Follower(follower) = &mut self.role else { return };
         if is_leader {
-            follower.stand_at = Some(context.now.plus_ms(pause_ms));
+            follower.campaign_at = Some(context.now.plus_ms(pause_ms));
             // Grant pre-votes to other voters from now on, because this leader has resigned.
             follower.has_fetched = false;
         }

@@ -3,61 +3,68 @@
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp};
 
 use super::{
-    Answer, EPOCH_NEVER, EPOCHS_AHEAD_MAX, Lost, Output, PeerAnswer, PeerRequest, Raft, ReplicaKey,
-    RequestId, Role, Turn, VoteRequest,
+    EPOCH_NEVER, EPOCHS_AHEAD_MAX, Output, PeerRequest, PeerResponse, Raft, ReplicaKey, RequestFailure,
+    RequestId, ResponseStatus, Role, StepContext, VoteRequest,
 };
-use crate::machine::Ticket;
+use crate::machine::CallId;
 
 impl Raft {
-    pub(super) fn on_request(&mut self, context: &mut Turn<'_>, call_id: Ticket, request: PeerRequest) {
+    pub(super) fn on_request(
+        &mut self,
+        context: &mut StepContext<'_>,
+        call_id: CallId,
+        request: PeerRequest,
+    ) {
         let response = match request {
             PeerRequest::Vote(request) => self.vote(context, &request),
             PeerRequest::BeginEpoch { leader, epoch, voter, endpoints } => {
-                PeerAnswer::Plain(self.begin_epoch(context, (leader, epoch), voter, &endpoints))
+                PeerResponse::Plain(self.begin_epoch(context, (leader, epoch), voter, &endpoints))
             }
             PeerRequest::EndEpoch { leader, epoch, successors, endpoints } => {
                 let response = match self.check_voter_request(leader, epoch) {
                     Ok(()) => {
-                        self.learn(context, epoch, Some(leader), &endpoints);
-                        self.leader_ends(context, leader, &successors);
-                        self.answer(ErrorCode::None)
+                        self.observe_leader(context, epoch, Some(leader), &endpoints);
+                        self.on_end_epoch(context, leader, &successors);
+                        self.status(ErrorCode::None)
                     }
-                    Err(error) => self.answer(error),
+                    Err(error) => self.status(error),
                 };
-                PeerAnswer::Plain(response)
+                PeerResponse::Plain(response)
             }
             PeerRequest::Fetch(request) => return self.on_fetch(context, call_id, request),
             PeerRequest::FetchSnapshot { replica, epoch, id, position } => {
                 self.on_fetch_snapshot(context, (replica, epoch), id, position)
             }
-            PeerRequest::ApiVersions => PeerAnswer::KraftVersions(Some(self.settings.kraft_versions.clone())),
+            PeerRequest::ApiVersions => {
+                PeerResponse::KraftVersions(Some(self.settings.kraft_versions.clone()))
+            }
             PeerRequest::AddVoter { .. } | PeerRequest::RemoveVoter(_) | PeerRequest::UpdateVoter { .. } => {
                 return self.on_membership(context, call_id, request);
             }
         };
-        context.outputs.push(Output::Answer { ticket: call_id, answer: response });
+        context.outputs.push(Output::Respond { call_id, response });
     }
 
-    fn vote(&mut self, context: &mut Turn<'_>, request: &VoteRequest) -> PeerAnswer {
+    fn vote(&mut self, context: &mut StepContext<'_>, request: &VoteRequest) -> PeerResponse {
         let (log_end, epoch) = (request.log_end, request.epoch);
         let is_illegal = if request.pre_vote { log_end.epoch > epoch } else { log_end.epoch >= epoch };
         if log_end.offset.0 < 0 || log_end.epoch.0 < 0 || is_illegal {
-            return PeerAnswer::Vote(self.answer(ErrorCode::InvalidRequest), false);
+            return PeerResponse::Vote(self.status(ErrorCode::InvalidRequest), false);
         }
-        self.shown(request.candidate.id, log_end);
+        self.record_log_end(request.candidate.id, log_end);
         if let Err(error) = self.check_voter_request(request.candidate.id, epoch) {
-            return PeerAnswer::Vote(self.answer(error), false);
+            return PeerResponse::Vote(self.status(error), false);
         }
         if epoch > self.election.epoch {
             self.become_unattached(context, epoch, None);
         }
-        if !self.is_meant(request.voter) {
-            return PeerAnswer::Vote(self.answer(ErrorCode::InvalidVoterKey), false);
+        if !self.is_addressee(request.voter) {
+            return PeerResponse::Vote(self.status(ErrorCode::InvalidVoterKey), false);
         }
         let granted = self.may_grant(context.now, request);
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.election.voted = Some(request.candidate);
-            self.votes(request);
+            self.record_own_vote(request);
             self.persist(context);
             // Restart the election timer, so that the candidate has time to win before this node competes.
             let later = self.election_deadline(context.now);
@@ -67,35 +74,35 @@ impl Raft {
                 _ => {}
             }
         }
-        PeerAnswer::Vote(self.answer(ErrorCode::None), granted)
+        PeerResponse::Vote(self.status(ErrorCode::None), granted)
     }
 
     fn may_grant(&self, now: Timestamp, request: &VoteRequest) -> bool {
         let is_up_to_date = request.log_end.is_up_to_date_with(self.log_end);
         match &self.role {
             Role::Leader(_) => false,
-            Role::Follower(follower) => request.pre_vote && !follower.hears(now) && is_up_to_date,
+            Role::Follower(follower) => request.pre_vote && !follower.has_live_leader(now) && is_up_to_date,
             _ if request.pre_vote => is_up_to_date,
             Role::Candidate { .. } | Role::Resigned { .. } => false,
             Role::Unattached { .. } | Role::Prospective { .. } => match self.election.voted {
                 Some(voted) => voted.matches(&request.candidate),
-                None => self.election.leader.is_none() && is_up_to_date && self.may_judge(request),
+                None => self.election.leader.is_none() && is_up_to_date && self.may_vote_for(request),
             },
         }
     }
 
     fn begin_epoch(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         (leader, epoch): (NodeId, LeaderEpoch),
         voter: Option<ReplicaKey>,
         endpoints: &[super::Endpoint],
-    ) -> Answer {
+    ) -> ResponseStatus {
         if let Err(error) = self.check_voter_request(leader, epoch) {
-            return self.answer(error);
+            return self.status(error);
         }
-        self.learn(context, epoch, Some(leader), endpoints);
-        self.answer(if self.is_meant(voter) { ErrorCode::None } else { ErrorCode::InvalidVoterKey })
+        self.observe_leader(context, epoch, Some(leader), endpoints);
+        self.status(if self.is_addressee(voter) { ErrorCode::None } else { ErrorCode::InvalidVoterKey })
     }
 
     fn check_voter_request(&self, from: NodeId, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
@@ -120,24 +127,29 @@ impl Raft {
     }
 
     /// Returns true if the request is addressed to this replica or does not name a receiver.
-    fn is_meant(&self, key: Option<ReplicaKey>) -> bool {
+    fn is_addressee(&self, key: Option<ReplicaKey>) -> bool {
         key.is_none_or(|key| key.matches(&self.settings.local))
     }
 
-    pub(super) fn on_answer(&mut self, context: &mut Turn<'_>, id: RequestId, response: Result<PeerAnswer, Lost>) {
+    pub(super) fn on_response(
+        &mut self,
+        context: &mut StepContext<'_>,
+        id: RequestId,
+        response: Result<PeerResponse, RequestFailure>,
+    ) {
         // Ignore the response to a request from a previous role. Any leader information in it will arrive again.
-        let Some(sent) = self.peers.answered(id) else { return };
+        let Some(sent) = self.peers.complete(id) else { return };
         match response {
             Ok(response) => {
-                self.peers.heard(&sent.to);
-                self.on_answered(context, &sent, response);
+                self.peers.on_response(&sent.to);
+                self.dispatch_response(context, &sent, response);
             }
             Err(failure) => {
-                self.peers.lost(&sent.to, context.now, self.settings.retry_backoff_ms);
+                self.peers.on_failure(&sent.to, context.now, self.settings.retry_backoff_ms);
                 match &sent.request {
-                    PeerRequest::Vote(request) => self.on_vote_lost(context, request, failure),
+                    PeerRequest::Vote(request) => self.on_vote_failed(context, request, failure),
                     PeerRequest::Fetch(_) | PeerRequest::FetchSnapshot { .. } => {
-                        self.on_fetch_lost(context, &sent.to, failure);
+                        self.on_fetch_failed(context, &sent.to, failure);
                     }
                     PeerRequest::ApiVersions => self.on_kraft_versions(context, &sent.to, None),
                     _ => {}
@@ -146,9 +158,14 @@ impl Raft {
         }
     }
 
-    fn on_answered(&mut self, context: &mut Turn<'_>, sent: &super::peers::Sent, response: PeerAnswer) {
+    fn dispatch_response(
+        &mut self,
+        context: &mut StepContext<'_>,
+        sent: &super::peers::InFlightRequest,
+        response: PeerResponse,
+    ) {
         match (&sent.request, response) {
-            (PeerRequest::Vote(request), PeerAnswer::Vote(response, granted)) => {
+            (PeerRequest::Vote(request), PeerResponse::Vote(response, granted)) => {
                 let request = request.clone();
                 if response.error == ErrorCode::None || response.epoch > self.election.epoch {
                     self.on_vote(context, &request, &response, granted);
@@ -156,30 +173,30 @@ impl Raft {
                     self.back_off_after_error(context, sent);
                 }
             }
-            (PeerRequest::Fetch(_), PeerAnswer::Fetch { answer: response, high_watermark, content }) => {
+            (PeerRequest::Fetch(_), PeerResponse::Fetch { status: response, high_watermark, content }) => {
                 self.on_fetched(context, &sent.to, &response, (high_watermark, content));
             }
-            (PeerRequest::FetchSnapshot { id, position, .. }, PeerAnswer::Snapshot(response, chunk)) => {
-                self.on_snapshot_piece(context, (*id, *position), &response, chunk);
+            (PeerRequest::FetchSnapshot { id, position, .. }, PeerResponse::Snapshot(response, chunk)) => {
+                self.on_snapshot_chunk(context, (*id, *position), &response, chunk);
             }
-            (PeerRequest::ApiVersions, PeerAnswer::KraftVersions(versions)) => {
+            (PeerRequest::ApiVersions, PeerResponse::KraftVersions(versions)) => {
                 self.on_kraft_versions(context, &sent.to, Some(versions));
             }
-            (_, PeerAnswer::Plain(response)) => {
+            (_, PeerResponse::Plain(response)) => {
                 let is_error = response.error != ErrorCode::None;
-                self.learn(context, response.epoch, response.leader, &response.endpoints);
+                self.observe_leader(context, response.epoch, response.leader, &response.endpoints);
                 if is_error {
                     self.back_off_after_error(context, sent);
                 } else {
                     self.acknowledged(sent);
                 }
             }
-            (_, PeerAnswer::Membership { .. }) => {}
+            (_, PeerResponse::Membership { .. }) => {}
             _ => self.back_off_after_error(context, sent),
         }
     }
 
-    fn back_off_after_error(&mut self, context: &Turn<'_>, sent: &super::peers::Sent) {
+    fn back_off_after_error(&mut self, context: &StepContext<'_>, sent: &super::peers::InFlightRequest) {
         self.peers.back_off(&sent.to, context.now, self.settings.retry_backoff_ms);
     }
 }

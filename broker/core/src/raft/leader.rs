@@ -7,17 +7,17 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
 use super::membership::Change;
 use super::voters::VoterSet;
 use super::{
-    ElectionState, FetchContent, FetchRequest, LogEnd, LogView, Output, PeerAnswer, PeerRequest, Raft,
-    ReplicaKey, Role, SnapshotChunk, Turn,
+    ElectionState, FetchContent, FetchRequest, LogEnd, LogView, Output, PeerRequest, PeerResponse, Raft,
+    ReplicaKey, Role, SnapshotChunk, StepContext,
 };
-use crate::machine::Ticket;
+use crate::machine::CallId;
 
 /// The maximum number of tracked observers. A new one replaces the one that fetched least recently.
 const OBSERVERS_MAX: usize = 1000;
 /// How long an observer is tracked after its last fetch.
 const OBSERVER_SESSION_MS: i64 = 5 * 60 * 1000;
 /// The maximum number of fetches that wait for records. Further fetches get an immediate response.
-const PARKED_MAX: usize = 2000;
+const PENDING_FETCHES_MAX: usize = 2000;
 
 /// A replica's replication progress, as tracked by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,8 +66,8 @@ pub struct QuorumView {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Parked {
-    ticket: Ticket,
+struct PendingFetch {
+    call_id: CallId,
     replica: ReplicaKey,
     offset: Offset,
     high_watermark: Offset,
@@ -82,14 +82,14 @@ pub(super) struct Leadership {
     replicas: BTreeMap<ReplicaKey, Progress>,
     acknowledged: BTreeSet<NodeId>,
     /// The voters that have fetched in the current check-quorum period.
-    heard: BTreeSet<NodeId>,
-    heard_deadline: Timestamp,
-    begin_again_at: Timestamp,
-    parked: Vec<Parked>,
+    fetched_voters: BTreeSet<NodeId>,
+    check_quorum_deadline: Timestamp,
+    resend_begin_epoch_at: Timestamp,
+    pending_fetches: Vec<PendingFetch>,
     pub(super) change: Option<Change>,
     /// The static voters with the details that they sent in UpdateRaftVoter. This set is written to the log when `kraft.version`
     /// is upgraded.
-    pub(super) introduced: VoterSet,
+    pub(super) reported_voters: VoterSet,
 }
 
 impl Leadership {
@@ -111,7 +111,7 @@ impl Leadership {
 }
 
 impl Raft {
-    pub(super) fn become_leader(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn become_leader(&mut self, context: &mut StepContext<'_>) {
         assert!(!self.is_leader(), "a leader must not win a second election in its epoch");
         let epoch = self.election.epoch;
         let granting = match &self.role {
@@ -122,7 +122,7 @@ impl Raft {
         };
         self.election = ElectionState { epoch, leader: Some(self.settings.local.id), voted: None };
         self.persist(context);
-        self.end_as_newcomer(context);
+        self.end_recovery(context);
         self.leader_endpoints = self.settings.endpoints.clone();
         self.failed_elections = 0;
         self.peers.reset();
@@ -131,31 +131,35 @@ impl Raft {
             high_watermark: None,
             replicas: BTreeMap::new(),
             acknowledged: BTreeSet::new(),
-            heard: BTreeSet::new(),
-            heard_deadline: context.now.plus_ms(self.silence_ms_max()),
-            begin_again_at: context.now.plus_ms(self.settings.fetch_timeout_ms / 2),
-            parked: Vec::new(),
+            fetched_voters: BTreeSet::new(),
+            check_quorum_deadline: context.now.plus_ms(self.check_quorum_timeout_ms()),
+            resend_begin_epoch_at: context.now.plus_ms(self.settings.fetch_timeout_ms / 2),
+            pending_fetches: Vec::new(),
             change: None,
-            introduced: self.introduced_by_leader(),
+            reported_voters: self.initial_reported_voters(),
         }));
-        context.outputs.push(Output::Lead { epoch, voters: self.voters.current().keys().collect(), granting });
+        context.outputs.push(Output::Lead {
+            epoch,
+            voters: self.voters.current().keys().collect(),
+            granting,
+        });
     }
 
     /// Returns the time after which a leader resigns if no majority has fetched: 1.5 fetch timeouts.
-    fn silence_ms_max(&self) -> i64 {
+    fn check_quorum_timeout_ms(&self) -> i64 {
         self.settings.fetch_timeout_ms.saturating_mul(3) / 2
     }
 
-    pub(super) fn poll_leader(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
+    pub(super) fn poll_leader(&mut self, context: &mut StepContext<'_>) -> Option<Timestamp> {
         let others = self.others();
         let Role::Leader(leadership) = &mut self.role else { return None };
-        if !others.is_empty() && leadership.heard_deadline <= context.now {
+        if !others.is_empty() && leadership.check_quorum_deadline <= context.now {
             self.resign(context);
             return Some(context.now);
         }
-        if leadership.begin_again_at <= context.now {
+        if leadership.resend_begin_epoch_at <= context.now {
             let period_ms = self.settings.fetch_timeout_ms / 2;
-            leadership.begin_again_at = context.now.plus_ms(period_ms.max(1));
+            leadership.resend_begin_epoch_at = context.now.plus_ms(period_ms.max(1));
             let silent = |key: &ReplicaKey| {
                 let fetched =
                     leadership.progress(key).map_or(Timestamp::NONE, |progress| progress.last_fetch);
@@ -167,8 +171,8 @@ impl Raft {
         }
         let unaware: Vec<_> =
             others.iter().filter(|(key, _)| !leadership.acknowledged.contains(&key.id)).cloned().collect();
-        let mut due = vec![leadership.begin_again_at];
-        due.extend((!others.is_empty()).then_some(leadership.heard_deadline));
+        let mut due = vec![leadership.resend_begin_epoch_at];
+        due.extend((!others.is_empty()).then_some(leadership.check_quorum_deadline));
         for (key, to) in unaware {
             let request = PeerRequest::BeginEpoch {
                 leader: self.settings.local.id,
@@ -179,7 +183,7 @@ impl Raft {
             self.peers.send(context, to, request);
         }
         due.extend(self.poll_change(context));
-        due.extend(self.poll_parked(context));
+        due.extend(self.poll_pending_fetches(context));
         if others.is_empty() && due.len() == 1 {
             return None;
         }
@@ -187,32 +191,32 @@ impl Raft {
     }
 
     /// Handles a peer's acknowledgement of BeginQuorumEpoch, EndQuorumEpoch or UpdateRaftVoter.
-    pub(super) fn acknowledged(&mut self, sent: &super::peers::Sent) {
+    pub(super) fn acknowledged(&mut self, sent: &super::peers::InFlightRequest) {
         let id = self.others().into_iter().find(|(_, to)| *to == sent.to).map(|(key, _)| key.id);
         match (&mut self.role, &sent.request) {
             (Role::Leader(leadership), PeerRequest::BeginEpoch { .. }) => leadership.acknowledged.extend(id),
             (Role::Resigned { unacknowledged, .. }, PeerRequest::EndEpoch { .. }) => {
                 unacknowledged.retain(|key| Some(key.id) != id);
             }
-            (_, PeerRequest::UpdateVoter { .. }) => self.told_leader(),
+            (_, PeerRequest::UpdateVoter { .. }) => self.mark_leader_updated(),
             _ => {}
         }
     }
 
     /// Resigns and notifies the voters of the preferred successors.
-    pub(super) fn resign(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn resign(&mut self, context: &mut StepContext<'_>) {
         let Role::Leader(leadership) = &self.role else { return };
         let end = |key: &ReplicaKey| leadership.progress(key).map_or(Offset::NONE, |progress| progress.end);
         let mut successors: Vec<_> = self.others().into_iter().map(|(key, _)| key).collect();
         successors.sort_by_key(|key| (std::cmp::Reverse(end(key)), *key));
-        self.refuse_parked(context);
+        self.reject_pending(context);
         let deadline = self.election_deadline(context.now);
         self.peers.reset();
         self.role = Role::Resigned { unacknowledged: successors.clone(), successors, deadline };
         context.outputs.push(Output::Resigned);
     }
 
-    pub(super) fn poll_resigned(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
+    pub(super) fn poll_resigned(&mut self, context: &mut StepContext<'_>) -> Option<Timestamp> {
         let Role::Resigned { unacknowledged, successors, deadline } = &self.role else { return None };
         let (unacknowledged, successors, deadline) = (unacknowledged.clone(), successors.clone(), *deadline);
         if deadline <= context.now && !self.is_stopping {
@@ -244,7 +248,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn on_fetch(&mut self, context: &mut Turn<'_>, call_id: Ticket, request: FetchRequest) {
+    pub(super) fn on_fetch(&mut self, context: &mut StepContext<'_>, call_id: CallId, request: FetchRequest) {
         let at = request.log_end;
         let is_illegal = request.wait_ms_max < 0
             || at.offset.0 < 0
@@ -257,29 +261,30 @@ impl Raft {
             self.check_leader_request(request.epoch)
         };
         if let Err(error) = checked {
-            self.shown(request.replica.id, at);
-            return self.answer_fetch(context, call_id, error, empty());
+            self.record_log_end(request.replica.id, at);
+            return self.respond_to_fetch(context, call_id, error, empty());
         }
-        if let Some(redirect) = elsewhere(context.log, at) {
-            return self.answer_fetch(context, call_id, ErrorCode::None, redirect);
+        if let Some(redirect) = validate_position(context.log, at) {
+            return self.respond_to_fetch(context, call_id, ErrorCode::None, redirect);
         }
-        self.heard_from(context.now, request.replica);
-        self.reached(context, request.replica, at.offset);
+        self.update_check_quorum(context.now, request.replica);
+        self.update_progress(context, request.replica, at.offset);
         // Advancing the high watermark may have committed this node's removal, which makes it resign.
         let Role::Leader(leadership) = &mut self.role else {
-            return self.answer_fetch(context, call_id, ErrorCode::NotLeaderOrFollower, empty());
+            return self.respond_to_fetch(context, call_id, ErrorCode::NotLeaderOrFollower, empty());
         };
         let has_update = at.offset < self.log_end.offset
             || leadership.high_watermark.unwrap_or(Offset::NONE) > request.high_watermark;
         let former = leadership
-            .parked
+            .pending_fetches
             .iter()
             .position(|pending| pending.replica == request.replica && request.replica.id.0 >= 0);
-        let former = former.map(|at| leadership.parked.swap_remove(at));
-        let responds_now = has_update || request.wait_ms_max == 0 || leadership.parked.len() >= PARKED_MAX;
+        let former = former.map(|at| leadership.pending_fetches.swap_remove(at));
+        let responds_now =
+            has_update || request.wait_ms_max == 0 || leadership.pending_fetches.len() >= PENDING_FETCHES_MAX;
         if !responds_now {
-            leadership.parked.push(Parked {
-                ticket: call_id,
+            leadership.pending_fetches.push(PendingFetch {
+                call_id,
                 replica: request.replica,
                 offset: at.offset,
                 high_watermark: request.high_watermark,
@@ -287,60 +292,71 @@ impl Raft {
             });
         }
         if let Some(former) = former {
-            self.answer_fetch(context, former.ticket, ErrorCode::None, FetchContent::ReadFrom(former.offset));
+            self.respond_to_fetch(
+                context,
+                former.call_id,
+                ErrorCode::None,
+                FetchContent::ReadFrom(former.offset),
+            );
         }
         if responds_now {
-            self.answer_fetch(context, call_id, ErrorCode::None, FetchContent::ReadFrom(at.offset));
+            self.respond_to_fetch(context, call_id, ErrorCode::None, FetchContent::ReadFrom(at.offset));
         }
     }
 
-    fn answer_fetch(&self, context: &mut Turn<'_>, call_id: Ticket, error: ErrorCode, content: FetchContent) {
+    fn respond_to_fetch(
+        &self,
+        context: &mut StepContext<'_>,
+        call_id: CallId,
+        error: ErrorCode,
+        content: FetchContent,
+    ) {
         let high_watermark = match &self.role {
             Role::Leader(leadership) if error == ErrorCode::None => leadership.high_watermark,
             _ => None,
         };
-        let response = PeerAnswer::Fetch {
-            answer: self.answer(error),
+        let response = PeerResponse::Fetch {
+            status: self.status(error),
             high_watermark: high_watermark.unwrap_or(Offset::NONE),
             content,
         };
-        context.outputs.push(Output::Answer { ticket: call_id, answer: response });
+        context.outputs.push(Output::Respond { call_id, response });
     }
 
     pub(super) fn on_fetch_snapshot(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         (replica, epoch): (ReplicaKey, LeaderEpoch),
         id: LogEnd,
         position: u64,
-    ) -> PeerAnswer {
+    ) -> PeerResponse {
         if let Err(error) = self.check_leader_request(epoch) {
-            return PeerAnswer::Snapshot(self.answer(error), None);
+            return PeerResponse::Snapshot(self.status(error), None);
         }
-        self.heard_from(context.now, replica);
+        self.update_check_quorum(context.now, replica);
         let chunk = SnapshotChunk { id, position, size: 0, bytes: bytes::Bytes::new() };
-        PeerAnswer::Snapshot(self.answer(ErrorCode::None), Some(chunk))
+        PeerResponse::Snapshot(self.status(ErrorCode::None), Some(chunk))
     }
 
     /// Records that a voter has fetched. Once a majority has fetched, a new check-quorum period starts.
-    fn heard_from(&mut self, now: Timestamp, key: ReplicaKey) {
+    fn update_check_quorum(&mut self, now: Timestamp, key: ReplicaKey) {
         let voters = self.voters.current();
         let needed = voters.majority() - usize::from(voters.contains(&self.settings.local));
         let is_voter = voters.contains(&key);
-        let timeout_ms = self.silence_ms_max();
+        let timeout_ms = self.check_quorum_timeout_ms();
         let Role::Leader(leadership) = &mut self.role else { return };
         if is_voter {
-            leadership.heard.insert(key.id);
+            leadership.fetched_voters.insert(key.id);
             leadership.acknowledged.insert(key.id);
         }
-        if leadership.heard.len() >= needed {
-            leadership.heard.clear();
-            leadership.heard_deadline = now.plus_ms(timeout_ms);
+        if leadership.fetched_voters.len() >= needed {
+            leadership.fetched_voters.clear();
+            leadership.check_quorum_deadline = now.plus_ms(timeout_ms);
         }
     }
 
     /// Records that a replica has flushed all records below `offset`.
-    fn reached(&mut self, context: &mut Turn<'_>, key: ReplicaKey, offset: Offset) {
+    fn update_progress(&mut self, context: &mut StepContext<'_>, key: ReplicaKey, offset: Offset) {
         let (leader_end, now) = (self.log_end.offset, context.now);
         let Role::Leader(leadership) = &mut self.role else { return };
         if key.id.0 < 0 {
@@ -352,7 +368,7 @@ impl Raft {
         self.advance_high_watermark(context);
     }
 
-    pub(super) fn advance_high_watermark(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn advance_high_watermark(&mut self, context: &mut StepContext<'_>) {
         let (local, own_end) = (self.settings.local, self.log_end.offset);
         let voters = self.voters.current();
         let Role::Leader(leadership) = &mut self.role else { return };
@@ -370,46 +386,50 @@ impl Raft {
             leadership.high_watermark = Some(common);
             self.commit(context, common);
             self.change_committed(context, common);
-            self.serve_parked(context);
+            self.serve_pending_fetches(context);
         }
     }
 
     /// Responds to the pending fetches for which there are new records or a higher high watermark.
-    pub(super) fn serve_parked(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn serve_pending_fetches(&mut self, context: &mut StepContext<'_>) {
         let end = self.log_end.offset;
-        self.answer_parked(context, |pending, high_watermark| {
+        self.complete_pending_fetches(context, |pending, high_watermark| {
             pending.offset < end || high_watermark > pending.high_watermark
         });
     }
 
     /// Responds to the pending fetches whose wait has expired. Returns the next expiry.
-    fn poll_parked(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
+    fn poll_pending_fetches(&mut self, context: &mut StepContext<'_>) -> Option<Timestamp> {
         let now = context.now;
-        self.answer_parked(context, |pending, _| pending.deadline <= now);
+        self.complete_pending_fetches(context, |pending, _| pending.deadline <= now);
         let Role::Leader(leadership) = &self.role else { return None };
-        leadership.parked.iter().map(|pending| pending.deadline).min()
+        leadership.pending_fetches.iter().map(|pending| pending.deadline).min()
     }
 
-    fn answer_parked(&mut self, context: &mut Turn<'_>, is_due: impl Fn(&Parked, Offset) -> bool) {
+    fn complete_pending_fetches(
+        &mut self,
+        context: &mut StepContext<'_>,
+        is_due: impl Fn(&PendingFetch, Offset) -> bool,
+    ) {
         let Role::Leader(leadership) = &mut self.role else { return };
         let high_watermark = leadership.high_watermark.unwrap_or(Offset::NONE);
-        let pending = std::mem::take(&mut leadership.parked);
+        let pending = std::mem::take(&mut leadership.pending_fetches);
         let (due, waiting) = pending.into_iter().partition(|pending| is_due(pending, high_watermark));
-        leadership.parked = waiting;
-        let due: Vec<Parked> = due;
+        leadership.pending_fetches = waiting;
+        let due: Vec<PendingFetch> = due;
         for pending in due {
             let content = FetchContent::ReadFrom(pending.offset);
-            self.answer_fetch(context, pending.ticket, ErrorCode::None, content);
+            self.respond_to_fetch(context, pending.call_id, ErrorCode::None, content);
         }
     }
 
     /// Fails all pending fetches and any pending voter change, because this node is losing its leadership.
-    pub(super) fn refuse_parked(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn reject_pending(&mut self, context: &mut StepContext<'_>) {
         let Role::Leader(leadership) = &mut self.role else { return };
-        let pending = std::mem::take(&mut leadership.parked);
+        let pending = std::mem::take(&mut leadership.pending_fetches);
         let change = leadership.change.take();
         for pending in pending {
-            self.answer_fetch(context, pending.ticket, ErrorCode::NotLeaderOrFollower, empty());
+            self.respond_to_fetch(context, pending.call_id, ErrorCode::NotLeaderOrFollower, empty());
         }
         if let Some(change) = change {
             self.end_change(context, change, ErrorCode::NotLeaderOrFollower, None);
@@ -463,7 +483,7 @@ fn empty() -> FetchContent {
 
 /// Validates a fetch position against the leader's log. Returns the snapshot to fetch or the diverging epoch, or `None` if the
 /// position is valid.
-fn elsewhere(log: &dyn LogView, at: LogEnd) -> Option<FetchContent> {
+fn validate_position(log: &dyn LogView, at: LogEnd) -> Option<FetchContent> {
     let start = log.start_offset();
     if let Some(earliest) = log.earliest_snapshot() {
         let is_before = at.offset < start || at.epoch < earliest.epoch;

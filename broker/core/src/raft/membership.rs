@@ -13,33 +13,38 @@
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
 use super::voters::{Address, Voter, VoterSet};
-use super::{Output, PeerAnswer, PeerRequest, Raft, ReplicaKey, Role, Turn, voters};
-use crate::machine::Ticket;
+use super::{Output, PeerRequest, PeerResponse, Raft, ReplicaKey, Role, StepContext, voters};
+use crate::machine::CallId;
 
 /// A voter change in progress.
 #[derive(Debug, Clone)]
 pub(super) struct Change {
-    ticket: Option<Ticket>,
+    call_id: Option<CallId>,
     /// True for UpdateRaftVoter, which has a different response type.
     is_update: bool,
-    stage: Stage,
+    state: ChangeState,
     deadline: Timestamp,
 }
 
 #[derive(Debug, Clone)]
-enum Stage {
+enum ChangeState {
     /// Waiting for the new voter's ApiVersions response.
-    Asking { voter: Voter, at: Address, ack_when_committed: bool },
+    CheckingVersions { voter: Voter, at: Address, ack_when_committed: bool },
     /// The caller is appending the new voter set.
     Appending,
     /// The voters record is in the log at this offset.
     Appended(Offset),
 }
 
-type Refusal = (ErrorCode, Option<String>);
+type Rejection = (ErrorCode, Option<String>);
 
 impl Raft {
-    pub(super) fn on_membership(&mut self, context: &mut Turn<'_>, call_id: Ticket, request: PeerRequest) {
+    pub(super) fn on_membership(
+        &mut self,
+        context: &mut StepContext<'_>,
+        call_id: CallId,
+        request: PeerRequest,
+    ) {
         let is_update = matches!(request, PeerRequest::UpdateVoter { .. });
         let begun = match request {
             PeerRequest::AddVoter { voter, ack_when_committed, timeout_ms } => {
@@ -64,12 +69,16 @@ impl Raft {
                 let deadline =
                     context.now.plus_ms(timeout_ms.clamp(1, self.settings.fetch_timeout_ms.max(1) * 30));
                 if let Role::Leader(leadership) = &mut self.role {
-                    leadership.change = Some(Change { ticket: Some(call_id), is_update, stage: state, deadline });
+                    leadership.change = Some(Change { call_id: Some(call_id), is_update, state, deadline });
                 }
             }
             Err((error, message)) => {
-                let rejected =
-                    Change { ticket: Some(call_id), is_update, stage: Stage::Appending, deadline: context.now };
+                let rejected = Change {
+                    call_id: Some(call_id),
+                    is_update,
+                    state: ChangeState::Appending,
+                    deadline: context.now,
+                };
                 self.end_change(context, rejected, error, message);
             }
         }
@@ -77,49 +86,57 @@ impl Raft {
 
     fn add_voter(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         voter: Voter,
         ack_when_committed: bool,
-    ) -> Result<Stage, Refusal> {
+    ) -> Result<ChangeState, Rejection> {
         self.check_change(voter.key)?;
         let at = voters::address(&voter.endpoints, &self.settings.listener).ok_or_else(|| {
             let listener = &self.settings.listener;
-            refused(
+            rejection(
                 ErrorCode::InvalidRequest,
                 format!("Add voter request has no endpoint for the listener {listener}"),
             )
         })?;
         if self.voters.current().by_id(voter.key.id).is_some() {
             let id = voter.key.id;
-            return Err(refused(
+            return Err(rejection(
                 ErrorCode::DuplicateVoter,
                 format!("The node {id} is one of the voters already."),
             ));
         }
         if !self.peers.send(context, at.clone(), PeerRequest::ApiVersions) {
             let message = format!("New voter {} is not ready to receive requests", voter.key.id);
-            return Err(refused(ErrorCode::RequestTimedOut, message));
+            return Err(rejection(ErrorCode::RequestTimedOut, message));
         }
-        Ok(Stage::Asking { voter, at, ack_when_committed })
+        Ok(ChangeState::CheckingVersions { voter, at, ack_when_committed })
     }
 
-    fn remove_voter(&mut self, context: &mut Turn<'_>, key: ReplicaKey) -> Result<Stage, Refusal> {
+    fn remove_voter(
+        &mut self,
+        context: &mut StepContext<'_>,
+        key: ReplicaKey,
+    ) -> Result<ChangeState, Rejection> {
         self.check_change(key)?;
         let current = self.voters.current();
         if current.voters.iter().all(|voter| voter.key != key) {
             let message = format!("Cannot remove voter {}: it is not one of the voters.", key.id);
-            return Err(refused(ErrorCode::VoterNotFound, message));
+            return Err(rejection(ErrorCode::VoterNotFound, message));
         }
         let rest = current.without(key.id);
         if rest.voters.is_empty() {
             let message = format!("Cannot remove voter {}: it is the only one.", key.id);
-            return Err(refused(ErrorCode::InvalidRequest, message));
+            return Err(rejection(ErrorCode::InvalidRequest, message));
         }
         context.outputs.push(Output::AppendVoters(rest));
-        Ok(Stage::Appending)
+        Ok(ChangeState::Appending)
     }
 
-    fn update_voter(&mut self, context: &mut Turn<'_>, voter: Voter) -> Result<Option<Stage>, Refusal> {
+    fn update_voter(
+        &mut self,
+        context: &mut StepContext<'_>,
+        voter: Voter,
+    ) -> Result<Option<ChangeState>, Rejection> {
         let current = self.voters.current();
         let has_address = voters::address(&voter.endpoints, &self.settings.listener).is_some();
         let versions = &voter.kraft_versions;
@@ -127,7 +144,7 @@ impl Raft {
             return Err((ErrorCode::InvalidRequest, None));
         }
         if current.kraft_version == 0 {
-            return self.introduce(voter).map(|()| None);
+            return self.record_static_voter(voter).map(|()| None);
         }
         let known = current.by_id(voter.key.id).filter(|known| known.key == voter.key).cloned();
         self.check_change(voter.key)?;
@@ -136,19 +153,19 @@ impl Raft {
             return Ok(None);
         }
         context.outputs.push(Output::AppendVoters(self.voters.current().with(voter)));
-        Ok(Some(Stage::Appending))
+        Ok(Some(ChangeState::Appending))
     }
 
     /// Returns the leader's initial view of the static voters: their configured addresses, and its own full details.
-    pub(super) fn introduced_by_leader(&self) -> VoterSet {
+    pub(super) fn initial_reported_voters(&self) -> VoterSet {
         let unknown = |voter: &Voter| Voter { kraft_versions: 0..=0, ..voter.clone() };
         let current = self.voters.current();
         let voters = VoterSet { voters: current.voters.iter().map(unknown).collect(), ..*current };
-        voters.with(self.introduction())
+        voters.with(self.local_voter())
     }
 
     /// Returns this replica's voter entry.
-    pub(super) fn introduction(&self) -> Voter {
+    pub(super) fn local_voter(&self) -> Voter {
         Voter {
             key: self.settings.local,
             endpoints: self.settings.endpoints.clone(),
@@ -157,14 +174,14 @@ impl Raft {
     }
 
     /// Records the directory id, endpoints and supported levels that a static voter reported.
-    fn introduce(&mut self, voter: Voter) -> Result<(), Refusal> {
+    fn record_static_voter(&mut self, voter: Voter) -> Result<(), Rejection> {
         let Role::Leader(leadership) = &mut self.role else {
             return Err((ErrorCode::NotLeaderOrFollower, None));
         };
-        if leadership.introduced.by_id(voter.key.id).is_none() {
+        if leadership.reported_voters.by_id(voter.key.id).is_none() {
             return Err((ErrorCode::VoterNotFound, None));
         }
-        leadership.introduced = leadership.introduced.with(voter);
+        leadership.reported_voters = leadership.reported_voters.with(voter);
         Ok(())
     }
 
@@ -173,19 +190,20 @@ impl Raft {
     pub fn next_kraft_version(&self) -> Option<(i16, &VoterSet)> {
         let Role::Leader(leadership) = &self.role else { return None };
         let is_static = self.voters.current().kraft_version == 0;
-        is_static.then(|| (leadership.introduced.kraft_version_max(), &leadership.introduced))
+        is_static.then(|| (leadership.reported_voters.kraft_version_max(), &leadership.reported_voters))
     }
 
     /// Checks the preconditions of every voter change.
-    fn check_change(&self, key: ReplicaKey) -> Result<(), Refusal> {
+    fn check_change(&self, key: ReplicaKey) -> Result<(), Rejection> {
         let Role::Leader(leadership) = &self.role else {
             return Err((ErrorCode::NotLeaderOrFollower, None));
         };
         if key.id.0 < 0 || key.directory_id.is_nil() {
-            return Err(refused(ErrorCode::InvalidRequest, "The request has no voter id and directory id"));
+            return Err(rejection(ErrorCode::InvalidRequest, "The request has no voter id and directory id"));
         }
-        let timed_out =
-            |what: &str| refused(ErrorCode::RequestTimedOut, format!("Request timed out waiting for {what}"));
+        let timed_out = |what: &str| {
+            rejection(ErrorCode::RequestTimedOut, format!("Request timed out waiting for {what}"))
+        };
         if leadership.change.is_some() {
             return Err(timed_out("leader to handle previous voter change request"));
         }
@@ -194,7 +212,7 @@ impl Raft {
         };
         if self.voters.current().kraft_version == 0 {
             let message = "Cluster doesn't support changing voters because the kraft.version feature is 0";
-            return Err(refused(ErrorCode::UnsupportedVersion, message));
+            return Err(rejection(ErrorCode::UnsupportedVersion, message));
         }
         if self.voters.uncommitted(high_watermark).is_some() {
             return Err(timed_out("voters to commit the latest voter change"));
@@ -205,15 +223,14 @@ impl Raft {
     /// Handles the new voter's ApiVersions response, or the failure of that request.
     pub(super) fn on_kraft_versions(
         &mut self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         from: &Address,
         reported: Option<Option<std::ops::RangeInclusive<i16>>>,
     ) {
         let Role::Leader(leadership) = &mut self.role else { return };
-        let is_expected =
-            matches!(&leadership.change, Some(Change { stage: Stage::Asking { at, .. }, .. }) if at == from);
+        let is_expected = matches!(&leadership.change, Some(Change { state: ChangeState::CheckingVersions { at, .. }, .. }) if at == from);
         let Some(mut change) = leadership.change.take_if(|_| is_expected) else { return };
-        let Stage::Asking { voter, ack_when_committed, .. } = &change.stage else { return };
+        let ChangeState::CheckingVersions { voter, ack_when_committed, .. } = &change.state else { return };
         let (voter, ack_when_committed) = (voter.clone(), *ack_when_committed);
         let level = self.voters.current().kraft_version;
         let key = voter.key;
@@ -230,9 +247,9 @@ impl Raft {
                 Some(kraft_versions) => {
                     let set = self.voters.current().with(Voter { kraft_versions, ..voter });
                     context.outputs.push(Output::AppendVoters(set));
-                    change.stage = Stage::Appending;
+                    change.state = ChangeState::Appending;
                     if !ack_when_committed {
-                        self.tell(context, &mut change, ErrorCode::None, None);
+                        self.respond_to_change(context, &mut change, ErrorCode::None, None);
                     }
                     if let Role::Leader(leadership) = &mut self.role {
                         leadership.change = Some(change);
@@ -245,22 +262,21 @@ impl Raft {
     }
 
     /// Handles a voters record that was appended at `offset`.
-    pub(super) fn voters_changed(&mut self, context: &mut Turn<'_>, offset: Offset) {
+    pub(super) fn voters_changed(&mut self, context: &mut StepContext<'_>, offset: Offset) {
         let Role::Leader(leadership) = &mut self.role else { return };
-        if let Some(Change { stage: state @ Stage::Appending, .. }) = &mut leadership.change {
-            *state = Stage::Appended(offset);
+        if let Some(Change { state: state @ ChangeState::Appending, .. }) = &mut leadership.change {
+            *state = ChangeState::Appended(offset);
         }
         self.advance_high_watermark(context);
     }
 
-    pub(super) fn change_committed(&mut self, context: &mut Turn<'_>, high_watermark: Offset) {
+    pub(super) fn change_committed(&mut self, context: &mut StepContext<'_>, high_watermark: Offset) {
         // Check the voter set instead of the pending change: the removal request may have timed out, or an earlier leader may
         // have handled it.
         let is_removed = !self.voters.current().contains(&self.settings.local)
             && self.voters.uncommitted(high_watermark).is_none();
         let Role::Leader(leadership) = &mut self.role else { return };
-        let is_done =
-            |change: &mut Change| matches!(change.stage, Stage::Appended(offset) if offset < high_watermark);
+        let is_done = |change: &mut Change| matches!(change.state, ChangeState::Appended(offset) if offset < high_watermark);
         if let Some(change) = leadership.change.take_if(is_done) {
             self.end_change(context, change, ErrorCode::None, None);
         }
@@ -270,7 +286,7 @@ impl Raft {
     }
 
     /// Fails a voter change that has timed out. Otherwise returns its deadline.
-    pub(super) fn poll_change(&mut self, context: &mut Turn<'_>) -> Option<Timestamp> {
+    pub(super) fn poll_change(&mut self, context: &mut StepContext<'_>) -> Option<Timestamp> {
         let Role::Leader(leadership) = &mut self.role else { return None };
         let now = context.now;
         if let Some(change) = leadership.change.take_if(|change| change.deadline <= now) {
@@ -282,25 +298,31 @@ impl Raft {
 
     pub(super) fn end_change(
         &self,
-        context: &mut Turn<'_>,
+        context: &mut StepContext<'_>,
         mut change: Change,
         error: ErrorCode,
         message: Option<String>,
     ) {
-        self.tell(context, &mut change, error, message);
+        self.respond_to_change(context, &mut change, error, message);
     }
 
-    fn tell(&self, context: &mut Turn<'_>, change: &mut Change, error: ErrorCode, message: Option<String>) {
-        let Some(call_id) = change.ticket.take() else { return };
+    fn respond_to_change(
+        &self,
+        context: &mut StepContext<'_>,
+        change: &mut Change,
+        error: ErrorCode,
+        message: Option<String>,
+    ) {
+        let Some(call_id) = change.call_id.take() else { return };
         let response = if change.is_update {
-            PeerAnswer::Plain(self.answer(error))
+            PeerResponse::Plain(self.status(error))
         } else {
-            PeerAnswer::Membership { error, message }
+            PeerResponse::Membership { error, message }
         };
-        context.outputs.push(Output::Answer { ticket: call_id, answer: response });
+        context.outputs.push(Output::Respond { call_id, response });
     }
 }
 
-fn refused(error: ErrorCode, message: impl Into<String>) -> Refusal {
+fn rejection(error: ErrorCode, message: impl Into<String>) -> Rejection {
     (error, Some(message.into()))
 }

@@ -102,7 +102,7 @@ pub enum PeerRequest {
 
 /// The error code and leader information that responses have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct ResponseStatus {
     /// The error code.
     pub error: ErrorCode,
     /// The leader, if the sender knows it.
@@ -148,22 +148,22 @@ impl SnapshotChunk {
 
 /// A response from one replica to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PeerAnswer {
+pub enum PeerResponse {
     /// The response to Vote.
-    Vote(Answer, /** Whether it is granted. */ bool),
+    Vote(ResponseStatus, /** Whether it is granted. */ bool),
     /// The response to BeginQuorumEpoch, EndQuorumEpoch and UpdateRaftVoter.
-    Plain(Answer),
+    Plain(ResponseStatus),
     /// The response to Fetch.
     Fetch {
         /// The error code and the current leader.
-        answer: Answer,
+        status: ResponseStatus,
         /// The leader's high watermark, or -1 if it is not known yet.
         high_watermark: Offset,
         /// The fetched content. It has no records if there is an error.
         content: FetchContent,
     },
     /// The response to FetchSnapshot. It has no chunk if there is an error.
-    Snapshot(Answer, Option<SnapshotChunk>),
+    Snapshot(ResponseStatus, Option<SnapshotChunk>),
     /// The response to ApiVersions: the supported levels of `kraft.version`.
     KraftVersions(Option<RangeInclusive<i16>>),
     /// The response to AddRaftVoter and RemoveRaftVoter.

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use milena_protocol::Timestamp;
 
 use super::voters::Address;
-use super::{Output, PeerRequest, RequestId, Turn};
+use super::{Output, PeerRequest, RequestId, StepContext};
 
 /// The number of consecutive failures after which the backoff stops growing, at 32 times `controller.quorum.retry.backoff.ms`.
-const LOSSES_MAX: u32 = 5;
+const FAILURES_MAX: u32 = 5;
 /// The maximum number of tracked addresses. At the limit, addresses without a request in flight or a backoff are removed. The
 /// limit is needed because an AddRaftVoter request can name any address.
 const PEERS_MAX: usize = 1000;
 
 /// A request in flight, kept to interpret its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Sent {
+pub(super) struct InFlightRequest {
     pub(super) to: Address,
     pub(super) request: PeerRequest,
 }
@@ -26,7 +26,7 @@ struct Peer {
     in_flight: Option<RequestId>,
     not_before: Option<Timestamp>,
     /// The number of consecutive requests without a response.
-    losses: u32,
+    failures: u32,
 }
 
 /// The request state of the addresses contacted in the current role.
@@ -34,7 +34,7 @@ struct Peer {
 pub(super) struct Peers {
     next_id: u64,
     peers: BTreeMap<Address, Peer>,
-    sent: BTreeMap<RequestId, Sent>,
+    sent: BTreeMap<RequestId, InFlightRequest>,
 }
 
 impl Peers {
@@ -59,20 +59,20 @@ impl Peers {
     }
 
     /// Sends the request if `to` is ready. Returns true if it was sent.
-    pub(super) fn send(&mut self, context: &mut Turn<'_>, to: Address, request: PeerRequest) -> bool {
+    pub(super) fn send(&mut self, context: &mut StepContext<'_>, to: Address, request: PeerRequest) -> bool {
         if !self.is_ready(&to) {
             return false;
         }
         self.next_id += 1;
         let id = RequestId(self.next_id);
         self.peer(&to).in_flight = Some(id);
-        self.sent.insert(id, Sent { to: to.clone(), request: request.clone() });
+        self.sent.insert(id, InFlightRequest { to: to.clone(), request: request.clone() });
         context.outputs.push(Output::Send { id, to, request });
         true
     }
 
     /// Completes request `id` and returns it. Returns `None` if it is no longer tracked.
-    pub(super) fn answered(&mut self, id: RequestId) -> Option<Sent> {
+    pub(super) fn complete(&mut self, id: RequestId) -> Option<InFlightRequest> {
         let sent = self.sent.remove(&id)?;
         if let Some(peer) = self.peers.get_mut(&sent.to) {
             peer.in_flight = None;
@@ -81,9 +81,9 @@ impl Peers {
     }
 
     /// Resets the failure count of `address` after a response.
-    pub(super) fn heard(&mut self, address: &Address) {
+    pub(super) fn on_response(&mut self, address: &Address) {
         if let Some(peer) = self.peers.get_mut(address) {
-            peer.losses = 0;
+            peer.failures = 0;
         }
     }
 
@@ -93,10 +93,10 @@ impl Peers {
     }
 
     /// Starts an exponential backoff for `address` after a request got no response.
-    pub(super) fn lost(&mut self, address: &Address, now: Timestamp, pause_ms: i64) {
+    pub(super) fn on_failure(&mut self, address: &Address, now: Timestamp, pause_ms: i64) {
         let peer = self.peer(address);
-        let pause_ms = pause_ms.max(1) << peer.losses.min(LOSSES_MAX);
-        peer.losses = peer.losses.saturating_add(1);
+        let pause_ms = pause_ms.max(1) << peer.failures.min(FAILURES_MAX);
+        peer.failures = peer.failures.saturating_add(1);
         peer.not_before = Some(now.plus_ms(pause_ms));
     }
 
@@ -125,12 +125,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_that_are_tried_once_are_forgotten() {
+    fn number_of_tracked_addresses_is_bounded() {
         let mut peers = Peers::default();
         for second in 0..3 * i64::try_from(PEERS_MAX).unwrap() {
             let now = Timestamp(second * 1000);
             peers.expire(now);
-            peers.lost(&Address { host: format!("host-{second}").into(), port: 1 }, now, 20);
+            peers.on_failure(&Address { host: format!("host-{second}").into(), port: 1 }, now, 20);
             assert!(peers.peers.len() <= PEERS_MAX);
         }
         let last = Address { host: format!("host-{}", 3 * PEERS_MAX - 1).into(), port: 1 };

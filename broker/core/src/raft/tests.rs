@@ -20,7 +20,7 @@ fn raft(ids: &[i32], election: ElectionState, log: &MemoryLog) -> Raft {
     Raft::new(settings(1), election, log.end(), VoterHistory::new(voters(ids), []), 1)
 }
 
-fn vote_of(candidate: i32, epoch: i32, end: (i64, i32), pre_vote: bool) -> PeerRequest {
+fn vote_request(candidate: i32, epoch: i32, end: (i64, i32), pre_vote: bool) -> PeerRequest {
     PeerRequest::Vote(VoteRequest {
         candidate: key(candidate),
         epoch: LeaderEpoch(epoch),
@@ -31,43 +31,47 @@ fn vote_of(candidate: i32, epoch: i32, end: (i64, i32), pre_vote: bool) -> PeerR
 }
 
 #[test]
-fn nobody_is_led_to_the_last_of_all_epochs() {
-    let log = MemoryLog::of_epochs(&[1]);
+fn epochs_too_far_ahead_are_rejected() {
+    let log = MemoryLog::from_epochs(&[1]);
     let mut node = raft(&[1, 2, 3], at(4, None, None), &log);
     for epoch in [i32::MAX, i32::MAX - 1, 4 + EPOCHS_AHEAD_MAX + 1] {
-        let (error, granted, _) = ask(&mut node, &log, vote_of(2, epoch, (5, 1), false));
+        let (error, granted, _) = request_vote(&mut node, &log, vote_request(2, epoch, (5, 1), false));
         assert_eq!((error, granted), (ErrorCode::InvalidRequest, false));
         assert_eq!(node.epoch(), LeaderEpoch(4));
     }
-    assert!(ask(&mut node, &log, vote_of(2, 4 + EPOCHS_AHEAD_MAX, (5, 1), false)).1);
+    assert!(request_vote(&mut node, &log, vote_request(2, 4 + EPOCHS_AHEAD_MAX, (5, 1), false)).1);
 }
 
 /// Returns the status that a follower of node 5 in epoch 4 responds with.
-fn of_a_follower(error: ErrorCode) -> Answer {
+fn follower_status(error: ErrorCode) -> ResponseStatus {
     let endpoints = cluster::voter(5).endpoints;
-    Answer { error, leader: Some(NodeId(5)), epoch: LeaderEpoch(4), endpoints }
+    ResponseStatus { error, leader: Some(NodeId(5)), epoch: LeaderEpoch(4), endpoints }
 }
 
 #[test]
 fn a_voter_that_alone_misses_the_leader_asks_for_pre_votes_less_and_less() {
-    let log = MemoryLog::of_epochs(&[1]);
+    let log = MemoryLog::from_epochs(&[1]);
     let mut node = raft(&[1, 2, 3, 4, 5], at(4, Some(5), None), &log);
     let (mut now, mut pre_votes) = (Timestamp(0), 0);
     let mut outputs = VecDeque::from(node.step(now, &log, Input::Start));
     while now < Timestamp(10_000) {
         let input = match outputs.pop_front() {
             Some(Output::Send { id, to, .. }) if to == address(5) => {
-                Input::Answered { id, answer: Err(Lost::Closed) }
+                Input::Response { id, response: Err(RequestFailure::Closed) }
             }
             Some(Output::Send { id, request: PeerRequest::Vote(_), .. }) => {
                 pre_votes += 1;
-                let response = PeerAnswer::Vote(of_a_follower(ErrorCode::None), false);
-                Input::Answered { id, answer: Ok(response) }
+                let response = PeerResponse::Vote(follower_status(ErrorCode::None), false);
+                Input::Response { id, response: Ok(response) }
             }
             Some(Output::Send { id, .. }) => {
-                let (response, high_watermark) = (of_a_follower(ErrorCode::NotLeaderOrFollower), Offset::NONE);
+                let (response, high_watermark) =
+                    (follower_status(ErrorCode::NotLeaderOrFollower), Offset::NONE);
                 let content = FetchContent::Records(Bytes::new());
-                Input::Answered { id, answer: Ok(PeerAnswer::Fetch { answer: response, high_watermark, content }) }
+                Input::Response {
+                    id,
+                    response: Ok(PeerResponse::Fetch { status: response, high_watermark, content }),
+                }
             }
             Some(_) => continue,
             None => {
@@ -94,13 +98,17 @@ fn a_static_voter_with_a_new_disk_counts_by_that_one() {
             Output::Send { id, request: PeerRequest::Vote(_), .. } => Some(*id),
             _ => None,
         });
-        let response =
-            Answer { error: ErrorCode::None, leader: None, epoch: node.epoch(), endpoints: Vec::new() };
-        let response = Ok(PeerAnswer::Vote(response, true));
-        outputs = node.step(Timestamp(0), &log, Input::Answered { id: id.unwrap(), answer: response });
+        let response = ResponseStatus {
+            error: ErrorCode::None,
+            leader: None,
+            epoch: node.epoch(),
+            endpoints: Vec::new(),
+        };
+        let response = Ok(PeerResponse::Vote(response, true));
+        outputs = node.step(Timestamp(0), &log, Input::Response { id: id.unwrap(), response });
     }
     for (disk, epochs) in [(1, &[1][..]), (2, &[1, 1])] {
-        let log = MemoryLog::of_epochs(epochs);
+        let log = MemoryLog::from_epochs(epochs);
         let now = Timestamp(disk);
         node.step(now, &log, Input::Flushed(log.end()));
         let request = PeerRequest::Fetch(FetchRequest {
@@ -110,13 +118,13 @@ fn a_static_voter_with_a_new_disk_counts_by_that_one() {
             high_watermark: Offset::NONE,
             wait_ms_max: 0,
         });
-        let outputs = node.step(now, &log, Input::Request { ticket: Ticket(1), request });
+        let outputs = node.step(now, &log, Input::Request { call_id: CallId(1), request });
         assert!(outputs.contains(&Output::Commit(log.end().offset)), "{outputs:?}");
     }
 }
 
 #[test]
-fn a_leader_that_is_removed_while_nobody_waits_for_it_any_more_resigns() {
+fn a_removed_leader_resigns_even_after_the_request_timed_out() {
     let mut cluster = Cluster::new(&[1, 2], &[], 3);
     (1..=2).for_each(|id| cluster.start(id));
     assert!(cluster.run_until(5_000, |cluster| cluster.leader().is_some()));
@@ -125,7 +133,7 @@ fn a_leader_that_is_removed_while_nobody_waits_for_it_any_more_resigns() {
     let other = 3 - leader;
     cluster.cut(leader, other);
     cluster.cut(other, leader);
-    cluster.ask(leader, PeerRequest::RemoveVoter(key(leader)));
+    cluster.send_request(leader, PeerRequest::RemoveVoter(key(leader)));
     cluster.run_for(settings(1).request_timeout_ms + 100);
     assert_eq!(cluster.leader(), Some(leader));
     cluster.heal();
@@ -133,10 +141,11 @@ fn a_leader_that_is_removed_while_nobody_waits_for_it_any_more_resigns() {
 }
 
 /// Sends a vote request. Returns the error code, whether the vote was granted, and the other outputs.
-fn ask(raft: &mut Raft, log: &MemoryLog, request: PeerRequest) -> (ErrorCode, bool, Vec<Output>) {
-    let mut outputs = raft.step(Timestamp(5), log, Input::Request { ticket: Ticket(1), request });
-    let position = outputs.iter().position(|output| matches!(output, Output::Answer { .. })).unwrap();
-    let Output::Answer { answer: PeerAnswer::Vote(response, granted), .. } = outputs.remove(position) else {
+fn request_vote(raft: &mut Raft, log: &MemoryLog, request: PeerRequest) -> (ErrorCode, bool, Vec<Output>) {
+    let mut outputs = raft.step(Timestamp(5), log, Input::Request { call_id: CallId(1), request });
+    let position = outputs.iter().position(|output| matches!(output, Output::Respond { .. })).unwrap();
+    let Output::Respond { response: PeerResponse::Vote(response, granted), .. } = outputs.remove(position)
+    else {
         panic!()
     };
     (response.error, granted, outputs)
@@ -144,7 +153,7 @@ fn ask(raft: &mut Raft, log: &MemoryLog, request: PeerRequest) -> (ErrorCode, bo
 
 #[test]
 fn a_quorum_of_one_elects_itself_at_once_and_persists_before_it_leads() {
-    let log = MemoryLog::of_epochs(&[4; 7]);
+    let log = MemoryLog::from_epochs(&[4; 7]);
     let mut raft = raft(&[1], at(4, Some(1), None), &log);
     assert_eq!(
         raft.step(Timestamp(0), &log, Input::Start),
@@ -168,41 +177,45 @@ fn a_quorum_of_one_elects_itself_at_once_and_persists_before_it_leads() {
 
 #[test]
 fn votes_go_to_one_candidate_an_epoch_whose_log_is_not_behind() {
-    let log = MemoryLog::of_epochs(&[1, 1, 3]);
+    let log = MemoryLog::from_epochs(&[1, 1, 3]);
     let mut node = raft(&[1, 2, 3], at(4, None, None), &log);
-    let (error, granted, _) = ask(&mut node, &log, vote_of(2, 3, (3, 2), false));
+    let (error, granted, _) = request_vote(&mut node, &log, vote_request(2, 3, (3, 2), false));
     assert_eq!((error, granted), (ErrorCode::FencedLeaderEpoch, false), "an older epoch");
-    let (_, granted, outputs) = ask(&mut node, &log, vote_of(2, 5, (9, 2), false));
+    let (_, granted, outputs) = request_vote(&mut node, &log, vote_request(2, 5, (9, 2), false));
     assert_eq!(
         (granted, outputs[0].clone()),
         (false, Output::Persist(at(5, None, None))),
         "a log of an older epoch"
     );
-    let (_, granted, outputs) = ask(&mut node, &log, vote_of(2, 5, (3, 3), false));
+    let (_, granted, outputs) = request_vote(&mut node, &log, vote_request(2, 5, (3, 3), false));
     assert_eq!((granted, outputs[0].clone()), (true, Output::Persist(at(5, None, Some(2)))));
-    let (_, granted, _) = ask(&mut node, &log, vote_of(3, 5, (9, 3), false));
+    let (_, granted, _) = request_vote(&mut node, &log, vote_request(3, 5, (9, 3), false));
     assert!(!granted, "the node has already voted in this epoch");
-    let (_, granted, _) = ask(&mut node, &log, vote_of(2, 5, (3, 3), false));
+    let (_, granted, _) = request_vote(&mut node, &log, vote_request(2, 5, (3, 3), false));
     assert!(granted, "the same candidate asks again");
-    let (error, granted, _) = ask(&mut node, &log, vote_of(3, 5, (9, 6), true));
-    assert_eq!((error, granted), (ErrorCode::InvalidRequest, false), "the log's epoch is above the candidate's");
+    let (error, granted, _) = request_vote(&mut node, &log, vote_request(3, 5, (9, 6), true));
+    assert_eq!(
+        (error, granted),
+        (ErrorCode::InvalidRequest, false),
+        "the log's epoch is above the candidate's"
+    );
 }
 
 #[test]
 fn a_restarted_voter_keeps_its_vote_and_a_restarted_leader_gives_none_in_its_epoch() {
-    let log = MemoryLog::of_epochs(&[1]);
+    let log = MemoryLog::from_epochs(&[1]);
     let mut voted = raft(&[1, 2, 3], at(4, None, Some(2)), &log);
     voted.step(Timestamp(0), &log, Input::Start);
-    assert!(!ask(&mut voted, &log, vote_of(3, 4, (5, 1), false)).1);
+    assert!(!request_vote(&mut voted, &log, vote_request(3, 4, (5, 1), false)).1);
     let mut led = raft(&[1, 2, 3], at(4, Some(1), None), &log);
     led.step(Timestamp(0), &log, Input::Start);
     assert!(!led.is_leader());
-    assert!(!ask(&mut led, &log, vote_of(3, 4, (5, 1), false)).1);
-    assert!(ask(&mut led, &log, vote_of(3, 5, (5, 1), false)).1);
+    assert!(!request_vote(&mut led, &log, vote_request(3, 4, (5, 1), false)).1);
+    assert!(request_vote(&mut led, &log, vote_request(3, 5, (5, 1), false)).1);
 }
 
 #[test]
-fn a_follower_that_hears_its_leader_grants_no_pre_vote() {
+fn a_follower_with_a_live_leader_grants_no_pre_vote() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[], 1);
     (1..=3).for_each(|id| cluster.start(id));
     assert!(cluster.run_until(5_000, |cluster| cluster.leader().is_some()));
@@ -212,9 +225,9 @@ fn a_follower_that_hears_its_leader_grants_no_pre_vote() {
     let log = cluster.nodes[&follower].log.clone();
     let raft = &mut cluster.nodes.get_mut(&follower).unwrap().raft;
     let epoch = raft.epoch().0;
-    let PeerRequest::Vote(mut request) = vote_of(9, epoch, (1000, epoch), true) else { panic!() };
+    let PeerRequest::Vote(mut request) = vote_request(9, epoch, (1000, epoch), true) else { panic!() };
     request.voter = None;
-    assert!(!ask(raft, &log, PeerRequest::Vote(request)).1);
+    assert!(!request_vote(raft, &log, PeerRequest::Vote(request)).1);
 }
 
 #[test]
@@ -247,7 +260,7 @@ fn a_leader_that_stops_hands_over_to_the_furthest() {
 }
 
 #[test]
-fn a_leader_that_stops_waits_for_nobody_who_is_gone() {
+fn a_leader_that_stops_does_not_wait_for_crashed_voters() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[], 3);
     (1..=3).for_each(|id| cluster.start(id));
     assert!(cluster.run_until(5_000, |cluster| cluster.leader().is_some()));
@@ -260,18 +273,18 @@ fn a_leader_that_stops_waits_for_nobody_who_is_gone() {
 }
 
 #[test]
-fn a_voter_that_is_gone_is_dialled_less_and_less() {
+fn connections_to_a_stopped_voter_back_off() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[], 8);
     (1..=2).for_each(|id| cluster.start(id));
     assert!(cluster.run_until(5_000, |cluster| cluster.leader().is_some()));
-    let before = cluster.counters.refused;
+    let before = cluster.counters.failed_connections;
     cluster.run_for(64_000);
-    let attempts = cluster.counters.refused - before;
+    let attempts = cluster.counters.failed_connections - before;
     assert!((90..=120).contains(&attempts), "{attempts} times in 64 s, at most every 640 ms");
 }
 
 #[test]
-fn a_leader_that_is_cut_off_resigns() {
+fn a_partitioned_leader_resigns() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[], 4);
     (1..=3).for_each(|id| cluster.start(id));
     assert!(cluster.run_until(5_000, |cluster| cluster.leader().is_some()));
@@ -298,7 +311,7 @@ fn one_voter_becomes_three_and_one_again() {
     (1..=3).for_each(|id| cluster.start(id));
     cluster.run_for(3_000);
     for id in [2, 3] {
-        cluster.ask(
+        cluster.send_request(
             1,
             PeerRequest::AddVoter { voter: cluster::voter(id), ack_when_committed: true, timeout_ms: 5_000 },
         );
@@ -307,7 +320,7 @@ fn one_voter_becomes_three_and_one_again() {
     let ids =
         |cluster: &Cluster| cluster.nodes[&2].raft.voters().keys().map(|key| key.id.0).collect::<Vec<_>>();
     assert_eq!(ids(&cluster), [1, 2, 3]);
-    cluster.ask(1, PeerRequest::RemoveVoter(key(1)));
+    cluster.send_request(1, PeerRequest::RemoveVoter(key(1)));
     assert!(cluster.run_until(10_000, |cluster| cluster.leader().is_some_and(|id| id != 1)));
     cluster.run_for(3_000);
     assert_eq!(ids(&cluster), [2, 3]);
@@ -318,7 +331,7 @@ fn one_voter_becomes_three_and_one_again() {
 }
 
 /// Runs a quorum under random faults. Panics if an invariant is violated.
-fn life(seed: u64, events: u32) -> Counters {
+fn simulate(seed: u64, events: u32) -> Counters {
     let voters: &[i32] = if seed.is_multiple_of(3) { &[1, 2, 3, 4, 5] } else { &[1, 2, 3] };
     let mut cluster = Cluster::new(voters, &[6, 7], seed);
     let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
@@ -345,12 +358,14 @@ fn life(seed: u64, events: u32) -> Counters {
                         ack_when_committed: true,
                         timeout_ms: 2_000,
                     };
-                    cluster.ask(leader, add);
+                    cluster.send_request(leader, add);
                 });
             }
             9 => {
                 let leader = cluster.leader();
-                leader.into_iter().for_each(|leader| cluster.ask(leader, PeerRequest::RemoveVoter(key(id))));
+                leader
+                    .into_iter()
+                    .for_each(|leader| cluster.send_request(leader, PeerRequest::RemoveVoter(key(id))));
             }
             10 if !cluster.nodes[&id].is_up && cluster.survives_a_loss() => {
                 cluster.wipe(id);
@@ -390,8 +405,12 @@ fn life(seed: u64, events: u32) -> Counters {
 fn nothing_committed_is_lost_whatever_happens() {
     let mut all = Counters::default();
     for seed in 0..60 {
-        let counters = life(seed, 150);
-        assert_eq!(counters, if seed < 3 { life(seed, 150) } else { counters.clone() }, "the same seed gives the same run");
+        let counters = simulate(seed, 150);
+        assert_eq!(
+            counters,
+            if seed < 3 { simulate(seed, 150) } else { counters.clone() },
+            "the same seed gives the same run"
+        );
         all.elections += counters.elections;
         all.truncations += counters.truncations;
         all.snapshots += counters.snapshots;
@@ -436,7 +455,7 @@ fn a_vote_that_a_restart_forgets_makes_two_leaders_of_one_epoch_and_is_caught() 
 }
 
 #[test]
-fn an_observer_of_no_use_finds_the_leader_by_its_bootstrap_servers() {
+fn an_observer_finds_the_leader_through_its_bootstrap_servers() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[9], 6);
     (1..=3).for_each(|id| cluster.start(id));
     cluster.run_for(2_000);

@@ -139,7 +139,7 @@ impl VoterHistory {
     }
 
     /// Drops all sets below `committed` except the last. Committed records are never truncated, so the others are not needed.
-    pub(super) fn forget_before(&mut self, committed: Offset) {
+    pub(super) fn prune_before(&mut self, committed: Offset) {
         let uncommitted = self.recorded.split_off(&committed);
         if let Some((_, last)) = std::mem::replace(&mut self.recorded, uncommitted).pop_last() {
             self.base = last;

@@ -20,7 +20,7 @@ pub use milena_protocol::messages::share_fetch::AcknowledgementBatch as Acknowle
 use milena_protocol::messages::share_fetch::AcquiredRecords;
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
-use super::ranges::{Ranges, cut, inclusive, parts};
+use super::ranges::{Ranges, inclusive, parts, remove_below};
 use super::record::{ACKNOWLEDGED, ARCHIVED, AVAILABLE, state_batch};
 use super::states::RANGES_MAX;
 use super::{ShareSettings, Stored};
@@ -74,7 +74,7 @@ pub struct BatchSpan {
 
 /// A member's request to acquire records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Demand {
+pub struct AcquireRequest {
     /// The member.
     pub member: ByteString,
     /// The maximum number of records.
@@ -87,7 +87,7 @@ pub struct Demand {
 
 /// Record counts for monitoring.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct RecordCounts {
     /// The records that members currently hold.
     pub held: i64,
     /// The records that were delivered and are waiting for redelivery.
@@ -152,8 +152,8 @@ impl SharePartition {
     }
 
     /// Returns the current record counts.
-    pub fn tally(&self) -> Tally {
-        Tally {
+    pub fn record_counts(&self) -> RecordCounts {
+        RecordCounts {
             held: self.count(|delivery| delivery.lock().is_some()),
             released: self.count(|delivery| delivery.state == RecordState::Available),
             given_up: self.given_up,
@@ -186,7 +186,7 @@ impl SharePartition {
         if log_start.0 > self.start {
             self.start = log_start.0;
             self.changes += 1;
-            cut(&mut self.deliveries, self.start);
+            remove_below(&mut self.deliveries, self.start);
             self.advance();
         }
     }
@@ -195,7 +195,7 @@ impl SharePartition {
     pub fn acquire(
         &mut self,
         now: Timestamp,
-        request: &Demand,
+        request: &AcquireRequest,
         batches: &[BatchSpan],
     ) -> Vec<AcquiredRecords> {
         let (mut acquired, mut left) = (Vec::new(), request.records_max);
@@ -327,8 +327,8 @@ impl SharePartition {
         {
             self.start = offsets.end;
         }
-        cut(&mut self.deliveries, self.start);
-        cut(&mut self.unstored, self.start);
+        remove_below(&mut self.deliveries, self.start);
+        remove_below(&mut self.unstored, self.start);
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) fn parts<T: Clone + Eq>(ranges: &Ranges<T>, range: Range<i64>) -> Vec
 }
 
 /// Removes the offsets below `start`.
-pub(super) fn cut<T: Clone + Eq>(ranges: &mut Ranges<T>, start: i64) {
+pub(super) fn remove_below<T: Clone + Eq>(ranges: &mut Ranges<T>, start: i64) {
     if start > 0 {
         ranges.remove(0..start);
     }

@@ -118,7 +118,7 @@ impl<C: PartialEq> Sessions<C> {
     }
 
     /// Returns the sessions that were opened on a connection.
-    pub fn of_connection(&self, connection: &C) -> Vec<SessionKey> {
+    pub fn for_connection(&self, connection: &C) -> Vec<SessionKey> {
         self.open.iter().filter(|(_, it)| it.connection == *connection).map(|(key, _)| key.clone()).collect()
     }
 

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
 
-use super::ranges::{Ranges, cut, inclusive, parts};
+use super::ranges::{Ranges, inclusive, parts, remove_below};
 use super::record::{ACKNOWLEDGED, state_batch};
 use super::{ShareKey, ShareRecord, Stored};
 use crate::config::topic::CLEANUP_POLICY;
-use crate::machine::{Machine, Outcome, Ticket, questions};
+use crate::machine::{CallId, Machine, Outcome, typed_requests};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 
 /// The maximum number of share partitions per coordinator.
@@ -66,10 +66,10 @@ pub enum Operation {
     Delete,
 }
 
-questions! {
+typed_requests! {
     ShareStates:
-    StateStep(it) => StateRequest::Step(it), StateReply::Step(answer) => answer, Result<Stored, ErrorCode>;
-    Snapshots(it) => StateRequest::Snapshots(it), StateReply::Done(answer) => answer, bool;
+    StateStep(it) => StateRequest::Step(it), StateReply::Step(response) => response, Result<Stored, ErrorCode>;
+    Snapshots(it) => StateRequest::Snapshots(it), StateReply::Done(response) => response, bool;
 }
 
 /// The state of one share partition.
@@ -96,7 +96,7 @@ impl State {
                 }
             }
         }
-        cut(&mut self.ranges, self.summary.start_offset);
+        remove_below(&mut self.ranges, self.summary.start_offset);
     }
 
     fn whole(&self) -> Stored {
@@ -243,7 +243,7 @@ impl Machine for ShareStates {
     fn handle(
         &mut self,
         now: Timestamp,
-        call_id: Ticket,
+        call_id: CallId,
         request: StateRequest,
     ) -> Outcome<ShareRecord, StateReply> {
         let mut records = Vec::new();

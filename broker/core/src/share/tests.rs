@@ -9,7 +9,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
 use proptest::prelude::*;
 
 use super::*;
-use crate::machine::{Machine, Question, Ticket};
+use crate::machine::{CallId, Machine, TypedRequest};
 use crate::metadata::MetadataImage;
 
 const SETTINGS: ShareSettings = ShareSettings {
@@ -23,7 +23,7 @@ const SETTINGS: ShareSettings = ShareSettings {
 const TOPIC: Uuid = Uuid::from_u128(7);
 
 /// A partition leader, its share coordinator and the coordinator's log.
-struct World {
+struct Fixture {
     leader: SharePartition,
     leader_epoch: i32,
     coordinator: ShareStates,
@@ -46,7 +46,7 @@ fn batches() -> Vec<BatchSpan> {
     [0, 1, 3, 4, 5, 6].map(|at| BatchSpan { offsets: at * 8..at * 8 + 8, is_deliverable: at != 4 }).into()
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         let leader = SharePartition::new(&Stored::default(), SETTINGS);
         let mut fixture =
@@ -55,15 +55,15 @@ impl World {
         fixture
     }
 
-    fn ask<Q: Question<ShareStates>>(&mut self, request: Q) -> Q::Answer {
-        let mut outcome = self.coordinator.handle(self.now, Ticket(0), request.into_request());
+    fn call<Q: TypedRequest<ShareStates>>(&mut self, request: Q) -> Q::Response {
+        let mut outcome = self.coordinator.handle(self.now, CallId(0), request.into_request());
         outcome.records.iter().for_each(|record| self.coordinator.replay(record));
         self.log.extend(outcome.records);
-        Q::answer(outcome.replies.remove(0).1).unwrap()
+        Q::from_reply(outcome.replies.remove(0).1).unwrap()
     }
 
     fn step(&mut self, operation: Operation) -> Result<Stored, ErrorCode> {
-        self.ask(StateStep(ShareKey::new("workers", (TopicId(TOPIC), PartitionIndex(0))), operation))
+        self.call(StateStep(ShareKey::new("workers", (TopicId(TOPIC), PartitionIndex(0))), operation))
     }
 
     fn store(&mut self) -> Stored {
@@ -87,8 +87,12 @@ impl World {
     }
 
     fn acquire(&mut self, member: &str, records_max: i64) -> Vec<(i64, i16)> {
-        let request =
-            Demand { member: member.into(), records_max, is_exact: records_max % 2 == 1, batch_size: 100 };
+        let request = AcquireRequest {
+            member: member.into(),
+            records_max,
+            is_exact: records_max % 2 == 1,
+            batch_size: 100,
+        };
         let acquired = self.leader.acquire(self.now, &request, &batches()).into_iter();
         acquired
             .flat_map(|it| (it.first_offset..=it.last_offset).map(move |offset| (offset, it.delivery_count)))
@@ -107,19 +111,19 @@ impl World {
 
 #[test]
 fn lock_ends_unless_it_is_renewed() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     fixture.acquire("a", 3);
     fixture.now = Timestamp(60);
     fixture.acknowledge("a", 1..2, 4).unwrap();
     assert_eq!(fixture.leader.expire(Timestamp(100)), Some(Timestamp(160)));
-    assert_eq!(fixture.leader.tally(), Tally { held: 1, released: 2, given_up: 0 });
+    assert_eq!(fixture.leader.record_counts(), RecordCounts { held: 1, released: 2, given_up: 0 });
     assert_eq!(fixture.acknowledge("a", 1..3, 1), Err(ErrorCode::InvalidRecordState));
     assert_eq!(fixture.acquire("b", 3), [(0, 2), (2, 2), (3, 1)]);
 }
 
 #[test]
 fn unfinished_record_limits_the_records_in_flight() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     assert_eq!(fixture.acquire("a", 100).len(), 16);
     fixture.acknowledge("a", 1..16, 1).unwrap();
     assert_eq!(fixture.leader.next_available(), None);
@@ -129,7 +133,7 @@ fn unfinished_record_limits_the_records_in_flight() {
 
 #[test]
 fn late_write_undoes_nothing() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     fixture.acquire("a", 3);
     fixture.leader.release(&"a".into());
     let late = fixture.store();
@@ -145,7 +149,7 @@ fn late_write_undoes_nothing() {
 proptest! {
     #[test]
     fn record_has_one_holder_and_is_delivered_until_it_is_finished(steps in prop::collection::vec((0..12i8, 0..2usize, 1..12i64), 0..150)) {
-        let (mut fixture, mut held, mut finished) = (World::new(), BTreeMap::new(), BTreeSet::new());
+        let (mut fixture, mut held, mut finished) = (Fixture::new(), BTreeMap::new(), BTreeSet::new());
         let draining = [(0, 0, 1), (9, 0, 1), (1, 0, 99)].into_iter().cycle().take(3 * 60);
         for (step, member, count) in steps.into_iter().chain(draining) {
             let member = ["a", "b"][member];
@@ -164,7 +168,7 @@ proptest! {
                 }
                 5 => {
                     let before = fixture.log.len();
-                    if fixture.ask(Snapshots(before.try_into().unwrap())) {
+                    if fixture.call(Snapshots(before.try_into().unwrap())) {
                         fixture.log.drain(..before);
                     }
                 }

@@ -20,7 +20,7 @@ use super::{NO_ID, State, Step, Transaction, Transactions, VERSION_WITH_EPOCHS, 
 
 impl Transactions {
     pub(super) fn end(&self, now: Timestamp, request: &End) -> Step {
-        let reject = |code| Step::answer(Reply::End(Err(code)));
+        let reject = |code| Step::reply_only(Reply::End(Err(code)));
         let Some(known) = self.ids.get(&request.id) else {
             return reject(ErrorCode::InvalidProducerIdMapping);
         };
@@ -42,10 +42,10 @@ impl Transactions {
             State::Ongoing => decide(known, request, now),
             _ if has_epochs && !is_repeated && !request.is_commit => decide(known, request, now),
             State::CompleteCommit if request.is_commit && (is_repeated || !has_epochs) => {
-                Step::answer(Reply::End(Ok(Some(current))))
+                Step::reply_only(Reply::End(Ok(Some(current))))
             }
             State::CompleteAbort if !request.is_commit && (is_repeated || !has_epochs) => {
-                Step::answer(Reply::End(Ok(Some(current))))
+                Step::reply_only(Reply::End(Ok(Some(current))))
             }
             _ => reject(ErrorCode::InvalidTxnState),
         }
@@ -64,7 +64,7 @@ fn is_repeated(known: &Transaction, producer: Producer) -> bool {
 fn decide(known: &Transaction, request: &End, now: Timestamp) -> Step {
     let needs_id = request.version >= VERSION_WITH_EPOCHS && is_exhausted(known.epoch);
     if needs_id && request.fresh.is_none() {
-        return Step::answer(Reply::End(Ok(None)));
+        return Step::reply_only(Reply::End(Ok(None)));
     }
     let next = known.decided(request.is_commit, request.version, request.fresh.unwrap_or(NO_ID), now);
     let after = next.completed(now);

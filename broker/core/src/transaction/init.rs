@@ -15,13 +15,13 @@ use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
 use super::request::{Init, Producer, Reply};
 use super::settings::ID_BYTES_MAX;
-use super::{NO_ID, State, Step, Transaction, Transactions, has_room, is_exhausted};
+use super::{NO_ID, State, Step, Transaction, Transactions, check_id_limit, is_exhausted};
 
 impl Transactions {
     pub(super) fn init(&self, now: Timestamp, request: &Init) -> Step {
         match self.initialized(now, request, request.fresh.unwrap_or(NO_ID)) {
             Ok(next) if request.fresh.is_none() && self.needs_id(&request.id, &next) => {
-                Step::answer(Reply::Init(Ok(None)))
+                Step::reply_only(Reply::Init(Ok(None)))
             }
             Ok(next) => {
                 let producer = Producer { id: next.producer_id, epoch: next.epoch };
@@ -31,7 +31,7 @@ impl Transactions {
                     if is_busy { Err(ErrorCode::ConcurrentTransactions) } else { Ok(Some(producer)) };
                 Step { next: Some(next), reply: Reply::Init(result) }
             }
-            Err(code) => Step::answer(Reply::Init(Err(code))),
+            Err(code) => Step::reply_only(Reply::Init(Err(code))),
         }
     }
 
@@ -54,7 +54,7 @@ impl Transactions {
             if request.id.len() > ID_BYTES_MAX {
                 return Err(ErrorCode::InvalidRequest);
             }
-            has_room(self.ids.len())?;
+            check_id_limit(self.ids.len())?;
             return Ok(Transaction::new(fresh, request.timeout_ms, now));
         };
         if known.state.is_decided() {
@@ -78,7 +78,7 @@ impl Transactions {
             };
         }
         let last = if epoch.is_some() { known.epoch } else { ProducerEpoch::NONE };
-        let assign = |id, epochs| known.given(id, epochs, request.timeout_ms, now);
+        let assign = |id, epochs| known.with_producer(id, epochs, request.timeout_ms, now);
         match epoch {
             Some(epoch) if epoch != known.epoch && epoch != known.last_epoch => {
                 Err(ErrorCode::ProducerFenced)

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::{Transaction, Transactions};
-use crate::machine::questions;
+use crate::machine::typed_requests;
 
 /// A topic name and a partition index.
 pub type TopicPartition = (ByteString, i32);
@@ -61,17 +61,17 @@ pub enum Reply {
     List(Vec<(ByteString, ProducerId, &'static str)>),
 }
 
-questions! {
+typed_requests! {
     Transactions:
-    Init(it) => Request::Init(it), Reply::Init(answer) => answer, Result<Option<Producer>, ErrorCode>;
-    AddPartitions(it) => Request::Add(it), Reply::Add(answer) => answer, Result<(), ErrorCode>;
-    Verify(it) => Request::Verify(it.0), Reply::Verify(answer) => answer,
+    Init(it) => Request::Init(it), Reply::Init(response) => response, Result<Option<Producer>, ErrorCode>;
+    AddPartitions(it) => Request::Add(it), Reply::Add(response) => response, Result<(), ErrorCode>;
+    Verify(it) => Request::Verify(it.0), Reply::Verify(response) => response,
         Result<Vec<(TopicPartition, ErrorCode)>, ErrorCode>;
-    End(it) => Request::End(it), Reply::End(answer) => answer, Result<Option<Producer>, ErrorCode>;
+    End(it) => Request::End(it), Reply::End(response) => response, Result<Option<Producer>, ErrorCode>;
     Marked(it) => Request::Marked(it.0, it.1), Reply::Done => (), ();
     TimeOut(it) => Request::TimeOut(it), Reply::Done => (), ();
-    DescribeId(it) => Request::Describe(it.0), Reply::Describe(answer) => answer, Option<Transaction>;
-    ListFilter(it) => Request::List(it), Reply::List(answer) => answer,
+    DescribeId(it) => Request::Describe(it.0), Reply::Describe(response) => response, Option<Transaction>;
+    ListFilter(it) => Request::List(it), Reply::List(response) => response,
         Vec<(ByteString, ProducerId, &'static str)>;
 }
 

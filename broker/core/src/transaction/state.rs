@@ -36,7 +36,7 @@ impl State {
     ];
 
     /// Returns the state that the log stores as `number`.
-    pub fn of_record(number: i8) -> Option<Self> {
+    pub fn from_record(number: i8) -> Option<Self> {
         usize::try_from(number).ok().and_then(|number| Self::ALL.get(number).copied())
     }
 
@@ -117,7 +117,7 @@ impl Transaction {
     }
 
     /// Returns the state after InitProducerId assigns `producer_id`. `epochs` holds the new epoch and the previous one.
-    pub(super) fn given(
+    pub(super) fn with_producer(
         &self,
         producer_id: ProducerId,
         epochs: (ProducerEpoch, ProducerEpoch),
@@ -136,7 +136,12 @@ impl Transaction {
     }
 
     /// Returns the state with `partitions` added. Begins a transaction if none is open.
-    pub(super) fn with(&self, partitions: BTreeSet<TopicPartition>, version: i16, now: Timestamp) -> Self {
+    pub(super) fn with_partitions(
+        &self,
+        partitions: BTreeSet<TopicPartition>,
+        version: i16,
+        now: Timestamp,
+    ) -> Self {
         let is_open = self.state == State::Ongoing;
         let mut next = Self { state: State::Ongoing, updated_at: now, version, ..self.clone() };
         if !is_open {
@@ -156,7 +161,7 @@ impl Transaction {
             return next;
         }
         let next_producer_id = if is_exhausted(self.epoch) { fresh } else { NO_ID };
-        Self { epoch: after(self.epoch), last_epoch: self.epoch, next_producer_id, ..next }
+        Self { epoch: next_epoch(self.epoch), last_epoch: self.epoch, next_producer_id, ..next }
     }
 
     /// Returns the state after the coordinator aborts the transaction. The epoch is bumped, which fences the producer.
@@ -165,7 +170,7 @@ impl Transaction {
             return self.decided(false, level, fresh, now);
         }
         let next = self.decided(false, 0, fresh, now);
-        Self { epoch: after(self.epoch), last_epoch: ProducerEpoch::NONE, ..next }
+        Self { epoch: next_epoch(self.epoch), last_epoch: ProducerEpoch::NONE, ..next }
     }
 
     /// Returns the state after all markers are written.
@@ -187,6 +192,6 @@ impl Transaction {
     }
 }
 
-fn after(epoch: ProducerEpoch) -> ProducerEpoch {
+fn next_epoch(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.0.saturating_add(1))
 }

@@ -3,14 +3,14 @@
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
 use super::*;
-use crate::machine::Question;
+use crate::machine::TypedRequest;
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const OLD: i16 = 0;
 const NEW: i16 = VERSION_WITH_EPOCHS;
 
 /// A coordinator whose records are committed immediately.
-struct Shell {
+struct Fixture {
     machine: Transactions,
     log: Vec<TransactionRecord>,
     effects: Vec<Effect>,
@@ -22,7 +22,7 @@ fn producer(id: i64, epoch: i16) -> Producer {
     Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
 
-impl Shell {
+impl Fixture {
     fn new() -> Self {
         let mut fixture = Self {
             machine: Transactions::new(TransactionSettings::default()),
@@ -46,16 +46,16 @@ impl Shell {
         self.effects = self.machine.loaded(self.now, 7).effects;
     }
 
-    fn take(&mut self, outcome: TransactionOutcome) -> Option<Reply> {
+    fn apply(&mut self, outcome: TransactionOutcome) -> Option<Reply> {
         outcome.records.iter().for_each(|record| self.machine.replay(record));
         self.log.extend(outcome.records);
         self.effects.extend(outcome.effects);
         outcome.replies.into_iter().next().map(|(_, reply)| reply)
     }
 
-    fn ask<Q: Question<Transactions>>(&mut self, request: Q) -> Q::Answer {
-        let outcome = self.machine.handle(self.now, Ticket(1), request.into_request());
-        Q::answer(self.take(outcome).unwrap()).unwrap()
+    fn call<Q: TypedRequest<Transactions>>(&mut self, request: Q) -> Q::Response {
+        let outcome = self.machine.handle(self.now, CallId(1), request.into_request());
+        Q::from_reply(self.apply(outcome).unwrap()).unwrap()
     }
 
     fn fresh(&mut self) -> ProducerId {
@@ -66,31 +66,31 @@ impl Shell {
     fn init(&mut self, expected: Option<Producer>, level: i16) -> Result<Producer, ErrorCode> {
         let fresh = self.fresh();
         let init = Init { id: "t".into(), timeout_ms: 60_000, expected, fresh: Some(fresh), level };
-        self.ask(init).map(Option::unwrap)
+        self.call(init).map(Option::unwrap)
     }
 
     fn add(&mut self, producer: Producer, index: i32, version: i16) -> Result<(), ErrorCode> {
         let partitions = [("a".into(), index)].into();
         let add = AddPartitions { id: "t".into(), producer, partitions, version };
-        self.ask(add)
+        self.call(add)
     }
 
     fn end(&mut self, producer: Producer, is_commit: bool, version: i16) -> Result<Producer, ErrorCode> {
         let end = End { id: "t".into(), producer, is_commit, version, fresh: None };
-        if let Some(next) = self.ask(end.clone())? {
+        if let Some(next) = self.call(end.clone())? {
             return Ok(next);
         }
         let fresh = Some(self.fresh());
-        self.ask(End { fresh, ..end }).map(Option::unwrap)
+        self.call(End { fresh, ..end }).map(Option::unwrap)
     }
 
     /// Reports all pending markers as written, and returns them.
-    fn mark(&mut self) -> Vec<Markers> {
+    fn write_markers(&mut self) -> Vec<Markers> {
         let mut written = Vec::new();
         for effect in std::mem::take(&mut self.effects) {
             let Effect::WriteMarkers(markers) = effect else { continue };
             let producer = Producer { id: markers.producer_id, epoch: markers.epoch };
-            self.ask(Marked(markers.id.clone(), producer));
+            self.call(Marked(markers.id.clone(), producer));
             written.push(markers);
         }
         written
@@ -104,7 +104,7 @@ impl Shell {
     fn run(&mut self, producer: Producer, is_commit: bool, version: i16) -> Producer {
         self.add(producer, 0, version).unwrap();
         let next = self.end(producer, is_commit, version).unwrap();
-        self.mark();
+        self.write_markers();
         next
     }
 }
@@ -112,14 +112,14 @@ impl Shell {
 #[test]
 fn transaction_ends_with_markers_in_every_partition() {
     for (version, next) in [(OLD, producer(101, 0)), (NEW, producer(101, 1))] {
-        let mut fixture = Shell::new();
+        let mut fixture = Fixture::new();
         let first = fixture.init(None, version).unwrap();
         assert_eq!(first, producer(101, 0));
         assert_eq!((fixture.add(first, 1, version), fixture.add(first, 0, version)), (Ok(()), Ok(())));
         assert_eq!(fixture.end(first, true, version), Ok(next));
         assert_eq!(fixture.state(), State::PrepareCommit);
         assert_eq!(fixture.add(next, 2, version), Err(ErrorCode::ConcurrentTransactions));
-        let written = fixture.mark();
+        let written = fixture.write_markers();
         let expected = Markers {
             id: "t".into(),
             producer_id: first.id,
@@ -137,7 +137,7 @@ fn transaction_ends_with_markers_in_every_partition() {
 
 #[test]
 fn decided_transactions_are_marked_again_after_every_load() {
-    let mut fixture = Shell::new();
+    let mut fixture = Fixture::new();
     let first = fixture.init(None, NEW).unwrap();
     fixture.add(first, 0, NEW).unwrap();
     fixture.load();
@@ -147,14 +147,14 @@ fn decided_transactions_are_marked_again_after_every_load() {
         fixture.load();
         assert!(matches!(&fixture.effects[..], [Effect::WriteMarkers(markers)] if !markers.is_commit));
     }
-    fixture.mark();
+    fixture.write_markers();
     fixture.load();
     assert_eq!((fixture.state(), fixture.effects.len()), (State::CompleteAbort, 0));
 }
 
 /// Checks the EndTxn result in each state, for commit and abort, with the current and the previous epoch.
 #[test]
-fn end_is_answered_as_the_table_has_it() {
+fn end_txn_results_match_the_table() {
     use ErrorCode::{ConcurrentTransactions as Busy, InvalidTxnState as Wrong, ProducerFenced as Fenced};
     type Rows = [(&'static str, [Result<(), ErrorCode>; 4]); 5];
     let new: Rows = [
@@ -174,7 +174,7 @@ fn end_is_answered_as_the_table_has_it() {
     for (version, rows) in [(NEW, new), (OLD, old)] {
         for (state, results) in rows {
             for (position, expected) in results.into_iter().enumerate() {
-                let mut fixture = Shell::new();
+                let mut fixture = Fixture::new();
                 fixture.init(None, version).unwrap();
                 let mut current = fixture.init(None, version).unwrap();
                 match state {
@@ -197,7 +197,7 @@ fn end_is_answered_as_the_table_has_it() {
 
 #[test]
 fn producers_that_come_back_get_the_next_epoch_or_are_fenced() {
-    let mut fixture = Shell::new();
+    let mut fixture = Fixture::new();
     let first = fixture.init(None, NEW).unwrap();
     assert_eq!(fixture.init(None, NEW), Ok(producer(101, 1)));
     assert_eq!(fixture.init(Some(first), NEW), Err(ErrorCode::ProducerFenced));
@@ -208,9 +208,9 @@ fn producers_that_come_back_get_the_next_epoch_or_are_fenced() {
 }
 
 #[test]
-fn successor_aborts_what_a_producer_left_and_nobody_else_can() {
+fn only_a_successor_can_abort_an_open_transaction() {
     for level in [OLD, NEW] {
-        let mut fixture = Shell::new();
+        let mut fixture = Fixture::new();
         let left = fixture.init(None, level).unwrap();
         let living = fixture.init(None, level).unwrap();
         fixture.add(living, 0, level).unwrap();
@@ -218,7 +218,7 @@ fn successor_aborts_what_a_producer_left_and_nobody_else_can() {
         assert_eq!(fixture.state(), State::Ongoing);
         assert_eq!(fixture.init(None, level), Err(ErrorCode::ConcurrentTransactions));
         assert_eq!(fixture.init(None, level), Err(ErrorCode::ConcurrentTransactions));
-        let written = fixture.mark();
+        let written = fixture.write_markers();
         assert_eq!((written.len(), written[0].is_commit, written[0].epoch), (1, false, ProducerEpoch(2)));
         assert_eq!(fixture.add(living, 0, level), Err(ErrorCode::ProducerFenced));
         assert_eq!(fixture.init(None, level), Ok(producer(101, 3)));
@@ -226,8 +226,8 @@ fn successor_aborts_what_a_producer_left_and_nobody_else_can() {
 }
 
 #[test]
-fn epochs_that_run_out_bring_another_producer() {
-    let mut fixture = Shell::new();
+fn exhausted_epochs_cause_a_new_producer_id() {
+    let mut fixture = Fixture::new();
     fixture.init(None, NEW).unwrap();
     fixture.machine.ids.get_mut("t").unwrap().epoch = ProducerEpoch(i16::MAX - 2);
     let last = fixture.run(producer(101, i16::MAX - 2), true, NEW);
@@ -237,43 +237,43 @@ fn epochs_that_run_out_bring_another_producer() {
     assert_eq!((next.epoch, next.id == last.id), (ProducerEpoch(0), false));
     assert_eq!(fixture.machine.ids["t"].epoch, ProducerEpoch(i16::MAX), "the markers use the fencing epoch");
     fixture.load();
-    fixture.mark();
+    fixture.write_markers();
     assert_eq!(fixture.end(last, true, NEW), Ok(next), "a retry after a lost response");
     assert_eq!(fixture.add(next, 0, NEW), Ok(()));
 }
 
 #[test]
 fn transaction_that_takes_too_long_is_aborted() {
-    let mut fixture = Shell::new();
+    let mut fixture = Fixture::new();
     let first = fixture.init(None, NEW).unwrap();
     fixture.add(first, 0, NEW).unwrap();
     for (after_ms, is_timed_out) in [(60_000, false), (60_001, true)] {
         fixture.now = NOW.plus_ms(after_ms);
-        let outcome = fixture.machine.find_late(fixture.now);
-        fixture.take(outcome);
+        let outcome = fixture.machine.find_timed_out(fixture.now);
+        fixture.apply(outcome);
         let expected = if is_timed_out { vec![Effect::TimeOut("t".into(), first)] } else { Vec::new() };
         assert_eq!(std::mem::take(&mut fixture.effects), expected);
     }
     let fresh = fixture.fresh();
     let time_out = TimeOut { id: "t".into(), producer: first, fresh, level: NEW };
-    fixture.ask(time_out);
+    fixture.call(time_out);
     assert_eq!(fixture.state(), State::PrepareAbort);
-    fixture.mark();
+    fixture.write_markers();
     assert_eq!(fixture.end(first, true, NEW), Err(ErrorCode::InvalidTxnState));
     assert_eq!(fixture.init(Some(first), NEW).map(|_| ()), Ok(()), "the producer recovers");
 }
 
 #[test]
-fn ids_that_nobody_uses_are_forgotten_and_open_ones_never() {
-    let mut fixture = Shell::new();
+fn unused_ids_expire_unless_a_transaction_is_open() {
+    let mut fixture = Fixture::new();
     let first = fixture.init(None, NEW).unwrap();
     fixture.now = NOW.plus_ms(TransactionSettings::default().id_expiration_ms);
-    let mut busy = Shell::new();
+    let mut busy = Fixture::new();
     busy.init(None, NEW).unwrap();
     busy.add(first, 0, NEW).unwrap();
     for (fixture, left) in [(&mut fixture, 0), (&mut busy, 1)] {
         let outcome = fixture.machine.expire(NOW.plus_ms(i64::from(i32::MAX)));
-        fixture.take(outcome);
+        fixture.apply(outcome);
         assert_eq!(fixture.machine.ids.len(), left);
     }
     assert_eq!(fixture.add(first, 0, NEW), Err(ErrorCode::InvalidProducerIdMapping));
@@ -281,7 +281,7 @@ fn ids_that_nobody_uses_are_forgotten_and_open_ones_never() {
 
 #[test]
 fn expiry_pauses_when_the_log_rejects_its_tombstones() {
-    let mut fixture = Shell::new();
+    let mut fixture = Fixture::new();
     fixture.init(None, NEW).unwrap();
     let unused = fixture.machine.ids["t"].clone();
     for number in 0..EXPIRED_PER_STEP_MAX {

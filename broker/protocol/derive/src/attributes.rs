@@ -6,14 +6,14 @@ use syn::{Attribute, Expr, GenericArgument, Ident, LitInt, LitStr, PathArguments
 use crate::versions::Versions;
 
 /// The arguments of `#[message(..)]`.
-pub(crate) struct Outermost {
+pub(crate) struct MessageAttributes {
     pub(crate) key: Option<LitInt>,
     pub(crate) response: Option<Type>,
     pub(crate) versions: Versions,
     pub(crate) flexible: Option<Versions>,
 }
 
-impl Outermost {
+impl MessageAttributes {
     pub(crate) fn parse(attributes: &[Attribute]) -> syn::Result<Option<Self>> {
         let Some(attribute) = attributes.iter().find(|attribute| attribute.path().is_ident("message")) else {
             return Ok(None);
@@ -69,7 +69,10 @@ impl Field {
             attribute.parse_nested_meta(|meta| parsed.set(&meta))?;
         }
         if parsed.nullable.is_some() != is_option(&field.ty) {
-            return Err(syn::Error::new_spanned(field, "a field must be `nullable` if and only if it is an `Option`"));
+            return Err(syn::Error::new_spanned(
+                field,
+                "a field must be `nullable` if and only if it is an `Option`",
+            ));
         }
         Ok(parsed)
     }

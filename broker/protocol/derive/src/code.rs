@@ -3,7 +3,7 @@
 use proc_macro2::{Ident, TokenStream};
 use quote::quote;
 
-use crate::attributes::{Field, Outermost};
+use crate::attributes::{Field, MessageAttributes};
 
 /// Generates `Default`, `Struct` and `Wire`.
 pub(crate) fn wire(name: &Ident, fields: &[Field]) -> TokenStream {
@@ -50,8 +50,8 @@ pub(crate) fn wire(name: &Ident, fields: &[Field]) -> TokenStream {
 }
 
 /// Generates `Message`, and also `Request` or `Record` if the message has a key.
-pub(crate) fn outermost(name: &Ident, outermost: &Outermost, fields: &[Field]) -> TokenStream {
-    let Outermost { key, response, versions, flexible } = outermost;
+pub(crate) fn outermost(name: &Ident, outermost: &MessageAttributes, fields: &[Field]) -> TokenStream {
+    let MessageAttributes { key, response, versions, flexible } = outermost;
     let (first, last) = (versions.first, versions.last.unwrap_or(versions.first));
     let flexible = match flexible {
         Some(versions) => {

@@ -31,7 +31,7 @@ fn derive(input: &DeriveInput) -> syn::Result<proc_macro2::TokenStream> {
         Fields::Unnamed(_) => return Err(syn::Error::new_spanned(input, "a message must have named fields")),
     };
     let wire = code::wire(&input.ident, &fields);
-    let outermost = match attributes::Outermost::parse(&input.attrs)? {
+    let outermost = match attributes::MessageAttributes::parse(&input.attrs)? {
         Some(outermost) => code::outermost(&input.ident, &outermost, &fields),
         None => quote!(),
     };

@@ -15,7 +15,7 @@ fn decoder(bytes: &[u8], flexible: bool) -> Decoder {
     decoder
 }
 
-fn written(flexible: bool, write: impl FnOnce(&mut Encoder)) -> Bytes {
+fn encode(flexible: bool, write: impl FnOnce(&mut Encoder)) -> Bytes {
     let mut encoder = Encoder::new();
     encoder.set_flexible(flexible);
     write(&mut encoder);
@@ -28,12 +28,12 @@ fn written(flexible: bool, write: impl FnOnce(&mut Encoder)) -> Bytes {
 #[test]
 fn varints_have_the_bytes_of_the_guide() {
     for (value, bytes) in [(0, &[0][..]), (127, &[0x7f]), (128, &[0x80, 1]), (300, &[0xac, 2])] {
-        assert_eq!(written(false, |e| e.uvarint(value)).as_ref(), bytes);
+        assert_eq!(encode(false, |e| e.uvarint(value)).as_ref(), bytes);
     }
-    assert_eq!(written(false, |e| e.uvarint(u32::MAX)).as_ref(), [0xff, 0xff, 0xff, 0xff, 0x0f]);
+    assert_eq!(encode(false, |e| e.uvarint(u32::MAX)).as_ref(), [0xff, 0xff, 0xff, 0xff, 0x0f]);
     for (value, bytes) in [(0, &[0][..]), (-1, &[1]), (1, &[2]), (-64, &[0x7f]), (64, &[0x80, 1])] {
-        assert_eq!(written(false, |e| e.varint(value)).as_ref(), bytes);
-        assert_eq!(written(false, |e| e.varlong(value.into())).as_ref(), bytes);
+        assert_eq!(encode(false, |e| e.varint(value)).as_ref(), bytes);
+        assert_eq!(encode(false, |e| e.varlong(value.into())).as_ref(), bytes);
     }
 }
 
@@ -52,12 +52,12 @@ fn varints_that_do_not_fit_are_errors() {
 
 #[test]
 fn null_and_empty_differ_in_both_forms() {
-    assert_eq!(written(false, |e| e.string(None)).as_ref(), [0xff, 0xff]);
-    assert_eq!(written(false, |e| e.string(Some(""))).as_ref(), [0, 0]);
-    assert_eq!(written(true, |e| e.string(None)).as_ref(), [0]);
-    assert_eq!(written(true, |e| e.string(Some(""))).as_ref(), [1]);
-    assert_eq!(written(false, |e| e.count(None)).as_ref(), [0xff, 0xff, 0xff, 0xff]);
-    assert_eq!(written(true, |e| e.count(None)).as_ref(), [0]);
+    assert_eq!(encode(false, |e| e.string(None)).as_ref(), [0xff, 0xff]);
+    assert_eq!(encode(false, |e| e.string(Some(""))).as_ref(), [0, 0]);
+    assert_eq!(encode(true, |e| e.string(None)).as_ref(), [0]);
+    assert_eq!(encode(true, |e| e.string(Some(""))).as_ref(), [1]);
+    assert_eq!(encode(false, |e| e.count(None)).as_ref(), [0xff, 0xff, 0xff, 0xff]);
+    assert_eq!(encode(true, |e| e.count(None)).as_ref(), [0]);
     assert_eq!(decoder(&[0], true).string(), Ok(None));
     assert_eq!(decoder(&[0, 0], false).string(), Ok(Some(ByteString::new())));
 }
@@ -71,7 +71,7 @@ fn lengths_are_checked_before_anything_is_reserved() {
 }
 
 #[test]
-fn every_negative_length_says_null() {
+fn every_negative_length_means_null() {
     assert_eq!(decoder(&[0xff, 0xfe], false).string(), Ok(None));
     assert_eq!(decoder(&[0x80, 0, 0, 0], false).count(1), Ok(None));
     let compact = [0xff, 0xff, 0xff, 0xff, 0x0f];
@@ -87,25 +87,25 @@ fn collections_may_take_a_multiple_of_the_frame_and_no_more() {
 }
 
 #[test]
-fn text_that_is_not_utf8_is_refused() {
+fn text_that_is_not_utf8_is_rejected() {
     assert_eq!(decoder(&[0, 2, 0xc3, 0x28], false).string().unwrap_err().reason, DecodeReason::Utf8);
 }
 
 #[test]
-fn a_string_that_nobody_would_read_is_cut_at_a_character() {
+fn an_overlong_string_is_truncated_at_a_character_boundary() {
     let long = "ä".repeat(20_000);
     for flexible in [false, true] {
-        let bytes = written(flexible, |e| e.string(Some(&long)));
+        let bytes = encode(flexible, |e| e.string(Some(&long)));
         let read = decoder(&bytes, flexible).string().unwrap().unwrap();
         assert_eq!((read.len(), long.starts_with(&*read)), (32_766, true));
     }
 }
 
 #[test]
-fn a_compact_string_is_no_longer_than_one_of_the_older_form() {
+fn compact_strings_have_the_same_length_limit() {
     let read = |length: usize| {
         let text = vec![b'x'; length];
-        let bytes = written(true, |e| e.blob(Some(&text.clone().into())));
+        let bytes = encode(true, |e| e.blob(Some(&text.clone().into())));
         decoder(&bytes, true).string().map(|text| text.map_or(0, |text| text.len()))
     };
     assert_eq!(read(STRING_BYTES_MAX), Ok(32_767));
@@ -133,7 +133,7 @@ struct Older {
 }
 
 #[test]
-fn tagged_fields_leave_in_the_order_of_their_tags_and_only_when_set() {
+fn tagged_fields_are_written_in_tag_order_and_only_when_set() {
     assert_eq!(Newer::default().to_bytes(1).as_ref(), [0, 0, 0, 0, 0]);
     let full = Newer { number: 1, text: "t".into(), names: Some(vec!["n".into()]), late: 8 };
     let expected = [0, 0, 0, 1, 3, 1, 3, 2, 2, b'n', 2, 8, 0, 0, 0, 0, 0, 0, 0, 8, 3, 2, 2, b't'];
@@ -149,7 +149,7 @@ fn tagged_fields_of_a_newer_peer_are_skipped() {
 }
 
 #[test]
-fn a_tagged_field_ends_where_its_size_says() {
+fn a_tagged_field_must_match_its_declared_size() {
     let reason = |bytes: &'static [u8]| Newer::from_bytes(Bytes::from_static(bytes), 0).unwrap_err().reason;
     // One tagged field, tag 3, size 3, holding the string "t" and a byte more; then size 1, too short for it.
     assert_eq!(reason(&[0, 0, 0, 0, 1, 3, 3, 2, b't', 0]), DecodeReason::TagSize);
@@ -209,7 +209,7 @@ fn a_version_that_the_message_lacks_is_an_error() {
 proptest! {
     #[test]
     fn numbers_survive(small: i32, large: i64, unsigned: u32, float: f64) {
-        let bytes = written(false, |e| {
+        let bytes = encode(false, |e| {
             e.varint(small);
             e.varlong(large);
             e.uvarint(unsigned);
@@ -226,7 +226,7 @@ proptest! {
     #[test]
     fn text_and_bytes_survive(flexible: bool, text: Option<String>, blob: Option<Vec<u8>>) {
         let blob = blob.map(Bytes::from);
-        let bytes = written(flexible, |e| {
+        let bytes = encode(flexible, |e| {
             e.string(text.as_deref());
             e.blob(blob.as_ref());
         });
@@ -236,7 +236,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
         let bytes = Bytes::from(bytes);
         for version in 0..=1 {
             let _ = Newer::from_bytes(bytes.clone(), version);

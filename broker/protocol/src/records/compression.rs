@@ -73,7 +73,7 @@ impl Compression {
             .by_ref()
             .take(DECOMPRESSED_BYTES_MAX as u64 + 1)
             .read_to_end(&mut out)
-            .map_err(|error| self.broken(&error))?;
+            .map_err(|error| self.decompress_error(&error))?;
         if out.len() > DECOMPRESSED_BYTES_MAX {
             return Err(BatchError::TooLarge);
         }
@@ -88,11 +88,12 @@ impl Compression {
             Self::Gzip => Box::new(io::BufReader::new(flate2::bufread::MultiGzDecoder::new(block))),
             Self::Snappy => Box::new(SnappyReader::new(block.into_inner())),
             Self::Lz4 => {
-                check_lz4_flags(block.get_ref()).map_err(|error| self.broken(&error))?;
+                check_lz4_flags(block.get_ref()).map_err(|error| self.decompress_error(&error))?;
                 Box::new(io::BufReader::new(lz4_flex::frame::FrameDecoder::new(block)))
             }
             Self::Zstd => {
-                let reader = ZstdReader::new(block.into_inner()).map_err(|error| self.broken(&error))?;
+                let reader =
+                    ZstdReader::new(block.into_inner()).map_err(|error| self.decompress_error(&error))?;
                 Box::new(reader)
             }
         })
@@ -136,7 +137,7 @@ impl Compression {
         }
     }
 
-    pub(super) fn broken(self, error: &io::Error) -> BatchError {
+    pub(super) fn decompress_error(self, error: &io::Error) -> BatchError {
         BatchError::Compressed { codec: self.name(), reason: error.to_string() }
     }
 }
@@ -147,7 +148,10 @@ fn check_lz4_flags(frame: &[u8]) -> io::Result<()> {
     let flags = *frame.get(FLAGS_AT).ok_or(io::ErrorKind::UnexpectedEof)?;
     let is_readable = flags >> 6 == 1 && flags & (1 << 5) != 0 && flags & 0b11 == 0;
     is_readable.then_some(()).ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidData, "frame must have version 1, independent blocks and no dictionary")
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            "frame must have version 1, independent blocks and no dictionary",
+        )
     })
 }
 
@@ -203,7 +207,10 @@ impl SnappyReader {
             let raw = self.next_raw()?;
             let length = snap::raw::decompress_len(&raw)?;
             if length > raw.len().saturating_mul(SNAPPY_RATIO_MAX).min(DECOMPRESSED_BYTES_MAX) {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "declared size is too large for the block"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "declared size is too large for the block",
+                ));
             }
             self.block = Cursor::new(snap::raw::Decoder::new().decompress_vec(&raw)?);
         }

@@ -114,9 +114,9 @@ impl Excerpts {
 
     fn record(&mut self) -> Option<Excerpt> {
         let (batch_end, length) = (self.end, self.number()?);
-        self.end = self.position + self.fitting(length)?;
+        self.end = self.position + self.checked_length(length)?;
         // The attributes are unused.
-        self.position += self.fitting(1)?;
+        self.position += self.checked_length(1)?;
         let own_time = Timestamp(self.header.base_timestamp.0.wrapping_add(self.number()?));
         let timestamp =
             if self.header.attributes.is_log_append_time() { self.header.max_timestamp } else { own_time };
@@ -140,7 +140,7 @@ impl Excerpts {
     fn field(&mut self) -> Option<Option<Field>> {
         let size_bytes = match self.number()? {
             -1 => return Some(None),
-            length => self.fitting(length)?,
+            length => self.checked_length(length)?,
         };
         let bytes = self.source.read(self.position, size_bytes.min(self.field_bytes_max))?;
         self.position += size_bytes;
@@ -148,7 +148,7 @@ impl Excerpts {
     }
 
     /// Returns `length` if at least that many bytes remain.
-    fn fitting(&self, length: i64) -> Option<usize> {
+    fn checked_length(&self, length: i64) -> Option<usize> {
         usize::try_from(length).ok().filter(|length| *length <= self.end - self.position)
     }
 }

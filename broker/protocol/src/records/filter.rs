@@ -45,7 +45,8 @@ impl RecordBatch {
     ) -> Result<Filtered, BatchError> {
         let header = self.header();
         let codec = header.attributes.compression()?;
-        let mut retained = Kept { has_tombstone: false, max_timestamp: Timestamp(-1), bodies: Vec::new() };
+        let mut retained =
+            RetainedRecords { has_tombstone: false, max_timestamp: Timestamp(-1), bodies: Vec::new() };
         let mut block = codec.decompress(self.payload())?;
         for index in 0..header.count {
             let malformed = |reason| BatchError::Record { index, reason };
@@ -60,7 +61,8 @@ impl RecordBatch {
         if retained.bodies.is_empty() {
             return Ok(Filtered::Empty);
         }
-        let needs_horizon = (horizon.always || retained.has_tombstone) && !header.attributes.has_delete_horizon();
+        let needs_horizon =
+            (horizon.always || retained.has_tombstone) && !header.attributes.has_delete_horizon();
         if !needs_horizon && retained.bodies.len() == usize::try_from(header.count).unwrap_or(0) {
             return Ok(Filtered::Same);
         }
@@ -76,7 +78,7 @@ impl RecordBatch {
     }
 }
 
-struct Kept {
+struct RetainedRecords {
     has_tombstone: bool,
     max_timestamp: Timestamp,
     /// The bytes of each record, without the length prefix.
@@ -91,7 +93,7 @@ fn take_body(block: &mut Bytes) -> Option<Bytes> {
 fn rebuild(
     header: &BatchHeader,
     codec: Compression,
-    retained: &Kept,
+    retained: &RetainedRecords,
     horizon: Option<Timestamp>,
 ) -> Result<RecordBatch, BatchError> {
     let base_timestamp = horizon.unwrap_or(header.base_timestamp);
@@ -101,7 +103,7 @@ fn rebuild(
         write_shifted(&mut block, body, shift)
             .ok_or(BatchError::Record { index, reason: "timestamp is truncated" })?;
     }
-    let block = codec.compress(&block).map_err(|error| codec.broken(&error))?;
+    let block = codec.compress(&block).map_err(|error| codec.decompress_error(&error))?;
     let flags = header.attributes.0 | if horizon.is_some() { Attributes::DELETE_HORIZON } else { 0 };
     let append_time = header.attributes.is_log_append_time();
     let max_timestamp = if append_time { header.max_timestamp } else { retained.max_timestamp };
@@ -175,7 +177,9 @@ mod tests {
         for codec in CODECS {
             let batch = mk_batch(codec, &[]);
             let retained = |record: &Record| [Offset(101), Offset(103)].contains(&record.offset);
-            let Filtered::Changed(filtered) = batch.filter(NEVER, retained).unwrap() else { panic!("{codec:?}") };
+            let Filtered::Changed(filtered) = batch.filter(NEVER, retained).unwrap() else {
+                panic!("{codec:?}")
+            };
             let expected: Vec<Record> = records(&batch).into_iter().filter(retained).collect();
             assert_eq!(records(&filtered), expected);
             let header = filtered.header();

@@ -28,12 +28,12 @@ pub(super) fn recompress(
     let header = batch.header();
     let source = header.attributes.compression()?;
     let mut block = source.reader(batch.payload())?;
-    let mut out = Bounded { bytes: Vec::new(), room: bytes_max.saturating_sub(BATCH_HEADER_BYTES) };
+    let mut out = BoundedWriter { bytes: Vec::new(), limit: bytes_max.saturating_sub(BATCH_HEADER_BYTES) };
     if let Err(error) = target.codec.encode(target.level, &mut block, &mut out) {
         return Err(if error.kind() == io::ErrorKind::FileTooLarge {
             BatchError::Oversized { bytes_max }
         } else {
-            source.broken(&error)
+            source.decompress_error(&error)
         });
     }
     let flags = header.attributes.0 & !Attributes::COMPRESSION | target.codec as i16;
@@ -41,14 +41,14 @@ pub(super) fn recompress(
 }
 
 /// A writer that fails when its size limit would be exceeded.
-struct Bounded {
+struct BoundedWriter {
     bytes: Vec<u8>,
-    room: usize,
+    limit: usize,
 }
 
-impl Write for Bounded {
+impl Write for BoundedWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes.len() + bytes.len() > self.room {
+        if self.bytes.len() + bytes.len() > self.limit {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         self.bytes.extend_from_slice(bytes);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_that_would_be_too_large_is_refused_before_it_is_there() {
+    fn recompression_stops_at_the_size_limit() {
         let batch = mk_batch(Compression::Zstd, &vec![0; 300_000]);
         let bytes_max = 10_000;
         assert!(batch.size_bytes() < bytes_max);

@@ -3,7 +3,7 @@
 //! The layout and limits are those of [`super::record`]. Before a byte is skipped, it is counted against the record's declared
 //! length and against [`DECOMPRESSED_BYTES_MAX`].
 //!
-//! Almost every record is completely in the reader's buffer and is checked there in one step ([`whole`]). Any other record, and
+//! Almost every record is completely in the reader's buffer and is checked there in one step ([`scan_buffered`]). Any other record, and
 //! any malformed one, is read byte by byte, which also identifies the error.
 
 use std::io::{self, BufRead};
@@ -12,7 +12,7 @@ use super::record::{decode_unsigned, zigzag_decode};
 use super::{BatchError, Compression, DECOMPRESSED_BYTES_MAX};
 
 /// The fields of one record that validation needs.
-pub(super) struct Scanned {
+pub(super) struct ScannedRecord {
     pub(super) index: i32,
     pub(super) timestamp_delta: i64,
     pub(super) has_key: bool,
@@ -26,22 +26,22 @@ pub(super) fn scan<R: BufRead>(
     reader: R,
     count: i32,
     codec: Compression,
-    mut visit: impl FnMut(&Scanned),
+    mut visit: impl FnMut(&ScannedRecord),
 ) -> Result<(), BatchError> {
     let mut scanner = Scanner { reader, left: 0, total: 0 };
     for index in 0..count {
-        let scanned = scanner.record(index).map_err(|error| error.of_record(index, codec))?;
+        let scanned = scanner.record(index).map_err(|error| error.into_batch_error(index, codec))?;
         visit(&scanned);
     }
     match scanner.reader.fill_buf() {
         Ok([]) => Ok(()),
         Ok(_) => Err(BatchError::Record { index: count, reason: "bytes remain after the last record" }),
-        Err(error) => Err(codec.broken(&error)),
+        Err(error) => Err(codec.decompress_error(&error)),
     }
 }
 
 /// The stream ended without an I/O error, but in the middle of a record.
-const CUT_OFF: ScanError = ScanError::Malformed("record is truncated");
+const TRUNCATED: ScanError = ScanError::Malformed("record is truncated");
 
 enum ScanError {
     Malformed(&'static str),
@@ -50,11 +50,11 @@ enum ScanError {
 }
 
 impl ScanError {
-    fn of_record(self, index: i32, codec: Compression) -> BatchError {
+    fn into_batch_error(self, index: i32, codec: Compression) -> BatchError {
         match self {
             Self::Malformed(reason) => BatchError::Record { index, reason },
             Self::TooLarge => BatchError::TooLarge,
-            Self::Io(error) => codec.broken(&error),
+            Self::Io(error) => codec.decompress_error(&error),
         }
     }
 }
@@ -75,8 +75,8 @@ struct Scanner<R> {
 }
 
 impl<R: BufRead> Scanner<R> {
-    fn record(&mut self, index: i32) -> Result<Scanned, ScanError> {
-        if let Some((scanned, size)) = whole(self.reader.fill_buf()?, index) {
+    fn record(&mut self, index: i32) -> Result<ScannedRecord, ScanError> {
+        if let Some((scanned, size)) = scan_buffered(self.reader.fill_buf()?, index) {
             self.left = size as u64;
             self.charge(size as u64)?;
             self.reader.consume(size);
@@ -85,7 +85,7 @@ impl<R: BufRead> Scanner<R> {
         self.record_by_bytes(index)
     }
 
-    fn record_by_bytes(&mut self, index: i32) -> Result<Scanned, ScanError> {
+    fn record_by_bytes(&mut self, index: i32) -> Result<ScannedRecord, ScanError> {
         self.left = 5;
         let length = self.varint()?;
         self.left = u64::try_from(length).map_err(|_| ScanError::Malformed("negative length"))?;
@@ -100,7 +100,7 @@ impl<R: BufRead> Scanner<R> {
         if self.left != 0 {
             return Err(ScanError::Malformed("record is shorter than its length"));
         }
-        Ok(Scanned { index, timestamp_delta, has_key })
+        Ok(ScannedRecord { index, timestamp_delta, has_key })
     }
 
     fn skip_headers(&mut self) -> Result<(), ScanError> {
@@ -121,11 +121,7 @@ impl<R: BufRead> Scanner<R> {
     fn skip_nullable(&mut self) -> Result<bool, ScanError> {
         let length = self.varint()?;
         if length < 0 {
-            return if length == -1 {
-                Ok(false)
-            } else {
-                Err(ScanError::Malformed("negative field length"))
-            };
+            return if length == -1 { Ok(false) } else { Err(ScanError::Malformed("negative field length")) };
         }
         self.skip(length.cast_unsigned())?;
         Ok(true)
@@ -137,7 +133,7 @@ impl<R: BufRead> Scanner<R> {
         while rest > 0 {
             let available = self.reader.fill_buf()?.len() as u64;
             if available == 0 {
-                return Err(CUT_OFF);
+                return Err(TRUNCATED);
             }
             let step = available.min(rest);
             self.reader.consume(usize::try_from(step).unwrap_or(usize::MAX));
@@ -163,7 +159,7 @@ impl<R: BufRead> Scanner<R> {
         for index in 0..size_max {
             self.charge(1)?;
             let Some(byte) = self.reader.fill_buf()?.first().copied() else {
-                return Err(CUT_OFF);
+                return Err(TRUNCATED);
             };
             self.reader.consume(1);
             raw |= u64::from(byte & 0x7f) << (index * 7);
@@ -176,7 +172,7 @@ impl<R: BufRead> Scanner<R> {
 }
 
 /// Returns the record at the start of `buffer` and its size, if the record is complete and valid.
-fn whole(buffer: &[u8], index: i32) -> Option<(Scanned, usize)> {
+fn scan_buffered(buffer: &[u8], index: i32) -> Option<(ScannedRecord, usize)> {
     let mut length = Body(buffer);
     let declared = usize::try_from(length.varint()?).ok()?;
     let body = length.0.get(..declared)?;
@@ -193,7 +189,7 @@ fn whole(buffer: &[u8], index: i32) -> Option<(Scanned, usize)> {
         body.skip_nullable()?.then_some(())?;
         body.skip_nullable()?;
     }
-    body.0.is_empty().then_some((Scanned { index, timestamp_delta, has_key }, size))
+    body.0.is_empty().then_some((ScannedRecord { index, timestamp_delta, has_key }, size))
 }
 
 /// The unread part of a record.

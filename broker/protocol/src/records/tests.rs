@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::scan::{Scanned, scan};
+use super::scan::{ScannedRecord, scan};
 use super::*;
 use crate::error_code::ErrorCode;
 
@@ -105,7 +105,7 @@ fn topic_codec_replaces_the_producers() {
 }
 
 #[test]
-fn refusals_carry_kafkas_codes() {
+fn rejections_carry_kafkas_codes() {
     let batch = mk_batch(Compression::None, &["a", "b"]);
     let rejection_code =
         |bytes: Bytes, rules: ValidationRules| validate_produced(bytes, &rules, NOW).unwrap_err().code;
@@ -140,7 +140,7 @@ fn keyless_records_of_a_compacted_topic_are_named() {
 }
 
 #[test]
-fn timestamps_beyond_the_limits_are_refused() {
+fn timestamps_beyond_the_limits_are_rejected() {
     let timestamps = TimestampRule::CreateTime { before_max_ms: 1_000, after_max_ms: 1_000 };
     let rules = ValidationRules { timestamps, ..mk_rules() };
     let batch = mk_batch(Compression::Snappy, &["a"]);
@@ -154,7 +154,7 @@ fn timestamps_beyond_the_limits_are_refused() {
 }
 
 #[test]
-fn timestamps_so_early_that_they_turn_around_are_refused() {
+fn timestamps_that_overflow_are_rejected() {
     let mut builder = BatchBuilder::default();
     builder.push(NewRecord {
         timestamp: Timestamp(i64::MIN + 10),
@@ -185,7 +185,7 @@ fn decompression_stops_at_its_limit() {
 }
 
 #[test]
-fn damaged_block_leaves_nothing_to_the_next_one() {
+fn damaged_block_does_not_affect_the_next_one() {
     for size in [100_000, 600_000] {
         let block = Bytes::from(Compression::Zstd.compress(&vec![7; size]).unwrap());
         for cut in [1, 5, block.len() / 2, block.len() - 1] {
@@ -199,7 +199,7 @@ fn damaged_block_leaves_nothing_to_the_next_one() {
 }
 
 #[test]
-fn control_records_tell_their_type() {
+fn control_record_key_encodes_the_type() {
     let batch = BatchBuilder::control(ControlRecordType::KRaftVoters, NOW, b"voters").build();
     assert!(batch.header().attributes.is_control());
     let record = batch.records().unwrap().next().unwrap().unwrap();
@@ -255,7 +255,7 @@ proptest! {
     }
 
     #[test]
-    fn records_are_judged_alike_in_one_step_and_byte_by_byte(
+    fn buffered_and_bytewise_scans_agree(
         damage in proptest::collection::vec((0_usize..120, any::<u8>()), 0..4),
         cut in 0_usize..4,
     ) {
@@ -269,7 +269,7 @@ proptest! {
         block.truncate(block.len() - cut);
         let judged = |reader: &mut dyn std::io::BufRead| {
             let mut seen = Vec::new();
-            let note = |record: &Scanned| seen.push((record.index, record.timestamp_delta, record.has_key));
+            let note = |record: &ScannedRecord| seen.push((record.index, record.timestamp_delta, record.has_key));
             let result = scan(reader, 3, Compression::None, note);
             (result, seen)
         };

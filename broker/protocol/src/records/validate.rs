@@ -11,7 +11,7 @@
 use bytes::Bytes;
 
 use super::recompress::{TargetCompression, recompress};
-use super::scan::{Scanned, scan};
+use super::scan::{ScannedRecord, scan};
 use super::{BatchError, BatchHeader, Compression, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::ids::Timestamp;
@@ -120,9 +120,9 @@ pub fn validate_produced(
         return Err(Rejection::new(ErrorCode::MessageTooLarge, message));
     }
     batch.check_crc()?;
-    check_claims(header)?;
+    check_header(header)?;
     let max_timestamp = check_records(&batch, source, rules, now)?;
-    adopt(batch, source, rules, (max_timestamp, now))
+    apply_topic_settings(batch, source, rules, (max_timestamp, now))
 }
 
 /// Checks only the batch framing of a partition's records, not their contents. Apache Kafka reports these errors first.
@@ -154,7 +154,7 @@ fn sole_batch(mut records: Bytes, zstd_allowed: bool) -> Result<(RecordBatch, Co
 }
 
 /// Checks that the header of a client's batch is consistent.
-fn check_claims(header: &BatchHeader) -> Result<(), Rejection> {
+fn check_header(header: &BatchHeader) -> Result<(), Rejection> {
     if header.last_offset_delta < 0 || header.count <= 0 {
         let message =
             format!("{} records with a last offset delta of {}", header.count, header.last_offset_delta);
@@ -186,25 +186,25 @@ fn check_records(
     now: Timestamp,
 ) -> Result<Timestamp, Rejection> {
     let header = batch.header();
-    let mut validator = Judge {
+    let mut validator = RecordValidator {
         rules,
         now,
         header,
         max_timestamp: Timestamp(-1),
-        found: Vec::new(),
+        errors: Vec::new(),
         count: 0,
-        out_of_time: false,
+        has_timestamp_error: false,
     };
     if source == Compression::None {
         scan(&batch.payload()[..], header.count, source, |record| validator.record(record))?;
     } else {
         scan(source.reader(batch.payload())?, header.count, source, |record| validator.record(record))?;
     }
-    validator.verdict()
+    validator.finish()
 }
 
 /// Rewrites the batch's codec and timestamp if the topic's settings require it.
-fn adopt(
+fn apply_topic_settings(
     batch: RecordBatch,
     source: Compression,
     rules: &ValidationRules,
@@ -224,18 +224,18 @@ fn adopt(
 }
 
 /// Validates the records of a batch and collects their errors.
-struct Judge<'a> {
+struct RecordValidator<'a> {
     rules: &'a ValidationRules,
     now: Timestamp,
     header: &'a BatchHeader,
     max_timestamp: Timestamp,
-    found: Vec<(i32, String)>,
+    errors: Vec<(i32, String)>,
     count: usize,
-    out_of_time: bool,
+    has_timestamp_error: bool,
 }
 
-impl Judge<'_> {
-    fn record(&mut self, record: &Scanned) {
+impl RecordValidator<'_> {
+    fn record(&mut self, record: &ScannedRecord) {
         let timestamp = if self.header.attributes.is_log_append_time() {
             self.header.max_timestamp
         } else {
@@ -243,10 +243,10 @@ impl Judge<'_> {
         };
         self.max_timestamp = self.max_timestamp.max(timestamp);
         if self.rules.compacted && !record.has_key {
-            self.blame(record.index, "Compacted topic cannot accept message without key.".to_owned());
+            self.add_error(record.index, "Compacted topic cannot accept message without key.".to_owned());
         } else if let Some(message) = self.timestamp_error(timestamp) {
-            self.out_of_time = true;
-            self.blame(record.index, message);
+            self.has_timestamp_error = true;
+            self.add_error(record.index, message);
         }
     }
 
@@ -270,18 +270,18 @@ impl Judge<'_> {
             .then(|| "Producer should not set timestamp type to LogAppendTime.".to_owned())
     }
 
-    fn blame(&mut self, index: i32, message: String) {
+    fn add_error(&mut self, index: i32, message: String) {
         self.count += 1;
-        if self.found.len() < RECORD_ERRORS_MAX {
-            self.found.push((index, message));
+        if self.errors.len() < RECORD_ERRORS_MAX {
+            self.errors.push((index, message));
         }
     }
 
-    fn verdict(self) -> Result<Timestamp, Rejection> {
+    fn finish(self) -> Result<Timestamp, Rejection> {
         if self.count == 0 {
             return Ok(self.max_timestamp);
         }
-        let (code, message) = if self.out_of_time {
+        let (code, message) = if self.has_timestamp_error {
             (
                 ErrorCode::InvalidTimestamp,
                 "One or more records have been rejected due to invalid timestamp".to_owned(),
@@ -289,6 +289,6 @@ impl Judge<'_> {
         } else {
             (ErrorCode::InvalidRecord, format!("{} records have been rejected", self.count))
         };
-        Err(Rejection { code, message, records: self.found })
+        Err(Rejection { code, message, records: self.errors })
     }
 }

@@ -60,9 +60,19 @@ impl<'a> Line<'a> {
     }
 }
 
+/// An operation that the authorizer denied.
+pub(crate) struct Denial<'a> {
+    /// The name of the API.
+    pub(crate) request: &'a str,
+    pub(crate) operation: Operation,
+    pub(crate) resource: String,
+    /// The ACL that denied it. `None` if no ACL allowed it.
+    pub(crate) rule: Option<String>,
+}
+
 impl AuditLog {
     /// Logs an authentication attempt. `failure` is the reason if the attempt failed.
-    pub(crate) fn login(&self, context: &RequestContext, principal: &str, failure: Option<&str>) {
+    pub(crate) fn authentication(&self, context: &RequestContext, principal: &str, failure: Option<&str>) {
         let event = if failure.is_some() { "login failed" } else { "login" };
         Line { reason: failure, ..Line::new(event, principal, context) }.write_to(self);
     }
@@ -72,34 +82,33 @@ impl AuditLog {
         &self,
         context: &RequestContext,
         principal: &str,
-        (request, operation, resource): (&str, Operation, String),
-        rule: Option<String>,
+        Denial { request, operation, resource, rule }: Denial<'_>,
     ) {
         let line = Line::new("denied", principal, context);
-        Line { request, operation: Some(text(operation)), resources: &[resource], rule, ..line }
+        Line { request, operation: Some(operation_name(operation)), resources: &[resource], rule, ..line }
             .write_to(self);
     }
 
     /// Logs that a client reads or writes a topic, at most once an hour for each principal, topic and operation.
-    pub(crate) fn used(
+    pub(crate) fn topic_used(
         &self,
         context: &RequestContext,
         principal: &ByteString,
         (operation, topic): (Operation, &ByteString),
     ) {
-        if self.is_on() && self.is_new((principal.clone(), topic.clone(), operation as i8)) {
+        if self.is_enabled() && self.is_new((principal.clone(), topic.clone(), operation as i8)) {
             let resources = &[format!("Topic:{topic}")];
             let line = Line::new("use", principal, context);
-            Line { operation: Some(text(operation)), resources, ..line }.write_to(self);
+            Line { operation: Some(operation_name(operation)), resources, ..line }.write_to(self);
         }
     }
 }
 
-fn text(operation: Operation) -> String {
+fn operation_name(operation: Operation) -> String {
     format!("{operation:?}")
 }
 
 /// Returns the names of the error codes in a response.
-fn names(errors: impl Iterator<Item = i16>) -> Vec<&'static str> {
+fn error_names(errors: impl Iterator<Item = i16>) -> Vec<&'static str> {
     errors.map(|code| ErrorCode::from(code).name()).collect()
 }

@@ -18,6 +18,7 @@ use milena_core::acl::{CLUSTER, Kind, Operation, Verdict};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::{ErrorCode, Request, TopicId, Uuid};
 
+use crate::api::audit::Denial;
 use crate::broker::Broker;
 use crate::config::AccessSettings;
 use crate::logging::AuditLog;
@@ -48,14 +49,18 @@ pub(crate) struct Access {
 
 impl Access {
     /// Returns `None` if everything is allowed and the request does not need to be audited.
-    pub(crate) fn of(broker: &Broker, context: &RequestContext, request: &'static str) -> Option<Self> {
+    pub(crate) fn for_request(
+        broker: &Broker,
+        context: &RequestContext,
+        request: &'static str,
+    ) -> Option<Self> {
         let (settings, audit) = (&broker.config.access, &broker.config.audit);
-        if context.session.is_own() || (settings.is_none() && !audit.is_on()) {
+        if context.session.is_local() || (settings.is_none() && !audit.is_enabled()) {
             return None;
         }
         let principal = ByteString::from(context.principal.to_string());
         let settings = settings.as_ref().filter(|it| !it.super_users.contains(&*principal)).cloned();
-        (settings.is_some() || audit.is_on()).then(|| Self {
+        (settings.is_some() || audit.is_enabled()).then(|| Self {
             settings,
             image: broker.image_at(&context.listener),
             principal,
@@ -69,59 +74,59 @@ impl Access {
     }
 
     /// Returns true if the client may perform the operation on the resource. Logs a denial.
-    pub(crate) fn may(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
-        let is_allowed = self.sees(operation, kind, name);
+    pub(crate) fn authorize(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+        let is_allowed = self.is_allowed(operation, kind, name);
         if !is_allowed {
             self.log_denial(operation, kind, name);
         } else if kind == Kind::Topic && matches!(operation, Operation::Read | Operation::Write) {
-            self.audit.used(&self.context, &self.principal, (operation, name));
+            self.audit.topic_used(&self.context, &self.principal, (operation, name));
         }
         is_allowed
     }
 
     fn log_denial(&self, operation: Operation, kind: Kind, name: &ByteString) {
-        if !self.audit.is_on() {
+        if !self.audit.is_enabled() {
             let (principal, address) = (&*self.principal, self.address);
             tracing::info!(target: "audit", principal, %address, ?operation, ?kind, name = &**name, "denied");
             return;
         }
-        let rule = self.image.rules().denied_by((&self.principal, self.address), operation, (kind, name));
-        let denied = (self.request, operation, format!("{kind:?}:{name}"));
-        self.audit.denied(&self.context, &self.principal, denied, rule);
+        let rule = self.image.acls().denied_by((&self.principal, self.address), operation, (kind, name));
+        let denial = Denial { request: self.request, operation, resource: format!("{kind:?}:{name}"), rule };
+        self.audit.denied(&self.context, &self.principal, denial);
     }
 
     /// Like `authorize`, but logs nothing. Used to filter resources out of a response.
-    pub(crate) fn sees(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+    pub(crate) fn is_allowed(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
         let Some(settings) = &self.settings else { return true };
         let client = (&self.principal, self.address);
-        match self.image.rules().judge(client, operation, (kind, name)) {
+        match self.image.acls().authorize(client, operation, (kind, name)) {
             Verdict::Allowed => true,
             Verdict::Denied => false,
-            Verdict::Unruled => settings.is_open_without_rules,
+            Verdict::NoAcls => settings.allow_if_no_acl,
         }
     }
 
-    pub(crate) fn may_topic(&self, operation: Operation, name: &ByteString) -> bool {
-        self.may(operation, Kind::Topic, name)
+    pub(crate) fn authorize_topic(&self, operation: Operation, name: &ByteString) -> bool {
+        self.authorize(operation, Kind::Topic, name)
     }
 
-    fn may_group(&self, operation: Operation, name: &ByteString) -> bool {
-        self.may(operation, Kind::Group, name)
+    fn authorize_group(&self, operation: Operation, name: &ByteString) -> bool {
+        self.authorize(operation, Kind::Group, name)
     }
 
-    fn may_cluster(&self, operation: Operation) -> bool {
-        self.may(operation, Kind::Cluster, &CLUSTER)
+    fn authorize_cluster(&self, operation: Operation) -> bool {
+        self.authorize(operation, Kind::Cluster, &CLUSTER)
     }
 
-    fn may_transaction(&self, operation: Operation, id: &ByteString) -> bool {
-        self.may(operation, Kind::TransactionalId, id)
+    fn authorize_transaction(&self, operation: Operation, id: &ByteString) -> bool {
+        self.authorize(operation, Kind::TransactionalId, id)
     }
 
     /// Returns true if the client may perform the operation on at least one topic.
-    fn may_any_topic(&self, operation: Operation) -> bool {
+    fn is_allowed_on_any_topic(&self, operation: Operation) -> bool {
         let Some(settings) = &self.settings else { return true };
         let client = (&self.principal, self.address);
-        self.image.rules().allows_any(client, operation, Kind::Topic) || settings.is_open_without_rules
+        self.image.acls().allows_any(client, operation, Kind::Topic) || settings.allow_if_no_acl
     }
 
     /// Checks an operation on a topic that is given by `id`, or by `name` if the id is nil.
@@ -141,7 +146,7 @@ impl Access {
             return if self.settings.is_some() { Err(ErrorCode::UnknownTopicId) } else { Ok(()) };
         };
         // No topic has an empty name, and the handler has its own error for it.
-        if name.is_empty() || self.may_topic(operation, name) {
+        if name.is_empty() || self.authorize_topic(operation, name) {
             Ok(())
         } else {
             Err(ErrorCode::TopicAuthorizationFailed)
@@ -149,10 +154,10 @@ impl Access {
     }
 
     /// Returns the subset of the bit set `operations` that the client may perform on the resource.
-    fn allowed(&self, operations: i32, kind: Kind, name: &ByteString) -> i32 {
+    fn allowed_operations(&self, operations: i32, kind: Kind, name: &ByteString) -> i32 {
         let bits = Operation::EVERY.iter().map(|operation| (1 << *operation as i32, *operation));
         let denied =
-            bits.filter(|(bit, operation)| operations & bit != 0 && !self.sees(*operation, kind, name));
+            bits.filter(|(bit, operation)| operations & bit != 0 && !self.is_allowed(*operation, kind, name));
         denied.fold(operations, |remaining, (bit, _)| remaining & !bit)
     }
 }
@@ -161,41 +166,41 @@ impl Access {
 pub(crate) type Finish<R> = Box<dyn FnOnce(&mut R) + Send>;
 
 /// The result of authorizing a request.
-pub(crate) enum Guarded<R> {
+pub(crate) enum GuardOutcome<R> {
     /// The handler runs with the authorized part of the request.
-    Go(Option<Finish<R>>),
+    Proceed(Option<Finish<R>>),
     /// The whole request is rejected with this response.
-    Refused(R),
+    Rejected(R),
     /// The handler runs with the authorized part of the request. No response is sent, and the connection is closed with this
     /// reason.
-    Last(String),
+    ProceedAndClose(String),
 }
 
-impl<R> Guarded<R> {
+impl<R> GuardOutcome<R> {
     fn then(finish: impl FnOnce(&mut R) + Send + 'static) -> Self {
-        Self::Go(Some(Box::new(finish)))
+        Self::Proceed(Some(Box::new(finish)))
     }
 }
 
 /// The authorization check of a request type.
 pub(crate) trait Guard: Request {
-    fn guard(&mut self, access: &Access) -> Guarded<Self::Response>;
+    fn guard(&mut self, access: &Access) -> GuardOutcome<Self::Response>;
 
     /// Returns true if the request comes from another node. Quotas do not apply to such requests.
-    fn is_of_node(&self) -> bool {
+    fn is_from_node(&self) -> bool {
         false
     }
 }
 
 /// Removes the items that are not allowed, and returns them.
-fn refused<T>(items: &mut Vec<T>, mut is_allowed: impl FnMut(&T) -> bool) -> Vec<T> {
+fn remove_denied<T>(items: &mut Vec<T>, mut is_allowed: impl FnMut(&T) -> bool) -> Vec<T> {
     let (allowed, denied) = std::mem::take(items).into_iter().partition(|item| is_allowed(item));
     *items = allowed;
     denied
 }
 
 /// Removes the items that fail `check`, and returns each with its error code.
-fn rejected<T>(items: &mut Vec<T>, check: impl Fn(&T) -> Result<(), ErrorCode>) -> Vec<(T, i16)> {
+fn remove_rejected<T>(items: &mut Vec<T>, check: impl Fn(&T) -> Result<(), ErrorCode>) -> Vec<(T, i16)> {
     let mut rejected = Vec::new();
     for item in std::mem::take(items) {
         match check(&item) {
@@ -206,17 +211,17 @@ fn rejected<T>(items: &mut Vec<T>, check: impl Fn(&T) -> Result<(), ErrorCode>) 
     rejected
 }
 
-const TOPIC_REFUSED: i16 = ErrorCode::TopicAuthorizationFailed.code();
-const GROUP_REFUSED: i16 = ErrorCode::GroupAuthorizationFailed.code();
-const CLUSTER_REFUSED: i16 = ErrorCode::ClusterAuthorizationFailed.code();
-const TRANSACTION_REFUSED: i16 = ErrorCode::TransactionalIdAuthorizationFailed.code();
+const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
+const GROUP_DENIED: i16 = ErrorCode::GroupAuthorizationFailed.code();
+const CLUSTER_DENIED: i16 = ErrorCode::ClusterAuthorizationFailed.code();
+const TRANSACTION_DENIED: i16 = ErrorCode::TransactionalIdAuthorizationFailed.code();
 
 /// Returns Kafka's error message for an authorization error code.
 fn message(code: i16) -> Option<ByteString> {
     let text = match code {
-        TOPIC_REFUSED => "Topic authorization failed.",
-        GROUP_REFUSED => "Group authorization failed.",
-        CLUSTER_REFUSED => "Cluster authorization failed.",
+        TOPIC_DENIED => "Topic authorization failed.",
+        GROUP_DENIED => "Group authorization failed.",
+        CLUSTER_DENIED => "Cluster authorization failed.",
         _ => "Transactional Id authorization failed.",
     };
     Some(ByteString::from_static(text))

@@ -7,7 +7,7 @@ use milena_core::metadata::topic_name;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
 /// Returns the definition of the topic that is created automatically when a client looks up `name`.
-pub(crate) fn automatic(properties: &Properties, name: ByteString) -> CreatableTopic {
+pub(crate) fn topic_definition(properties: &Properties, name: ByteString) -> CreatableTopic {
     let (partitions, replicas, segment_bytes) = match &*name {
         topic_name::CONSUMER_OFFSETS => (
             &keys::OFFSETS_TOPIC_NUM_PARTITIONS,

@@ -15,31 +15,33 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{Encoder, Message, Request};
 
-use crate::api::authorize::{Access, Guard, Guarded};
+use crate::api::authorize::{Access, Guard, GuardOutcome};
 use crate::api::forward::forward;
 use crate::api::handlers;
 use crate::broker::Broker;
 use crate::config::Listener;
-use crate::request::{Answer, Close, Handler, Origin, RequestContext, Response, Turn};
+use crate::request::{
+    Close, Handler, HandlerResult, Origin, PipelinePosition, RequestContext, ResponseFuture,
+};
 
 /// Size of the header of a request, without the client id.
 const HEADER_BYTES: usize = 10;
 
 /// API keys of the SASL authentication requests, which do not count against quotas.
-const OF_LOGIN: [i16; 2] = [SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY];
+const SASL_API_KEYS: [i16; 2] = [SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY];
 
 /// An entry of the protocol table.
 #[derive(Debug, Clone)]
-pub(crate) struct Advertised {
+pub(crate) struct AdvertisedApi {
     pub(crate) key: i16,
     pub(crate) name: &'static str,
     pub(crate) versions: RangeInclusive<i16>,
-    pub(crate) reach: Reach,
+    pub(crate) scope: ListenerScope,
 }
 
 /// The listeners that serve an API: broker listeners, controller listeners, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum ListenerScope {
     /// Broker listeners.
     B,
     /// Controller listeners.
@@ -52,7 +54,7 @@ pub(crate) enum Reach {
     F,
 }
 
-impl Reach {
+impl ListenerScope {
     /// Returns true if `listener` serves the API.
     pub(crate) fn includes(self, listener: &Listener) -> bool {
         match self {
@@ -69,28 +71,28 @@ impl Reach {
 }
 
 /// A request type of the protocol table, with its handler.
-trait Served: Guard + Request<Response: Send> + Send + Sync + 'static {
-    const REACH: Reach;
+trait ServedApi: Guard + Request<Response: Send> + Send + Sync + 'static {
+    const SCOPE: ListenerScope;
 
     fn handle(
         broker: &Arc<Broker>,
         context: &RequestContext,
         request: Self,
-    ) -> impl Future<Output = Answer<Self::Response>> + Send;
+    ) -> impl Future<Output = HandlerResult<Self::Response>> + Send;
 }
 
 /// Processes a request: decodes it, forwards it or authorizes and handles it, applies quotas, and encodes the response.
-fn serve<R: Served>(
+fn serve<R: ServedApi>(
     broker: Arc<Broker>,
     context: RequestContext,
     frame: RequestFrame,
-) -> Result<Response, Close> {
+) -> Result<ResponseFuture, Close> {
     let request: R = decode(&frame)?;
-    let pending_audit = broker.config.audit.changes(&context, name::<R>(), &request);
-    let is_exempt = R::REACH == Reach::C || OF_LOGIN.contains(&R::KEY) || request.is_of_node();
+    let pending_audit = broker.config.audit.begin_change(&context, name::<R>(), &request);
+    let is_exempt = R::SCOPE == ListenerScope::C || SASL_API_KEYS.contains(&R::KEY) || request.is_from_node();
     let processing = async move {
         let mut is_denied = false;
-        let mut reply = answer(&broker, &context, request, &mut is_denied).await?;
+        let mut reply = execute(&broker, &context, request, &mut is_denied).await?;
         // Any client can send an inter-node request. As in Kafka, such a request counts against the client's quota if it is
         // denied.
         match is_exempt && !is_denied {
@@ -103,59 +105,60 @@ fn serve<R: Served>(
     Ok(Box::pin(async move {
         let response = processing.await;
         if let Ok(Some(response)) = &response {
-            pending_audit.answered(response.errors().keys().copied());
+            pending_audit.complete(response.errors().keys().copied());
         }
         response
     }))
 }
 
-async fn answer<R: Served>(
+async fn execute<R: ServedApi>(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: R,
     is_denied: &mut bool,
-) -> Result<Answer<R::Response>, Close> {
+) -> Result<HandlerResult<R::Response>, Close> {
     // If only the active controller can handle the request and it runs on another node, return its response.
-    let forwarded = match R::REACH {
-        Reach::A => forward(broker, context, &request).await,
+    let forwarded = match R::SCOPE {
+        ListenerScope::A => forward(broker, context, &request).await,
         _ => None,
     };
     if let Some(response) = forwarded {
-        return Ok(Answer::Send(response));
+        return Ok(HandlerResult::Send(response));
     }
-    let guard_outcome = Access::of(broker, context, name::<R>()).map(|access| request.guard(&access));
+    let guard_outcome =
+        Access::for_request(broker, context, name::<R>()).map(|access| request.guard(&access));
     let finish = match guard_outcome {
         None => None,
-        Some(Guarded::Go(finish)) => finish,
-        Some(Guarded::Refused(response)) => {
+        Some(GuardOutcome::Proceed(finish)) => finish,
+        Some(GuardOutcome::Rejected(response)) => {
             *is_denied = true;
-            return Ok(Answer::Send(response));
+            return Ok(HandlerResult::Send(response));
         }
-        Some(Guarded::Last(reason)) => {
+        Some(GuardOutcome::ProceedAndClose(reason)) => {
             R::handle(broker, context, request).await;
-            return Err(Close::because(reason));
+            return Err(Close::with_reason(reason));
         }
     };
     let mut reply = R::handle(broker, context, request).await;
-    if let (Answer::Send(response), Some(finish)) = (&mut reply, finish) {
+    if let (HandlerResult::Send(response), Some(finish)) = (&mut reply, finish) {
         finish(response);
     }
     Ok(reply)
 }
 
 /// Charges a request to the client's quotas, and sets the throttle time in the response if a quota is exceeded.
-fn throttle<R: Served>(
+fn throttle<R: ServedApi>(
     broker: &Broker,
     context: &RequestContext,
     frame: &RequestFrame,
-    reply: &mut Answer<R::Response>,
+    reply: &mut HandlerResult<R::Response>,
 ) {
     let throttle_time_ms = match reply {
-        Answer::Send(response) => response.throttle_time_ms(),
-        Answer::Silent => None,
-        Answer::Close(_) => return,
+        HandlerResult::Send(response) => response.throttle_time_ms(),
+        HandlerResult::NoResponse => None,
+        HandlerResult::Close(_) => return,
     };
-    if let (Reach::A, Some(pause_ms)) = (R::REACH, &throttle_time_ms) {
+    if let (ListenerScope::A, Some(pause_ms)) = (R::SCOPE, &throttle_time_ms) {
         broker.quotas.mutations_paused(context, **pause_ms);
     }
     let produced_bytes =
@@ -169,14 +172,14 @@ fn name<R: Request>() -> &'static str {
 }
 
 macro_rules! apis {
-    ($($request:ident, $versions:expr, $reach:ident => $module:ident;)*) => {
+    ($($request:ident, $versions:expr, $scope:ident => $module:ident;)*) => {
         /// Returns all APIs of the protocol table.
-        pub(crate) fn advertised() -> Vec<Advertised> {
-            vec![$(Advertised {
+        pub(crate) fn advertised() -> Vec<AdvertisedApi> {
+            vec![$(AdvertisedApi {
                 key: <messages::$request>::KEY,
                 name: name::<messages::$request>(),
                 versions: $versions,
-                reach: Reach::$reach,
+                scope: ListenerScope::$scope,
             }),*]
         }
 
@@ -188,24 +191,24 @@ macro_rules! apis {
             }
         }
 
-        $(impl Served for messages::$request {
-            const REACH: Reach = Reach::$reach;
+        $(impl ServedApi for messages::$request {
+            const SCOPE: ListenerScope = ListenerScope::$scope;
 
             async fn handle(
                 broker: &Arc<Broker>,
                 context: &RequestContext,
                 request: Self,
-            ) -> Answer<Self::Response> {
+            ) -> HandlerResult<Self::Response> {
                 handlers::$module::handle(broker, context, request).await.into()
             }
         })*
 
-        fn start(broker: Arc<Broker>, context: RequestContext, frame: RequestFrame) -> Result<Response, Close> {
+        fn start(broker: Arc<Broker>, context: RequestContext, frame: RequestFrame) -> Result<ResponseFuture, Close> {
             match frame.key {
-                $(<messages::$request>::KEY if $versions.contains(&frame.version) && Reach::$reach.includes(&context.listener) => {
+                $(<messages::$request>::KEY if $versions.contains(&frame.version) && ListenerScope::$scope.includes(&context.listener) => {
                     serve::<messages::$request>(broker, context, frame)
                 })*
-                _ => Err(Close::because(unsupported(&frame))),
+                _ => Err(Close::with_reason(unsupported(&frame))),
             }
         }
     };
@@ -301,16 +304,16 @@ apis! {
 
 /// Returns true if brokers forward requests with this API key to the active controller.
 pub(crate) fn is_forwarded(key: i16) -> bool {
-    advertised().iter().any(|api| api.key == key && api.reach.is_forwarded())
+    advertised().iter().any(|api| api.key == key && api.scope.is_forwarded())
 }
 
 impl Handler for Broker {
-    fn newest(&self, key: i16) -> i16 {
+    fn max_version(&self, key: i16) -> i16 {
         newest(key)
     }
 
-    fn start(self: Arc<Self>, origin: &Origin, frame: RequestFrame) -> Result<Response, Close> {
-        dispatch(&self, origin, Turn::default(), frame)
+    fn start(self: Arc<Self>, origin: &Origin, frame: RequestFrame) -> Result<ResponseFuture, Close> {
+        dispatch(&self, origin, PipelinePosition::default(), frame)
     }
 }
 
@@ -318,12 +321,12 @@ impl Handler for Broker {
 pub(crate) fn dispatch(
     broker: &Arc<Broker>,
     origin: &Origin,
-    position: Turn,
+    position: PipelinePosition,
     frame: RequestFrame,
-) -> Result<Response, Close> {
+) -> Result<ResponseFuture, Close> {
     if frame.key == ApiVersionsRequest::KEY && !(0..=4).contains(&frame.version) {
         let frame = RequestFrame { version: 0, ..frame };
-        let response = respond(&frame, Answer::Send(handlers::api_versions::unknown_version(origin)));
+        let response = respond(&frame, HandlerResult::Send(handlers::api_versions::unknown_version(origin)));
         return Ok(Box::pin(std::future::ready(response)));
     }
     let client_id = frame.client_id.clone().unwrap_or_default();
@@ -331,21 +334,26 @@ pub(crate) fn dispatch(
 }
 
 /// Handles a raw SASL token, which the client sends without a Kafka request header.
-pub(crate) fn bare_message(broker: &Arc<Broker>, origin: &Origin, position: Turn, message: Bytes) -> Response {
+pub(crate) fn raw_sasl_token(
+    broker: &Arc<Broker>,
+    origin: &Origin,
+    position: PipelinePosition,
+    message: Bytes,
+) -> ResponseFuture {
     let context = RequestContext::new(origin, (0, ByteString::new()), position);
-    handlers::sasl_authenticate::handle_bare(broker.clone(), context, message)
+    handlers::sasl_authenticate::handle_raw_token(broker.clone(), context, message)
 }
 
 fn decode<R: Request>(frame: &RequestFrame) -> Result<R, Close> {
     frames::decode_request(frame)
-        .map_err(|error| Close::because(format!("{} version {}: {error}", R::NAME, frame.version)))
+        .map_err(|error| Close::with_reason(format!("{} version {}: {error}", R::NAME, frame.version)))
 }
 
-fn respond<R: Message>(frame: &RequestFrame, reply: Answer<R>) -> Result<Option<Encoder>, Close> {
+fn respond<R: Message>(frame: &RequestFrame, reply: HandlerResult<R>) -> Result<Option<Encoder>, Close> {
     match reply {
-        Answer::Send(response) => Ok(Some(frames::response_frame(frame, &response))),
-        Answer::Silent => Ok(None),
-        Answer::Close(reason) => Err(Close::because(reason)),
+        HandlerResult::Send(response) => Ok(Some(frames::response_frame(frame, &response))),
+        HandlerResult::NoResponse => Ok(None),
+        HandlerResult::Close(reason) => Err(Close::with_reason(reason)),
     }
 }
 

@@ -24,7 +24,7 @@ use crate::request::RequestContext;
 use crate::rpc::controller_channel::ToController;
 
 /// Maximum time that a response waits for this broker to catch up with the controller's metadata.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -53,7 +53,7 @@ pub(crate) async fn forward<R: Request>(
 }
 
 /// Like [`forward`], but the controller authorizes the request with this node's principal instead of a client's.
-pub(crate) async fn ask_as_node<R: ToController>(broker: &Broker, request: &R) -> Option<R::Response> {
+pub(crate) async fn send_as_node<R: ToController>(broker: &Broker, request: &R) -> Option<R::Response> {
     if broker.quorum.leader().borrow().is_local {
         return None;
     }
@@ -66,11 +66,13 @@ async fn send<R: ToController>(broker: &Broker, request: &R, api: &str) -> Optio
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
     let request_timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default());
     let response = broker.forwarding.send_within(request, request_timeout).await;
-    response.inspect_err(|error| tracing::warn!(%error, api, "cannot forward request to the active controller")).ok()
+    response
+        .inspect_err(|error| tracing::warn!(%error, api, "cannot forward request to the active controller"))
+        .ok()
 }
 
 async fn await_metadata(broker: &Broker, api: &str) {
-    if timeout(CATCH_UP_PATIENCE, catch_up(broker)).await.is_err() {
+    if timeout(CATCH_UP_TIMEOUT, catch_up(broker)).await.is_err() {
         tracing::warn!(api, "timed out waiting for metadata; responding anyway");
     }
 }
@@ -105,7 +107,7 @@ fn address_bytes(address: IpAddr) -> Bytes {
 async fn catch_up(broker: &Broker) {
     let partitions = vec![RequestPartitionData { partition_index: 0 }];
     let topics = vec![RequestTopicData { topic_name: METADATA_TOPIC.into(), partitions }];
-    let response = broker.forwarding.ask_leader(&DescribeQuorumRequest { topics }).await;
+    let response = broker.forwarding.send_to_leader(&DescribeQuorumRequest { topics }).await;
     let partition = match response {
         Ok(response) => response.topics.into_iter().flat_map(|topic| topic.partitions).next(),
         Err(error) => return tracing::debug!(%error, "cannot get the high watermark of the metadata log"),

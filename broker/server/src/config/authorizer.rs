@@ -10,13 +10,13 @@ pub(crate) struct AccessSettings {
     /// Principals to which ACLs do not apply, such as `User:admin`.
     pub(crate) super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`.
-    pub(crate) is_open_without_rules: bool,
+    pub(crate) allow_if_no_acl: bool,
 }
 
 /// The authorizer of Apache Kafka.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 /// The authorizers of older Kafka versions, whose ACLs have the same meaning.
-const FORMER: [&str; 2] =
+const LEGACY: [&str; 2] =
     ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
 
 /// Parses `super.users`. The separator is a semicolon, because certificate names contain commas.
@@ -33,7 +33,7 @@ pub(super) fn super_users(text: &str) -> anyhow::Result<BTreeSet<String>> {
 
 /// Returns true if this authorizer class enables ACL enforcement.
 pub(super) fn is_enabled(class: &str, allow_if_no_acl: bool) -> anyhow::Result<bool> {
-    if class.is_empty() || class == STANDARD || FORMER.contains(&class) {
+    if class.is_empty() || class == STANDARD || LEGACY.contains(&class) {
         return Ok(!class.is_empty());
     }
     ensure!(

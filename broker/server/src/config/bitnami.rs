@@ -31,7 +31,7 @@ const VARIABLES: [(&str, &str); 10] = [
     ("TLS_CLIENT_AUTH", ""),
 ];
 /// The directories in which the key store and trust store are mounted.
-const FOLDERS: [&str; 2] = ["/opt/bitnami/kafka/config/certs", "/bitnami/kafka/config/certs"];
+const CERT_DIRS: [&str; 2] = ["/opt/bitnami/kafka/config/certs", "/bitnami/kafka/config/certs"];
 const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 
 /// The values of Bitnami variables, by name.
@@ -69,10 +69,10 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<()> {
     let (sasl_listeners, has_tls) =
         (secured(["SASL_PLAINTEXT", "SASL_SSL"]), !secured(["SSL", "SASL_SSL"]).is_empty());
     if !sasl_listeners.is_empty() {
-        add_logins(environment, &variables, &sasl_listeners)?;
+        add_sasl_configs(environment, &variables, &sasl_listeners)?;
     }
     if has_tls {
-        add_stores(environment, &variables, &FOLDERS.map(Path::new))?;
+        add_stores(environment, &variables, &CERT_DIRS.map(Path::new))?;
     }
     Ok(())
 }
@@ -85,7 +85,7 @@ fn protocol(environment: &Environment, listener: &str) -> String {
     mapped.unwrap_or(listener).to_uppercase()
 }
 
-fn add_logins(
+fn add_sasl_configs(
     environment: &mut Environment,
     variables: &Variables,
     listeners: &[String],
@@ -109,7 +109,7 @@ fn add_logins(
     };
     let between_brokers = own("INTER_BROKER_USER", "INTER_BROKER_PASSWORD", "user");
     let to_controllers = own("CONTROLLER_USER", "CONTROLLER_PASSWORD", "controller_user");
-    set_unless_there(environment, "sasl.enabled.mechanisms", MECHANISMS);
+    set_if_absent(environment, "sasl.enabled.mechanisms", MECHANISMS);
     let text = |environment: &Environment, key: &str| environment.value(key).unwrap_or_default().to_owned();
     let (controllers, brokers) =
         (text(environment, "controller.listener.names"), text(environment, "inter.broker.listener.name"));
@@ -124,13 +124,13 @@ fn add_logins(
         let clients = if is_controller { &[][..] } else { &users };
         for mechanism in mechanisms.split(',').map(|name| name.trim().to_lowercase()) {
             let key = format!("listener.name.{}.{mechanism}.sasl.jaas.config", listener.to_lowercase());
-            set_unless_there(environment, &key, &entry(&mechanism, own.as_ref(), clients));
+            set_if_absent(environment, &key, &entry(&mechanism, own.as_ref(), clients));
         }
     }
     let stored = users.iter().chain(&between_brokers).map(|(user, password)| format!("{user}:{password}"));
     let stored = stored.collect::<Vec<_>>().join("\n");
     if text(environment, "sasl.enabled.mechanisms").contains("SCRAM") && !stored.is_empty() {
-        set_unless_there(environment, CREATE_USERS, &stored);
+        set_if_absent(environment, CREATE_USERS, &stored);
     }
     Ok(())
 }
@@ -162,30 +162,30 @@ fn add_stores(environment: &mut Environment, variables: &Variables, dirs: &[&Pat
     match (key_store, found("kafka.keystore.key")) {
         (Some(certificate), Some(key)) if is_pem => {
             let read = |path: &str| std::fs::read_to_string(path).with_context(|| format!("open {path}"));
-            set_unless_there(environment, "ssl.keystore.certificate.chain", &read(&certificate)?);
-            set_unless_there(environment, "ssl.keystore.key", &read(&key)?);
+            set_if_absent(environment, "ssl.keystore.certificate.chain", &read(&certificate)?);
+            set_if_absent(environment, "ssl.keystore.key", &read(&key)?);
         }
-        (Some(store), _) => set_unless_there(environment, "ssl.keystore.location", &store),
+        (Some(store), _) => set_if_absent(environment, "ssl.keystore.location", &store),
         (None, _) => {}
     }
-    set_unless_there(environment, "ssl.keystore.type", kind);
-    set_unless_there(environment, "ssl.truststore.type", kind);
+    set_if_absent(environment, "ssl.keystore.type", kind);
+    set_if_absent(environment, "ssl.truststore.type", kind);
     if let Some(store) = trust_store {
-        set_unless_there(environment, "ssl.truststore.location", &store);
+        set_if_absent(environment, "ssl.truststore.location", &store);
     }
     let client_auth = variables.get("TLS_CLIENT_AUTH").map_or("required", String::as_str);
-    set_unless_there(environment, "ssl.client.auth", client_auth);
+    set_if_absent(environment, "ssl.client.auth", client_auth);
     if let Some(password) = variables.get("CERTIFICATE_PASSWORD").filter(|password| !password.is_empty()) {
-        set_unless_there(environment, "ssl.key.password", password);
+        set_if_absent(environment, "ssl.key.password", password);
         if !is_pem {
-            set_unless_there(environment, "ssl.keystore.password", password);
-            set_unless_there(environment, "ssl.truststore.password", password);
+            set_if_absent(environment, "ssl.keystore.password", password);
+            set_if_absent(environment, "ssl.truststore.password", password);
         }
     }
     Ok(())
 }
 
-fn set_unless_there(environment: &mut Environment, key: &str, value: &str) {
+fn set_if_absent(environment: &mut Environment, key: &str, value: &str) {
     if !environment.keys.contains_key(key) {
         environment.set(key, value);
     }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn users_of_the_variables_log_in_at_every_listener_with_a_login() {
+    fn configured_users_are_added_to_every_sasl_listener() {
         let keys = environment(&[
             ("KAFKA_CFG_LISTENERS", "CLIENT://:9092,INTERNAL://:9094,CONTROLLER://:9093"),
             (
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn users_without_a_password_are_refused() {
+    fn users_without_a_password_are_rejected() {
         let error = environment(&[
             ("KAFKA_LISTENERS", "SASL_PLAINTEXT://:9092"),
             ("KAFKA_CLIENT_USERS", "alice,bob"),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_are_found_in_their_folder() {
+    fn stores_are_found_in_their_directory() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["kafka.keystore.jks", "kafka.truststore.jks"] {
             std::fs::write(dir.path().join(name), "").unwrap();

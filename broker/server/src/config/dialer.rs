@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_wait_for_a_connection_is_never_longer_than_the_longest() {
+    fn initial_connect_timeout_never_exceeds_the_maximum() {
         let first = |settings: &[&str]| {
             let settings: Vec<String> = settings.iter().map(|setting| (*setting).to_owned()).collect();
             let config = Config::load(None, &settings, std::iter::empty()).expect("a configuration");

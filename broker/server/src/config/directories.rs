@@ -10,11 +10,11 @@ use milena_core::config::Properties;
 use milena_core::config::broker::quorum;
 
 /// Parses `log.dirs` or `log.dir`. The result is not empty and has no duplicates.
-pub(super) fn of_logs(properties: &Properties) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn parse_log_dirs(properties: &Properties) -> anyhow::Result<Vec<PathBuf>> {
     let key = properties.log_dirs_key();
     let mut directories: Vec<(&str, PathBuf)> = Vec::new();
     for name in properties.list(key) {
-        let resolved = place(Path::new(name));
+        let resolved = resolve_path(Path::new(name));
         match directories.iter().find(|(_, other)| *other == resolved) {
             Some((other, _)) if *other == name => {}
             Some((other, _)) => bail!(
@@ -29,16 +29,20 @@ pub(super) fn of_logs(properties: &Properties) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Returns `metadata.log.dir`. If it is one of the log directories, returns the name that it has in `log_dirs`.
-pub(super) fn of_metadata(properties: &Properties, log_dirs: &[PathBuf]) -> PathBuf {
+pub(super) fn parse_metadata_dir(properties: &Properties, log_dirs: &[PathBuf]) -> PathBuf {
     let Some(name) = properties.text(&quorum::METADATA_LOG_DIR).filter(|name| !name.is_empty()) else {
         return log_dirs[0].clone();
     };
-    let resolved = place(Path::new(name));
-    log_dirs.iter().find(|directory| place(directory) == resolved).cloned().unwrap_or_else(|| name.into())
+    let resolved = resolve_path(Path::new(name));
+    log_dirs
+        .iter()
+        .find(|directory| resolve_path(directory) == resolved)
+        .cloned()
+        .unwrap_or_else(|| name.into())
 }
 
 /// Returns the absolute path of a directory that may not exist yet. Symlinks in the existing part of the path are resolved.
-fn place(path: &Path) -> PathBuf {
+fn resolve_path(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let existing = absolute.ancestors().find_map(|parent| Some((parent, parent.canonicalize().ok()?)));
     let Some((parent, mut resolved)) = existing else { return absolute };
@@ -58,7 +62,7 @@ mod tests {
     fn directories(value: &str) -> Result<Vec<PathBuf>, String> {
         let mut properties = Properties::default();
         properties.set("log.dirs", value).map_err(|error| error.0)?;
-        of_logs(&properties).map_err(|error| error.to_string())
+        parse_log_dirs(&properties).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -68,28 +72,28 @@ mod tests {
         std::fs::create_dir(&real).unwrap();
         std::os::unix::fs::symlink(&real, dir.path().join("link")).unwrap();
         let root = dir.path().display();
-        let paths =
-            |names: &[&str]| Ok(names.iter().map(|name| dir.path().join(name)).collect::<Vec<_>>());
+        let paths = |names: &[&str]| Ok(names.iter().map(|name| dir.path().join(name)).collect::<Vec<_>>());
         assert_eq!(directories(&format!("{root}/a , {root}/b ")), paths(&["a", "b"]));
         assert_eq!(directories(&format!("{root}/a,{root}/a")), paths(&["a"]));
         for (one, other) in [("a", "a/"), ("a", "b/../a"), ("real", "link"), ("real/new", "link/./new")] {
             let error = directories(&format!("{root}/{one},{root}/{other}")).expect_err(other);
-            assert!(
-                error.contains(&format!("{root}/{one} and {root}/{other} are one directory")),
-                "{error}"
-            );
+            assert!(error.contains(&format!("{root}/{one} and {root}/{other} are one directory")), "{error}");
         }
-        assert!(directories(&format!("{root}/a,")).expect_err("an empty entry must be rejected").contains("An entry is empty"));
+        assert!(
+            directories(&format!("{root}/a,"))
+                .expect_err("an empty entry must be rejected")
+                .contains("An entry is empty")
+        );
     }
 
     #[test]
-    fn the_metadata_log_lies_in_the_first_directory_or_where_it_is_said() {
+    fn metadata_log_is_in_the_first_directory_unless_configured() {
         let mut properties = Properties::default();
         let log_dirs = [PathBuf::from("/a"), PathBuf::from("/b")];
-        assert_eq!(of_metadata(&properties, &log_dirs), Path::new("/a"));
+        assert_eq!(parse_metadata_dir(&properties, &log_dirs), Path::new("/a"));
         for (value, expected) in [("", "/a"), ("/b/ ", "/b"), ("/c/../b", "/b"), ("/m", "/m")] {
             properties.set("metadata.log.dir", value).unwrap();
-            assert_eq!(of_metadata(&properties, &log_dirs), Path::new(expected), "{value}");
+            assert_eq!(parse_metadata_dir(&properties, &log_dirs), Path::new(expected), "{value}");
         }
     }
 }

@@ -69,7 +69,8 @@ impl LiveProperties {
 
 fn effective(file: &Properties, node_id: NodeId, image: &MetadataImage) -> Properties {
     let broker_config = |name: String| image.config(&ConfigResource::new(ResourceType::Broker, name));
-    let overlaid = file.overlaid(broker_config(String::new()), broker_config(node_id.0.to_string()));
+    let overlaid =
+        file.with_dynamic_values(broker_config(String::new()), broker_config(node_id.0.to_string()));
     for ignored in overlaid.ignored {
         tracing::warn!(
             name = &*ignored.name,

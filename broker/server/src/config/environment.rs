@@ -28,7 +28,7 @@ use super::source::{
 use super::{bitnami, secrets};
 
 /// Prefixes, after `KAFKA_`, of variables for the JVM, its logging and metrics, or Confluent's extensions.
-const OF_JAVA: [&str; 10] = [
+const JAVA_PREFIXES: [&str; 10] = [
     "CONFLUENT_",
     "DEBUG",
     "GC_LOG_",
@@ -78,7 +78,7 @@ enum Setting {
 
 /// A value and the name of the variable that set it.
 #[derive(Debug, Clone)]
-pub(super) struct Given {
+pub(super) struct EnvValue {
     pub(super) variable: String,
     pub(super) value: String,
 }
@@ -86,26 +86,26 @@ pub(super) struct Given {
 /// The settings from environment variables, by key.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
-    pub(super) keys: BTreeMap<String, Given>,
+    pub(super) keys: BTreeMap<String, EnvValue>,
     /// Settings that are meant for a broker but are not valid broker keys.
-    pub(super) removed: BTreeMap<String, Given>,
+    pub(super) removed: BTreeMap<String, EnvValue>,
     /// The path of the JAAS file in `KAFKA_OPTS`.
-    pub(super) logins: Option<String>,
+    pub(super) jaas_file: Option<String>,
     /// The variables that are specific to Bitnami's images.
     pub(super) bitnami: bitnami::Variables,
 }
 
 /// The JVM option that sets the path of the JAAS file.
-const LOGINS: &str = "-Djava.security.auth.login.config=";
+const JAAS_FILE_OPTION: &str = "-Djava.security.auth.login.config=";
 
 /// # Errors
 /// Fails if two variables set the same key to different values, or if a variable name is a misspelled key.
 pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow::Result<Environment> {
     let mut environment = Environment::default();
     for (variable, value) in variables {
-        if secrets::is_one(&variable) {
+        if secrets::is_secret_variable(&variable) {
             if let Some((key, value)) = secrets::setting(&variable, &value) {
-                environment.keys.entry(key.to_owned()).or_insert(Given { variable, value });
+                environment.keys.entry(key.to_owned()).or_insert(EnvValue { variable, value });
             }
             continue;
         }
@@ -113,13 +113,14 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
             continue;
         }
         if variable == "KAFKA_OPTS" {
-            let mut options = value.split_whitespace().filter_map(|option| option.strip_prefix(LOGINS));
-            environment.logins =
+            let mut options =
+                value.split_whitespace().filter_map(|option| option.strip_prefix(JAAS_FILE_OPTION));
+            environment.jaas_file =
                 options.next_back().map(|path| path.trim_matches(['"', '\'', '=']).to_owned());
         }
         match setting(&variable) {
             Setting::Key(name) => {
-                let setting_value = Given { variable: variable.clone(), value: value.clone() };
+                let setting_value = EnvValue { variable: variable.clone(), value: value.clone() };
                 if let Some(previous) =
                     environment.keys.insert(name, setting_value).filter(|previous| previous.value != value)
                 {
@@ -133,7 +134,7 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
                     "the environment variable {variable} would be ignored: write KAFKA_{name} to set {key}"
                 );
             }
-            Setting::Removed(name) => drop(environment.removed.insert(name, Given { variable, value })),
+            Setting::Removed(name) => drop(environment.removed.insert(name, EnvValue { variable, value })),
             Setting::Foreign => {
                 tracing::warn!(variable, "ignoring an environment variable that is not a broker key")
             }
@@ -151,12 +152,12 @@ impl Environment {
     /// Sets a key whose value is derived from other variables.
     pub(super) fn set(&mut self, key: &str, value: &str) {
         let variable = format!("{key}, derived from other variables");
-        self.keys.insert(key.to_owned(), Given { variable, value: value.to_owned() });
+        self.keys.insert(key.to_owned(), EnvValue { variable, value: value.to_owned() });
     }
 
     /// Logs a warning for each ignored variable.
     pub(super) fn warn(&self) {
-        for (name, Given { variable, .. }) in &self.removed {
+        for (name, EnvValue { variable, .. }) in &self.removed {
             tracing::warn!("ignoring the environment variable {variable}: {name} is not a broker key");
         }
     }
@@ -174,13 +175,13 @@ fn setting(variable: &str) -> Setting {
         return if is_key(&name) { Setting::Key(name) } else { Setting::Removed(name) };
     }
     if let Some(name) = variable.strip_prefix("KAFKA_") {
-        let is_java_variable = OF_JAVA.iter().any(|start| name.starts_with(start));
+        let is_java_variable = JAVA_PREFIXES.iter().any(|start| name.starts_with(start));
         let name = dotted(name);
         return match () {
             () if is_key(&name) => Setting::Key(name),
             () if is_java_variable => Setting::Other,
             () if REMOVED.contains(&&*name) => Setting::Removed(name),
-            () => meant(&name).map_or(Setting::Foreign, Setting::Misspelled),
+            () => intended_key(&name).map_or(Setting::Foreign, Setting::Misspelled),
         };
     }
     let name = variable.strip_prefix("MILENA_").map(dotted);
@@ -198,7 +199,7 @@ fn is_key(name: &str) -> bool {
 }
 
 /// Returns the key that differs from `name` only in its separators, such as `node.id` for `nodeid`.
-fn meant(name: &str) -> Option<&'static str> {
+fn intended_key(name: &str) -> Option<&'static str> {
     let letters = |name: &str| name.replace(['.', '-', '_'], "");
     let normalized = letters(name);
     broker::keys().map(|key| key.name).find(|key| letters(key) == normalized)

@@ -12,7 +12,7 @@
 
 use anyhow::{bail, ensure};
 
-use super::environment::{Environment, Given};
+use super::environment::{EnvValue, Environment};
 
 /// Candidate ports for the controller. The first port that no other listener uses is chosen.
 const CONTROLLER_PORTS: [u16; 4] = [9093, 29093, 39093, 49093];
@@ -31,7 +31,7 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
     if others.iter().any(|key| has(environment, key)) {
         return Ok(false);
     }
-    settle_id(environment)?;
+    derive_node_id(environment)?;
     if environment.removed.remove("zookeeper.connect").is_some() {
         tracing::info!("zookeeper.connect has no effect: this broker stores its own metadata");
     }
@@ -45,7 +45,7 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
 fn advertise_host(environment: &mut Environment) {
     let host = environment.removed.remove("advertised.host.name");
     let port = environment.removed.remove("advertised.port");
-    if let Some(Given { value: host, .. }) = host
+    if let Some(EnvValue { value: host, .. }) = host
         && !environment.keys.contains_key("advertised.listeners")
     {
         let port = port.map_or_else(|| "9092".to_owned(), |port| port.value);
@@ -68,7 +68,7 @@ fn bound(advertised: &str) -> anyhow::Result<String> {
 }
 
 /// Sets `node.id` from `broker.id`, unless that is -1 (generate an id).
-fn settle_id(environment: &mut Environment) -> anyhow::Result<()> {
+fn derive_node_id(environment: &mut Environment) -> anyhow::Result<()> {
     let id = environment.value("node.id").or(environment.value("broker.id")).unwrap_or("1").trim();
     let number: Option<i32> = id.parse().ok();
     ensure!(

@@ -9,19 +9,19 @@ use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
 
 /// A user of a new cluster.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct FirstUser {
+pub(crate) struct InitialUser {
     pub(crate) name: String,
     pub(crate) password: String,
 }
 
 /// Omits the password.
-impl fmt::Debug for FirstUser {
+impl fmt::Debug for InitialUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "InitialUser({})", self.name)
     }
 }
 
-impl FirstUser {
+impl InitialUser {
     /// Derives the SCRAM credentials from the password. This takes several milliseconds.
     pub(crate) fn credentials(&self) -> [UserScramCredentialRecord; 2] {
         [Hash::Sha256, Hash::Sha512].map(|hash| {
@@ -38,7 +38,7 @@ impl FirstUser {
     }
 }
 
-pub(super) fn parse(text: &str) -> anyhow::Result<Vec<FirstUser>> {
+pub(super) fn parse(text: &str) -> anyhow::Result<Vec<InitialUser>> {
     let entries = text.split([',', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
     entries
         .enumerate()
@@ -49,7 +49,7 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Vec<FirstUser>> {
                 "create.users: entry {} is not name:password",
                 index + 1
             );
-            Ok(FirstUser { name: name.to_owned(), password: password.to_owned() })
+            Ok(InitialUser { name: name.to_owned(), password: password.to_owned() })
         })
         .collect()
 }

@@ -25,8 +25,7 @@ impl Config {
         let names: Vec<&str> = names.map(|listener| listener.name.as_str()).collect();
         let inter_broker = listeners::inter_broker(properties);
         // A listener without its own value uses the broker-wide value.
-        let int =
-            |name: &str, key| properties.int_of_listener(name, key).unwrap_or_else(|| properties.int(key));
+        let int = |name: &str, key| properties.listener_int(name, key).unwrap_or_else(|| properties.int(key));
         let limits = |name: &str| ListenerLimits {
             max: count(int(name, &server::MAX_CONNECTIONS)),
             creation_rate: int(name, &server::MAX_CONNECTION_CREATION_RATE),
@@ -36,9 +35,9 @@ impl Config {
             total_max: count(properties.int(&server::MAX_CONNECTIONS)),
             creation_rate: properties.int(&server::MAX_CONNECTION_CREATION_RATE),
             per_ip_max: count(properties.int(&server::MAX_CONNECTIONS_PER_IP)),
-            of_ip: per_ip::overrides(properties).flat_map(address).collect(),
-            rate_of_ip: rates(quotas).filter_map(|(ip, rate)| address((ip?, rate))).collect(),
-            rate_per_ip: rates(quotas).find(|(ip, _)| ip.is_none()).map(|(_, rate)| rate),
+            max_by_ip: per_ip::overrides(properties).flat_map(address).collect(),
+            rate_by_ip: rates(quotas).filter_map(|(ip, rate)| address((ip?, rate))).collect(),
+            default_ip_rate: rates(quotas).find(|(ip, _)| ip.is_none()).map(|(_, rate)| rate),
             listeners: names.iter().map(|name| ((*name).to_owned(), limits(name))).collect(),
         }
     }

@@ -76,7 +76,7 @@ pub(super) fn parse(
         let is_controller = controllers.contains(&address.name);
         let advertised_address = advertised.remove(&address.name).or_else(|| {
             let (host, port) = voter_address.filter(|_| controllers.first() == Some(&address.name))?;
-            is_anywhere(address.host).then(|| Address { name: address.name.clone(), host, port })
+            is_wildcard(address.host).then(|| Address { name: address.name.clone(), host, port })
         });
         if has_advertised && advertised_address.is_none() && !is_controller {
             tracing::warn!(
@@ -97,8 +97,8 @@ pub(super) fn parse(
 fn listener(bound: &Address<'_>, advertised: Option<&Address<'_>>, is_sample: bool) -> Listener {
     let configured_host = advertised.map_or(bound.host, |advertised| advertised.host);
     let advertised_host = match configured_host {
-        host if is_anywhere(host) && is_sample => "localhost".to_owned(),
-        host if is_anywhere(host) => host_name::canonical(),
+        host if is_wildcard(host) && is_sample => "localhost".to_owned(),
+        host if is_wildcard(host) => host_name::canonical(),
         host => host.to_owned(),
     };
     Listener {
@@ -113,7 +113,7 @@ fn listener(bound: &Address<'_>, advertised: Option<&Address<'_>>, is_sample: bo
 }
 
 /// Returns true if `host` is a wildcard address, which binds all interfaces.
-fn is_anywhere(host: &str) -> bool {
+fn is_wildcard(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::")
 }
 
@@ -180,7 +180,7 @@ pub(super) fn protocol(
     controllers: &[String],
 ) -> anyhow::Result<SecurityProtocol> {
     let is_controller = controllers.iter().any(|name| name == listener);
-    Ok(SecurityProtocol::of_listener(properties, listener, is_controller)?)
+    Ok(SecurityProtocol::for_listener(properties, listener, is_controller)?)
 }
 
 fn addresses<'a>(entries: &[&'a str], key: &str) -> anyhow::Result<Vec<Address<'a>>> {

@@ -45,7 +45,7 @@ pub(super) fn check(
     if roles.is_controller {
         check_controller(roles, properties, listeners)?;
     } else {
-        check_broker_alone(properties, listeners)?;
+        check_broker_only(properties, listeners)?;
     }
     if roles.is_broker { listeners::check_inter_broker(properties, listeners) } else { Ok(()) }
 }
@@ -59,7 +59,7 @@ fn check_voters(roles: Roles, node_id: NodeId, voters: &Voters) -> anyhow::Resul
          controllers or controller.quorum.voters must contain a parseable set of controllers."
     );
     let is_static_voter = voters.address_of(node_id).is_some();
-    let ids = voters.shown_ids();
+    let ids = voters.format_ids();
     if roles.is_controller {
         ensure!(
             is_static_voter || !voters.is_static(),
@@ -105,7 +105,7 @@ fn check_controller(roles: Roles, properties: &Properties, listeners: &[Listener
     Ok(())
 }
 
-fn check_broker_alone(properties: &Properties, listeners: &[Listener]) -> anyhow::Result<()> {
+fn check_broker_only(properties: &Properties, listeners: &[Listener]) -> anyhow::Result<()> {
     let controllers = listeners::controller_names(properties);
     ensure!(
         !controllers.is_empty(),

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-const FOLDER: &str = "/etc/kafka/secrets";
+const SECRETS_DIR: &str = "/etc/kafka/secrets";
 
 /// Variables that contain the file name of a store, and the keys that they set.
 const STORES: [(&str, &str); 2] = [
@@ -18,7 +18,7 @@ const PASSWORDS: [(&str, &str); 3] = [
 ];
 
 /// Returns true if the variable contains the name of a store or of a password file.
-pub(super) fn is_one(variable: &str) -> bool {
+pub(super) fn is_secret_variable(variable: &str) -> bool {
     STORES.iter().chain(&PASSWORDS).any(|(known, _)| *known == variable)
 }
 
@@ -27,7 +27,7 @@ pub(super) fn is_one(variable: &str) -> bool {
 pub(super) fn setting(variable: &str, value: &str) -> Option<(&'static str, String)> {
     let key =
         |table: &[(&str, &'static str)]| table.iter().find(|(known, _)| *known == variable).map(|it| it.1);
-    let path = Path::new(FOLDER).join(value.trim());
+    let path = Path::new(SECRETS_DIR).join(value.trim());
     if let Some(key) = key(&STORES) {
         return Some((key, path.display().to_string()));
     }

@@ -17,7 +17,7 @@ use milena_core::controller::TopicNames;
 
 use super::environment::{self, Environment};
 use super::{
-    AccessSettings, FirstTopic, FirstUser, InitialController, authorizer, bitnami, image, initial_topics,
+    AccessSettings, InitialController, InitialTopic, InitialUser, authorizer, bitnami, image, initial_topics,
     initial_users, voters,
 };
 
@@ -43,7 +43,7 @@ pub(super) const TOPIC_NAMES_WORDS: &str = "topic.names.words";
 const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
 /// Keys of the authorizer. In Apache Kafka they are not broker keys.
 const SUPER_USERS: &str = "super.users";
-const OPEN_WITHOUT_RULES: &str = "allow.everyone.if.no.acl.found";
+const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 /// Defaults for a standalone broker, as in Kafka's sample file.
 const SAMPLE: [(&str, &str); 10] = [
     ("process.roles", "broker,controller"),
@@ -61,12 +61,12 @@ const SAMPLE: [(&str, &str); 10] = [
 
 /// The unparsed naming policy for new topics.
 #[derive(Debug, Default)]
-pub(super) struct NamesGiven {
+pub(super) struct RawTopicNames {
     pattern: Option<String>,
     words: Option<String>,
 }
 
-impl NamesGiven {
+impl RawTopicNames {
     pub(super) fn parse(&self) -> anyhow::Result<Option<TopicNames>> {
         let parse = |pattern: &String| TopicNames::new(pattern, self.words.as_deref());
         let policy = self.pattern.as_ref().map(parse).transpose();
@@ -76,29 +76,29 @@ impl NamesGiven {
 
 /// The merged settings from all sources.
 #[derive(Debug)]
-pub(super) struct Given {
+pub(super) struct MergedSettings {
     pub(super) properties: Properties,
     pub(super) cluster_id: Option<ByteString>,
     pub(super) initial_controllers: Vec<InitialController>,
     pub(super) addresses: Option<PathBuf>,
     /// Names of listeners, in upper case.
     pub(super) tls_optional: Vec<String>,
-    pub(super) topic_names: NamesGiven,
+    pub(super) topic_names: RawTopicNames,
     pub(super) rebuilds_aborted_indexes: bool,
     /// Topics to create.
-    pub(super) create_topics: Vec<FirstTopic>,
+    pub(super) create_topics: Vec<InitialTopic>,
     /// Users of a new cluster.
-    pub(super) create_users: Vec<FirstUser>,
+    pub(super) create_users: Vec<InitialUser>,
     /// The sections of the JAAS file that `KAFKA_OPTS` refers to.
-    pub(super) logins: Sections,
+    pub(super) jaas_sections: Sections,
     /// Authorization settings. `None` if no authorizer is configured, so that all operations are allowed.
     pub(super) access: Option<Arc<AccessSettings>>,
-    rules: AccessSettings,
+    pending_access: AccessSettings,
     /// True if no roles or node id were configured.
     pub(super) is_sample: bool,
 }
 
-impl Given {
+impl MergedSettings {
     fn set(&mut self, name: &str, value: &str) -> anyhow::Result<()> {
         if name == CLUSTER_ID {
             self.cluster_id = Some(ByteString::from(value.trim())).filter(|id| !id.is_empty());
@@ -113,9 +113,9 @@ impl Given {
         }
         let text = Some(value.trim().to_owned()).filter(|text| !text.is_empty());
         match name {
-            SUPER_USERS => self.rules.super_users = authorizer::super_users(value)?,
-            OPEN_WITHOUT_RULES => {
-                self.rules.is_open_without_rules = value.trim().eq_ignore_ascii_case("true")
+            SUPER_USERS => self.pending_access.super_users = authorizer::super_users(value)?,
+            ALLOW_IF_NO_ACL => {
+                self.pending_access.allow_if_no_acl = value.trim().eq_ignore_ascii_case("true")
             }
             CREATE_TOPICS => self.create_topics = initial_topics::parse(value)?,
             CREATE_USERS => self.create_users = initial_users::parse(value)?,
@@ -137,13 +137,13 @@ impl Given {
     }
 
     /// Enables authorization if an authorizer is configured. Call it after all sources are read.
-    fn settle_access(&mut self) -> anyhow::Result<()> {
+    fn resolve_access(&mut self) -> anyhow::Result<()> {
         let class = self.properties.text(&security::AUTHORIZER_CLASS_NAME).unwrap_or_default().to_owned();
-        if authorizer::is_enabled(&class, self.rules.is_open_without_rules)? {
-            self.access = Some(Arc::new(std::mem::take(&mut self.rules)));
-        } else if self.rules != AccessSettings::default() {
+        if authorizer::is_enabled(&class, self.pending_access.allow_if_no_acl)? {
+            self.access = Some(Arc::new(std::mem::take(&mut self.pending_access)));
+        } else if self.pending_access != AccessSettings::default() {
             tracing::warn!(
-                "{SUPER_USERS} and {OPEN_WITHOUT_RULES} have no effect without authorizer.class.name"
+                "{SUPER_USERS} and {ALLOW_IF_NO_ACL} have no effect without authorizer.class.name"
             );
         }
         Ok(())
@@ -167,37 +167,37 @@ pub(super) fn read(
     file: Option<&Path>,
     overrides: &[String],
     environment: impl Iterator<Item = (String, String)>,
-) -> anyhow::Result<Given> {
+) -> anyhow::Result<MergedSettings> {
     let mut environment = environment::read(environment)?;
     let is_standalone = file.is_none() && image::complete(&mut environment)?;
     bitnami::complete(&mut environment)?;
     let has_node_id = ["broker.id", "node.id"].iter().any(|key| environment.keys.contains_key(*key));
     environment.warn();
-    let mut merged = Given {
+    let mut merged = MergedSettings {
         properties: Properties::default(),
         cluster_id: None,
         initial_controllers: Vec::new(),
         addresses: None,
         tls_optional: Vec::new(),
-        topic_names: NamesGiven::default(),
+        topic_names: RawTopicNames::default(),
         rebuilds_aborted_indexes: false,
         create_topics: Vec::new(),
         create_users: Vec::new(),
-        logins: environment.logins.as_deref().map(logins_of).transpose()?.unwrap_or_default(),
+        jaas_sections: environment.jaas_file.as_deref().map(read_jaas_file).transpose()?.unwrap_or_default(),
         access: None,
-        rules: AccessSettings::default(),
+        pending_access: AccessSettings::default(),
         is_sample: is_standalone && !has_node_id,
     };
-    for (name, value) in beneath(&mut environment, is_standalone) {
+    for (name, value) in defaults(&mut environment, is_standalone) {
         merged.set(name, &value)?;
     }
     if let Some(file) = file {
         let path = file.display();
-        for (name, value) in properties_of(file)? {
+        for (name, value) in read_properties_file(file)? {
             merged.set(&name, &value).with_context(|| format!("{path}: {name}"))?;
         }
     }
-    for (name, environment::Given { variable, value }) in &environment.keys {
+    for (name, environment::EnvValue { variable, value }) in &environment.keys {
         merged.set(name, value).with_context(|| format!("environment variable {variable}"))?;
     }
     for entry in overrides {
@@ -206,35 +206,39 @@ pub(super) fn read(
         let name = name.trim();
         merged.set(name, value).with_context(|| format!("--override {name}"))?;
     }
-    merged.settle_access()?;
+    merged.resolve_access()?;
     Ok(merged)
 }
 
-fn logins_of(path: &str) -> anyhow::Result<Sections> {
+fn read_jaas_file(path: &str) -> anyhow::Result<Sections> {
     let text = std::fs::read_to_string(path).with_context(|| format!("KAFKA_OPTS: open {path}"))?;
     jaas::sections(&text).map_err(anyhow::Error::msg).with_context(|| format!("KAFKA_OPTS: {path}"))
 }
 
 /// Returns the default values, which any other source overrides.
-fn beneath(environment: &mut Environment, is_standalone: bool) -> Vec<(&'static str, String)> {
+fn defaults(environment: &mut Environment, is_standalone: bool) -> Vec<(&'static str, String)> {
     let sample = SAMPLE.iter().filter(|_| is_standalone).map(|(name, value)| (*name, (*value).to_owned()));
     // Use `log.dir` because it has lower priority than `log.dirs`.
-    let directories = environment.keys.remove(DEFAULT_LOG_DIRS).map(|setting_value| ("log.dir", setting_value.value));
+    let directories =
+        environment.keys.remove(DEFAULT_LOG_DIRS).map(|setting_value| ("log.dir", setting_value.value));
     sample.chain(directories).collect()
 }
 
 /// Returns the text of a properties file with all settings that [`read`] finds in the environment, except for the cluster id.
-pub(super) fn file_of(variables: impl Iterator<Item = (String, String)>) -> anyhow::Result<String> {
+pub(super) fn properties_from_environment(
+    variables: impl Iterator<Item = (String, String)>,
+) -> anyhow::Result<String> {
     let mut environment = environment::read(variables)?;
     let is_standalone = image::complete(&mut environment)?;
     bitnami::complete(&mut environment)?;
-    let mut entries: BTreeMap<_, _> = beneath(&mut environment, is_standalone).into_iter().collect();
+    let mut entries: BTreeMap<_, _> = defaults(&mut environment, is_standalone).into_iter().collect();
     environment.keys.remove(CLUSTER_ID);
-    entries.extend(environment.keys.iter().map(|(name, setting_value)| (&**name, setting_value.value.clone())));
+    entries
+        .extend(environment.keys.iter().map(|(name, setting_value)| (&**name, setting_value.value.clone())));
     Ok(entries.iter().map(|(name, value)| line(name, value)).collect())
 }
 
-fn properties_of(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+fn read_properties_file(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let path = file.display();
     let contents = std::fs::read(file).with_context(|| format!("open {path}"))?;
     let entries = entries(&contents).with_context(|| format!("read {path}"))?;

@@ -37,7 +37,7 @@ fn load(overrides: &[&str], environment: &[(&str, &str)]) -> anyhow::Result<Conf
     Config::load(None, &overrides, environment.iter().map(|(name, value)| ((*name).into(), (*value).into())))
 }
 
-fn refusal(overrides: &[&str], environment: &[(&str, &str)]) -> String {
+fn load_error(overrides: &[&str], environment: &[(&str, &str)]) -> String {
     format!("{:#}", load(overrides, environment).expect_err("the configuration must be rejected"))
 }
 
@@ -98,7 +98,8 @@ fn a_file_is_read_and_overrides_win() {
     );
 
     writeln!(file, "num.partitions=0").unwrap();
-    let error = Config::load(Some(file.path()), &[], std::iter::empty()).expect_err("the configuration must be rejected");
+    let error = Config::load(Some(file.path()), &[], std::iter::empty())
+        .expect_err("the configuration must be rejected");
     let expected =
         "num.partitions: Invalid value 0 for configuration num.partitions: Value must be at least 1";
     assert!(format!("{error:#}").ends_with(expected), "{error:#}");
@@ -106,7 +107,7 @@ fn a_file_is_read_and_overrides_win() {
 
 /// Covers keys of Apache Kafka 3, keys of plugins, and metric reporters that are never loaded.
 #[test]
-fn keys_that_no_broker_key_has_do_not_stop_a_start() {
+fn unknown_keys_do_not_prevent_startup() {
     let foreign = [
         "zookeeper.connect=zk:2181",
         "inter.broker.protocol.version=3.9",
@@ -148,7 +149,7 @@ fn a_file_is_the_same_however_an_editor_saves_it() {
 }
 
 #[test]
-fn variables_of_every_image_are_obeyed_or_refused() {
+fn variables_of_every_image_are_supported_or_rejected() {
     let bitnami = [
         ("KAFKA_CFG_NODE_ID", "3"),
         ("KAFKA_CFG_PROCESS_ROLES", "controller,broker"),
@@ -172,7 +173,7 @@ fn variables_of_every_image_are_obeyed_or_refused() {
         (&[("KAFKA_CFG_LOG_RETENTION_HOURS", "0")], "Invalid value 0 for configuration log.retention.hours"),
     ];
     for (environment, message) in table {
-        let error = refusal(&[], environment);
+        let error = load_error(&[], environment);
         assert!(error.contains(message), "{error}");
     }
     let foreign = [
@@ -189,7 +190,7 @@ fn variables_of_every_image_are_obeyed_or_refused() {
 
 /// Covers public Compose files that rely on the image to derive some settings.
 #[test]
-fn what_an_image_would_complete_is_completed() {
+fn missing_settings_are_derived_as_in_other_images() {
     let described = |environment: &[(&str, &str)]| {
         let config = load(&[], environment).unwrap();
         let text = |it: &Listener| {
@@ -227,12 +228,12 @@ fn what_an_image_would_complete_is_completed() {
     let access =
         |allows| [("KAFKA_AUTHORIZER_CLASS_NAME", "a.B"), ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", allows)];
     assert_eq!(load(&[], &access("true")).unwrap().node_id, NodeId(1));
-    assert!(refusal(&[], &access("false")).contains("authorizer.class.name=a.B is a Java class"));
+    assert!(load_error(&[], &access("false")).contains("authorizer.class.name=a.B is a Java class"));
 }
 
 /// An older Milena version accepted these values as dynamic configs. Apache Kafka never did.
 #[test]
-fn stored_values_that_lock_everybody_out_are_not_in_effect() {
+fn stored_values_that_block_all_clients_are_ignored() {
     let mut loader = MetadataLoader::default();
     for (offset, (name, value)) in
         [("max.connections", "0"), ("log.roll.ms", "0"), ("num.io.threads", "4")].into_iter().enumerate()
@@ -251,7 +252,7 @@ fn stored_values_that_lock_everybody_out_are_not_in_effect() {
 }
 
 #[test]
-fn what_would_not_be_obeyed_stops_the_start() {
+fn unsupported_or_invalid_settings_prevent_startup() {
     let table: &[(&[&str], &str)] = &[
         (
             &["authorizer.class.name=a.B", "super.users=User:a"],
@@ -305,11 +306,11 @@ fn what_would_not_be_obeyed_stops_the_start() {
         ),
     ];
     for (overrides, message) in table {
-        assert_eq!(refusal(overrides, &[]), *message);
+        assert_eq!(load_error(overrides, &[]), *message);
     }
     let both = load(&["controller.quorum.bootstrap.servers=kafka:29093"], COMPOSE).unwrap();
     assert!(both.voters.is_static());
-    assert!(refusal(&[], &[("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@a:1")]).contains("process.roles"));
+    assert!(load_error(&[], &[("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@a:1")]).contains("process.roles"));
     let secured =
         load(&[], &[("KAFKA_SSL_KEYSTORE_FILENAME", "x"), ("KAFKA_SUPER_USERS", "User:a")]).unwrap();
     let location = secured.properties.text_for("PLAINTEXT", "ssl.keystore.location");
@@ -317,23 +318,23 @@ fn what_would_not_be_obeyed_stops_the_start() {
 }
 
 #[test]
-fn each_role_needs_and_refuses_what_it_does_in_kafka() {
-    const ALONE: &str = "process.roles=broker";
+fn roles_are_validated_as_in_kafka() {
+    const BROKER: &str = "process.roles=broker";
     const CONTROLLER: &str = "process.roles=controller";
     const VOTERS: &str = "controller.quorum.voters=1@a:1,2@b:2";
     let table: &[(&[&str], &str)] = &[
         (
-            &[ALONE, "listeners=PLAINTEXT://:1"],
+            &[BROKER, "listeners=PLAINTEXT://:1"],
             "If using process.roles, either controller.quorum.bootstrap.servers must contain the set of bootstrap \
              controllers or controller.quorum.voters must contain a parseable set of controllers.",
         ),
         (
-            &[ALONE, "listeners=PLAINTEXT://:1", VOTERS],
+            &[BROKER, "listeners=PLAINTEXT://:1", VOTERS],
             "If process.roles contains just the 'broker' role, the node id 1 must not be included in the set of voters \
              controller.quorum.voters=Set(1, 2)",
         ),
         (
-            &[ALONE, "node.id=3", VOTERS],
+            &[BROKER, "node.id=3", VOTERS],
             "controller.listener.names must not contain a value appearing in the 'listeners' configuration when running \
              KRaft with just the broker role",
         ),
@@ -370,7 +371,7 @@ fn each_role_needs_and_refuses_what_it_does_in_kafka() {
         ),
     ];
     for (overrides, message) in table {
-        assert_eq!(refusal(overrides, &[]), *message, "{overrides:?}");
+        assert_eq!(load_error(overrides, &[]), *message, "{overrides:?}");
     }
 }
 
@@ -389,7 +390,7 @@ fn a_process_may_have_one_role() {
 }
 
 #[test]
-fn a_controller_is_told_by_its_address_among_the_voters() {
+fn controller_advertises_its_static_voter_address() {
     let config = load(&[], COMPOSE).unwrap();
     assert_eq!(config.controller_listener(), Some(&listener("CONTROLLER", 29093, ("kafka", 29093), true)));
 }

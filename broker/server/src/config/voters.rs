@@ -53,7 +53,7 @@ impl Voters {
     }
 
     /// Formats the ids of the static voters as in Kafka's error messages.
-    pub(super) fn shown_ids(&self) -> String {
+    pub(super) fn format_ids(&self) -> String {
         let Self::Static(voters) = self else { return "Set()".to_owned() };
         let ids: Vec<String> = voters.iter().map(|(id, ..)| id.to_string()).collect();
         format!("Set({})", ids.join(", "))
@@ -75,9 +75,7 @@ pub(super) fn parse(properties: &Properties) -> anyhow::Result<Voters> {
         return Ok(Voters::Dynamic { bootstrap: bootstrap.iter().map(address).collect::<Result<_, _>>()? });
     }
     if !bootstrap.is_empty() {
-        tracing::warn!(
-            "controller.quorum.voters is set: ignoring controller.quorum.bootstrap.servers"
-        );
+        tracing::warn!("controller.quorum.voters is set: ignoring controller.quorum.bootstrap.servers");
     }
     let mut voters: Vec<(NodeId, ByteString, u16)> = Vec::with_capacity(fixed.len());
     for entry in fixed {

@@ -5,7 +5,7 @@
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use tokio::sync::watch;
 
-use super::leader::Led;
+use super::leader::LeaderLog;
 use super::task::Images;
 use crate::replica::registry::Partitions;
 
@@ -15,7 +15,7 @@ pub(super) type Term = (TopicId, LeaderEpoch);
 
 /// Gives coordinators access to the broker's metadata and partitions.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct CoordinatorContext {
     pub(crate) node_id: NodeId,
     /// Returns the metadata that this broker has applied.
     pub(crate) image: Images,
@@ -24,17 +24,21 @@ pub(crate) struct Surroundings {
     pub(crate) partitions: Partitions,
 }
 
-impl Surroundings {
+impl CoordinatorContext {
     /// Returns the term and the log of a partition that this broker leads.
-    pub(super) fn led_here(&self, topic: &str, index: PartitionIndex) -> Result<(Term, Led), ErrorCode> {
-        let partition = self.partitions.of(topic, index)?;
+    pub(super) fn leader_log(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+    ) -> Result<(Term, LeaderLog), ErrorCode> {
+        let partition = self.partitions.by_name(topic, index)?;
         let since = partition.progress().led_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
-        Ok(((partition.topic_id, since), Led::new(partition, since)))
+        Ok(((partition.topic_id, since), LeaderLog::new(partition, since)))
     }
 
     /// Waits until the metadata has reached the term. The metadata then contains every topic that the partition's log refers to,
     /// except deleted topics.
-    pub(super) async fn reached(mut self, index: PartitionIndex, (topic, since): Term) {
+    pub(super) async fn wait_for_term(mut self, index: PartitionIndex, (topic, since): Term) {
         let has_term = |_: &Offset| {
             let image = (self.image)();
             let partition = image.topic_by_id(topic).and_then(|topic| topic.partition(index));

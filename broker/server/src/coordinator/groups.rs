@@ -53,7 +53,7 @@ impl Kind for Coordinator {
     fn encode(records: &[GroupRecord], now: Timestamp, compression: Compression) -> Vec<Encoded> {
         let empty = || BatchBuilder::default().compression(compression);
         match records.first() {
-            Some(GroupRecord::Ended(end_txn)) => return vec![end(end_txn, now)],
+            Some(GroupRecord::Ended(end_txn)) => return vec![end_txn_batch(end_txn, now)],
             Some(GroupRecord::Pending { producer, epoch, guard, .. }) => {
                 let mut batch = empty().producer(*producer, *epoch, -1).transactional();
                 records.iter().for_each(|record| push(&mut batch, now, &record.encode()));
@@ -79,7 +79,7 @@ impl Kind for Coordinator {
         for record in batch.records()? {
             let record = record?;
             if header.attributes.is_control() {
-                ended(header, &record).iter().for_each(&mut *consume);
+                decode_end_txn(header, &record).iter().for_each(&mut *consume);
                 continue;
             }
             let Some(key) = record.key else { continue };
@@ -103,7 +103,7 @@ impl Kind for Coordinator {
 }
 
 /// Builds the control batch that ends a transaction.
-pub(crate) fn end(end_txn: &EndTransaction, now: Timestamp) -> Encoded {
+pub(crate) fn end_txn_batch(end_txn: &EndTransaction, now: Timestamp) -> Encoded {
     let value = EndTxnMarker { coordinator_epoch: end_txn.coordinator_epoch }.to_versioned_bytes(0);
     let mut batch = BatchBuilder::default().producer(end_txn.producer, end_txn.epoch, -1).transactional();
     batch.push_control(end_txn.kind(), now, &value);
@@ -112,7 +112,7 @@ pub(crate) fn end(end_txn: &EndTransaction, now: Timestamp) -> Encoded {
     (batch.build(), AppendOrigin::Marker(marker))
 }
 
-fn ended(header: &BatchHeader, record: &Record) -> Option<GroupRecord> {
+fn decode_end_txn(header: &BatchHeader, record: &Record) -> Option<GroupRecord> {
     let kind = control_record_type(record)?;
     if !matches!(kind, ControlRecordType::Commit | ControlRecordType::Abort) {
         return None;

@@ -7,7 +7,7 @@ use milena_core::partition::AppendOrigin;
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 
-use super::log::Journal;
+use super::log::CoordinatorLog;
 use crate::replica::partition::{Isolation, Partition, Progress, ReadRequest};
 
 /// Maximum size of one read while loading the log.
@@ -15,13 +15,13 @@ const LOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A partition during one continuous leadership of this broker.
 #[derive(Clone)]
-pub(super) struct Led {
+pub(super) struct LeaderLog {
     partition: Arc<Partition>,
     /// The first epoch of the leadership.
     since: LeaderEpoch,
 }
 
-impl Led {
+impl LeaderLog {
     pub(super) fn new(partition: Arc<Partition>, since: LeaderEpoch) -> Self {
         Self { partition, since }
     }
@@ -36,7 +36,7 @@ impl Led {
     }
 }
 
-impl Journal for Led {
+impl CoordinatorLog for LeaderLog {
     fn append(&self, batch: &RecordBatch, origin: AppendOrigin) -> Result<Offset, ErrorCode> {
         self.partition.append(batch, origin, self.since).map(|appended| appended.last_offset + 1)
     }

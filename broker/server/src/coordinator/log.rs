@@ -13,7 +13,7 @@ use milena_protocol::{ErrorCode, Offset};
 use super::kind::Kind;
 
 /// A partition of a coordinator topic that this broker leads.
-pub(crate) trait Journal: Clone + Send + Sync + 'static {
+pub(crate) trait CoordinatorLog: Clone + Send + Sync + 'static {
     /// Appends a batch and returns the next offset.
     fn append(&self, batch: &RecordBatch, origin: AppendOrigin) -> Result<Offset, ErrorCode>;
 

@@ -12,13 +12,13 @@ use milena_protocol::records::{BatchError, Compression, RecordBatch};
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, Timestamp, TopicId};
 
 use super::kind::{Encoded, Kind, OutcomeOf, Settings, in_batches, read_plain};
-use super::{Coordinators, Surroundings};
+use super::{CoordinatorContext, Coordinators};
 use crate::replica::registry::NewStart;
 use crate::runtime::task::spawn_blocking;
 
 impl Coordinators<ShareStates> {
     /// Creates an empty set of share coordinators.
-    pub(crate) fn of_shares(context: Surroundings, properties: &Properties) -> Self {
+    pub(crate) fn for_shares(context: CoordinatorContext, properties: &Properties) -> Self {
         let codec = properties.int(&keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC);
         let timeout_ms = properties.int(&keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS);
         let settings = Settings {
@@ -44,8 +44,8 @@ impl Coordinators<ShareStates> {
     }
 
     async fn prune(&self, index: PartitionIndex) -> Result<(), ErrorCode> {
-        let partitions = self.surroundings.partitions.clone();
-        let partition = partitions.of(ShareStates::TOPIC, index)?;
+        let partitions = self.context.partitions.clone();
+        let partition = partitions.by_name(ShareStates::TOPIC, index)?;
         let before = partition.progress();
         let is_rewritten =
             self.call_at(index, Snapshots(before.log_end - partition.log_start_offset())).await?;

@@ -9,7 +9,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_core::machine::{Machine, Ticket};
+use milena_core::machine::{CallId, Machine};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -17,21 +17,21 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::kind::{Kind, OutcomeOf, Settings};
-use super::log::{self, Journal};
+use super::log::{self, CoordinatorLog};
 use crate::replica::partition::now;
 use crate::runtime::task::spawn_blocking;
 
 /// Capacity of a coordinator's request queue. Further requests wait in their connections.
 pub(super) const CALLS_MAX: usize = 1024;
 /// Maximum number of responses that wait for a commit. At this limit the coordinator stops accepting requests.
-const PARKED_MAX: usize = 10_000;
+const PENDING_REPLIES_MAX: usize = 10_000;
 /// Limits the number of logs that are loaded at the same time.
 static LOADS: Semaphore = Semaphore::const_new(4);
 
 /// A request and the channel for its response.
 pub(crate) struct Call<K: Machine> {
     pub(super) request: K::Request,
-    pub(super) answer: oneshot::Sender<Result<K::Reply, ErrorCode>>,
+    pub(super) reply_sender: oneshot::Sender<Result<K::Reply, ErrorCode>>,
 }
 
 /// Executes an effect of the state machine. The token is cancelled when the coordinator stops.
@@ -41,14 +41,14 @@ pub(super) type Effects<K> = Arc<dyn Fn(<K as Machine>::Effect, CancellationToke
 pub(super) type Images = Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>;
 
 /// Responses that wait until all records below `end` are committed.
-struct Parked<K: Machine> {
+struct PendingReplies<K: Machine> {
     end: Offset,
     until: Instant,
-    replies: Vec<(Ticket, K::Reply)>,
+    replies: Vec<(CallId, K::Reply)>,
 }
 
 /// Effects that wait, without a timeout, until all records below `end` are committed.
-struct Due<K: Machine> {
+struct PendingEffects<K: Machine> {
     end: Offset,
     effects: Vec<K::Effect>,
     /// True if the effects come from a timer that wrote no records. The state machine repeats such effects until they are
@@ -57,7 +57,7 @@ struct Due<K: Machine> {
 }
 
 /// The inputs of a coordinator task other than its log.
-pub(super) struct Terms<K: Kind> {
+pub(super) struct TaskContext<K: Kind> {
     pub(super) settings: Settings<K::Settings>,
     pub(super) effects: Effects<K>,
     pub(super) image: Images,
@@ -66,9 +66,9 @@ pub(super) struct Terms<K: Kind> {
 }
 
 /// Runs a coordinator until `stop` is cancelled or the leadership is lost. Sets `ready` to true once it serves requests.
-pub(super) async fn run<K: Kind, J: Journal>(
+pub(super) async fn run<K: Kind, J: CoordinatorLog>(
     coordinator_log: J,
-    context: Terms<K>,
+    context: TaskContext<K>,
     mut calls: mpsc::Receiver<Call<K>>,
     ready: watch::Sender<bool>,
     stop: CancellationToken,
@@ -82,13 +82,13 @@ pub(super) async fn run<K: Kind, J: Journal>(
         Ok(machine) => machine,
         Err(error) => return tracing::error!(%error, topic = K::TOPIC, "cannot load coordinator log"),
     };
-    let mut coordinator = Serving {
-        journal: coordinator_log,
+    let mut coordinator = ActiveCoordinator {
+        log: coordinator_log,
         machine,
         waiting: HashMap::new(),
-        parked: VecDeque::new(),
-        due: VecDeque::new(),
-        next_ticket: 0,
+        pending_replies: VecDeque::new(),
+        pending_effects: VecDeque::new(),
+        next_call_id: 0,
         end: Offset::ZERO,
         started: Instant::now(),
         settings: context.settings,
@@ -110,11 +110,11 @@ pub(super) async fn run<K: Kind, J: Journal>(
         let _ = reply_sender.send(Err(ErrorCode::NotCoordinator));
     }
     while let Ok(call) = calls.try_recv() {
-        let _ = call.answer.send(Err(ErrorCode::NotCoordinator));
+        let _ = call.reply_sender.send(Err(ErrorCode::NotCoordinator));
     }
 }
 
-async fn load<K: Kind, J: Journal>(coordinator_log: J, settings: K::Settings) -> anyhow::Result<K> {
+async fn load<K: Kind, J: CoordinatorLog>(coordinator_log: J, settings: K::Settings) -> anyhow::Result<K> {
     let (mut offset, end) = coordinator_log.range();
     // The previous leader may have left uncommitted records. Wait until they are committed.
     coordinator_log
@@ -126,7 +126,8 @@ async fn load<K: Kind, J: Journal>(coordinator_log: J, settings: K::Settings) ->
     spawn_blocking(move || {
         let mut machine = K::empty(settings);
         while offset < end {
-            let bytes = coordinator_log.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
+            let bytes =
+                coordinator_log.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
             match log::replay(bytes, &mut machine)? {
                 Some(next) if next > offset => offset = next,
                 _ => break,
@@ -140,40 +141,40 @@ async fn load<K: Kind, J: Journal>(coordinator_log: J, settings: K::Settings) ->
 /// The log rejected an append permanently because this broker is no longer the leader.
 struct Resigned;
 
-struct Serving<K: Kind, J> {
-    journal: J,
+struct ActiveCoordinator<K: Kind, J> {
+    log: J,
     machine: K,
     settings: Settings<K::Settings>,
     effects: Effects<K>,
     image: Images,
     stop: CancellationToken,
-    waiting: HashMap<Ticket, oneshot::Sender<Result<K::Reply, ErrorCode>>>,
-    parked: VecDeque<Parked<K>>,
+    waiting: HashMap<CallId, oneshot::Sender<Result<K::Reply, ErrorCode>>>,
+    pending_replies: VecDeque<PendingReplies<K>>,
     /// At most one entry has `is_repeated` set. The others result from records, for example one commit or abort decision per
     /// transactional id.
-    due: VecDeque<Due<K>>,
-    next_ticket: u64,
+    pending_effects: VecDeque<PendingEffects<K>>,
+    next_call_id: u64,
     /// The offset after the last append.
     end: Offset,
     /// Origin of the monotonic clock that the timers use.
     started: Instant,
 }
 
-impl<K: Kind, J: Journal> Serving<K, J> {
+impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
     async fn serve(&mut self, calls: &mut mpsc::Receiver<Call<K>>) {
         loop {
-            let coordinator_log = self.journal.clone();
-            let front = self.parked.front().map(|pending| (pending.end, pending.until));
-            let due = self.due.front().map(|due| due.end);
+            let coordinator_log = self.log.clone();
+            let front = self.pending_replies.front().map(|pending| (pending.end, pending.until));
+            let due = self.pending_effects.front().map(|due| due.end);
             let now = self.now();
             let alarm = self.machine.next_deadline().map(|at| instant(at, now));
             let result = tokio::select! {
                 biased;
                 committed = until_committed(&coordinator_log, front) => self.release(committed),
-                committed = until_due(&coordinator_log, due) => self.carry_out(committed),
-                () = until(alarm) => self.ring(calls).await,
-                call = calls.recv(), if self.parked.len() < PARKED_MAX => match call {
-                    Some(call) => self.take(call),
+                committed = until_due(&coordinator_log, due) => self.execute_effects(committed),
+                () = until(alarm) => self.on_deadline(calls).await,
+                call = calls.recv(), if self.pending_replies.len() < PENDING_REPLIES_MAX => match call {
+                    Some(call) => self.handle_call(call),
                     None => Err(Resigned),
                 },
             };
@@ -195,28 +196,28 @@ impl<K: Kind, J: Journal> Serving<K, J> {
 
     /// Handles an expired deadline. A request that arrived while this broker was stalled may extend the deadline, so this first
     /// yields to the connections and handles the queued requests.
-    async fn ring(&mut self, calls: &mut mpsc::Receiver<Call<K>>) -> Result<(), Resigned> {
+    async fn on_deadline(&mut self, calls: &mut mpsc::Receiver<Call<K>>) -> Result<(), Resigned> {
         tokio::task::yield_now().await;
-        let room = PARKED_MAX.saturating_sub(self.parked.len());
+        let room = PENDING_REPLIES_MAX.saturating_sub(self.pending_replies.len());
         for _ in 0..calls.len().min(room) {
             let Ok(call) = calls.try_recv() else { break };
-            self.take(call)?;
+            self.handle_call(call)?;
         }
         let now = self.now();
         let mut outcome = self.machine.on_deadline(now);
         if outcome.records.is_empty() && !outcome.effects.is_empty() {
             let effects = std::mem::take(&mut outcome.effects);
-            if !self.due.iter().any(|due| due.is_repeated) {
-                self.due.push_back(Due { end: self.end, effects, is_repeated: true });
+            if !self.pending_effects.iter().any(|due| due.is_repeated) {
+                self.pending_effects.push_back(PendingEffects { end: self.end, effects, is_repeated: true });
             }
         }
         self.step(outcome)
     }
 
-    fn take(&mut self, call: Call<K>) -> Result<(), Resigned> {
-        let call_id = Ticket(self.next_ticket);
-        self.next_ticket += 1;
-        self.waiting.insert(call_id, call.answer);
+    fn handle_call(&mut self, call: Call<K>) -> Result<(), Resigned> {
+        let call_id = CallId(self.next_call_id);
+        self.next_call_id += 1;
+        self.waiting.insert(call_id, call.reply_sender);
         let now = self.now();
         let outcome = self.machine.handle(now, call_id, call.request);
         self.step(outcome)
@@ -227,20 +228,24 @@ impl<K: Kind, J: Journal> Serving<K, J> {
         if let Err(code) = self.append(&outcome.records) {
             tracing::warn!(%code, records = outcome.records.len(), "cannot append coordinator records");
             for (call_id, _) in outcome.replies {
-                self.answer(call_id, Err(refusal(code)));
+                self.respond(call_id, Err(client_error_code(code)));
             }
             // A full disk is no reason to resign: appends succeed again once space is free.
             let resigned = matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
             return if resigned { Err(Resigned) } else { Ok(()) };
         }
         if !outcome.effects.is_empty() {
-            self.due.push_back(Due { end: self.end, effects: outcome.effects, is_repeated: false });
+            self.pending_effects.push_back(PendingEffects {
+                end: self.end,
+                effects: outcome.effects,
+                is_repeated: false,
+            });
         }
-        if self.parked.is_empty() && self.journal.is_committed(self.end) {
-            outcome.replies.into_iter().for_each(|(call_id, reply)| self.answer(call_id, Ok(reply)));
+        if self.pending_replies.is_empty() && self.log.is_committed(self.end) {
+            outcome.replies.into_iter().for_each(|(call_id, reply)| self.respond(call_id, Ok(reply)));
         } else if !outcome.replies.is_empty() {
             let until = Instant::now() + self.settings.commit_timeout;
-            self.parked.push_back(Parked { end: self.end, until, replies: outcome.replies });
+            self.pending_replies.push_back(PendingReplies { end: self.end, until, replies: outcome.replies });
         }
         Ok(())
     }
@@ -254,7 +259,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
             let count = usize::try_from(batch.header().count).unwrap_or_default();
             let (batched, rest) = records.split_at(count.min(records.len()));
             records = rest;
-            match self.journal.append(&batch, origin) {
+            match self.log.append(&batch, origin) {
                 Err(ErrorCode::MessageTooLarge) => self.append_halves(batched)?,
                 appended => {
                     self.end = appended?;
@@ -276,24 +281,24 @@ impl<K: Kind, J: Journal> Serving<K, J> {
 
     /// Sends the oldest pending responses, after their records are committed or the wait has failed.
     fn release(&mut self, committed: Result<(), ErrorCode>) -> Result<(), Resigned> {
-        let Some(pending) = self.parked.pop_front() else { return Ok(()) };
+        let Some(pending) = self.pending_replies.pop_front() else { return Ok(()) };
         for (call_id, reply) in pending.replies {
-            self.answer(call_id, committed.map(|()| reply).map_err(refusal));
+            self.respond(call_id, committed.map(|()| reply).map_err(client_error_code));
         }
-        match committed.map_err(refusal) {
+        match committed.map_err(client_error_code) {
             Err(ErrorCode::NotCoordinator) => Err(Resigned),
             _ => Ok(()),
         }
     }
 
-    fn carry_out(&mut self, committed: Result<(), ErrorCode>) -> Result<(), Resigned> {
+    fn execute_effects(&mut self, committed: Result<(), ErrorCode>) -> Result<(), Resigned> {
         committed.map_err(|_| Resigned)?;
-        let effects = self.due.pop_front().map(|due| due.effects).unwrap_or_default();
+        let effects = self.pending_effects.pop_front().map(|due| due.effects).unwrap_or_default();
         effects.into_iter().for_each(|effect| (self.effects)(effect, self.stop.clone()));
         Ok(())
     }
 
-    fn answer(&mut self, call_id: Ticket, reply: Result<K::Reply, ErrorCode>) {
+    fn respond(&mut self, call_id: CallId, reply: Result<K::Reply, ErrorCode>) {
         if let Some(waiting) = self.waiting.remove(&call_id) {
             // The receiver is dropped if the connection has closed.
             let _ = waiting.send(reply);
@@ -302,7 +307,7 @@ impl<K: Kind, J: Journal> Serving<K, J> {
 }
 
 /// Maps the error of a failed append or commit to the error code for the client.
-fn refusal(code: ErrorCode) -> ErrorCode {
+fn client_error_code(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas
@@ -318,7 +323,10 @@ fn refusal(code: ErrorCode) -> ErrorCode {
     }
 }
 
-async fn until_committed<J: Journal>(coordinator_log: &J, front: Option<(Offset, Instant)>) -> Result<(), ErrorCode> {
+async fn until_committed<J: CoordinatorLog>(
+    coordinator_log: &J,
+    front: Option<(Offset, Instant)>,
+) -> Result<(), ErrorCode> {
     match front {
         Some((end, until)) => tokio::time::timeout_at(until, coordinator_log.committed(end))
             .await
@@ -327,7 +335,7 @@ async fn until_committed<J: Journal>(coordinator_log: &J, front: Option<(Offset,
     }
 }
 
-async fn until_due<J: Journal>(coordinator_log: &J, end: Option<Offset>) -> Result<(), ErrorCode> {
+async fn until_due<J: CoordinatorLog>(coordinator_log: &J, end: Option<Offset>) -> Result<(), ErrorCode> {
     match end {
         Some(end) => coordinator_log.committed(end).await,
         None => std::future::pending().await,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_core::group::{
-    Caller, CommitOffsets, FetchOffsets, GroupRecord, GroupSettings, JoinGroup, Joined, PartitionCommit,
+    Caller, CommitOffsets, FetchOffsets, GroupRecord, GroupSettings, JoinGroup, JoinResult, PartitionCommit,
     Protocol, Reply, Request, TopicCommit, TopicOffsets,
 };
 use milena_core::partition::AppendOrigin;
@@ -18,7 +18,7 @@ use milena_protocol::{
 use milena_storage::MemDisk;
 
 use super::kind::Settings;
-use super::task::{self, Terms};
+use super::task::{self, TaskContext};
 use super::*;
 use crate::replica::partition::tests::{lead, mk_partition};
 
@@ -27,45 +27,45 @@ mod limits;
 
 /// An in-memory coordinator log.
 #[derive(Clone, Default)]
-struct Memory(Arc<Inner>);
+struct MemoryLog(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
     batches: Mutex<Vec<RecordBatch>>,
-    refusal: Mutex<Option<ErrorCode>>,
+    rejection: Mutex<Option<ErrorCode>>,
     /// Number of batches that are accepted before the log starts to reject appends.
-    refuses_after: Mutex<usize>,
+    rejects_after: Mutex<usize>,
     /// Number of appends that failed with `rejection`.
-    refusals: watch::Sender<usize>,
+    rejections: watch::Sender<usize>,
     /// The topic's `max.message.bytes`.
     batch_bytes_max: Mutex<Option<usize>>,
     /// Commits wait while this is true.
-    holds: watch::Sender<bool>,
+    commits_paused: watch::Sender<bool>,
     high_watermark: watch::Sender<Offset>,
 }
 
-impl Memory {
+impl MemoryLog {
     fn end(&self) -> Offset {
         self.0.batches.lock().unwrap().last().map_or(Offset::ZERO, |batch| batch.header().last_offset() + 1)
     }
 
-    fn hold(&self, paused: bool) {
-        self.0.holds.send_replace(paused);
+    fn pause_commits(&self, paused: bool) {
+        self.0.commits_paused.send_replace(paused);
         if !paused {
             self.0.high_watermark.send_replace(self.end());
         }
     }
 
-    fn refuse(&self, code: Option<ErrorCode>) {
-        *self.0.refusal.lock().unwrap() = code;
+    fn reject_with(&self, code: Option<ErrorCode>) {
+        *self.0.rejection.lock().unwrap() = code;
     }
 }
 
-impl Journal for Memory {
+impl CoordinatorLog for MemoryLog {
     fn append(&self, batch: &RecordBatch, _origin: AppendOrigin) -> Result<Offset, ErrorCode> {
-        if let Some(code) = *self.0.refusal.lock().unwrap() {
-            let mut left = self.0.refuses_after.lock().unwrap();
-            self.0.refusals.send_modify(|count| *count += usize::from(*left == 0));
+        if let Some(code) = *self.0.rejection.lock().unwrap() {
+            let mut left = self.0.rejects_after.lock().unwrap();
+            self.0.rejections.send_modify(|count| *count += usize::from(*left == 0));
             *left = left.checked_sub(1).ok_or(code)?;
         }
         if self.0.batch_bytes_max.lock().unwrap().is_some_and(|max| batch.size_bytes() > max) {
@@ -73,7 +73,7 @@ impl Journal for Memory {
         }
         let batch = batch.stamped(self.end(), LeaderEpoch(0));
         self.0.batches.lock().unwrap().push(batch);
-        if !*self.0.holds.borrow() {
+        if !*self.0.commits_paused.borrow() {
             self.0.high_watermark.send_replace(self.end());
         }
         Ok(self.end())
@@ -104,12 +104,12 @@ impl Journal for Memory {
 }
 
 /// Starts a coordinator. Returns its request channel and its cancellation token.
-async fn start(memory: &Memory) -> (mpsc::Sender<Call<Coordinator>>, CancellationToken) {
+async fn start(memory: &MemoryLog) -> (mpsc::Sender<Call<Coordinator>>, CancellationToken) {
     start_with(memory, Duration::from_secs(30)).await
 }
 
 async fn start_with(
-    memory: &Memory,
+    memory: &MemoryLog,
     commit_timeout: Duration,
 ) -> (mpsc::Sender<Call<Coordinator>>, CancellationToken) {
     let (calls, stop, mut ready) = begin(memory, commit_timeout);
@@ -119,7 +119,7 @@ async fn start_with(
 
 /// Starts a coordinator without waiting until its log is loaded.
 fn begin(
-    memory: &Memory,
+    memory: &MemoryLog,
     commit_timeout: Duration,
 ) -> (mpsc::Sender<Call<Coordinator>>, CancellationToken, watch::Receiver<bool>) {
     let groups = GroupSettings {
@@ -128,7 +128,7 @@ fn begin(
         ..GroupSettings::default()
     };
     let settings = Settings { machine: groups, commit_timeout, compression: Compression::None };
-    let context = Terms {
+    let context = TaskContext {
         settings,
         effects: Arc::new(|never, _| match never {}),
         image: Arc::new(Arc::default),
@@ -142,11 +142,11 @@ fn begin(
 }
 
 #[tokio::test]
-async fn logs_that_cannot_be_committed_keep_no_other_from_being_read() {
+async fn logs_that_cannot_commit_do_not_block_the_loading_of_other_logs() {
     let stuck: Vec<_> = (0..10)
         .map(|_| {
-            let memory = Memory::default();
-            memory.hold(true);
+            let memory = MemoryLog::default();
+            memory.pause_commits(true);
             let mut batch = BatchBuilder::default();
             batch.push(NewRecord::default());
             memory.append(&batch.build(), AppendOrigin::Coordinator).unwrap();
@@ -154,7 +154,7 @@ async fn logs_that_cannot_be_committed_keep_no_other_from_being_read() {
         })
         .collect();
     tokio::task::yield_now().await;
-    let memory = Memory::default();
+    let memory = MemoryLog::default();
     let started = tokio::time::timeout(Duration::from_secs(30), start(&memory));
     started.await.expect("the coordinator loads without waiting for the other logs");
     stuck.iter().for_each(|(_, stop, _)| stop.cancel());
@@ -164,7 +164,7 @@ fn commit(offset: i64) -> Request {
     Request::Commit(offsets(offset))
 }
 
-fn caller(joined: &Joined) -> Caller {
+fn caller(joined: &JoinResult) -> Caller {
     Caller { group: "g".into(), member: joined.member.clone(), instance: None, generation: joined.generation }
 }
 
@@ -193,7 +193,7 @@ async fn fetch(calls: &mpsc::Sender<Call<Coordinator>>) -> Vec<Offset> {
         topics: None,
         requires_stable: false,
     });
-    let Ok(Reply::Fetch(Ok(topics))) = ask(calls, request).await else { panic!("offsets") };
+    let Ok(Reply::Fetch(Ok(topics))) = send_request(calls, request).await else { panic!("offsets") };
     topics.into_iter().flat_map(|topic: TopicOffsets| topic.partitions).map(|found| found.offset).collect()
 }
 
@@ -220,16 +220,16 @@ fn join_for(client: &'static str, session_timeout_ms: i32) -> Request {
 
 #[tokio::test]
 async fn offsets_outlive_the_coordinator() {
-    let memory = Memory::default();
+    let memory = MemoryLog::default();
     let (calls, stop) = start(&memory).await;
-    ask(&calls, commit(7)).await.unwrap();
+    send_request(&calls, commit(7)).await.unwrap();
     stop.cancel();
     let (calls, _stop) = start(&memory).await;
     assert_eq!(fetch(&calls).await, [Offset(7)]);
 }
 
 /// Appends the records that Apache Kafka writes for a transaction: the offset commit and the end marker.
-fn transaction(memory: &Memory, offset: i64, end: Option<ControlRecordType>) {
+fn transaction(memory: &MemoryLog, offset: i64, end: Option<ControlRecordType>) {
     let (producer, epoch) = (ProducerId(3), ProducerEpoch(0));
     let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 0 };
     let value = OffsetCommitValue { offset, ..OffsetCommitValue::default() };
@@ -254,7 +254,7 @@ async fn offsets_of_transactions_count_when_they_are_committed() {
         (&[(5, Some(Commit)), (6, None)], 5),
         (&[(5, Some(Abort)), (6, Some(Commit))], 6),
     ] {
-        let memory = Memory::default();
+        let memory = MemoryLog::default();
         transactions.iter().for_each(|(offset, end)| transaction(&memory, *offset, *end));
         let (calls, _stop) = start(&memory).await;
         assert_eq!(fetch(&calls).await, [Offset(expected)], "{transactions:?}");
@@ -262,13 +262,13 @@ async fn offsets_of_transactions_count_when_they_are_committed() {
 }
 
 #[tokio::test]
-async fn answers_wait_for_the_commit_those_without_records_included() {
-    let memory = Memory::default();
+async fn responses_wait_for_the_commit_even_without_records() {
+    let memory = MemoryLog::default();
     let (calls, _stop) = start(&memory).await;
-    memory.hold(true);
+    memory.pause_commits(true);
     let write = tokio::spawn({
         let calls = calls.clone();
-        async move { ask(&calls, commit(7)).await }
+        async move { send_request(&calls, commit(7)).await }
     });
     while memory.end() == Offset::ZERO {
         tokio::task::yield_now().await;
@@ -277,45 +277,45 @@ async fn answers_wait_for_the_commit_those_without_records_included() {
     tokio::pin!(read);
     assert!(futures::poll!(&mut read).is_pending());
     assert!(!write.is_finished());
-    memory.hold(false);
+    memory.pause_commits(false);
     assert_eq!(read.await, [Offset(7)]);
     assert!(matches!(write.await.unwrap(), Ok(Reply::Commit(Ok(_)))));
 }
 
 #[tokio::test]
-async fn commit_that_takes_too_long_is_not_available() {
-    let memory = Memory::default();
+async fn commit_timeout_returns_coordinator_not_available() {
+    let memory = MemoryLog::default();
     let (calls, _stop) = start_with(&memory, Duration::from_millis(10)).await;
-    memory.hold(true);
-    assert_eq!(ask(&calls, commit(7)).await, Err(ErrorCode::CoordinatorNotAvailable));
+    memory.pause_commits(true);
+    assert_eq!(send_request(&calls, commit(7)).await, Err(ErrorCode::CoordinatorNotAvailable));
 }
 
 #[tokio::test]
-async fn refused_append_changes_nothing() {
-    let memory = Memory::default();
+async fn rejected_append_changes_nothing() {
+    let memory = MemoryLog::default();
     let (calls, _stop) = start(&memory).await;
-    ask(&calls, commit(7)).await.unwrap();
-    memory.refuse(Some(ErrorCode::NotEnoughReplicas));
-    assert_eq!(ask(&calls, commit(8)).await, Err(ErrorCode::CoordinatorNotAvailable));
-    memory.refuse(None);
+    send_request(&calls, commit(7)).await.unwrap();
+    memory.reject_with(Some(ErrorCode::NotEnoughReplicas));
+    assert_eq!(send_request(&calls, commit(8)).await, Err(ErrorCode::CoordinatorNotAvailable));
+    memory.reject_with(None);
     assert_eq!(fetch(&calls).await, [Offset(7)]);
 }
 
 #[tokio::test]
-async fn coordinator_goes_on_when_a_full_disk_has_room_again() {
-    let memory = Memory::default();
+async fn coordinator_continues_when_a_full_disk_has_space_again() {
+    let memory = MemoryLog::default();
     let (calls, _stop) = start(&memory).await;
-    ask(&calls, commit(7)).await.unwrap();
-    memory.refuse(Some(ErrorCode::KafkaStorageError));
-    assert_eq!(ask(&calls, commit(8)).await, Err(ErrorCode::NotCoordinator));
-    memory.refuse(None);
+    send_request(&calls, commit(7)).await.unwrap();
+    memory.reject_with(Some(ErrorCode::KafkaStorageError));
+    assert_eq!(send_request(&calls, commit(8)).await, Err(ErrorCode::NotCoordinator));
+    memory.reject_with(None);
     assert_eq!(fetch(&calls).await, [Offset(7)]);
-    assert!(matches!(ask(&calls, commit(9)).await, Ok(Reply::Commit(Ok(_)))));
+    assert!(matches!(send_request(&calls, commit(9)).await, Ok(Reply::Commit(Ok(_)))));
 }
 
 #[tokio::test]
-async fn what_the_log_took_of_a_refused_request_counts_before_a_restart_and_after() {
-    let memory = Memory::default();
+async fn appended_part_of_a_rejected_request_is_visible_before_and_after_a_restart() {
+    let memory = MemoryLog::default();
     let (calls, stop) = start(&memory).await;
     let mut large = offsets(0);
     let partition = |index| PartitionCommit {
@@ -325,9 +325,9 @@ async fn what_the_log_took_of_a_refused_request_counts_before_a_restart_and_afte
         metadata: Some("m".repeat(4096).into()),
     };
     large.topics[0].partitions = (0..300).map(partition).collect();
-    memory.refuse(Some(ErrorCode::KafkaStorageError));
-    *memory.0.refuses_after.lock().unwrap() = 1;
-    assert_eq!(ask(&calls, Request::Commit(large)).await, Err(ErrorCode::NotCoordinator));
+    memory.reject_with(Some(ErrorCode::KafkaStorageError));
+    *memory.0.rejects_after.lock().unwrap() = 1;
+    assert_eq!(send_request(&calls, Request::Commit(large)).await, Err(ErrorCode::NotCoordinator));
     let appended = fetch(&calls).await;
     assert!(!appended.is_empty() && appended.len() < 300, "{}", appended.len());
     stop.cancel();
@@ -336,41 +336,43 @@ async fn what_the_log_took_of_a_refused_request_counts_before_a_restart_and_afte
 }
 
 #[tokio::test]
-async fn lost_leadership_answers_everybody_who_waits() {
-    let memory = Memory::default();
+async fn lost_leadership_fails_all_waiting_requests() {
+    let memory = MemoryLog::default();
     let (calls, _stop) = start(&memory).await;
-    let Ok(Reply::Join(Ok(joined))) = ask(&calls, join("leader")).await else { panic!("admitted") };
+    let Ok(Reply::Join(Ok(joined))) = send_request(&calls, join("leader")).await else { panic!("admitted") };
     let pending = tokio::spawn({
         let calls = calls.clone();
-        async move { ask(&calls, join("follower")).await }
+        async move { send_request(&calls, join("follower")).await }
     });
     let heartbeat = || Request::Heartbeat(caller(&joined));
-    while ask(&calls, heartbeat()).await != Ok(Reply::Heartbeat(Err(ErrorCode::RebalanceInProgress))) {}
-    memory.refuse(Some(ErrorCode::NotLeaderOrFollower));
+    while send_request(&calls, heartbeat()).await != Ok(Reply::Heartbeat(Err(ErrorCode::RebalanceInProgress)))
+    {
+    }
+    memory.reject_with(Some(ErrorCode::NotLeaderOrFollower));
     let committed = Request::Commit(CommitOffsets { caller: caller(&joined), ..offsets(8) });
-    assert_eq!(ask(&calls, committed).await, Err(ErrorCode::NotCoordinator));
+    assert_eq!(send_request(&calls, committed).await, Err(ErrorCode::NotCoordinator));
     assert_eq!(pending.await.unwrap(), Err(ErrorCode::NotCoordinator));
-    assert_eq!(ask(&calls, heartbeat()).await, Err(ErrorCode::NotCoordinator));
+    assert_eq!(send_request(&calls, heartbeat()).await, Err(ErrorCode::NotCoordinator));
 }
 
 #[tokio::test]
-async fn time_passes_without_requests() {
-    let memory = Memory::default();
+async fn timers_fire_without_requests() {
+    let memory = MemoryLog::default();
     let (calls, _stop) = start(&memory).await;
-    let admitted = tokio::time::timeout(Duration::from_secs(5), ask(&calls, join("client"))).await;
+    let admitted = tokio::time::timeout(Duration::from_secs(5), send_request(&calls, join("client"))).await;
     assert!(matches!(admitted, Ok(Ok(Reply::Join(Ok(_))))), "the initial delay ends by itself");
 }
 
 #[tokio::test]
-async fn heartbeat_that_comes_with_the_alarm_keeps_the_member() {
-    let memory = Memory::default();
+async fn heartbeat_that_arrives_with_the_session_timeout_keeps_the_member() {
+    let memory = MemoryLog::default();
     let (calls, _stop) = start(&memory).await;
-    let Ok(Reply::Join(Ok(joined))) = ask(&calls, join_for("client", 1_000)).await else {
+    let Ok(Reply::Join(Ok(joined))) = send_request(&calls, join_for("client", 1_000)).await else {
         panic!("admitted")
     };
     let heartbeat = tokio::spawn(async move {
         tokio::time::sleep(Duration::from_millis(1_010)).await;
-        ask(&calls, Request::Heartbeat(caller(&joined))).await
+        send_request(&calls, Request::Heartbeat(caller(&joined))).await
     });
     tokio::task::yield_now().await;
     // Simulates a paused process: all timers that expired during the pause fire at the same time.
@@ -379,9 +381,9 @@ async fn heartbeat_that_comes_with_the_alarm_keeps_the_member() {
 }
 
 #[tokio::test]
-async fn log_of_a_coordinator_goes_on_with_its_leader_in_another_epoch() {
+async fn coordinator_log_stays_usable_in_the_next_epoch_of_the_same_leader() {
     let partition = mk_partition(&MemDisk::new(), |_| {});
-    let leader_log = Led::new(partition.clone(), LeaderEpoch(0));
+    let leader_log = LeaderLog::new(partition.clone(), LeaderEpoch(0));
     let mut batch = BatchBuilder::default();
     batch.push(NewRecord::default());
     let batch = batch.build();
@@ -392,8 +394,15 @@ async fn log_of_a_coordinator_goes_on_with_its_leader_in_another_epoch() {
     assert!(leader_log.read(end).is_ok());
     lead(&partition, 3, &[1]);
     let rejection = ErrorCode::NotLeaderOrFollower;
-    assert_eq!(leader_log.committed(end).await, Err(rejection), "another broker may have been the leader in epoch 2");
-    assert_eq!((leader_log.append(&batch, AppendOrigin::Coordinator), leader_log.read(end)), (Err(rejection), Err(rejection)));
+    assert_eq!(
+        leader_log.committed(end).await,
+        Err(rejection),
+        "another broker may have been the leader in epoch 2"
+    );
+    assert_eq!(
+        (leader_log.append(&batch, AppendOrigin::Coordinator), leader_log.read(end)),
+        (Err(rejection), Err(rejection))
+    );
 }
 
 #[test]

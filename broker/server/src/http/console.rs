@@ -50,7 +50,7 @@ fn serve(broker: &Arc<Broker>, listen: &str, stop: CancellationToken) -> anyhow:
             tracing::error!(%error, "the console failed");
         }
     };
-    Ok(task::run_apart("console", served)?)
+    Ok(task::run_on_dedicated_thread("console", served)?)
 }
 
 /// Selects the listener that the console uses for its users' requests. If another listener requires client certificates, an
@@ -63,14 +63,15 @@ fn listener(config: &Config) -> anyhow::Result<&Listener> {
         let named =
             named.with_context(|| format!("MILENA_CONSOLE_LISTENER: there is no client listener {name}"))?;
         ensure!(
-            named.protocol.has_login() || !needs_certificate(named),
+            named.protocol.has_sasl() || !needs_certificate(named),
             "MILENA_CONSOLE_LISTENER: {name} requires client certificates, which the console cannot forward from a browser"
         );
         return Ok(named);
     }
     // Prefer the inter-broker listener. Its addresses are reachable from this broker, but those of external listeners may not be.
     let inter_broker = client_listeners().find(|listener| *listener.name == *config.inter_broker_listener());
-    let with_sasl = inter_broker.into_iter().chain(client_listeners()).find(|listener| listener.protocol.has_login());
+    let with_sasl =
+        inter_broker.into_iter().chain(client_listeners()).find(|listener| listener.protocol.has_sasl());
     let is_open = config.access.is_none() && !client_listeners().any(needs_certificate);
     with_sasl.or(inter_broker.filter(|_| is_open)).context(
         "this broker requires certificates or ACLs but has no SASL listener: add one, or set an unauthenticated listener in \

@@ -25,7 +25,7 @@ mod quotas;
 mod shares;
 mod state;
 
-pub(crate) use end_offsets::Ends;
+pub(crate) use end_offsets::EndOffsetCache;
 use groups::Groups;
 
 /// Maximum number of concurrent scrapes; further scrapes wait. Each one uses a blocking thread, even after its client has
@@ -41,14 +41,14 @@ const SYNC_TIME: Family = family(
 /// lock.
 pub(crate) async fn render(
     metrics: Metrics,
-    ends: &Ends,
+    ends: &EndOffsetCache,
     broker: Option<Arc<Broker>>,
     dialect: Dialect,
 ) -> anyhow::Result<String> {
     static SCRAPES: Semaphore = Semaphore::const_new(SCRAPES_MAX);
     let permit = SCRAPES.acquire().await?;
     let groups = match &broker {
-        Some(broker) if dialect != Dialect::Certificates => Groups::of(broker, ends).await,
+        Some(broker) if dialect != Dialect::Certificates => Groups::collect(broker, ends).await,
         _ => Groups::default(),
     };
     let scrape = Scrape { metrics, broker, groups, dialect };

@@ -58,7 +58,7 @@ impl AuditLog {
         Ok(Self(Some(Arc::new(Inner { output, excluded, uses: Mutex::default() }))))
     }
 
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
@@ -70,7 +70,7 @@ impl AuditLog {
     /// Waits briefly for the buffered lines to be written.
     pub(crate) fn drain(&self) {
         if let Some(log) = &self.0 {
-            log.output.drain(super::LAST_WORDS_PATIENCE);
+            log.output.drain(super::FLUSH_TIMEOUT);
         }
     }
 
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn use_is_new_once_an_hour_and_further_ones_than_the_limit_are_counted() {
+    fn use_is_new_once_an_hour_and_uses_above_the_limit_are_counted() {
         let mut uses = Uses::default();
         let used = |number: usize| (ByteString::from("User:alice"), number.to_string().into(), 3);
         assert_eq!(

@@ -131,15 +131,15 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// A writer that the test controls. Each write blocks until the test sends its result.
-    struct Told {
+    struct ScriptedWriter {
         results: Receiver<io::Result<()>>,
         written: Sender<Vec<u8>>,
     }
 
-    impl Write for Told {
+    impl Write for ScriptedWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.results.recv().unwrap_or(Ok(()))?;
             self.written.send(bytes.to_vec()).ok();
@@ -151,14 +151,14 @@ mod tests {
         }
     }
 
-    fn told() -> (Output, Sender<io::Result<()>>, Receiver<Vec<u8>>) {
+    fn scripted_output() -> (Output, Sender<io::Result<()>>, Receiver<Vec<u8>>) {
         let ((result_sender, results), (written, read)) = (channel(), channel());
-        (Output::to(Told { results, written }).expect("a thread"), result_sender, read)
+        (Output::to(ScriptedWriter { results, written }).expect("a thread"), result_sender, read)
     }
 
     #[test]
-    fn stalled_output_holds_nobody_up_and_costs_bounded_memory() {
-        let (mut output, result_sender, written) = told();
+    fn stalled_output_does_not_block_and_uses_bounded_memory() {
+        let (mut output, result_sender, written) = scripted_output();
         let line = [vec![b'x'; 1023], vec![b'\n']].concat();
         let offered = 3 * BUFFER_BYTES_MAX / line.len();
         for _ in 0..offered {
@@ -167,18 +167,21 @@ mod tests {
         assert!(output.0.lock().lines.len() <= BUFFER_BYTES_MAX);
         // The buffered lines are written when the output resumes.
         drop(result_sender);
-        output.drain(PATIENCE);
+        output.drain(TIMEOUT);
         let bytes: usize = written.try_iter().map(|chunk| chunk.len()).sum();
-        assert_eq!(bytes / line.len() + usize::try_from(output.lost()).expect("the count fits in usize"), offered);
+        assert_eq!(
+            bytes / line.len() + usize::try_from(output.lost()).expect("the count fits in usize"),
+            offered
+        );
         assert!(output.lost() > 0 && bytes >= BUFFER_BYTES_MAX);
     }
 
     #[test]
-    fn refused_lines_are_counted_and_later_ones_are_written() {
-        let (mut output, result_sender, written) = told();
+    fn failed_lines_are_counted_and_later_ones_are_written() {
+        let (mut output, result_sender, written) = scripted_output();
         result_sender.send(Err(ErrorKind::StorageFull.into())).expect("the thread writes");
         output.write_all(b"one\n").expect("a write never fails");
-        output.drain(PATIENCE);
+        output.drain(TIMEOUT);
         assert_eq!(output.lost(), 1);
         result_sender.send(Err(ErrorKind::WouldBlock.into())).expect("the thread writes");
         result_sender.send(Ok(())).expect("the thread writes");

@@ -3,7 +3,7 @@
 //! `advertised.listeners.file` names a properties file that all brokers of a cluster share. Each line has the form `<node
 //! id>.<LISTENER>=host:port` and overrides `advertised.listeners`. If a line has only a port, the host from
 //! `advertised.listeners` is kept. If a line has no address, the listener is not advertised. The broker reads the file every
-//! [`PAUSE`] and registers again when its own lines change.
+//! [`POLL_INTERVAL`] and registers again when its own lines change.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -19,26 +19,26 @@ use tokio::sync::watch;
 use crate::runtime::task;
 
 /// Interval between two reads of the file.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum file size. Larger files are rejected.
 const BYTES_MAX: u64 = 1024 * 1024;
 
 /// Host and port by listener name. The value is `None` while the listener has no address.
-type Told = BTreeMap<String, Option<(String, u16)>>;
+type AddressMap = BTreeMap<String, Option<(String, u16)>>;
 
 /// The current advertised addresses of this broker.
 #[derive(Debug, Clone)]
-pub(crate) struct Addresses(watch::Receiver<Told>);
+pub(crate) struct Addresses(watch::Receiver<AddressMap>);
 
 impl Addresses {
     /// Reads the file, if one is configured, and starts a task that watches it for changes.
     pub(crate) fn follow(file: Option<&PathBuf>, node_id: NodeId) -> anyhow::Result<Self> {
-        let Some(file) = file.cloned() else { return Ok(Self(watch::channel(Told::new()).1)) };
+        let Some(file) = file.cloned() else { return Ok(Self(watch::channel(AddressMap::new()).1)) };
         let (sender, receiver) = watch::channel(read(&file, node_id)?);
-        task::keep("addresses", async move {
+        task::spawn_essential("addresses", async move {
             let mut failed = false;
             while !sender.is_closed() {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let path = file.clone();
                 let Ok(read) = task::spawn_blocking(move || read(&path, node_id)).await else { return };
                 match read {
@@ -79,7 +79,7 @@ impl Addresses {
     }
 }
 
-fn read(file: &Path, node_id: NodeId) -> anyhow::Result<Told> {
+fn read(file: &Path, node_id: NodeId) -> anyhow::Result<AddressMap> {
     let path = file.display();
     let mut bytes = Vec::new();
     let opened = std::fs::File::open(file).with_context(|| format!("open {path}"))?;
@@ -107,7 +107,7 @@ fn read(file: &Path, node_id: NodeId) -> anyhow::Result<Told> {
 mod tests {
     use super::*;
 
-    fn read_text(text: &str) -> anyhow::Result<Told> {
+    fn read_text(text: &str) -> anyhow::Result<AddressMap> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
         read(file.path(), NodeId(1))
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_told_of_listeners_that_have_an_address() {
+    fn only_listeners_with_an_address_are_advertised() {
         let configured_addresses = read_text("1.OUTER=b:2\n1.LATER=\n1.NODE=:3").unwrap();
         let addresses = Addresses(watch::channel(configured_addresses).1);
         let listener = |name: &'static str, host: &'static str, port| Listener {

@@ -36,7 +36,7 @@ pub(crate) async fn learn(config: &Config) -> ByteString {
     let mut is_logged = false;
     loop {
         for (host, port) in &controllers {
-            match ask(&dialer, &address(host, port)).await {
+            match request_cluster_id(&dialer, &address(host, port)).await {
                 Ok(cluster_id) => {
                     tracing::info!(%cluster_id, %host, port, "joining the cluster of this controller");
                     return cluster_id;
@@ -52,7 +52,7 @@ pub(crate) async fn learn(config: &Config) -> ByteString {
     }
 }
 
-async fn ask(dialer: &Dialer, address: &str) -> Result<ByteString, ClientError> {
+async fn request_cluster_id(dialer: &Dialer, address: &str) -> Result<ByteString, ClientError> {
     let connection = dialer.dial(address).await?;
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..DescribeClusterRequest::default() };
     let response = connection.send(&request).await?;

@@ -76,7 +76,6 @@ fn is_same(known: &RegisterControllerRecord, own: &ControllerRegistrationRequest
     let own_endpoints = own.listeners.iter().map(|at| (&at.name, &at.host, at.port));
     let known_levels =
         known.features.iter().map(|f| (&f.name, f.min_supported_version, f.max_supported_version));
-    let own_levels =
-        own.features.iter().map(|f| (&f.name, f.min_supported_version, f.max_supported_version));
+    let own_levels = own.features.iter().map(|f| (&f.name, f.min_supported_version, f.max_supported_version));
     known_endpoints.eq(own_endpoints) && known_levels.eq(own_levels)
 }

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::quorum::QuorumHandle;
-use crate::request::{Heard, Registered};
+use crate::request::{HeartbeatSource, RegistrationId};
 use crate::runtime::net::{TcpStream, lookup_host};
 use crate::runtime::task;
 
@@ -35,31 +35,31 @@ const HINTS_MAX: usize = 1024;
 /// Maximum number of concurrent probes.
 const PROBES_MAX: usize = 32;
 /// Maximum number of connection attempts in one probe.
-const DIALS_MAX: usize = 10;
+const CONNECT_ATTEMPTS_MAX: usize = 10;
 /// Number of consecutive refused connections after which the process is considered dead.
-const REFUSALS: usize = 2;
+const REFUSED_THRESHOLD: usize = 2;
 /// Pause between two connection attempts of one probe.
-const DIAL_PAUSE: Duration = Duration::from_millis(50);
+const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for name resolution and connecting together.
-const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A connection that stays open for this long shows that the process is alive.
-const HELD: Duration = Duration::from_secs(1);
+const ALIVE_AFTER: Duration = Duration::from_secs(1);
 
 /// Handle to the failure detector task.
-pub(crate) struct Prober {
-    hints: mpsc::Sender<Registered>,
-    inbox: Mutex<Option<mpsc::Receiver<Registered>>>,
+pub(crate) struct FailureDetector {
+    hints: mpsc::Sender<RegistrationId>,
+    inbox: Mutex<Option<mpsc::Receiver<RegistrationId>>>,
 }
 
-impl Prober {
+impl FailureDetector {
     pub(crate) fn new() -> Self {
         let (hints, inbox) = mpsc::channel(HINTS_MAX);
         Self { hints, inbox: Mutex::new(Some(inbox)) }
     }
 
     /// Queues a probe of the broker that sent heartbeats on a connection that has closed.
-    pub(crate) fn closed(&self, source: &Heard) {
+    pub(crate) fn closed(&self, source: &HeartbeatSource) {
         if let Some(registered) = source.last() {
             // The probe request is dropped if the queue is full.
             self.hints.try_send(registered).ok();
@@ -83,7 +83,7 @@ impl Prober {
 }
 
 async fn probe(
-    mut inbox: mpsc::Receiver<Registered>,
+    mut inbox: mpsc::Receiver<RegistrationId>,
     quorum: QuorumHandle,
     config: Arc<Config>,
     stop: CancellationToken,
@@ -114,14 +114,14 @@ async fn probe(
 }
 
 /// Returns all unfenced brokers except this node.
-fn unfenced(image: &MetadataImage, own: NodeId) -> Vec<Registered> {
+fn unfenced(image: &MetadataImage, own: NodeId) -> Vec<RegistrationId> {
     let alive = image.brokers().filter(|broker| !broker.fenced && broker.id != own);
-    alive.map(|broker| Registered { broker: broker.id, epoch: broker.epoch }).collect()
+    alive.map(|broker| RegistrationId { broker: broker.id, epoch: broker.epoch }).collect()
 }
 
 /// Fences the broker if its process has exited.
-async fn check(quorum: &QuorumHandle, config: &Config, suspect: Registered) {
-    let Registered { broker: id, epoch: broker_epoch } = suspect;
+async fn check(quorum: &QuorumHandle, config: &Config, suspect: RegistrationId) {
+    let RegistrationId { broker: id, epoch: broker_epoch } = suspect;
     if !quorum.leader().borrow().is_local {
         return;
     }
@@ -143,7 +143,7 @@ async fn check(quorum: &QuorumHandle, config: &Config, suspect: Registered) {
 }
 
 /// Returns the broker's inter-broker address, if its registration is still current and unfenced.
-fn address(config: &Config, image: &MetadataImage, suspect: Registered) -> Option<(String, u16)> {
+fn address(config: &Config, image: &MetadataImage, suspect: RegistrationId) -> Option<(String, u16)> {
     let is_set = config.properties.text(&server::INTER_BROKER_LISTENER_NAME).is_some();
     if !config.roles.is_broker && !is_set {
         return None;
@@ -155,8 +155,8 @@ fn address(config: &Config, image: &MetadataImage, suspect: Registered) -> Optio
 
 /// The result of one connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Dialled {
-    Held,
+enum ConnectOutcome {
+    StayedOpen,
     Dropped,
     Refused,
     /// Name resolution failed, the host is unreachable, or the attempt timed out.
@@ -166,44 +166,44 @@ enum Dialled {
 /// Returns true if the address refuses connections, which means that the process has exited.
 async fn is_gone((host, port): &(String, u16)) -> bool {
     let mut refused_count = 0;
-    for _ in 0..DIALS_MAX {
-        match dial(host, *port).await {
-            Dialled::Refused => refused_count += 1,
-            Dialled::Dropped => refused_count = 0,
-            Dialled::Held | Dialled::Unclear => return false,
+    for _ in 0..CONNECT_ATTEMPTS_MAX {
+        match try_connect(host, *port).await {
+            ConnectOutcome::Refused => refused_count += 1,
+            ConnectOutcome::Dropped => refused_count = 0,
+            ConnectOutcome::StayedOpen | ConnectOutcome::Unclear => return false,
         }
-        if refused_count == REFUSALS {
+        if refused_count == REFUSED_THRESHOLD {
             return true;
         }
-        tokio::time::sleep(DIAL_PAUSE).await;
+        tokio::time::sleep(CONNECT_PAUSE).await;
     }
     false
 }
 
-async fn dial(host: &str, port: u16) -> Dialled {
-    let connected = tokio::time::timeout(DIAL_TIMEOUT, connect(host, port)).await;
-    let mut stream = match connected.unwrap_or(Err(Dialled::Unclear)) {
+async fn try_connect(host: &str, port: u16) -> ConnectOutcome {
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(host, port)).await;
+    let mut stream = match connected.unwrap_or(Err(ConnectOutcome::Unclear)) {
         Ok(stream) => stream,
         Err(outcome) => return outcome,
     };
     // A broker sends nothing before it receives a request.
-    match tokio::time::timeout(HELD, stream.read(&mut [0])).await {
-        Err(_) | Ok(Ok(1..)) => Dialled::Held,
-        Ok(Ok(0) | Err(_)) => Dialled::Dropped,
+    match tokio::time::timeout(ALIVE_AFTER, stream.read(&mut [0])).await {
+        Err(_) | Ok(Ok(1..)) => ConnectOutcome::StayedOpen,
+        Ok(Ok(0) | Err(_)) => ConnectOutcome::Dropped,
     }
 }
 
 /// Connects to the host. Returns `Refused` only if all of its addresses refuse the connection.
-async fn connect(host: &str, port: u16) -> Result<TcpStream, Dialled> {
-    let addresses = lookup_host((host, port)).await.map_err(|_| Dialled::Unclear)?;
-    let mut outcome = Dialled::Unclear;
+async fn connect(host: &str, port: u16) -> Result<TcpStream, ConnectOutcome> {
+    let addresses = lookup_host((host, port)).await.map_err(|_| ConnectOutcome::Unclear)?;
+    let mut outcome = ConnectOutcome::Unclear;
     for address in addresses {
         outcome = match TcpStream::connect(address).await {
             Ok(stream) => return Ok(stream),
-            Err(error) if error.kind() == ErrorKind::ConnectionRefused => Dialled::Refused,
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => ConnectOutcome::Refused,
             // The listener closed after the TCP handshake, before this side checked the socket.
-            Err(error) if error.kind() == ErrorKind::ConnectionReset => return Err(Dialled::Dropped),
-            Err(_) => return Err(Dialled::Unclear),
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => return Err(ConnectOutcome::Dropped),
+            Err(_) => return Err(ConnectOutcome::Unclear),
         };
     }
     Err(outcome)
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_address_for_other_brokers_is_dialled() {
+    fn only_the_inter_broker_address_is_probed() {
         let endpoint = |name: &str, port| BrokerEndpoint {
             name: name.into(),
             host: "localhost".into(),
@@ -240,7 +240,7 @@ mod tests {
         let probe_address = |keys: &[&str]| {
             let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
             let config = Config::load(None, &keys, std::iter::empty()).unwrap();
-            address(&config, loader.published(), Registered { broker: NodeId(2), epoch: 0 })
+            address(&config, loader.published(), RegistrationId { broker: NodeId(2), epoch: 0 })
         };
         assert_eq!(probe_address(&[]), None, "the broker has no PLAINTEXT listener");
         let controller = [
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_refusal_says_that_the_process_is_gone() {
+    async fn only_a_refused_connection_shows_that_the_process_has_exited() {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = socket.local_addr().unwrap().port();
         let address = ("127.0.0.1".to_owned(), port);
@@ -266,17 +266,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_listener_that_closes_while_it_is_dialled_drops_the_connection() {
+    async fn a_listener_that_closes_during_connect_drops_the_connection() {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = socket.local_addr().unwrap().port();
         let mut connecting = std::pin::pin!(connect("127.0.0.1", port));
         assert!(futures::poll!(&mut connecting).is_pending());
         drop(socket);
-        assert_eq!(connecting.await.err(), Some(Dialled::Dropped));
+        assert_eq!(connecting.await.err(), Some(ConnectOutcome::Dropped));
     }
 
     #[tokio::test]
-    async fn a_process_that_is_about_to_end_is_dialled_until_it_has() {
+    async fn an_exiting_process_is_probed_until_it_has_exited() {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = ("127.0.0.1".to_owned(), socket.local_addr().unwrap().port());
         let gone = tokio::spawn(async move { is_gone(&address).await });

@@ -12,13 +12,15 @@ use anyhow::{Context as _, anyhow};
 use bytestring::ByteString;
 use futures::future::BoxFuture;
 use milena_core::config::broker::{quorum, server};
-use milena_core::lifecycle::{Answer, Heartbeat, Input, Lifecycle as Machine, Output, Settings, State};
+use milena_core::lifecycle::{
+    Heartbeat, HeartbeatResponse, Input, Lifecycle as Machine, Output, Settings, State,
+};
 use milena_core::metadata::features::{SUPPORTED, is_acceptable, is_supported};
 use milena_core::metadata::{BrokerImage, MetadataImage};
 use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use milena_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp, Uuid};
-use milena_storage::Run;
+use milena_storage::BrokerRun;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -35,7 +37,7 @@ const INPUTS_MAX: usize = 16;
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a broker that is shutting down searches for a controller. Long enough for an election, but short enough not to delay
 /// the shutdown much.
-const LEAVING_PATIENCE: Duration = Duration::from_secs(3);
+const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The lifecycle status that the thread publishes.
 #[derive(Debug, Clone, Copy, Default)]
@@ -50,11 +52,11 @@ pub(crate) struct Lifecycle {
     node_id: NodeId,
     inputs: mpsc::Sender<Input>,
     status: watch::Receiver<Status>,
-    waiting: Mutex<Option<Waiting>>,
+    thread_channels: Mutex<Option<ThreadChannels>>,
 }
 
 /// The channel ends that the thread takes over when it starts.
-struct Waiting {
+struct ThreadChannels {
     inbox: mpsc::Receiver<Input>,
     status: watch::Sender<Status>,
 }
@@ -65,7 +67,7 @@ struct Member {
     addresses: Addresses,
     settings: Settings,
     /// How long each request keeps searching for a controller.
-    patience: Duration,
+    request_timeout: Duration,
     quorum: QuorumHandle,
     controller: ControllerChannel,
     partitions: Partitions,
@@ -82,7 +84,7 @@ pub(crate) struct Incarnation {
 impl Incarnation {
     /// Creates the incarnation that follows `last`. If the last process was killed before it saw its registration, its id is
     /// reused, because only the controller knows whether that registration succeeded.
-    fn after(last: Option<Run>, dirs: Vec<Uuid>) -> Self {
+    fn after(last: Option<BrokerRun>, dirs: Vec<Uuid>) -> Self {
         Self {
             id: last.and_then(|run| run.registers_as).unwrap_or_else(Uuid::new_v4),
             previous_epoch: last.map_or(-1, |run| run.broker_epoch),
@@ -96,7 +98,12 @@ impl Lifecycle {
     pub(crate) fn new(node_id: NodeId) -> Self {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (sender, status) = watch::channel(Status::default());
-        Self { node_id, inputs, status, waiting: Mutex::new(Some(Waiting { inbox, status: sender })) }
+        Self {
+            node_id,
+            inputs,
+            status,
+            thread_channels: Mutex::new(Some(ThreadChannels { inbox, status: sender })),
+        }
     }
 
     /// Returns the broker's lifecycle state.
@@ -121,36 +128,37 @@ impl Lifecycle {
         let online = partitions.dirs().iter().filter(|dir| dir.is_online());
         let incarnation = Incarnation::after(partitions.last_run(), online.map(|dir| dir.id).collect());
         let (node_id, incarnation_id) = (self.node_id, incarnation.id);
-        let new_run = Run { broker_epoch: incarnation.previous_epoch, registers_as: Some(incarnation_id) };
+        let new_run =
+            BrokerRun { broker_epoch: incarnation.previous_epoch, registers_as: Some(incarnation_id) };
         partitions.mark_run(new_run).await;
         let registration = registration(config, quorum, incarnation);
         self.run(Member {
             registration,
             addresses: Addresses::follow(config.addresses.as_ref(), node_id)?,
             settings: settings(config),
-            patience: session_timeout(config),
+            request_timeout: session_timeout(config),
             quorum: quorum.clone(),
-            controller: controller.lane(),
+            controller: controller.with_separate_connection(),
             partitions: partitions.clone(),
         })?;
-        self.tell(Input::Start).await;
+        self.send(Input::Start).await;
         let is_known = |broker: &BrokerImage| broker.incarnation_id == incarnation_id;
         let image = quorum.committed_where(|image| image.broker(node_id).is_some_and(is_known)).await;
-        self.tell(Input::CaughtUp).await;
+        self.send(Input::CaughtUp).await;
         self.status.clone().wait_for(|status| status.epoch.is_some()).await.context(ENDED)?;
-        partitions.mark_run(Run { broker_epoch: self.epoch(), registers_as: None }).await;
+        partitions.mark_run(BrokerRun { broker_epoch: self.epoch(), registers_as: None }).await;
         Ok(image)
     }
 
     /// Reports a permanently failed log directory to the controller.
     pub(crate) async fn dir_failed(&self, id: Uuid) {
-        self.tell(Input::LogDirFailed(id)).await;
+        self.send(Input::LogDirFailed(id)).await;
     }
 
     /// Requests unfencing. Completes once the broker has applied the metadata that shows it as unfenced.
     pub(crate) async fn ready(&self, quorum: &QuorumHandle) -> anyhow::Result<()> {
         quorum.applied(Offset(self.epoch() + 1)).await;
-        self.tell(Input::Ready).await;
+        self.send(Input::Ready).await;
         self.status.clone().wait_for(|status| status.state >= State::Running).await.context(ENDED)?;
         let is_served = |broker: &BrokerImage| !broker.fenced;
         let image = quorum.committed_where(|image| image.broker(self.node_id).is_some_and(is_served)).await;
@@ -165,7 +173,7 @@ impl Lifecycle {
         let others = image.brokers().filter(|broker| broker.id != self.node_id);
         let is_enabled = config.properties.boolean(&server::CONTROLLED_SHUTDOWN_ENABLE);
         let has_others = is_enabled && others.into_iter().any(could_lead);
-        self.tell(Input::Stop { has_others }).await;
+        self.send(Input::Stop { has_others }).await;
         let has_left = |status: &Status| matches!(status.state, State::NotRunning | State::ShuttingDown);
         self.status.clone().wait_for(has_left).await.ok();
     }
@@ -179,22 +187,23 @@ impl Lifecycle {
         }
     }
 
-    async fn tell(&self, input: Input) {
+    async fn send(&self, input: Input) {
         // The input is not needed if the thread has exited.
         self.inputs.send(input).await.ok();
     }
 
     fn run(&self, member: Member) -> anyhow::Result<()> {
-        let channels = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Waiting { inbox, status } = channels.context("this broker has joined already")?;
-        task::run_apart("lifecycle", member.live(inbox, status)).context("start the lifecycle thread")
+        let channels = self.thread_channels.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let ThreadChannels { inbox, status } = channels.context("this broker has joined already")?;
+        task::run_on_dedicated_thread("lifecycle", member.run(inbox, status))
+            .context("start the lifecycle thread")
     }
 }
 
 const ENDED: &str = "the broker heartbeat thread exited";
 
 impl Member {
-    async fn live(self, mut inbox: mpsc::Receiver<Input>, status: watch::Sender<Status>) {
+    async fn run(self, mut inbox: mpsc::Receiver<Input>, status: watch::Sender<Status>) {
         let started = Instant::now();
         let now = || Timestamp(i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX));
         let mut machine = Machine::new(self.settings);
@@ -209,17 +218,17 @@ impl Member {
             let input = tokio::select! {
                 Some(input) = inbox.recv() => input,
                 Ok(()) = leader.changed() => match leader.borrow_and_update().id {
-                    Some(_) => Input::Awaited,
+                    Some(_) => Input::HeartbeatNeeded,
                     None => continue,
                 },
                 Ok(()) = applied.changed() => {
                     if !self.quorum.image().brokers().any(is_leaving) {
                         continue;
                     }
-                    Input::Awaited
+                    Input::HeartbeatNeeded
                 }
-                () = addresses.changed() => Input::Amended,
-                response = answer_of(&mut in_flight) => response,
+                () = addresses.changed() => Input::RegistrationChanged,
+                response = next_response(&mut in_flight) => response,
                 () = until(due) => Input::Deadline,
             };
             let before = machine.state();
@@ -246,12 +255,12 @@ impl Member {
         request.listeners = self.addresses.apply(&request.listeners);
         // When a running broker registers again, it has lost no data since its previous epoch.
         request.previous_broker_epoch = epoch_before.unwrap_or(request.previous_broker_epoch);
-        match self.controller.send_within(&request, self.patience).await {
+        match self.controller.send_within(&request, self.request_timeout).await {
             Ok(response) if response.error_code == 0 => {
                 let broker_epoch = response.broker_epoch;
                 tracing::info!(broker_epoch, "registered");
                 if epoch_before.is_some() {
-                    drop(self.partitions.mark_run(Run { broker_epoch, registers_as: None }));
+                    drop(self.partitions.mark_run(BrokerRun { broker_epoch, registers_as: None }));
                 }
                 Input::Registered(Ok(broker_epoch))
             }
@@ -260,12 +269,13 @@ impl Member {
                 tracing::warn!(%code, "the controller rejected the broker registration; retrying");
                 Input::Registered(Err(code))
             }
-            Err(error) => unanswered(&error),
+            Err(error) => no_response(&error),
         }
     }
 
     async fn heartbeat(&self, heartbeat: Heartbeat) -> Input {
-        let timeout = if heartbeat.want_shut_down { LEAVING_PATIENCE } else { self.patience };
+        let timeout =
+            if heartbeat.want_shut_down { SHUTDOWN_HEARTBEAT_TIMEOUT } else { self.request_timeout };
         let request = BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch: heartbeat.broker_epoch,
@@ -276,7 +286,7 @@ impl Member {
             cordoned_log_dirs: Some(self.partitions.cordoned()),
         };
         match self.controller.send_within(&request, timeout).await {
-            Ok(response) if response.error_code == 0 => Input::Heartbeat(Ok(Answer {
+            Ok(response) if response.error_code == 0 => Input::Heartbeat(Ok(HeartbeatResponse {
                 is_fenced: response.is_fenced,
                 should_shut_down: response.should_shut_down,
             })),
@@ -285,7 +295,7 @@ impl Member {
                 tracing::warn!(%code, "the controller rejected a heartbeat");
                 Input::Heartbeat(Err(code))
             }
-            Err(error) => unanswered(&error),
+            Err(error) => no_response(&error),
         }
     }
 }
@@ -294,13 +304,13 @@ fn is_leaving(broker: &BrokerImage) -> bool {
     broker.in_controlled_shutdown && !broker.fenced
 }
 
-fn unanswered(error: &milena_client::ClientError) -> Input {
+fn no_response(error: &milena_client::ClientError) -> Input {
     tracing::warn!(%error, "no response from any controller");
-    Input::Unanswered
+    Input::NoResponse
 }
 
 /// Waits for the response to the in-flight request and clears the slot. Never completes if the slot is empty. Cancel safe.
-async fn answer_of(in_flight: &mut Option<BoxFuture<'_, Input>>) -> Input {
+async fn next_response(in_flight: &mut Option<BoxFuture<'_, Input>>) -> Input {
     let Some(pending) = in_flight else { return std::future::pending().await };
     let response = pending.await;
     *in_flight = None;

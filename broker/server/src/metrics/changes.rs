@@ -51,11 +51,13 @@ impl Changes {
     }
 }
 
-const ELECTIONS: Family = family("milena_leader_elections", "Number of times that this broker became the leader of a partition");
-const UNCLEAN: Family =
-    family("milena_unclean_leader_elections", "Elections that this broker won while out of sync, so records may be lost");
-const ISR: Family =
-    family("milena_isr_changes", "ISR changes of partitions that this broker leads");
+const ELECTIONS: Family =
+    family("milena_leader_elections", "Number of times that this broker became the leader of a partition");
+const UNCLEAN: Family = family(
+    "milena_unclean_leader_elections",
+    "Elections that this broker won while out of sync, so records may be lost",
+);
+const ISR: Family = family("milena_isr_changes", "ISR changes of partitions that this broker leads");
 
 #[cfg(test)]
 mod tests {

@@ -9,7 +9,8 @@ use super::page::{Family, Page, family};
 
 const TIME: Family = family("milena_cleaner_time_seconds", "Time to clean a compacted log once");
 const READ: Family = family("milena_cleaner_read_bytes", "Bytes of segments that were cleaned");
-const WRITTEN: Family = family("milena_cleaner_written_bytes", "Bytes that remained in the segments after cleaning");
+const WRITTEN: Family =
+    family("milena_cleaner_written_bytes", "Bytes that remained in the segments after cleaning");
 
 /// Totals of completed cleaner runs. Clones of [`super::StorageMetrics`] share them.
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub(crate) struct Cleaner {
 
 impl Default for Cleaner {
     fn default() -> Self {
-        Self { time: Histogram::of_times(), read: AtomicU64::new(0), written: AtomicU64::new(0) }
+        Self { time: Histogram::for_times(), read: AtomicU64::new(0), written: AtomicU64::new(0) }
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Connections(Mutex<BTreeMap<String, Arc<Listener>>>);
 pub(crate) struct Listener {
     accepted: AtomicU64,
     closed: AtomicU64,
-    refused: AtomicU64,
+    rejected: AtomicU64,
     delayed: AtomicU64,
     throttled: AtomicU64,
     expired: AtomicU64,
@@ -25,8 +25,8 @@ pub(crate) struct Listener {
 
 impl Listener {
     /// Counts a connection that was rejected because its address had reached the connection limit.
-    pub(crate) fn refused(&self) {
-        self.refused.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn rejected(&self) {
+        self.rejected.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a connection that a limit delayed before it was accepted.
@@ -68,13 +68,13 @@ impl Drop for OpenConnection {
 impl Connections {
     /// Counts a connection until the returned value is dropped.
     pub(crate) fn accepted(&self, listener: &str) -> OpenConnection {
-        let series = self.of(listener);
+        let series = self.for_listener(listener);
         series.accepted.fetch_add(1, Ordering::Relaxed);
         OpenConnection(series)
     }
 
     /// Returns the series of `listener`.
-    pub(crate) fn of(&self, listener: &str) -> Arc<Listener> {
+    pub(crate) fn for_listener(&self, listener: &str) -> Arc<Listener> {
         let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match listeners.get(listener) {
             Some(series) => series.clone(),
@@ -96,7 +96,7 @@ impl Connections {
         page.gauges(OPEN, open)?;
         page.counters(ACCEPTED, each(|series| series.accepted.load(Ordering::Relaxed)))?;
         page.counters(CLOSED, each(|series| series.closed.load(Ordering::Relaxed)))?;
-        page.counters(REFUSED, each(|series| series.refused.load(Ordering::Relaxed)))?;
+        page.counters(REJECTED, each(|series| series.rejected.load(Ordering::Relaxed)))?;
         page.counters(DELAYED, each(|series| series.delayed.load(Ordering::Relaxed)))?;
         page.counters(THROTTLED, each(|series| series.throttled.load(Ordering::Relaxed)))?;
         page.counters(EXPIRED, each(|series| series.expired.load(Ordering::Relaxed)))?;
@@ -107,8 +107,10 @@ impl Connections {
 const OPEN: Family = family("milena_connections", "Open connections");
 const ACCEPTED: Family = family("milena_connections_accepted", "Connections accepted");
 const CLOSED: Family = family("milena_connections_closed", "Connections that have ended");
-const REFUSED: Family =
-    family("milena_connections_refused", "Connections rejected because their address had reached its connection limit");
+const REJECTED: Family = family(
+    "milena_connections_refused",
+    "Connections rejected because their address had reached its connection limit",
+);
 const DELAYED: Family =
     family("milena_connections_delayed", "Connections that waited for a limit before they were accepted");
 const THROTTLED: Family = family(

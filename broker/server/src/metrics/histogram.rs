@@ -58,12 +58,12 @@ pub(crate) struct Histogram {
 
 impl Histogram {
     /// Creates a histogram of durations, exported in seconds.
-    pub(crate) fn of_times() -> Self {
+    pub(crate) fn for_times() -> Self {
         Self::new(&TIMES, NANOS_PER_SECOND)
     }
 
     /// Creates a histogram of sizes in bytes.
-    pub(crate) fn of_sizes() -> Self {
+    pub(crate) fn for_sizes() -> Self {
         Self::new(&SIZES, 1.0)
     }
 
@@ -112,13 +112,13 @@ mod tests {
 
     #[test]
     fn values_fall_into_the_bucket_that_ends_at_or_above_them() {
-        let sizes = Histogram::of_sizes();
+        let sizes = Histogram::for_sizes();
         for size in [0, 64, 65, usize::MAX >> 1] {
             sizes.observe_size(size);
         }
         let counts: Vec<_> = sizes.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect();
         assert_eq!((counts[0], counts[1], sizes.above.load(Ordering::Relaxed), sizes.count()), (2, 1, 1, 4));
-        let times = Histogram::of_times();
+        let times = Histogram::for_times();
         times.observe_time(Duration::from_micros(50));
         assert_eq!((times.counts[0].load(Ordering::Relaxed), times.sum()), (1, 50_000));
     }

@@ -9,13 +9,14 @@ use crate::logging;
 
 const BUILD: Family = family("milena_build_info", "Always 1; the label is the version");
 const CPU: Family = family("process_cpu_seconds", "Processor time of the process");
-const START: Family = family("process_start_time_seconds", "Start time of the process, in seconds since the Unix epoch");
+const START: Family =
+    family("process_start_time_seconds", "Start time of the process, in seconds since the Unix epoch");
 const MEMORY: Family = family("process_resident_memory_bytes", "Resident memory");
 const THREADS: Family = family("process_threads", "Threads of the process");
 const FILES: Family = family("process_open_fds", "Open file descriptors");
-const LOST_LINES: Family =
-    family("milena_log_lines_lost", "Log lines that could not be written");
-const PANICS: Family = family("milena_panics", "Task panics; /livez lists the essential tasks that have panicked");
+const LOST_LINES: Family = family("milena_log_lines_lost", "Log lines that could not be written");
+const PANICS: Family =
+    family("milena_panics", "Task panics; /livez lists the essential tasks that have panicked");
 const FILES_MAX: Family = family("process_max_fds", "Limit of open file descriptors");
 
 /// Holds the start time of the process. The other values are read at scrape time.

@@ -36,8 +36,8 @@ struct Api {
 
 impl Api {
     fn new(name: &'static str) -> Self {
-        let time = Histogram::of_times;
-        let size = Histogram::of_sizes;
+        let time = Histogram::for_times;
+        let size = Histogram::for_sizes;
         Self {
             name,
             queue: time(),
@@ -79,13 +79,13 @@ pub(crate) struct Timing {
     arrived: Instant,
     /// The start of the handler. After the first poll, the time when that poll returned.
     local: Instant,
-    answered: Option<Instant>,
+    completed: Option<Instant>,
 }
 
 impl Timing {
     /// Marks the handler as completed. Later calls have no effect.
-    pub(crate) fn answered(&mut self) {
-        self.answered.get_or_insert_with(Instant::now);
+    pub(crate) fn mark_completed(&mut self) {
+        self.completed.get_or_insert_with(Instant::now);
     }
 }
 
@@ -108,7 +108,7 @@ impl Requests {
             api.request.observe_size(bytes);
             api.queue.observe_time(local.saturating_duration_since(arrived));
         }
-        Timing { key, arrived, local, answered: None }
+        Timing { key, arrived, local, completed: None }
     }
 
     /// Records the end of the handler's first poll.
@@ -118,11 +118,11 @@ impl Requests {
             api.local.observe_time(now.saturating_duration_since(timing.local));
         }
         timing.local = now;
-        timing.answered = is_done.then_some(now);
+        timing.completed = is_done.then_some(now);
     }
 
     /// Records the error codes in a response, each with its count.
-    pub(crate) fn refused(&self, timing: &Timing, errors: &BTreeMap<i16, u32>) {
+    pub(crate) fn record_errors(&self, timing: &Timing, errors: &BTreeMap<i16, u32>) {
         let Some(api) = self.api(timing.key).filter(|_| !errors.is_empty()) else { return };
         let mut counted = api.errors.lock().unwrap_or_else(PoisonError::into_inner);
         errors.iter().for_each(|(code, count)| *counted.entry(*code).or_default() += u64::from(*count));
@@ -132,7 +132,7 @@ impl Requests {
     pub(crate) fn finished(&self, timing: &Timing, bytes: Option<usize>) {
         let Some(api) = self.api(timing.key) else { return };
         let now = Instant::now();
-        let completed = timing.answered.unwrap_or(now);
+        let completed = timing.completed.unwrap_or(now);
         api.remote.observe_time(completed.saturating_duration_since(timing.local));
         api.total.observe_time(now.saturating_duration_since(timing.arrived));
         if let Some(bytes) = bytes {
@@ -157,7 +157,10 @@ impl Requests {
     pub(crate) fn write(&self, page: &mut Page<'_>) -> fmt::Result {
         let used_apis = || self.0.iter().flatten().filter(|api| api.request.count() > 0);
         for (name, help, histogram) in HISTOGRAMS {
-            page.histograms(family(name, help), used_apis().map(|api| ([("api", api.name)], histogram(api))))?;
+            page.histograms(
+                family(name, help),
+                used_apis().map(|api| ([("api", api.name)], histogram(api))),
+            )?;
         }
         let errors: Vec<_> = used_apis().flat_map(Api::errors).collect();
         let series = |(api, code, count): &(&'static str, ErrorCode, u64)| {
@@ -178,11 +181,19 @@ const SENT: Family = family("milena_sent_bytes", "Bytes of responses");
 type Row = (&'static str, &'static str, fn(&Api) -> &Histogram);
 
 const HISTOGRAMS: [Row; 7] = [
-    ("milena_request_time_seconds", "Time from the last byte of a request to the last byte of its response", |api| &api.total),
-    ("milena_request_queue_time_seconds", "Time from the last byte of a request to the start of its handler", |api| {
-        &api.queue
+    (
+        "milena_request_time_seconds",
+        "Time from the last byte of a request to the last byte of its response",
+        |api| &api.total,
+    ),
+    (
+        "milena_request_queue_time_seconds",
+        "Time from the last byte of a request to the start of its handler",
+        |api| &api.queue,
+    ),
+    ("milena_request_local_time_seconds", "Time in the handler until it first waits or completes", |api| {
+        &api.local
     }),
-    ("milena_request_local_time_seconds", "Time in the handler until it first waits or completes", |api| &api.local),
     (
         "milena_request_remote_time_seconds",
         "Time spent waiting for replicas, records, other members or the controller",

@@ -9,7 +9,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use super::cleaner::Cleaner;
 use super::page::{Family, Page, family};
 
-const REMAINING: Family = family("milena_recovery_logs_remaining", "Logs that remain to be opened during startup");
+const REMAINING: Family =
+    family("milena_recovery_logs_remaining", "Logs that remain to be opened during startup");
 const SCANNED: Family = family(
     "milena_recovery_scanned_bytes",
     "Log bytes after the recovery point that were scanned during startup",

@@ -51,12 +51,12 @@ pub(crate) struct TrafficByTopic(Mutex<HashMap<TopicId, Arc<Traffic>>>);
 
 impl TrafficByTopic {
     /// Returns the counters of a topic.
-    pub(crate) fn of(&self, topic: TopicId) -> Arc<Traffic> {
+    pub(crate) fn for_topic(&self, topic: TopicId) -> Arc<Traffic> {
         self.lock().entry(topic).or_default().clone()
     }
 
     /// Removes the counters of a deleted topic.
-    pub(crate) fn forget(&self, topic: TopicId) {
+    pub(crate) fn remove(&self, topic: TopicId) {
         self.lock().remove(&topic);
     }
 

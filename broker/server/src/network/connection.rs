@@ -33,9 +33,9 @@ use crate::api::dispatch;
 use crate::broker::Broker;
 use crate::metrics::Timing;
 use crate::request::connection_limits::Slot;
-use crate::request::memory::{Charge, Grant, ResponseMemory};
-use crate::request::session::Expects;
-use crate::request::{Close, Origin, Turns};
+use crate::request::memory::{RequestPermit, ResponseMemory, ResponsePermit};
+use crate::request::session::AuthState;
+use crate::request::{Close, Origin, Pipeline};
 use crate::runtime::net::{Stream, TcpStream};
 
 mod authentication;
@@ -44,8 +44,8 @@ mod io_budget;
 mod muting;
 mod write;
 
-use io_budget::{ARRIVAL, PRESSED, Patience, Terms};
-use write::Pace;
+use io_budget::{ARRIVAL, IoLimits, IoTimeBudget, UNDER_PRESSURE};
+use write::WriteTimeouts;
 
 /// Maximum number of requests in flight on one connection. Further frames stay in the socket.
 const REQUESTS_IN_FLIGHT_MAX: usize = 64;
@@ -70,13 +70,13 @@ struct InFlight {
     timing: Timing,
     response: BoxFuture<'static, Result<Option<Encoder>, Close>>,
     done: Option<Result<Option<Outgoing>, Close>>,
-    _memory: Grant,
+    _memory: RequestPermit,
 }
 
 /// A finished response.
 struct Outgoing {
     response: Encoder,
-    charge: Charge,
+    charge: ResponsePermit,
 }
 
 impl Outgoing {
@@ -97,10 +97,10 @@ impl InFlight {
 }
 
 /// The result of a request and its timestamps.
-type Answered = (Result<Option<Outgoing>, Close>, Timing);
+type Completed = (Result<Option<Outgoing>, Close>, Timing);
 
 /// The reason why a connection was closed, for the log. `None` is a normal close.
-type End = Option<String>;
+type CloseReason = Option<String>;
 
 /// Serves `stream` until the peer disconnects, violates the protocol or is idle for too long. If `stop` is cancelled, returns
 /// after responding to the requests in flight.
@@ -111,7 +111,8 @@ pub(crate) async fn serve(
     slot: &Slot,
     stop: CancellationToken,
 ) {
-    let (peer, heartbeat_source, listener) = (origin.peer, origin.heard.clone(), origin.listener.clone());
+    let (peer, heartbeat_source, listener) =
+        (origin.peer, origin.heartbeat_source.clone(), origin.listener.clone());
     let served = async {
         let opened = stop.run_until_cancelled(handshake::open(&broker, &origin.listener, stream));
         let opened = opened.await?;
@@ -126,7 +127,7 @@ pub(crate) async fn serve(
         end = served => end,
         () = slot.in_excess() => Some("max.connections reached; making room for another connection".to_owned()),
     };
-    broker.prober.closed(&heartbeat_source);
+    broker.failure_detector.closed(&heartbeat_source);
     broker.shares.disconnected(peer, &listener);
     if let Some(reason) = end {
         tracing::info!(%peer, reason, "closed connection");
@@ -139,11 +140,11 @@ async fn serve_open(
     stream: Stream,
     slot: &Slot,
     stop: &CancellationToken,
-) -> End {
+) -> CloseReason {
     let session = origin.session.clone();
-    let requires_authentication = broker.config.security.is_guarded(&origin.listener.name);
+    let requires_authentication = broker.config.security.is_secured(&origin.listener.name);
     let mut connection = Connection {
-        is_guarded: requires_authentication,
+        requires_authentication,
         slot,
         idle: broker.config.connections_max_idle(),
         frame_bytes_max: broker.config.socket_request_max_bytes(),
@@ -153,17 +154,17 @@ async fn serve_open(
         buffer: BytesMut::new(),
         in_flight: VecDeque::new(),
         last_frame_bytes: 0,
-        memory: Grant::default(),
+        memory: RequestPermit::default(),
         read_at: Instant::now(),
         is_gated: false,
-        turns: Turns::default(),
+        pipeline: Pipeline::default(),
     };
     let meter = connection.origin.meter.clone();
     let end = {
         let running = std::pin::pin!(connection.run(stop));
         tokio::select! {
-            end = meter.run(|| broker.quotas.limit_time(), running) => end,
-            reason = authentication::late(&session), if requires_authentication => Some(reason),
+            end = meter.run(|| broker.quotas.has_time_quota(), running) => end,
+            reason = authentication::timed_out(&session), if requires_authentication => Some(reason),
         }
     };
     connection.stream.close().await;
@@ -172,7 +173,7 @@ async fn serve_open(
 
 struct Connection<'a> {
     /// True if the listener authenticates clients.
-    is_guarded: bool,
+    requires_authentication: bool,
     slot: &'a Slot,
     broker: Arc<Broker>,
     origin: Origin,
@@ -182,28 +183,28 @@ struct Connection<'a> {
     /// Size of the last whole frame, its prefix included.
     last_frame_bytes: usize,
     /// The memory permit for the frame that is currently arriving.
-    memory: Grant,
+    memory: RequestPermit,
     /// The time of the last read.
     read_at: Instant,
     frame_bytes_max: usize,
     idle: Option<Duration>,
     /// True if no request may start because the broker's response memory is full.
     is_gated: bool,
-    turns: Turns,
+    pipeline: Pipeline,
 }
 
 /// The next event that the connection handles.
 enum Step {
     Read(usize),
-    Respond(Answered),
+    Respond(Completed),
     /// Response memory was freed, or the connection was unmuted.
-    Room,
+    Resume,
     Stop,
     Idle,
 }
 
 impl Connection<'_> {
-    async fn run(&mut self, stop: &CancellationToken) -> End {
+    async fn run(&mut self, stop: &CancellationToken) -> CloseReason {
         loop {
             match self.start_buffered_requests().await {
                 Ok(()) => {}
@@ -215,14 +216,14 @@ impl Connection<'_> {
             match self.step(stop).await {
                 Ok(Step::Read(0)) => return self.end_of_stream(),
                 Ok(Step::Read(_)) => self.read_at = Instant::now(),
-                Ok(Step::Room | Step::Stop) => {}
+                Ok(Step::Resume | Step::Stop) => {}
                 Ok(Step::Idle) => return self.idle_end(),
                 Ok(Step::Respond(completed)) => {
                     if let Err(close) = self.respond(completed).await {
                         return close.reason();
                     }
                 }
-                Err(error) => return ordinary(error),
+                Err(error) => return close_reason(error),
             }
         }
     }
@@ -235,42 +236,42 @@ impl Connection<'_> {
         let memory = &self.broker.response_memory;
         let (may_read, is_gated) = (self.may_start() && !stop.is_cancelled(), self.is_gated);
         let idle = if self.in_flight.is_empty() { self.idle } else { None };
-        let room = self.room();
+        let room = self.read_ahead_bytes();
         let Self { stream, buffer, in_flight, .. } = self;
         tokio::select! {
             biased;
             response = front(in_flight, memory) => Ok(Step::Respond(response)),
             () = stop.cancelled(), if may_read => Ok(Step::Stop),
-            () = memory.room(), if may_read && is_gated => Ok(Step::Room),
+            () = memory.room(), if may_read && is_gated => Ok(Step::Resume),
             read = read(stream, buffer, room), if may_read && !is_gated => read.map(Step::Read),
             () = sleep(idle), if idle.is_some() => Ok(Step::Idle),
         }
     }
 
     /// Returns the buffer space to reserve for a frame that is not charged to the request memory.
-    fn room(&self) -> usize {
+    fn read_ahead_bytes(&self) -> usize {
         self.last_frame_bytes.clamp(READ_CHUNK_BYTES, READ_AHEAD_BYTES_MAX)
     }
 
     fn may_start(&self) -> bool {
         let response_bytes: usize = self.in_flight.iter().map(InFlight::response_bytes).sum();
         // After a failed authentication, only the error response is sent.
-        !(self.is_guarded && self.origin.session.refusal().is_some())
+        !(self.requires_authentication && self.origin.session.rejection().is_some())
             && self.in_flight.len() < REQUESTS_IN_FLIGHT_MAX
             && response_bytes < RESPONSE_BYTES_MAX
-            && !self.turns.is_awaited()
+            && !self.pipeline.is_blocked()
             && self.origin.meter.muted_until().is_none()
     }
 
-    fn idle_end(&self) -> End {
-        self.broker.metrics.connections.of(&self.origin.listener.name).expired();
+    fn idle_end(&self) -> CloseReason {
+        self.broker.metrics.connections.for_listener(&self.origin.listener.name).expired();
         Some("idle for connections.max.idle.ms".to_owned())
     }
 
-    fn end_of_stream(&self) -> End {
+    fn end_of_stream(&self) -> CloseReason {
         let is_whole = self.buffer.is_empty();
         let partial = (!is_whole).then(|| format!("stream ended {} bytes into a frame", self.buffer.len()));
-        partial.or_else(|| self.origin.session.complaint().filter(|_| self.is_guarded))
+        partial.or_else(|| self.origin.session.pending_rejection().filter(|_| self.requires_authentication))
     }
 
     /// Starts a request for every complete frame in the buffer, and reserves space for the next read.
@@ -296,7 +297,7 @@ impl Connection<'_> {
             return Ok(None);
         };
         let declared = i32::from_be_bytes(*prefix);
-        let bytes_max = match self.is_guarded {
+        let bytes_max = match self.requires_authentication {
             true => authentication::frame_bytes_max(
                 &self.origin.session,
                 &self.broker.config.properties,
@@ -307,7 +308,7 @@ impl Connection<'_> {
         let length =
             usize::try_from(declared).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
                 let is_tls = prefix.starts_with(&TLS_HANDSHAKE) && matches!(self.stream, Stream::Plain(_));
-                Close::because(if is_tls {
+                Close::with_reason(if is_tls {
                     "the client uses TLS, but this listener is plaintext".to_owned()
                 } else {
                     format!("request of {declared} bytes is outside 0..={bytes_max}")
@@ -317,7 +318,7 @@ impl Connection<'_> {
             self.receive_charged(length).await?;
         }
         if self.buffer.len() < 4 + length {
-            self.buffer.reserve((4 + length - self.buffer.len()).min(self.room()));
+            self.buffer.reserve((4 + length - self.buffer.len()).min(self.read_ahead_bytes()));
             return Ok(None);
         }
         self.last_frame_bytes = 4 + length;
@@ -334,17 +335,19 @@ impl Connection<'_> {
         while let Some(completed) = front_if_any(&mut self.in_flight, &self.broker.response_memory).await {
             self.respond(completed).await?;
         }
-        let mut budget = Patience::new(ARRIVAL);
+        let mut budget = IoTimeBudget::new(ARRIVAL);
         while self.buffer.len() < 4 + length {
             let missing = 4 + length - self.buffer.len();
             if self.buffer.capacity() == self.buffer.len() {
                 // Doubling limits the buffer of a stalled frame to twice the bytes that have arrived.
-                let room = missing.min(self.buffer.len().max(self.room()));
+                let room = missing.min(self.buffer.len().max(self.read_ahead_bytes()));
                 self.broker.request_memory.grow(&mut self.memory, room).await;
                 self.buffer.reserve(room);
             }
             if self.receive(length, &mut budget).await? == 0 {
-                return Err(Close::because(format!("stream ended with {missing} bytes of a frame missing")));
+                return Err(Close::with_reason(format!(
+                    "stream ended with {missing} bytes of a frame missing"
+                )));
             }
             self.read_at = Instant::now();
         }
@@ -353,36 +356,37 @@ impl Connection<'_> {
 
     /// Reads once, and never past the end of the frame, because a byte of the next frame would keep the whole buffer alive. Only
     /// the time spent waiting for the client counts against the budget, not the wait for memory.
-    async fn receive(&mut self, length: usize, budget: &mut Patience) -> Result<usize, Close> {
+    async fn receive(&mut self, length: usize, budget: &mut IoTimeBudget) -> Result<usize, Close> {
         loop {
-            let limits = if self.broker.request_memory.is_wanted() { PRESSED } else { ARRIVAL };
+            let limits = if self.broker.request_memory.has_waiters() { UNDER_PRESSURE } else { ARRIVAL };
             let Some(wait) = budget.wait(limits) else {
-                return Err(Close::because(format!("frame of {length} bytes took too long to arrive")));
+                return Err(Close::with_reason(format!("frame of {length} bytes took too long to arrive")));
             };
             let started = Instant::now();
             let missing = 4 + length - self.buffer.len();
             let mut rest = (&mut self.buffer).limit(missing);
             let read = timeout(wait, self.stream.read_buf(&mut rest)).await;
             let bytes = read.as_ref().map_or(0, |read| *read.as_ref().unwrap_or(&0));
-            budget.moved(started.elapsed(), bytes, limits);
+            budget.record_transfer(started.elapsed(), bytes, limits);
             if let Ok(read) = read {
                 return read.map_err(Close::from_io);
             }
         }
     }
 
-    async fn start(&mut self, frame: Bytes, memory: Grant) -> Result<(), Close> {
+    async fn start(&mut self, frame: Bytes, memory: RequestPermit) -> Result<(), Close> {
         let bytes = frame.len() + 4;
-        let is_raw_token = self.is_guarded && self.origin.session.expects() == Expects::Message;
-        let request = match self.is_guarded {
+        let is_raw_token =
+            self.requires_authentication && self.origin.session.auth_state() == AuthState::AwaitingRawToken;
+        let request = match self.requires_authentication {
             true => authentication::admit(&self.origin.session, frame)?,
-            false => frames::parse_request(frame).map_err(|error| Close::because(error.to_string()))?,
+            false => frames::parse_request(frame).map_err(|error| Close::with_reason(error.to_string()))?,
         };
         let requests = &self.broker.metrics.requests;
         let mut timing = requests.started(request.key, bytes, self.read_at.into_std());
-        let position = self.turns.next(self.in_flight.is_empty());
+        let position = self.pipeline.next(self.in_flight.is_empty());
         let mut response = match is_raw_token {
-            true => dispatch::bare_message(&self.broker, &self.origin, position, request.body),
+            true => dispatch::raw_sasl_token(&self.broker, &self.origin, position, request.body),
             false => dispatch::dispatch(&self.broker, &self.origin, position, request)?,
         };
         let done = match futures::poll!(&mut response) {
@@ -394,29 +398,29 @@ impl Connection<'_> {
         Ok(())
     }
 
-    async fn respond(&mut self, (result, timing): Answered) -> Result<(), Close> {
+    async fn respond(&mut self, (result, timing): Completed) -> Result<(), Close> {
         let bytes = match result? {
             Some(outgoing) => {
-                self.broker.metrics.requests.refused(&timing, outgoing.response.errors());
-                Some(self.write(outgoing).await.map_err(Close::from_end)?)
+                self.broker.metrics.requests.record_errors(&timing, outgoing.response.errors());
+                Some(self.write(outgoing).await.map_err(Close::new)?)
             }
             None => None,
         };
         self.broker.metrics.requests.finished(&timing, bytes);
-        match self.origin.session.refusal().filter(|_| self.is_guarded) {
-            Some(reason) => Err(Close::because(reason)),
+        match self.origin.session.rejection().filter(|_| self.requires_authentication) {
+            Some(reason) => Err(Close::with_reason(reason)),
             None => Ok(()),
         }
     }
 
-    async fn write(&mut self, outgoing: Outgoing) -> Result<usize, End> {
+    async fn write(&mut self, outgoing: Outgoing) -> Result<usize, CloseReason> {
         let Outgoing { response, charge } = outgoing;
         let pause_max = self.idle.unwrap_or(Duration::MAX);
         let waiting = self.in_flight.iter().filter_map(InFlight::finished);
         let held_bytes = charge.bytes() + waiting.map(|waiting| waiting.charge.bytes()).sum::<usize>();
-        let limits = Terms { pause_max, bytes_per_second_min: 1 };
-        let timeouts = Pace::new(limits, &self.broker.response_memory, held_bytes);
-        let bytes = write::response(&mut self.stream, response, timeouts).await.map_err(ordinary)?;
+        let limits = IoLimits { pause_max, bytes_per_second_min: 1 };
+        let timeouts = WriteTimeouts::new(limits, &self.broker.response_memory, held_bytes);
+        let bytes = write::response(&mut self.stream, response, timeouts).await.map_err(close_reason)?;
         self.slot.active();
         Ok(bytes)
     }
@@ -439,21 +443,21 @@ async fn read(stream: &mut Stream, buffer: &mut BytesMut, room: usize) -> std::i
 }
 
 /// Waits for the response at the front of the queue. Never completes if the queue is empty. Cancel safe.
-async fn front(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Answered {
+async fn front(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Completed {
     match front_if_any(in_flight, memory).await {
         Some(completed) => completed,
         None => std::future::pending().await,
     }
 }
 
-async fn front_if_any(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Option<Answered> {
+async fn front_if_any(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Option<Completed> {
     let first = in_flight.front_mut()?;
     let response = match first.done.take() {
         Some(done) => done,
         None => outgoing((&mut first.response).await, memory),
     };
     let mut timing = first.timing;
-    timing.answered();
+    timing.mark_completed();
     in_flight.pop_front();
     Some((response, timing))
 }
@@ -466,7 +470,7 @@ async fn sleep(duration: Option<Duration>) {
 }
 
 /// Converts an I/O error to a close reason. A peer disconnect is normal and is not logged.
-fn ordinary(error: std::io::Error) -> End {
+fn close_reason(error: std::io::Error) -> CloseReason {
     use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut};
     match error.kind() {
         BrokenPipe | ConnectionAborted | ConnectionReset | TimedOut => None,
@@ -476,6 +480,6 @@ fn ordinary(error: std::io::Error) -> End {
 
 impl Close {
     fn from_io(error: std::io::Error) -> Self {
-        Self::from_end(ordinary(error))
+        Self::new(close_reason(error))
     }
 }

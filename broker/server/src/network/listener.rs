@@ -17,7 +17,7 @@ use crate::broker::Broker;
 use crate::config::{Config, Listener};
 use crate::network::connection;
 use crate::request::Origin;
-use crate::request::connection_limits::{Refused, Slot};
+use crate::request::connection_limits::{ConnectionRejection, Slot};
 use crate::runtime::net::{SocketOptions, TcpListener, TcpStream, listen, prepare};
 use crate::runtime::task;
 
@@ -28,13 +28,13 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const HELD_MAX: usize = 1_000;
 
 /// A listener with its socket.
-pub(crate) struct Bound {
+pub(crate) struct BoundListener {
     listener: Arc<Listener>,
     socket: TcpListener,
     options: SocketOptions,
 }
 
-impl Bound {
+impl BoundListener {
     /// Returns true if this is a controller listener.
     pub(crate) fn is_controller(&self) -> bool {
         self.listener.is_controller
@@ -42,7 +42,7 @@ impl Bound {
 }
 
 /// Binds every listener of `config` and stores the ports that the operating system assigned in `config`.
-pub(crate) async fn bind(config: &mut Config) -> anyhow::Result<Vec<Bound>> {
+pub(crate) async fn bind(config: &mut Config) -> anyhow::Result<Vec<BoundListener>> {
     let options = SocketOptions::new(&config.properties);
     let mut bound = Vec::with_capacity(config.listeners.len());
     for listener in &mut config.listeners {
@@ -53,7 +53,7 @@ pub(crate) async fn bind(config: &mut Config) -> anyhow::Result<Vec<Bound>> {
         let address = socket.local_addr()?;
         listener.bound_to(address.port());
         tracing::info!(listener = %name, %address, "listening");
-        bound.push(Bound { listener: Arc::new(listener.clone()), socket, options });
+        bound.push(BoundListener { listener: Arc::new(listener.clone()), socket, options });
     }
     Ok(bound)
 }
@@ -68,7 +68,12 @@ async fn bind_one(listener: &Listener, options: &SocketOptions) -> io::Result<Tc
 }
 
 /// Accepts connections on every bound listener until `stop` is cancelled. `tasks` tracks the connections.
-pub(crate) fn accept(broker: &Arc<Broker>, bound: Vec<Bound>, tasks: &TaskTracker, stop: &CancellationToken) {
+pub(crate) fn accept(
+    broker: &Arc<Broker>,
+    bound: Vec<BoundListener>,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) {
     for bound in bound {
         let (broker, connections, stop) = (broker.clone(), tasks.clone(), stop.clone());
         let accepted = async move {
@@ -86,13 +91,13 @@ pub(crate) fn accept(broker: &Arc<Broker>, bound: Vec<Bound>, tasks: &TaskTracke
                 }
             }
         };
-        task::keep("listener", tasks.track_future(accepted));
+        task::spawn_essential("listener", tasks.track_future(accepted));
     }
 }
 
 /// Returns the next admitted connection. While it waits for a free slot, this listener accepts no other connection.
-async fn next(broker: &Arc<Broker>, bound: &Bound) -> (Slot, Origin, TcpStream) {
-    let Bound { listener, socket, options } = bound;
+async fn next(broker: &Arc<Broker>, bound: &BoundListener) -> (Slot, Origin, TcpStream) {
+    let BoundListener { listener, socket, options } = bound;
     loop {
         let (stream, peer) = match socket.accept().await {
             Ok(accepted) => accepted,
@@ -102,20 +107,20 @@ async fn next(broker: &Arc<Broker>, bound: &Bound) -> (Slot, Origin, TcpStream) 
                 continue;
             }
         };
-        let admit = broker.connections_of(listener).admit(listener, peer.ip());
-        match delayed(admit, || broker.metrics.connections.of(&listener.name).delayed()).await {
+        let admit = broker.connections_for(listener).admit(listener, peer.ip());
+        match delayed(admit, || broker.metrics.connections.for_listener(&listener.name).delayed()).await {
             Ok(slot) => match prepare(&stream, options) {
                 Ok(()) => {
                     return (slot, Origin::new(peer, listener.clone()), stream);
                 }
                 Err(error) => tracing::debug!(%error, %peer, "peer disconnected before it was served"),
             },
-            Err(Refused::TooFast(pause)) => {
-                broker.metrics.connections.of(&listener.name).throttled();
-                hold(stream, pause);
+            Err(ConnectionRejection::TooFast(pause)) => {
+                broker.metrics.connections.for_listener(&listener.name).throttled();
+                close_after(stream, pause);
             }
-            Err(Refused::TooMany(max)) => {
-                broker.metrics.connections.of(&listener.name).refused();
+            Err(ConnectionRejection::TooMany(max)) => {
+                broker.metrics.connections.for_listener(&listener.name).rejected();
                 tracing::info!(%peer, max, "rejected a connection: the address has reached its connection limit");
             }
         }
@@ -123,7 +128,7 @@ async fn next(broker: &Arc<Broker>, bound: &Bound) -> (Slot, Origin, TcpStream) 
 }
 
 /// Closes a connection after a delay, so that the client does not reconnect immediately.
-fn hold(stream: TcpStream, pause: Duration) {
+fn close_after(stream: TcpStream, pause: Duration) {
     static HELD: Semaphore = Semaphore::const_new(HELD_MAX);
     if let Ok(permit) = HELD.try_acquire() {
         task::spawn(async move {

@@ -10,7 +10,7 @@ use milena_storage::{Disk, DiskFile};
 
 use super::log::MetadataLog;
 use super::snapshot;
-use super::snapshots::Written;
+use super::snapshots::WrittenSnapshot;
 
 /// The extension of a partial download. Both Milena and Apache Kafka remove `.checkpoint.part` files at startup.
 pub(super) const EXTENSION: &str = "fetched.checkpoint.part";
@@ -25,12 +25,12 @@ pub(super) struct Download {
 
 impl Download {
     /// Writes a chunk. Returns the snapshot once it is complete and synced to disk.
-    pub(super) fn take(
+    pub(super) fn write_chunk(
         current: &mut Option<Self>,
         disk: &dyn Disk,
         log: &MetadataLog,
         chunk: &SnapshotChunk,
-    ) -> anyhow::Result<Option<Written>> {
+    ) -> anyhow::Result<Option<WrittenSnapshot>> {
         let path = log.snapshots.path(chunk.id);
         if chunk.position == 0 || current.as_ref().is_none_or(|download| download.id != chunk.id) {
             let partial = path.with_extension(EXTENSION);
@@ -44,11 +44,16 @@ impl Download {
             return Ok(None);
         }
         download.file.sync()?;
-        let whole = snapshot::read(disk, &download.partial)?.context("the downloaded snapshot file is missing")?;
+        let whole =
+            snapshot::read(disk, &download.partial)?.context("the downloaded snapshot file is missing")?;
         disk.rename(&download.partial, &path)?;
         disk.sync_dir(path.parent().unwrap_or(&path))?;
         *current = None;
         tracing::info!(snapshot = %path.display(), size_bytes = chunk.size, "fetched a metadata snapshot");
-        Ok(Some(Written { id: chunk.id, size_bytes: chunk.size, last_contained: whole.last_contained }))
+        Ok(Some(WrittenSnapshot {
+            id: chunk.id,
+            size_bytes: chunk.size,
+            last_contained: whole.last_contained,
+        }))
     }
 }

@@ -16,7 +16,7 @@ use milena_storage::Disk;
 use serde::{Deserialize, Serialize};
 
 const NAME: &str = "quorum-state";
-const NOBODY: i32 = -1;
+const NO_NODE: i32 = -1;
 
 /// The `quorum-state` file of one replica.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl ElectionFile {
         let directory_id = contents.voted_directory_id.as_deref().map_or(Some(Uuid::nil()), from_base64);
         let directory_id = directory_id
             .with_context(|| format!("{} has an invalid votedDirectoryId", self.path.display()))?;
-        let known = |id: i32| Some(NodeId(id)).filter(|id| id.0 != NOBODY);
+        let known = |id: i32| Some(NodeId(id)).filter(|id| id.0 != NO_NODE);
         Ok(ElectionState {
             epoch: LeaderEpoch(contents.leader_epoch),
             leader: known(contents.leader_id),
@@ -83,9 +83,9 @@ impl ElectionFile {
         let is_static = voters.kraft_version == 0;
         let contents = Contents {
             cluster_id: is_static.then(String::new),
-            leader_id: state.leader.map_or(NOBODY, |leader| leader.0),
+            leader_id: state.leader.map_or(NO_NODE, |leader| leader.0),
             leader_epoch: state.epoch.0,
-            voted_id: state.voted.map_or(NOBODY, |voted| voted.id.0),
+            voted_id: state.voted.map_or(NO_NODE, |voted| voted.id.0),
             voted_directory_id: (!is_static).then(|| base64(voted_directory)),
             applied_offset: is_static.then_some(0),
             current_voters: is_static

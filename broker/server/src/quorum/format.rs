@@ -35,10 +35,10 @@ use milena_protocol::{Offset, Timestamp, TopicId, Uuid};
 use milena_storage::{Disk, MetaProperties, StorageError, dir};
 
 use super::{registration, snapshot, voters};
-use crate::config::{Config, FirstUser, InitialController};
+use crate::config::{Config, InitialController, InitialUser};
 
 /// The name of the metadata log's partition directory.
-pub(super) const METADATA_FOLDER: &str = "__cluster_metadata-0";
+pub(super) const METADATA_PARTITION_DIR: &str = "__cluster_metadata-0";
 /// The topic id that Kafka gives to the metadata log.
 const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 const BOOTSTRAP: &str = "bootstrap.checkpoint";
@@ -47,7 +47,7 @@ const FIRST_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
 /// A log directory for partitions, with the id from its `meta.properties`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Directory {
-    pub(crate) folder: PathBuf,
+    pub(crate) path: PathBuf,
     /// `None` if the directory could not be read and is therefore offline.
     pub(crate) id: Option<Uuid>,
 }
@@ -91,18 +91,17 @@ impl LogDir {
         };
         let mut ids = HashMap::from([(dir, meta.directory_id)]);
         for (other, known) in others {
-            ids.extend(join_or_leave(config, &**disk, &meta, (other, known))?.map(|id| (other, id)));
+            ids.extend(join_or_mark_offline(config, &**disk, &meta, (other, known))?.map(|id| (other, id)));
         }
-        let directory =
-            |dir: &PathBuf| Directory { folder: dir.clone(), id: ids.get(dir.as_path()).copied() };
+        let directory = |dir: &PathBuf| Directory { path: dir.clone(), id: ids.get(dir.as_path()).copied() };
         let directories = config.log_dirs.iter().map(directory).collect();
-        let (metadata, bootstrap) = (dir.join(METADATA_FOLDER), dir.join(BOOTSTRAP));
+        let (metadata, bootstrap) = (dir.join(METADATA_PARTITION_DIR), dir.join(BOOTSTRAP));
         Ok(Self { meta, directories, metadata, bootstrap })
     }
 }
 
 /// Returns the id of a partition log directory, or `None` if an I/O error takes the directory offline.
-fn join_or_leave(
+fn join_or_mark_offline(
     config: &Config,
     disk: &dyn Disk,
     meta: &MetaProperties,
@@ -123,7 +122,11 @@ fn join_or_leave(
 
 fn read(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Option<MetaProperties>> {
     let created = disk.create_dir_all(dir);
-    created.map_err(|source| StorageError::Io { action: "create log directory", path: dir.into(), source })?;
+    created.map_err(|source| StorageError::Io {
+        action: "create log directory",
+        path: dir.into(),
+        source,
+    })?;
     Ok(MetaProperties::read(disk, dir)?)
 }
 
@@ -136,7 +139,7 @@ fn join(
     (dir, known): (&Path, Option<MetaProperties>),
 ) -> anyhow::Result<Uuid> {
     ensure!(
-        disk.list(&dir.join(METADATA_FOLDER)).is_err(),
+        disk.list(&dir.join(METADATA_PARTITION_DIR)).is_err(),
         "log directory {} holds a metadata log, but the metadata log of this node is in {}",
         dir.display(),
         config.metadata_dir.display()
@@ -182,7 +185,7 @@ fn format(
     now: Timestamp,
 ) -> anyhow::Result<MetaProperties> {
     let dir = config.metadata_dir.as_path();
-    let metadata = dir.join(METADATA_FOLDER);
+    let metadata = dir.join(METADATA_PARTITION_DIR);
     disk.create_dir_all(&metadata).with_context(|| format!("create {}", metadata.display()))?;
     let holds_log = disk.list(&metadata)?.iter().any(|entry| entry.name.ends_with(".log"));
     if holds_log {
@@ -198,7 +201,7 @@ fn format(
     let own = own.filter(|_| known_cluster_id.is_some() && !config.voters.is_static());
     let directory_id = own.map_or_else(random_id, |own| initial_id(&cluster_id, own));
     let meta = MetaProperties { cluster_id, node_id: config.node_id, directory_id };
-    let credentials = config.create_users.iter().flat_map(FirstUser::credentials).map(MetadataRecord::from);
+    let credentials = config.create_users.iter().flat_map(InitialUser::credentials).map(MetadataRecord::from);
     let records: Vec<_> = feature_records().chain(credentials).collect();
     replace(disk, &dir.join(BOOTSTRAP), &snapshot::bootstrap(&records, now))?;
     if !config.voters.is_static() {
@@ -241,7 +244,7 @@ pub(super) fn first_records(
 }
 
 /// Replaces the bootstrap records of a new cluster. `kraft.version` is omitted because it is stored in a control record.
-pub(super) fn begin_with(
+pub(super) fn write_bootstrap(
     disk: &dyn Disk,
     dir: &LogDir,
     (levels, credentials): (&[(String, i16)], Vec<UserScramCredentialRecord>),
@@ -265,7 +268,9 @@ fn replace(disk: &dyn Disk, path: &Path, contents: &[u8]) -> anyhow::Result<()> 
 /// Returns a random id. Like Kafka, skips ids whose text starts with a dash, because command-line tools would parse them as
 /// options.
 pub(crate) fn random_id() -> Uuid {
-    std::iter::repeat_with(Uuid::new_v4).find(|id| !base64(*id).starts_with('-')).expect("the iterator is infinite")
+    std::iter::repeat_with(Uuid::new_v4)
+        .find(|id| !base64(*id).starts_with('-'))
+        .expect("the iterator is infinite")
 }
 
 /// Returns the directory id of an initial voter.

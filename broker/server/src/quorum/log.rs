@@ -24,23 +24,23 @@ use milena_protocol::messages::control_records::leader_change_message::{LeaderCh
 use milena_protocol::messages::metadata_records::MetadataRecord;
 use milena_protocol::records::{BatchBuilder, ControlRecordType, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Message, NodeId, Offset, Timestamp};
-use milena_storage::{Disk, Log, LogConfig, Opening, Placed, ReadLimits};
+use milena_storage::{AssignedBatch, Disk, Log, LogConfig, LogOpenOptions, ReadLimits};
 
 use super::snapshot::{Contents, Snapshot, control_records, metadata_records, push_record, push_voters};
-use super::snapshots::{Limits, Snapshots, Written};
+use super::snapshots::{Limits, Snapshots, WrittenSnapshot};
 use super::unsynced::Unsynced;
 use super::voters;
 
 /// Bytes read at a time while the log is replayed.
 const REPLAY_READ_BYTES: usize = 1 << 20;
 /// Pending records are written without waiting for the flush once they reach this size.
-const GATHERED_BYTES_MAX: usize = 1 << 20;
+const PENDING_BYTES_MAX: usize = 1 << 20;
 /// Once a batch reaches this size, the next record starts a new batch. Replicas reject batches larger than 8 MiB. Only a metadata
 /// transaction can reach this size.
 const BATCH_BYTES_MAX: usize = 7 << 20;
 
 /// Voter sets found in control records, each with the offset of its record.
-type Named = Vec<(Offset, VoterSet)>;
+type VoterSets = Vec<(Offset, VoterSet)>;
 
 /// The metadata log.
 #[derive(Debug)]
@@ -70,12 +70,12 @@ impl MetadataLog {
     ) -> anyhow::Result<Self> {
         let mut snapshots = Snapshots::open(disk.clone(), dir, Limits::new(properties), now)?;
         let unsynced = Unsynced::new(disk.clone(), dir);
-        let opening = Opening {
+        let opening = LogOpenOptions {
             recovery_point: snapshots.latest().map(|id| id.offset),
             now,
             one_unsynced_batch: true,
             unsynced_from: unsynced.read()?,
-            ..Opening::default()
+            ..LogOpenOptions::default()
         };
         let log = Log::open(disk, dir, config(properties), opening)?;
         unsynced.end()?;
@@ -123,8 +123,8 @@ impl MetadataLog {
             for batch in batches(bytes) {
                 let batch = batch.context("the metadata log is damaged")?;
                 let header = batch.header();
-                recorded.extend(voters_of(&batch)?);
-                self.snapshots.uncovered(batch.size_bytes());
+                recorded.extend(voter_sets_in(&batch)?);
+                self.snapshots.add_uncovered_bytes(batch.size_bytes());
                 self.last_timestamp = self.last_timestamp.max(header.max_timestamp);
                 next = header.next_offset();
             }
@@ -182,11 +182,11 @@ impl MetadataLog {
         bytes: Bytes,
         epoch: LeaderEpoch,
         now: Timestamp,
-    ) -> anyhow::Result<Option<Named>> {
+    ) -> anyhow::Result<Option<VoterSets>> {
         let Some((batches, voter_sets)) = self.check_fetched(bytes, epoch) else { return Ok(None) };
         let place = |batch| {
             let header = RecordBatch::header(batch);
-            Placed { batch, base_offset: header.base_offset, leader_epoch: header.leader_epoch }
+            AssignedBatch { batch, base_offset: header.base_offset, leader_epoch: header.leader_epoch }
         };
         let is_group = batches.len() > 1;
         if is_group {
@@ -198,13 +198,13 @@ impl MetadataLog {
             self.unsynced.end()?;
         }
         for batch in &batches {
-            self.snapshots.uncovered(batch.size_bytes());
+            self.snapshots.add_uncovered_bytes(batch.size_bytes());
             self.last_timestamp = self.last_timestamp.max(batch.header().max_timestamp);
         }
         Ok(Some(voter_sets))
     }
 
-    fn check_fetched(&self, bytes: Bytes, epoch: LeaderEpoch) -> Option<(Vec<RecordBatch>, Named)> {
+    fn check_fetched(&self, bytes: Bytes, epoch: LeaderEpoch) -> Option<(Vec<RecordBatch>, VoterSets)> {
         let (mut next, mut last_epoch) = (self.log.end_offset(), self.end().epoch);
         let (mut complete, mut voter_sets) = (Vec::new(), Vec::new());
         for batch in batches(bytes) {
@@ -221,7 +221,7 @@ impl MetadataLog {
                 );
                 return None;
             }
-            voter_sets.extend(voters_of(&batch).ok()?);
+            voter_sets.extend(voter_sets_in(&batch).ok()?);
             (next, last_epoch) = (header.next_offset(), header.leader_epoch);
             complete.push(batch);
         }
@@ -236,8 +236,11 @@ impl MetadataLog {
     }
 
     /// Replaces the log with a fetched snapshot.
-    pub(super) fn install(&mut self, written: Written) -> anyhow::Result<(MetadataLoader, Option<VoterSet>)> {
-        self.snapshots.written(written);
+    pub(super) fn install(
+        &mut self,
+        written: WrittenSnapshot,
+    ) -> anyhow::Result<(MetadataLoader, Option<VoterSet>)> {
+        self.snapshots.on_written(written);
         self.log.truncate_fully(written.id.offset)?;
         self.snapshots.reconcile(&self.log)?;
         let snapshot = self.snapshots.read_latest()?;
@@ -312,7 +315,7 @@ impl MetadataLog {
             }
             push_record(&mut self.pending, record, self.pending_since);
         }
-        if self.pending.size_bytes() >= GATHERED_BYTES_MAX { self.write_pending(now) } else { Ok(()) }
+        if self.pending.size_bytes() >= PENDING_BYTES_MAX { self.write_pending(now) } else { Ok(()) }
     }
 
     fn write_pending(&mut self, now: Timestamp) -> anyhow::Result<()> {
@@ -335,8 +338,8 @@ impl MetadataLog {
         let batch = builder.leader_epoch(leader_epoch).build();
         let base_offset = self.log.end_offset();
         self.is_unflushed = true;
-        self.log.append(&[Placed { batch: &batch, base_offset, leader_epoch }], now)?;
-        self.snapshots.uncovered(batch.size_bytes());
+        self.log.append(&[AssignedBatch { batch: &batch, base_offset, leader_epoch }], now)?;
+        self.snapshots.add_uncovered_bytes(batch.size_bytes());
         self.last_timestamp = now;
         Ok(())
     }
@@ -361,7 +364,7 @@ impl MetadataLog {
         voters: &VoterSet,
         now: Timestamp,
     ) -> anyhow::Result<Contents> {
-        self.snapshots.begun(now);
+        self.snapshots.on_started(now);
         self.log.begin_segment(now)?;
         let offset = loader.current().next_offset();
         let snapshot_epoch = || self.snapshots.latest().map(|id| id.epoch).unwrap_or_default();
@@ -428,7 +431,7 @@ fn load(snapshot: &Snapshot, next: Offset) -> anyhow::Result<MetadataLoader> {
 }
 
 /// Returns the voter sets in a batch, each with the offset of its record.
-fn voters_of(batch: &RecordBatch) -> anyhow::Result<Vec<(Offset, VoterSet)>> {
+fn voter_sets_in(batch: &RecordBatch) -> anyhow::Result<Vec<(Offset, VoterSet)>> {
     let voter_records =
         control_records(batch)?.into_iter().filter(|(_, kind, _)| *kind == ControlRecordType::KRaftVoters);
     let set = |(offset, _, value)| Ok((offset, voters::from_record(&VotersRecord::from_bytes(value, 0)?)));
@@ -519,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn full_disk_puts_a_snapshot_off_and_leaves_the_log_whole() {
+    fn full_disk_postpones_a_snapshot_and_leaves_the_log_intact() {
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new("/memory")).unwrap();
         let open = |disk: MemDisk| {
@@ -533,10 +536,10 @@ mod tests {
         let mut log = open(disk.clone());
         append(&mut log);
         let begin = |log: &mut MetadataLog, errno| {
-            disk.refuse(Call::Open, errno);
+            disk.inject_error(Call::Open, errno);
             let (loader, voters) = (MetadataLoader::default(), VoterSet::default());
             let begun = unless_full(log.begin_snapshot(&loader, &voters, Timestamp(3)));
-            disk.refuse(Call::Open, None);
+            disk.inject_error(Call::Open, None);
             begun.map(|contents| contents.is_some())
         };
         assert!(!begin(&mut log, Some(28)).unwrap(), "no space left on device");
@@ -562,7 +565,7 @@ mod tests {
             log.replay(&mut loader, log.end().offset).unwrap();
             let contents = log.begin_snapshot(&loader, &VoterSet::default(), Timestamp(3)).unwrap();
             let id = contents.id;
-            log.snapshots.written(Written { id, size_bytes: 1, last_contained: Timestamp(2) });
+            log.snapshots.on_written(WrittenSnapshot { id, size_bytes: 1, last_contained: Timestamp(2) });
         }
         let at = |offset, epoch| LogEnd { offset: Offset(offset), epoch: LeaderEpoch(epoch) };
         log.log.advance_start(Offset(1)).unwrap();

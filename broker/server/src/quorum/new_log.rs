@@ -19,8 +19,8 @@ use milena_storage::{Disk, may_be_snapshot};
 
 use crate::config::Config;
 
-const HOME: &str = ".milena_home";
-const MARK: &str = ".milena_new_log";
+const HOME_FILE: &str = ".milena_home";
+const MARKER_FILE: &str = ".milena_new_log";
 const META_PROPERTIES: &str = "meta.properties";
 
 /// Writes the marker file if the log has no segment yet or is not the log of the last run. Call it before opening the log.
@@ -32,8 +32,9 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     let is_new = !entries.iter().any(|entry| entry.name.ends_with(".log"));
     let meta_file_id = disk.file_id(&config.metadata_dir.join(META_PROPERTIES)).unwrap_or_default();
     let is_other = |id_file: &Path| disk.read(id_file).ok().map(|known| known != meta_file_id.as_bytes());
-    let own = directory.join(HOME);
-    let others = config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME));
+    let own = directory.join(HOME_FILE);
+    let others =
+        config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME_FILE));
     let is_restored = others.clone().chain([own.clone()]).any(|id_file| is_other(&id_file) == Some(true))
         || may_be_snapshot(disk, &config.metadata_dir);
     if is_restored && !is_new {
@@ -42,7 +43,7 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     }
     if is_new || is_restored {
         disk.create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
-        write(disk, &directory.join(MARK), b"")?;
+        write(disk, &directory.join(MARKER_FILE), b"")?;
     }
     if is_other(&own) != Some(false) {
         write(disk, &own, meta_file_id.as_bytes())?;
@@ -64,7 +65,7 @@ fn write(disk: &dyn Disk, path: &Path, contents: &[u8]) -> anyhow::Result<()> {
 /// catch up with.
 pub(super) fn is_marked(disk: &dyn Disk, dir: &Path, voters: usize) -> anyhow::Result<bool> {
     let entries = disk.list(dir).with_context(|| format!("list {}", dir.display()))?;
-    let is_marked = entries.iter().any(|entry| entry.name == MARK);
+    let is_marked = entries.iter().any(|entry| entry.name == MARKER_FILE);
     if is_marked && voters <= 1 {
         unmark(disk, dir)?;
         return Ok(false);
@@ -74,7 +75,7 @@ pub(super) fn is_marked(disk: &dyn Disk, dir: &Path, voters: usize) -> anyhow::R
 
 /// Removes the marker file after the log has caught up.
 pub(super) fn unmark(disk: &dyn Disk, dir: &Path) -> anyhow::Result<()> {
-    let path = dir.join(MARK);
+    let path = dir.join(MARKER_FILE);
     disk.remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
     disk.sync_dir(dir).with_context(|| format!("sync {}", dir.display()))
 }

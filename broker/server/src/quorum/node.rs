@@ -20,12 +20,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use milena_core::config::broker::{log as log_keys, quorum};
-use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Refusal};
-use milena_core::machine::{Machine, Outcome, Ticket};
+use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
+use milena_core::machine::{CallId, Machine, Outcome};
 use milena_core::metadata::{MetadataImage, MetadataLoader};
 use milena_core::raft::{
-    Address, ElectionState, Input, Output, PeerAnswer, PeerRequest, QuorumView, Raft, ReplicaKey, RequestId,
-    Settings, VoterHistory, VoterSet,
+    Address, ElectionState, Input, Output, PeerRequest, PeerResponse, QuorumView, Raft, ReplicaKey,
+    RequestId, Settings, VoterHistory, VoterSet,
 };
 use milena_protocol::messages::metadata_records::{AbortTransactionRecord, MetadataRecord};
 use milena_protocol::{ErrorCode, Offset, Timestamp, Uuid};
@@ -36,19 +36,19 @@ use super::election_file::ElectionFile;
 use super::format::LogDir;
 use super::log::MetadataLog;
 use super::snapshot::Contents;
-use super::snapshots::Written;
+use super::snapshots::WrittenSnapshot;
 use super::{QuorumLeader, new_log, registration, serve, voters};
 use crate::config::Config;
 
 /// An action that the caller of the node must execute.
 #[derive(Debug)]
 pub(super) enum Action {
-    /// Send a request to another replica. The response is passed back as [`Input::Answered`].
+    /// Send a request to another replica. The response is passed back as [`Input::PeerResponse`].
     Send { id: RequestId, to: Address, request: PeerRequest },
     /// Respond to another replica.
-    Answer { ticket: Ticket, answer: PeerAnswer },
+    Respond { call_id: CallId, response: PeerResponse },
     /// Respond to a controller request. The result is visible in images from `offset` on.
-    Reply { ticket: Ticket, reply: ControllerReply, offset: Offset },
+    Reply { call_id: CallId, reply: ControllerReply, offset: Offset },
     /// Publish a new image to the broker.
     Publish(Arc<MetadataImage>),
     /// The leader or the information about it changed.
@@ -56,9 +56,9 @@ pub(super) enum Action {
 }
 
 /// A response that waits until all records below `end` are committed.
-struct Parked {
+struct PendingReply {
     end: Offset,
-    ticket: Ticket,
+    call_id: CallId,
     reply: ControllerReply,
 }
 
@@ -74,9 +74,9 @@ pub(super) struct Node {
     /// The controller, while this node is the active controller.
     pub(super) controller: Option<Controller>,
     /// End offset of the first batch of this node's epoch. The controller becomes active once it is committed.
-    claim_at: Option<Offset>,
+    activate_at: Option<Offset>,
     election_file: ElectionFile,
-    parked: VecDeque<Parked>,
+    pending_replies: VecDeque<PendingReply>,
     download: Option<Download>,
     actions: Vec<Action>,
     seed: u128,
@@ -112,9 +112,9 @@ impl Node {
             raft,
             loader,
             controller: None,
-            claim_at: None,
+            activate_at: None,
             election_file,
-            parked: VecDeque::new(),
+            pending_replies: VecDeque::new(),
             download: None,
             actions: Vec::new(),
             seed,
@@ -169,11 +169,11 @@ impl Node {
     pub(super) fn submit(
         &mut self,
         now: Timestamp,
-        call_id: Ticket,
+        call_id: CallId,
         request: ControllerRequest,
     ) -> anyhow::Result<()> {
         let Some(controller) = &mut self.controller else {
-            self.refuse(call_id);
+            self.reject(call_id);
             return Ok(());
         };
         controller.set_alone(!self.raft.has_followers());
@@ -194,8 +194,9 @@ impl Node {
             None => self.append(&outcome.records, now)?,
         }
         let end = self.log.end().offset;
-        let pending = outcome.replies.into_iter().map(|(call_id, reply)| Parked { end, ticket: call_id, reply });
-        self.parked.extend(pending);
+        let pending =
+            outcome.replies.into_iter().map(|(call_id, reply)| PendingReply { end, call_id, reply });
+        self.pending_replies.extend(pending);
         Ok(())
     }
 
@@ -248,9 +249,9 @@ impl Node {
         match output {
             Output::Persist(state) => self.persist(state)?,
             Output::Send { id, to, request } => self.actions.push(Action::Send { id, to, request }),
-            Output::Answer { ticket: call_id, answer: response } => {
+            Output::Respond { call_id, response } => {
                 let response = serve::fill(response, &self.log, &*self.disk, &self.config)?;
-                self.actions.push(Action::Answer { ticket: call_id, answer: response });
+                self.actions.push(Action::Respond { call_id, response });
             }
             Output::Lead { epoch, voters, granting } => {
                 let current = self.raft.voters();
@@ -259,7 +260,7 @@ impl Node {
                 let (term, keys) = ((self.config.node_id, epoch), (&*voters, &*granting));
                 self.log.append_epoch_start(term, keys, recorded.as_ref(), now)?;
                 self.log.flush(now)?;
-                self.claim_at = Some(self.log.end().offset);
+                self.activate_at = Some(self.log.end().offset);
                 inputs.push_back(Input::Flushed(self.log.end()));
                 tracing::info!(epoch = epoch.0, "this node leads the metadata quorum");
             }
@@ -267,21 +268,22 @@ impl Node {
             Output::AppendVoters(voters) => self.append_voters(voters, now, inputs)?,
             Output::Append(bytes) => match self.log.append_fetched(bytes, self.raft.epoch(), now)? {
                 Some(voter_sets) => {
-                    inputs.extend(voter_sets.into_iter().map(|(offset, voters)| Input::Voters { offset, voters }));
+                    inputs.extend(
+                        voter_sets.into_iter().map(|(offset, voters)| Input::Voters { offset, voters }),
+                    );
                     inputs.push_back(Input::Flushed(self.log.end()));
                 }
                 None => inputs.push_back(Input::Rejected),
             },
             Output::Truncate(end) => {
                 let end = self.log.truncate(end)?;
-                tracing::info!(
-                    offset = end.offset.0,
-                    "truncated the metadata log to the divergence offset"
-                );
+                tracing::info!(offset = end.offset.0, "truncated the metadata log to the divergence offset");
                 inputs.push_back(Input::Truncated { end });
             }
             Output::StoreSnapshot(chunk) => {
-                if let Some(written) = Download::take(&mut self.download, &*self.disk, &self.log, &chunk)? {
+                if let Some(written) =
+                    Download::write_chunk(&mut self.download, &*self.disk, &self.log, &chunk)?
+                {
                     self.install(written, inputs)?;
                 }
             }
@@ -297,7 +299,7 @@ impl Node {
         self.election_file.write(&state, self.raft.voters())
     }
 
-    fn install(&mut self, written: Written, inputs: &mut VecDeque<Input>) -> anyhow::Result<()> {
+    fn install(&mut self, written: WrittenSnapshot, inputs: &mut VecDeque<Input>) -> anyhow::Result<()> {
         let (loader, voters) = self.log.install(written)?;
         self.loader = loader;
         self.publish()?;
@@ -312,9 +314,9 @@ impl Node {
     fn commit(&mut self, offset: Offset, now: Timestamp, inputs: &mut VecDeque<Input>) -> anyhow::Result<()> {
         self.log.replay(&mut self.loader, offset)?;
         self.publish()?;
-        if self.claim_at.is_some_and(|at| offset >= at) {
-            self.claim_at = None;
-            self.claim(now)?;
+        if self.activate_at.is_some_and(|at| offset >= at) {
+            self.activate_at = None;
+            self.activate_controller(now)?;
             self.log.flush(now)?;
             inputs.push_back(Input::Flushed(self.log.end()));
         }
@@ -329,7 +331,7 @@ impl Node {
     }
 
     /// Activates this node's controller. All records of earlier epochs are committed at this point.
-    fn claim(&mut self, now: Timestamp) -> anyhow::Result<()> {
+    fn activate_controller(&mut self, now: Timestamp) -> anyhow::Result<()> {
         registration::warn_of_unserved(self.loader.published());
         let settings = registration::settings(&self.config, &self.dir.meta.cluster_id, self.raft.voters());
         let mut controller = Controller::new(settings, self.loader.published().clone(), now, self.seed);
@@ -351,35 +353,35 @@ impl Node {
                 && (&known.end_points, &known.features) == (&own.end_points, &own.features)
         });
         if !is_known {
-            self.submit(now, Ticket::default(), ControllerRequest::RegisterController(own))?;
+            self.submit(now, CallId::default(), ControllerRequest::RegisterController(own))?;
         }
         self.actions.push(Action::LeaderChanged);
         Ok(())
     }
 
     fn step_down(&mut self) {
-        self.claim_at = None;
+        self.activate_at = None;
         if self.controller.take().is_some() {
             tracing::info!(epoch = self.raft.epoch().0, "this node's controller is no longer the active one");
             self.actions.push(Action::LeaderChanged);
         }
-        for pending in std::mem::take(&mut self.parked) {
-            self.refuse(pending.ticket);
+        for pending in std::mem::take(&mut self.pending_replies) {
+            self.reject(pending.call_id);
         }
     }
 
-    fn refuse(&mut self, call_id: Ticket) {
-        let reply = ControllerReply::Refused(Refusal::from(ErrorCode::NotController));
-        self.actions.push(Action::Reply { ticket: call_id, reply, offset: Offset(0) });
+    fn reject(&mut self, call_id: CallId) {
+        let reply = ControllerReply::Rejected(Rejection::from(ErrorCode::NotController));
+        self.actions.push(Action::Reply { call_id, reply, offset: Offset(0) });
     }
 
     /// Sends the pending responses whose records are committed.
     fn release(&mut self) {
         let committed = self.raft.committed();
-        while let Some(Parked { end, ticket: call_id, reply }) =
-            self.parked.pop_front_if(|pending| pending.end <= committed)
+        while let Some(PendingReply { end, call_id, reply }) =
+            self.pending_replies.pop_front_if(|pending| pending.end <= committed)
         {
-            self.actions.push(Action::Reply { ticket: call_id, reply, offset: end });
+            self.actions.push(Action::Reply { call_id, reply, offset: end });
         }
     }
 
@@ -393,7 +395,7 @@ impl Node {
     }
 
     /// Returns the directory of the log and its snapshots.
-    pub(super) fn folder(&self) -> PathBuf {
+    pub(super) fn metadata_dir(&self) -> PathBuf {
         self.dir.metadata.clone()
     }
 }

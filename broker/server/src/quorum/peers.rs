@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytestring::ByteString;
 use milena_client::{ClientError, Connection, Dialer, Options, address};
 use milena_core::config::broker::quorum;
-use milena_core::raft::{Address, Lost, PeerAnswer, PeerRequest};
+use milena_core::raft::{Address, PeerRequest, PeerResponse, RequestFailure};
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
 
 use super::wire;
@@ -76,25 +76,31 @@ impl Peers {
     }
 
     /// Sends a request to the replica at `to` and returns its response.
-    pub(super) async fn ask(&self, to: &Address, request: PeerRequest) -> Result<PeerAnswer, Lost> {
+    pub(super) async fn request(
+        &self,
+        to: &Address,
+        request: PeerRequest,
+    ) -> Result<PeerResponse, RequestFailure> {
         let is_fetch = matches!(request, PeerRequest::Fetch(_) | PeerRequest::FetchSnapshot { .. });
         let lane = if is_fetch { Lane::Fetch } else { Lane::Control };
         let started_at = Instant::now();
         let response = self.send(to, lane, request).await;
-        self.note(to, response.as_ref().err());
+        self.log_failure(to, response.as_ref().err());
         response.map_err(|error| {
             match error {
-                ClientError::Version { .. } => Lost::Unsupported,
-                ClientError::Timeout { .. } => Lost::TimedOut,
+                ClientError::Version { .. } => RequestFailure::Unsupported,
+                ClientError::Timeout { .. } => RequestFailure::TimedOut,
                 // The connection attempt timed out.
-                _ if started_at.elapsed() >= self.0.dialer.options().connect_timeout => Lost::TimedOut,
-                _ => Lost::Closed,
+                _ if started_at.elapsed() >= self.0.dialer.options().connect_timeout => {
+                    RequestFailure::TimedOut
+                }
+                _ => RequestFailure::Closed,
             }
         })
     }
 
     /// Logs a replica's failure once. It is logged again only if the cause changes or the replica has responded since.
-    fn note(&self, to: &Address, error: Option<&ClientError>) {
+    fn log_failure(&self, to: &Address, error: Option<&ClientError>) {
         let mut failures = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(error) = error else {
             failures.remove(to);
@@ -123,7 +129,12 @@ impl Peers {
         Ok(connection)
     }
 
-    async fn send(&self, to: &Address, lane: Lane, request: PeerRequest) -> Result<PeerAnswer, ClientError> {
+    async fn send(
+        &self,
+        to: &Address,
+        lane: Lane,
+        request: PeerRequest,
+    ) -> Result<PeerResponse, ClientError> {
         let connection = self.connection(to, lane).await?;
         let (cluster, listener) = (&self.0.cluster_id, &self.0.listener);
         Ok(match request {
@@ -162,7 +173,7 @@ impl Peers {
                 };
                 let response = connection.send(&wire_request).await?;
                 let levels = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
-                PeerAnswer::KraftVersions(levels.map(|levels| levels.min_version..=levels.max_version))
+                PeerResponse::KraftVersions(levels.map(|levels| levels.min_version..=levels.max_version))
             }
             PeerRequest::AddVoter { voter, ack_when_committed, timeout_ms } => {
                 let wire_request = wire::add_request(&voter, ack_when_committed, timeout_ms, cluster);
@@ -181,6 +192,6 @@ impl Peers {
     }
 }
 
-fn membership(error: i16, message: Option<ByteString>) -> PeerAnswer {
-    PeerAnswer::Membership { error: error.into(), message: message.map(|message| message.to_string()) }
+fn membership(error: i16, message: Option<ByteString>) -> PeerResponse {
+    PeerResponse::Membership { error: error.into(), message: message.map(|message| message.to_string()) }
 }

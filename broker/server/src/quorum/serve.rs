@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use milena_core::config::broker::quorum;
-use milena_core::raft::{Answer, FetchContent, LogEnd, PeerAnswer, SnapshotChunk};
+use milena_core::raft::{FetchContent, LogEnd, PeerResponse, ResponseStatus, SnapshotChunk};
 use milena_protocol::{ErrorCode, Offset};
 use milena_storage::Disk;
 use milena_storage::disk::Open;
@@ -12,22 +12,22 @@ use crate::config::Config;
 
 /// Reads the records or the snapshot chunk that a response refers to, and adds them to the response.
 pub(super) fn fill(
-    response: PeerAnswer,
+    response: PeerResponse,
     log: &MetadataLog,
     disk: &dyn Disk,
     config: &Config,
-) -> anyhow::Result<PeerAnswer> {
+) -> anyhow::Result<PeerResponse> {
     let bytes_max = |key| usize::try_from(config.properties.int(key)).unwrap_or(1);
     Ok(match response {
-        PeerAnswer::Fetch { answer: response, high_watermark, content: FetchContent::ReadFrom(from) } => {
+        PeerResponse::Fetch { status: response, high_watermark, content: FetchContent::ReadFrom(from) } => {
             let bytes = log.read_flushed(from, bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_MAX_BYTES))?;
-            PeerAnswer::Fetch { answer: response, high_watermark, content: FetchContent::Records(bytes) }
+            PeerResponse::Fetch { status: response, high_watermark, content: FetchContent::Records(bytes) }
         }
-        PeerAnswer::Snapshot(response, Some(chunk)) => {
+        PeerResponse::Snapshot(response, Some(chunk)) => {
             let bytes_max = bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES);
-            match piece(disk, log, &chunk, bytes_max) {
-                Ok(chunk) => PeerAnswer::Snapshot(response, Some(chunk)),
-                Err(error) => PeerAnswer::Snapshot(Answer { error, ..response }, None),
+            match read_chunk(disk, log, &chunk, bytes_max) {
+                Ok(chunk) => PeerResponse::Snapshot(response, Some(chunk)),
+                Err(error) => PeerResponse::Snapshot(ResponseStatus { error, ..response }, None),
             }
         }
         response => response,
@@ -35,7 +35,7 @@ pub(super) fn fill(
 }
 
 /// Reads a chunk of a snapshot. The initial snapshot, which contains only the first voters, cannot be fetched.
-fn piece(
+fn read_chunk(
     disk: &dyn Disk,
     log: &MetadataLog,
     requested: &SnapshotChunk,

@@ -65,7 +65,7 @@ pub(super) fn file_name(id: LogEnd) -> String {
 }
 
 /// Parses the snapshot id from a file name. Returns `None` if the file is not a snapshot.
-pub(super) fn id_of(name: &str) -> Option<LogEnd> {
+pub(super) fn parse_id(name: &str) -> Option<LogEnd> {
     let (offset, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
     let id = LogEnd { offset: Offset(offset.parse().ok()?), epoch: LeaderEpoch(epoch.parse().ok()?) };
     (file_name(id) == name).then_some(id)
@@ -74,7 +74,7 @@ pub(super) fn id_of(name: &str) -> Option<LogEnd> {
 /// Returns the id and the file metadata of the latest snapshot in `dir`.
 pub(super) fn newest_in(dir: &Path) -> Option<(LogEnd, std::fs::Metadata)> {
     let files = std::fs::read_dir(dir).ok()?.flatten();
-    let snapshots = files.filter_map(|file| Some((id_of(file.file_name().to_str()?)?, file)));
+    let snapshots = files.filter_map(|file| Some((parse_id(file.file_name().to_str()?)?, file)));
     let (id, file) = snapshots.max_by_key(|(id, _)| (id.offset, id.epoch))?;
     Some((id, file.metadata().ok()?))
 }

@@ -60,7 +60,7 @@ struct File {
 
 /// A snapshot that was written.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Written {
+pub(super) struct WrittenSnapshot {
     pub(super) id: LogEnd,
     pub(super) size_bytes: u64,
     pub(super) last_contained: Timestamp,
@@ -70,7 +70,7 @@ pub(super) struct Written {
 #[derive(Debug)]
 pub(super) struct Snapshots {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
     limits: Limits,
     /// Keyed by offset and epoch.
     files: BTreeMap<(Offset, LeaderEpoch), File>,
@@ -94,12 +94,12 @@ impl Snapshots {
             let path = dir.join(&entry.name);
             if snapshot::is_leftover(&entry.name) {
                 disk.remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
-            } else if let Some(id) = snapshot::id_of(&entry.name) {
+            } else if let Some(id) = snapshot::parse_id(&entry.name) {
                 files.insert((id.offset, id.epoch), measure(&*disk, &path)?);
             }
         }
         let dir = dir.to_owned();
-        Ok(Self { disk, folder: dir, limits, files, uncovered_bytes: 0, last_begun: now })
+        Ok(Self { disk, dir, limits, files, uncovered_bytes: 0, last_begun: now })
     }
 
     /// Returns the id of the latest snapshot.
@@ -127,16 +127,16 @@ impl Snapshots {
         ensure!(
             start <= latest,
             "{} starts at offset {start}, but no snapshot covers the earlier records",
-            self.folder.display()
+            self.dir.display()
         );
         if latest > log.end_offset() {
             log.truncate_fully(latest)?;
         }
-        self.forget_before(log.start_offset())
+        self.delete_before(log.start_offset())
     }
 
     /// Adds `bytes` to the size of the log that no snapshot covers.
-    pub(super) fn uncovered(&mut self, bytes: usize) {
+    pub(super) fn add_uncovered_bytes(&mut self, bytes: usize) {
         self.uncovered_bytes += bytes as u64;
     }
 
@@ -150,13 +150,13 @@ impl Snapshots {
     }
 
     /// Records that a snapshot of the whole log was started.
-    pub(super) fn begun(&mut self, now: Timestamp) {
+    pub(super) fn on_started(&mut self, now: Timestamp) {
         self.uncovered_bytes = 0;
         self.last_begun = now;
     }
 
     /// Records that a snapshot was written to disk.
-    pub(super) fn written(&mut self, Written { id, size_bytes, last_contained }: Written) {
+    pub(super) fn on_written(&mut self, WrittenSnapshot { id, size_bytes, last_contained }: WrittenSnapshot) {
         self.files.insert((id.offset, id.epoch), File { size_bytes, last_contained });
     }
 
@@ -171,7 +171,7 @@ impl Snapshots {
                 break;
             }
             log.advance_start(next)?;
-            self.forget_before(next)?;
+            self.delete_before(next)?;
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ impl Snapshots {
         Some((*oldest, *next))
     }
 
-    fn forget_before(&mut self, offset: Offset) -> anyhow::Result<()> {
+    fn delete_before(&mut self, offset: Offset) -> anyhow::Result<()> {
         let retained = self.files.split_off(&(offset, LeaderEpoch(i32::MIN)));
         for (offset, epoch) in std::mem::replace(&mut self.files, retained).into_keys() {
             let path = self.path(LogEnd { offset, epoch });
@@ -194,7 +194,7 @@ impl Snapshots {
     }
 
     pub(super) fn path(&self, id: LogEnd) -> PathBuf {
-        self.folder.join(snapshot::file_name(id))
+        self.dir.join(snapshot::file_name(id))
     }
 }
 

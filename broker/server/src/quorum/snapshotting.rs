@@ -8,13 +8,13 @@ use milena_storage::Disk;
 use tokio::task::JoinHandle;
 
 use super::snapshot::{self, Contents};
-use super::snapshots::Written;
+use super::snapshots::WrittenSnapshot;
 use super::worker::now;
 use crate::runtime::task;
 
 /// The snapshot write in progress, if any.
 #[derive(Debug, Default)]
-pub(super) struct Snapshotting(Option<JoinHandle<Option<Written>>>);
+pub(super) struct Snapshotting(Option<JoinHandle<Option<WrittenSnapshot>>>);
 
 impl Snapshotting {
     pub(super) fn is_running(&self) -> bool {
@@ -29,7 +29,7 @@ impl Snapshotting {
             match snapshot::write(&*disk, &dir, contents, now()) {
                 Ok(size_bytes) => {
                     tracing::info!(name, size_bytes, "wrote a metadata snapshot");
-                    Some(Written { id, size_bytes, last_contained })
+                    Some(WrittenSnapshot { id, size_bytes, last_contained })
                 }
                 Err(error) => {
                     tracing::error!(name, %error, "cannot write a metadata snapshot");
@@ -40,7 +40,7 @@ impl Snapshotting {
     }
 
     /// Waits until the current snapshot is on disk. Returns `None` if no write is in progress or the write failed.
-    pub(super) async fn end(&mut self) -> Option<Written> {
+    pub(super) async fn end(&mut self) -> Option<WrittenSnapshot> {
         let written = self.0.as_mut()?.await.ok().flatten();
         self.0 = None;
         written

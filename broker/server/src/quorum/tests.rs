@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use milena_core::controller::{BrokerRegistration, CreateTopics, IncrementalAlterConfigs};
 use milena_core::metadata::{ConfigResource, MetadataImage, MetadataLoader, ResourceType};
-use milena_core::raft::{FetchContent, FetchRequest, LogEnd, PeerAnswer, PeerRequest, ReplicaKey};
+use milena_core::raft::{FetchContent, FetchRequest, LogEnd, PeerRequest, PeerResponse, ReplicaKey};
 use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
@@ -30,12 +30,12 @@ pub(super) fn config(overrides: &[&str]) -> Arc<Config> {
 async fn start(config: &Arc<Config>, disk: &Arc<MemDisk>) -> QuorumHandle {
     let quorum = super::start(config.clone(), disk.clone()).await.unwrap();
     tokio::spawn(quorum.clone().follow(|_, _| {}));
-    enlist(config, &quorum).await.unwrap();
+    register_broker(config, &quorum).await.unwrap();
     quorum
 }
 
 /// Registers this node's broker and gets it unfenced. Returns `None` if the quorum has stopped.
-async fn enlist(config: &Config, quorum: &QuorumHandle) -> Option<()> {
+async fn register_broker(config: &Config, quorum: &QuorumHandle) -> Option<()> {
     let request = crate::membership::lifecycle::registration(
         config,
         quorum,
@@ -111,7 +111,7 @@ async fn a_new_directory_becomes_a_cluster_of_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_answered_survives_a_crash_of_the_machine() {
+async fn acknowledged_changes_survive_a_machine_crash() {
     for voters in [&[][..], &["controller.quorum.voters=1@localhost:9093"]] {
         let config = config(voters);
         let disk = Arc::new(MemDisk::new());
@@ -140,7 +140,7 @@ async fn a_reply_waits_until_the_broker_has_acted_on_it() {
     tokio::spawn(quorum.clone().follow(move |delta, _| {
         recorder.lock().unwrap().extend(delta.created_topics.iter().map(|topic| topic.name.to_string()));
     }));
-    enlist(&config, &quorum).await.unwrap();
+    register_broker(&config, &quorum).await.unwrap();
     assert!(create(&quorum, "a").await);
     assert_eq!(*acted.lock().unwrap(), ["a"]);
     assert_eq!(names(&quorum.image()), ["a"]);
@@ -158,12 +158,16 @@ async fn initial_controllers_of_a_given_cluster_derive_their_directory_ids() {
     assert_eq!((&*one.cluster_id, &one.directories), ("MkU3OEVBNTcwNTJENDM2Qk", &again.directories));
     let other = [cluster, "node.id=2", "initial.controllers=2@localhost:9093"];
     assert_ne!(identity(&other).await.directories, one.directories);
-    assert_ne!(identity(&[cluster]).await.directories, one.directories, "the node may have lost its directory");
+    assert_ne!(
+        identity(&[cluster]).await.directories,
+        one.directories,
+        "the node may have lost its directory"
+    );
     assert_ne!(identity(&[]).await.directories, identity(&[]).await.directories);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_of_another_node_is_refused() {
+async fn a_directory_of_another_node_is_rejected() {
     let disk = Arc::new(MemDisk::new());
     super::start(config(&[]), disk.clone()).await.unwrap().stop().await;
     let error = super::start(config(&["node.id=2"]), disk).await.err().expect("startup fails");
@@ -181,8 +185,8 @@ async fn observed(quorum: &QuorumHandle) -> MetadataImage {
             high_watermark: Offset::NONE,
             wait_ms_max: 0,
         };
-        let response = quorum.ask_replica(PeerRequest::Fetch(request)).await;
-        let Some(PeerAnswer::Fetch { content: FetchContent::Records(bytes), .. }) = response else {
+        let response = quorum.handle_peer_request(PeerRequest::Fetch(request)).await;
+        let Some(PeerResponse::Fetch { content: FetchContent::Records(bytes), .. }) = response else {
             panic!("{response:?}")
         };
         assert!(bytes.len() <= 8 << 20, "replicas reject a response of {} bytes", bytes.len());
@@ -246,7 +250,7 @@ fn formatted(disk: &MemDisk, levels: &[(&str, i16)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_formatted_for_more_than_kafka_knows_is_refused_and_left_alone() {
+async fn a_directory_with_unsupported_feature_levels_is_rejected_and_left_unchanged() {
     let (disk, config) = (Arc::new(MemDisk::new()), config(&[]));
     for (name, level) in [("group.version", 2), ("nope.version", 1), ("metadata.version", 29)] {
         formatted(&disk, &[("metadata.version", 30), (name, level)]);
@@ -262,7 +266,7 @@ async fn a_directory_formatted_for_more_than_kafka_knows_is_refused_and_left_alo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn levels_that_are_not_built_are_kept() {
+async fn unimplemented_feature_levels_are_kept() {
     let (disk, config) = (Arc::new(MemDisk::new()), config(&[]));
     let levels = [("metadata.version", 30), ("streams.version", 1), ("transaction.version", 2)];
     formatted(&disk, &levels);
@@ -288,8 +292,7 @@ async fn the_metadata_log_may_have_a_directory_of_its_own() {
     assert!(create(&quorum, "a").await);
     let (identity, image) = (quorum.identity().clone(), quorum.image());
     quorum.stop().await;
-    let read =
-        |dir: &str| milena_storage::MetaProperties::read(&*disk, Path::new(dir)).unwrap().unwrap();
+    let read = |dir: &str| milena_storage::MetaProperties::read(&*disk, Path::new(dir)).unwrap().unwrap();
     let (data, metadata) = (read("/memory/data"), read("/memory/metadata"));
     assert_eq!((&data.cluster_id, data.node_id), (&metadata.cluster_id, metadata.node_id));
     assert_ne!(data.directory_id, metadata.directory_id);

@@ -5,7 +5,8 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_core::raft::{
-    Address, Answer, Endpoint, FetchContent, FetchRequest, LogEnd, PeerAnswer, ReplicaKey, SnapshotChunk,
+    Address, Endpoint, FetchContent, FetchRequest, LogEnd, PeerResponse, ReplicaKey, ResponseStatus,
+    SnapshotChunk,
 };
 use milena_protocol::messages::{
     add_raft_voter as add, begin_quorum_epoch as begin, end_quorum_epoch as end, fetch,
@@ -30,7 +31,7 @@ pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The topic id of the metadata log.
 pub(crate) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 /// The wire value for a missing node id.
-const NOBODY: i32 = -1;
+const NO_NODE: i32 = -1;
 
 macro_rules! endpoints {
     ($from:ident, $into:ident, $type:path) => {
@@ -70,33 +71,33 @@ fn replica(id: i32, directory_id: Uuid) -> ReplicaKey {
     ReplicaKey { id: NodeId(id), directory_id }
 }
 
-fn named(id: i32, directory_id: Uuid) -> Option<ReplicaKey> {
+fn optional_replica(id: i32, directory_id: Uuid) -> Option<ReplicaKey> {
     (id >= 0).then(|| replica(id, directory_id))
 }
 
-fn leader_id(response: &Answer) -> i32 {
-    response.leader.map_or(NOBODY, |leader| leader.0)
+fn leader_id(response: &ResponseStatus) -> i32 {
+    response.leader.map_or(NO_NODE, |leader| leader.0)
 }
 
 /// Returns the leader's id and its address on the listener that replicas use.
-fn address(response: &Answer, listener: &str) -> Option<(i32, Address)> {
+fn address(response: &ResponseStatus, listener: &str) -> Option<(i32, Address)> {
     let leader = response.leader?;
     let endpoint = response.endpoints.iter().find(|endpoint| endpoint.name == listener)?;
     Some((leader.0, endpoint.address.clone()))
 }
 
 /// Builds the common part of a quorum response: the error code and the leader information.
-fn answer(
+fn build_reply(
     error: i16,
     (leader, epoch): (i32, i32),
     endpoint: Option<(ByteString, u16)>,
     listener: &ByteString,
-) -> Answer {
+) -> ResponseStatus {
     let at = |(host, port): (ByteString, u16)| Endpoint {
         name: listener.clone(),
         address: Address { host, port },
     };
-    Answer {
+    ResponseStatus {
         error: ErrorCode::from(error),
         leader: (leader >= 0).then_some(NodeId(leader)),
         epoch: LeaderEpoch(epoch),
@@ -105,8 +106,8 @@ fn answer(
 }
 
 /// Builds the reply for a top-level error, which has no leader information.
-fn failed(error: i16, listener: &ByteString) -> Answer {
-    answer(error, (NOBODY, -1), None, listener)
+fn failed(error: i16, listener: &ByteString) -> ResponseStatus {
+    build_reply(error, (NO_NODE, -1), None, listener)
 }
 
 pub(super) fn fetch_request(
@@ -165,7 +166,7 @@ pub(crate) fn from_fetch_request(request: fetch::FetchRequest, version: i16) -> 
 }
 
 pub(crate) fn fetch_response(
-    response: &Answer,
+    response: &ResponseStatus,
     high_watermark: Offset,
     content: FetchContent,
     (log_start, listener): (Offset, &str),
@@ -210,9 +211,9 @@ pub(crate) fn fetch_response(
     }
 }
 
-pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &ByteString) -> PeerAnswer {
-    let nothing = |reply| PeerAnswer::Fetch {
-        answer: reply,
+pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &ByteString) -> PeerResponse {
+    let nothing = |reply| PeerResponse::Fetch {
+        status: reply,
         high_watermark: Offset::NONE,
         content: FetchContent::Records(Bytes::new()),
     };
@@ -223,7 +224,8 @@ pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &Byt
     let leader = partition.current_leader;
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == leader.leader_id);
     let endpoint = endpoint.and_then(|at| Some((at.host, u16::try_from(at.port).ok()?)));
-    let reply = answer(partition.error_code, (leader.leader_id, leader.leader_epoch), endpoint, listener);
+    let reply =
+        build_reply(partition.error_code, (leader.leader_id, leader.leader_epoch), endpoint, listener);
     let (diverging, id) = (partition.diverging_epoch, partition.snapshot_id);
     let content = if diverging.epoch >= 0 {
         let end = LogEnd { offset: Offset(diverging.end_offset), epoch: LeaderEpoch(diverging.epoch) };
@@ -236,7 +238,7 @@ pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &Byt
             _ => FetchContent::Records(Bytes::new()),
         }
     };
-    PeerAnswer::Fetch { answer: reply, high_watermark: Offset(partition.high_watermark), content }
+    PeerResponse::Fetch { status: reply, high_watermark: Offset(partition.high_watermark), content }
 }
 
 pub(super) fn snapshot_request(
@@ -264,13 +266,13 @@ pub(super) fn snapshot_request(
 }
 
 /// A FetchSnapshot request: the sender and its epoch, the snapshot id, and the byte position.
-pub(crate) type SnapshotAsked = ((ReplicaKey, LeaderEpoch), LogEnd, u64);
+pub(crate) type SnapshotRequestFields = ((ReplicaKey, LeaderEpoch), LogEnd, u64);
 
 /// Fails with INVALID_REQUEST unless the request has exactly one partition, and with UNKNOWN_TOPIC_OR_PARTITION if that is not
 /// the metadata partition.
 pub(crate) fn from_snapshot_request(
     request: snapshot::FetchSnapshotRequest,
-) -> Result<SnapshotAsked, ErrorCode> {
+) -> Result<SnapshotRequestFields, ErrorCode> {
     let topic = only(request.topics).ok_or(ErrorCode::InvalidRequest)?;
     let is_metadata = topic.name == METADATA_TOPIC;
     let partition = only(topic.partitions).ok_or(ErrorCode::InvalidRequest)?;
@@ -287,7 +289,7 @@ pub(crate) fn from_snapshot_request(
 }
 
 pub(crate) fn snapshot_response(
-    response: &Answer,
+    response: &ResponseStatus,
     chunk: Option<SnapshotChunk>,
     listener: &str,
 ) -> snapshot::FetchSnapshotResponse {
@@ -327,15 +329,16 @@ pub(crate) fn snapshot_response(
 pub(super) fn from_snapshot_response(
     response: snapshot::FetchSnapshotResponse,
     listener: &ByteString,
-) -> PeerAnswer {
+) -> PeerResponse {
     let partition = only(response.topics).and_then(|topic| only(topic.partitions));
     let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-        return PeerAnswer::Snapshot(failed(response.error_code, listener), None);
+        return PeerResponse::Snapshot(failed(response.error_code, listener), None);
     };
     let leader = partition.current_leader;
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == leader.leader_id);
     let leader_and_epoch = (leader.leader_id, leader.leader_epoch);
-    let response = answer(partition.error_code, leader_and_epoch, endpoint.map(|at| (at.host, at.port)), listener);
+    let response =
+        build_reply(partition.error_code, leader_and_epoch, endpoint.map(|at| (at.host, at.port)), listener);
     let sizes = u64::try_from(partition.size).ok().zip(u64::try_from(partition.position).ok());
     let chunk = match (sizes, partition.unaligned_records) {
         (Some((size, position)), Records::Bytes(bytes)) if response.error == ErrorCode::None => {
@@ -347,5 +350,5 @@ pub(super) fn from_snapshot_response(
         }
         _ => None,
     };
-    PeerAnswer::Snapshot(response, chunk)
+    PeerResponse::Snapshot(response, chunk)
 }

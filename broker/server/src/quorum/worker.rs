@@ -7,9 +7,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_core::controller::{ControllerReply, ControllerRequest};
-use milena_core::machine::Ticket;
+use milena_core::machine::CallId;
 use milena_core::metadata::MetadataImage;
-use milena_core::raft::{Input, PeerAnswer};
+use milena_core::raft::{Input, PeerResponse};
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::StorageError;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -29,7 +29,7 @@ const CLEAN_INTERVAL: Duration = Duration::from_secs(60);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The channels on which the worker publishes state changes.
-pub(super) struct Outlets {
+pub(super) struct Publishers {
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     pub(super) leader: watch::Sender<QuorumLeader>,
     /// The thread's own command queue, used to deliver responses from peers.
@@ -40,24 +40,24 @@ pub(super) struct Outlets {
 pub(super) struct Worker {
     node: Node,
     peers: Peers,
-    outlets: Outlets,
-    callers: HashMap<Ticket, oneshot::Sender<(ControllerReply, Offset)>>,
-    asking: HashMap<Ticket, oneshot::Sender<PeerAnswer>>,
-    tickets: u64,
+    publishers: Publishers,
+    callers: HashMap<CallId, oneshot::Sender<(ControllerReply, Offset)>>,
+    peer_requests: HashMap<CallId, oneshot::Sender<PeerResponse>>,
+    last_call_id: u64,
     /// Set during shutdown: the channel that signals completion, and the deadline for the leader handover.
     stopping: Option<(oneshot::Sender<()>, Instant)>,
 }
 
 impl Worker {
-    pub(super) fn new(node: Node, publishers: Outlets) -> Self {
+    pub(super) fn new(node: Node, publishers: Publishers) -> Self {
         let peers = Peers::new(&node.config, node.dir.meta.cluster_id.as_str().into());
         Self {
             node,
             peers,
-            outlets: publishers,
+            publishers,
             callers: HashMap::new(),
-            asking: HashMap::new(),
-            tickets: 0,
+            peer_requests: HashMap::new(),
+            last_call_id: 0,
             stopping: None,
         }
     }
@@ -66,7 +66,7 @@ impl Worker {
     pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Command>) -> anyhow::Result<()> {
         let mut cleaning = tokio::time::interval(CLEAN_INTERVAL);
         let mut snapshot = Snapshotting::default();
-        self.act();
+        self.execute_actions();
         loop {
             if self.may_end() {
                 return self.end();
@@ -81,17 +81,17 @@ impl Worker {
                 () = until(due) => {
                     let contents = unless_full(self.node.begin_snapshot(now()))?.flatten();
                     if let Some(contents) = contents {
-                        snapshot.begin(self.node.disk.clone(), self.node.folder(), contents);
+                        snapshot.begin(self.node.disk.clone(), self.node.metadata_dir(), contents);
                     }
                 }
                 Some(written) = snapshot.end() => {
-                    self.node.log.snapshots.written(written);
+                    self.node.log.snapshots.on_written(written);
                     unless_full(self.node.log.clean(now()))?;
                 }
                 _ = cleaning.tick() => drop(unless_full(self.node.log.clean(now()))?),
                 () = at(self.stopping.as_ref().map(|(_, until)| *until)) => return self.end(),
             }
-            self.act();
+            self.execute_actions();
         }
     }
 
@@ -100,7 +100,7 @@ impl Worker {
         let mut next = Some(command);
         let mut count = 0;
         while let Some(command) = next {
-            self.take(command)?;
+            self.handle(command)?;
             count += 1;
             next = if count < COMMANDS_PER_FLUSH_MAX { inbox.try_recv().ok() } else { None };
         }
@@ -112,16 +112,18 @@ impl Worker {
         Ok(())
     }
 
-    fn take(&mut self, command: Command) -> anyhow::Result<()> {
-        let call_id = self.ticket();
+    fn handle(&mut self, command: Command) -> anyhow::Result<()> {
+        let call_id = self.next_call_id();
         match command {
             Command::Submit { request, reply } => self.submit(call_id, request, reply)?,
-            Command::Ask { request, answer: response } => {
-                self.asking.retain(|_, response| !response.is_closed());
-                self.asking.insert(call_id, response);
-                self.node.step(now(), Input::Request { ticket: call_id, request })?;
+            Command::PeerRequest { request, response } => {
+                self.peer_requests.retain(|_, response| !response.is_closed());
+                self.peer_requests.insert(call_id, response);
+                self.node.step(now(), Input::Request { call_id, request })?;
             }
-            Command::Answered { id, answer: response } => self.node.step(now(), Input::Answered { id, answer: response })?,
+            Command::PeerResponse { id, response } => {
+                self.node.step(now(), Input::Response { id, response })?
+            }
             Command::View { view } => drop(view.send(self.node.view(now()))),
             Command::Stop { stopped } => {
                 self.stopping = Some((stopped, Instant::now() + HANDOVER_TIMEOUT));
@@ -133,7 +135,7 @@ impl Worker {
 
     fn submit(
         &mut self,
-        call_id: Ticket,
+        call_id: CallId,
         request: ControllerRequest,
         reply: oneshot::Sender<(ControllerReply, Offset)>,
     ) -> anyhow::Result<()> {
@@ -141,38 +143,38 @@ impl Worker {
         self.node.submit(now(), call_id, request)
     }
 
-    fn ticket(&mut self) -> Ticket {
-        self.tickets += 1;
-        Ticket(self.tickets)
+    fn next_call_id(&mut self) -> CallId {
+        self.last_call_id += 1;
+        CallId(self.last_call_id)
     }
 
     /// Executes the node's pending actions.
-    pub(super) fn act(&mut self) {
+    pub(super) fn execute_actions(&mut self) {
         for action in self.node.take_actions() {
             match action {
                 Action::Send { id, to, request } => {
-                    let (peers, mailbox) = (self.peers.clone(), self.outlets.mailbox.clone());
+                    let (peers, mailbox) = (self.peers.clone(), self.publishers.mailbox.clone());
                     task::spawn(async move {
-                        let response = peers.ask(&to, request).await;
+                        let response = peers.request(&to, request).await;
                         if let Some(mailbox) = mailbox.upgrade() {
-                            mailbox.send(Command::Answered { id, answer: response }).await.ok();
+                            mailbox.send(Command::PeerResponse { id, response }).await.ok();
                         }
                     });
                 }
-                Action::Answer { ticket: call_id, answer: response } => {
+                Action::Respond { call_id, response } => {
                     // The requester may have disconnected.
-                    self.asking.remove(&call_id).and_then(|sender| sender.send(response).ok());
+                    self.peer_requests.remove(&call_id).and_then(|sender| sender.send(response).ok());
                 }
-                Action::Reply { ticket: call_id, reply, offset } => {
+                Action::Reply { call_id, reply, offset } => {
                     self.callers.remove(&call_id).and_then(|caller| caller.send((reply, offset)).ok());
                 }
-                Action::Publish(image) => drop(self.outlets.images.send_replace(image)),
-                Action::LeaderChanged => drop(self.outlets.leader.send_replace(self.node.leader())),
+                Action::Publish(image) => drop(self.publishers.images.send_replace(image)),
+                Action::LeaderChanged => drop(self.publishers.leader.send_replace(self.node.leader())),
             }
         }
         let level = self.node.raft.voters().kraft_version;
-        if level != self.outlets.leader.borrow().kraft_version {
-            self.outlets.leader.send_replace(self.node.leader());
+        if level != self.publishers.leader.borrow().kraft_version {
+            self.publishers.leader.send_replace(self.node.leader());
         }
     }
 
@@ -182,7 +184,7 @@ impl Worker {
 
     fn end(mut self) -> anyhow::Result<()> {
         self.node.flush(now())?;
-        self.act();
+        self.execute_actions();
         self.node.log.close()?;
         if let Some((stopped, _)) = self.stopping {
             stopped.send(()).ok();
@@ -239,17 +241,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_mailbox_that_is_never_empty_keeps_no_silent_broker_alive() {
+    async fn silent_broker_is_fenced_even_if_the_command_queue_is_never_empty() {
         let (images, committed) = watch::channel(Arc::default());
         let leader = watch::Sender::default();
         let (mailbox, mut inbox) = mpsc::channel(1);
         let config = crate::quorum::tests::config(&["broker.session.timeout.ms=300"]);
-        let publishers = Outlets { images, leader, mailbox: mailbox.downgrade() };
-        let (mut worker, identity) = crate::quorum::open(config, Arc::new(MemDisk::new()), publishers).unwrap();
+        let publishers = Publishers { images, leader, mailbox: mailbox.downgrade() };
+        let (mut worker, identity) =
+            crate::quorum::open(config, Arc::new(MemDisk::new()), publishers).unwrap();
         let mut submit = |request| {
             let (reply, mut response) = oneshot::channel();
             worker.serve(Command::Submit { request, reply }, &mut inbox).unwrap();
-            worker.act();
+            worker.execute_actions();
             response.try_recv().unwrap().0
         };
         let feature = |name: &'static str, levels: &std::ops::RangeInclusive<i16>| Feature {
@@ -267,7 +270,9 @@ mod tests {
         };
         let request =
             ControllerRequest::BrokerRegistration(BrokerRegistration { request, tells_previous_epoch: true });
-        let ControllerReply::Registration(Ok(broker_epoch)) = submit(request) else { panic!("registration rejected") };
+        let ControllerReply::Registration(Ok(broker_epoch)) = submit(request) else {
+            panic!("registration rejected")
+        };
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: 2,
             broker_epoch,
@@ -279,7 +284,10 @@ mod tests {
         assert!(!is_fenced());
         let started = Instant::now();
         while !is_fenced() {
-            assert!(started.elapsed() < Duration::from_secs(30), "the broker was not fenced after it stopped sending heartbeats");
+            assert!(
+                started.elapsed() < Duration::from_secs(30),
+                "the broker was not fenced after it stopped sending heartbeats"
+            );
             submit(ControllerRequest::DeleteTopics(DeleteTopics { topics: Vec::new() }));
         }
     }

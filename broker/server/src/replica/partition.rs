@@ -16,7 +16,8 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use milena_core::config::effective::{CompressionType, TopicConfig};
 use milena_core::partition::{
-    AppendOrigin, AppendPlan, Marker, Replica, ReplicaRules, Restored, TransactionTerms, check_leader,
+    AppendOrigin, AppendPlan, Marker, ProducerSnapshotEntry, Replica, ReplicaSettings, TransactionCheck,
+    check_leader,
 };
 use milena_protocol::records::{
     Compression, RecordBatch, Rejection, TargetCompression, TimestampRule, ValidationRules, validate_produced,
@@ -24,7 +25,7 @@ use milena_protocol::records::{
 use milena_protocol::{
     ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId,
 };
-use milena_storage::{Log, LogConfig, PartitionKey, Placed};
+use milena_storage::{AssignedBatch, Log, LogConfig, PartitionKey};
 use tokio::sync::watch;
 
 use crate::metrics::Traffic;
@@ -43,15 +44,15 @@ mod read;
 mod replicas;
 mod retention;
 
-pub(crate) use compact::{Compacted, TableLimits};
+pub(crate) use compact::{CompactionStats, TableLimits};
 pub(crate) use failure::Failure;
-pub(crate) use follow::Cut;
+pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
-pub(crate) use moving::{Step, future_folder, log_of_future};
-pub(crate) use open::Opened;
+pub(crate) use moving::{Step, future_dir_name, log_of_future};
+pub(crate) use open::PartitionParams;
 use producers::ReplicaProducers;
-pub(crate) use read::{Found, Isolation, Read, ReadRequest};
+pub(crate) use read::{Isolation, ListedOffset, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, InSync};
 
 /// Returns the wall-clock time. All written timestamps use it.
@@ -97,12 +98,12 @@ pub(crate) struct Appended {
 
 /// The options of a Produce request that affect the append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ProduceTerms {
+pub(crate) struct ProduceOptions {
     pub(crate) acks_all: bool,
     /// True if the request version supports zstd.
     pub(crate) zstd_allowed: bool,
     /// How the batch's transaction is verified.
-    pub(crate) transaction: TransactionTerms,
+    pub(crate) transaction: TransactionCheck,
 }
 
 /// A replica that this broker hosts.
@@ -143,7 +144,7 @@ impl Partition {
     pub(crate) fn produce(
         self: &Arc<Self>,
         records: Bytes,
-        options: ProduceTerms,
+        options: ProduceOptions,
     ) -> Result<Appended, Rejection> {
         let result = self.check_and_append(records, options);
         self.traffic.produced(result.is_ok());
@@ -153,7 +154,7 @@ impl Partition {
     fn check_and_append(
         self: &Arc<Self>,
         records: Bytes,
-        options: ProduceTerms,
+        options: ProduceOptions,
     ) -> Result<Appended, Rejection> {
         let reject = |code: ErrorCode| Rejection::new(code, "");
         self.check_leader(LeaderEpoch::NONE).map_err(reject)?;
@@ -179,7 +180,11 @@ impl Partition {
     }
 
     /// Appends a marker that ends a transaction in this partition.
-    pub(crate) fn mark(self: &Arc<Self>, batch: &RecordBatch, marker: Marker) -> Result<Appended, ErrorCode> {
+    pub(crate) fn append_marker(
+        self: &Arc<Self>,
+        batch: &RecordBatch,
+        marker: Marker,
+    ) -> Result<Appended, ErrorCode> {
         self.check_leader(LeaderEpoch::NONE)?;
         self.append_batch(self.lock(), batch, AppendOrigin::Marker(marker), now())
     }
@@ -212,12 +217,12 @@ impl Partition {
         self.dir.load().health.check_write()?;
         let (config, header) = (self.config.load(), batch.header());
         let plan = match state.plan_append(header, origin) {
-            Err(ErrorCode::OutOfOrderSequenceNumber) if state.may_recall(header) => {
+            Err(ErrorCode::OutOfOrderSequenceNumber) if state.needs_batch_reload(header) => {
                 self.read_log(|log| producers::recall_batches(log, &mut state))?;
                 state.plan_append(header, origin)?
             }
             Err(ErrorCode::NotEnoughReplicas) => {
-                state.expect(header, now);
+                state.expect_retry(header, now);
                 return Err(ErrorCode::NotEnoughReplicas);
             }
             plan => plan?,
@@ -235,7 +240,7 @@ impl Partition {
         }
         let has_own_epoch = matches!(origin, AppendOrigin::Marker(marker) if marker.has_own_epoch);
         let appended =
-            self.write(&mut state, &[Placed { batch, base_offset, leader_epoch }], has_own_epoch, now);
+            self.write(&mut state, &[AssignedBatch { batch, base_offset, leader_epoch }], has_own_epoch, now);
         self.publish(&state);
         if is_due {
             self.begin_flush(&state);
@@ -255,7 +260,7 @@ impl Partition {
     fn write(
         &self,
         state: &mut Replica,
-        batches: &[Placed<'_>],
+        batches: &[AssignedBatch<'_>],
         has_own_epoch: bool,
         now: Timestamp,
     ) -> Result<(), Failure> {
@@ -314,7 +319,7 @@ impl Partition {
     }
 
     /// Returns the state of all tracked idempotent producers.
-    pub(crate) fn producers(&self) -> Vec<Restored> {
+    pub(crate) fn producers(&self) -> Vec<ProducerSnapshotEntry> {
         self.lock().producers().iter().collect()
     }
 
@@ -352,7 +357,7 @@ impl Partition {
     pub(crate) fn configure(&self, config: Arc<TopicConfig>) {
         self.log().set_config(log_config(&config));
         let mut state = self.lock();
-        state.set_rules(replica_rules(&config, self.lag_ms_max), now());
+        state.set_settings(replica_rules(&config, self.lag_ms_max), now());
         self.publish(&state);
         self.config.store(config);
     }
@@ -412,11 +417,14 @@ impl Partition {
     }
 }
 
-fn replica_rules(config: &TopicConfig, lag_ms_max: i64) -> ReplicaRules {
-    ReplicaRules { min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1), lag_ms_max }
+fn replica_rules(config: &TopicConfig, lag_ms_max: i64) -> ReplicaSettings {
+    ReplicaSettings {
+        min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1),
+        lag_ms_max,
+    }
 }
 
-fn rules(config: &TopicConfig, options: ProduceTerms) -> ValidationRules {
+fn rules(config: &TopicConfig, options: ProduceOptions) -> ValidationRules {
     let create_time = TimestampRule::CreateTime {
         before_max_ms: config.message_timestamp_before_max_ms,
         after_max_ms: config.message_timestamp_after_max_ms,

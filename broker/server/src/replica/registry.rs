@@ -22,7 +22,7 @@ use milena_core::metadata::directory::LOST;
 use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
 use milena_core::partition::{Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
-use milena_storage::{Disk, PartitionKey, Run};
+use milena_storage::{BrokerRun, Disk, PartitionKey};
 use tokio::sync::Notify;
 
 use crate::config::{Config, LiveProperties};
@@ -53,8 +53,8 @@ mod truncation;
 mod unavailable;
 
 pub(crate) use assignments::Assignments;
-use deletion::Condemned;
 pub(crate) use deletion::NewStart;
+use deletion::PendingDeletes;
 use hosting::LogToOpen;
 use log_dir::LogDirs;
 pub(crate) use log_dir::{LogDir, absolute, volume_bytes};
@@ -76,7 +76,7 @@ struct Inner {
     live: LiveProperties,
     /// True once the logs are open. From then on, this run determines the state in which the next run finds them.
     is_recovered: AtomicBool,
-    hosted: ArcSwap<Hosted>,
+    hosted: ArcSwap<HostedPartitions>,
     metrics: StorageMetrics,
     traffic: TrafficByTopic,
     assignments: Assignments,
@@ -85,7 +85,7 @@ struct Inner {
     /// Serializes changes.
     changes: Mutex<()>,
     producer_ids: ProducerIds,
-    condemned: Condemned,
+    pending_deletes: PendingDeletes,
     offline: Mutex<BTreeMap<Key, OfflineReplica>>,
     /// `log.txnindex.rebuild`.
     rebuilds_aborted_indexes: bool,
@@ -95,7 +95,7 @@ struct Inner {
 
 /// The local partitions and the image that they correspond to.
 #[derive(Clone, Default)]
-struct Hosted {
+struct HostedPartitions {
     image: MetadataImage,
     by_id: imbl::HashMap<TopicId, Arc<HostedTopic>>,
     by_name: imbl::HashMap<ByteString, Arc<HostedTopic>>,
@@ -116,7 +116,7 @@ impl Partitions {
         metrics: StorageMetrics,
     ) -> anyhow::Result<Self> {
         let dirs = LogDirs::open(config, directories, &*disk, (live.clone(), &metrics))?;
-        let moves = Moves::new(Throttle::of_moves(&live));
+        let moves = Moves::new(Throttle::for_moves(&live));
         Ok(Self(Arc::new(Inner {
             node_id: config.node_id,
             disk,
@@ -132,7 +132,7 @@ impl Partitions {
             moves,
             changes: Mutex::new(()),
             producer_ids: ProducerIds::default(),
-            condemned: Condemned::default(),
+            pending_deletes: PendingDeletes::default(),
             offline: Mutex::default(),
             rebuilds_aborted_indexes: config.rebuilds_aborted_indexes,
             reopened: Notify::new(),
@@ -141,7 +141,7 @@ impl Partitions {
 
     /// Stores the broker epoch of this run, or its pending registration, in the log directories. The write continues in the
     /// background if the future is dropped.
-    pub(crate) fn mark_run(&self, run: Run) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn mark_run(&self, run: BrokerRun) -> impl Future<Output = ()> + use<> {
         let partitions = self.clone();
         let marked = crate::runtime::task::spawn_blocking(move || {
             partitions.0.dirs.mark_run(&*partitions.0.disk, run)
@@ -150,7 +150,7 @@ impl Partitions {
     }
 
     /// Returns the previous run if none of its writes were lost. Returns `None` after a machine crash.
-    pub(crate) fn last_run(&self) -> Option<Run> {
+    pub(crate) fn last_run(&self) -> Option<BrokerRun> {
         self.0.dirs.last_run()
     }
 
@@ -170,24 +170,24 @@ impl Partitions {
     }
 
     /// Looks up a partition by topic name.
-    pub(crate) fn of(&self, topic: &str, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
+    pub(crate) fn by_name(&self, topic: &str, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
         let hosted = self.0.hosted.load();
         match hosted.by_name.get(topic).and_then(|partitions| partitions.get(&index)) {
             Some(partition) => Ok(partition.clone()),
             None => Err(match hosted.image.partition(topic, index) {
-                Some(image) => self.0.absence(image),
+                Some(image) => self.0.missing_partition_error(image),
                 None => ErrorCode::UnknownTopicOrPartition,
             }),
         }
     }
 
     /// Looks up a partition by topic id.
-    pub(crate) fn of_id(&self, topic: TopicId, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
+    pub(crate) fn by_id(&self, topic: TopicId, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
         let hosted = self.0.hosted.load();
         match hosted.by_id.get(&topic).and_then(|partitions| partitions.get(&index)) {
             Some(partition) => Ok(partition.clone()),
             None => Err(match hosted.image.topic_by_id(topic).map(|topic| topic.partition(index)) {
-                Some(Some(image)) => self.0.absence(image),
+                Some(Some(image)) => self.0.missing_partition_error(image),
                 Some(None) => ErrorCode::UnknownTopicOrPartition,
                 None => ErrorCode::UnknownTopicId,
             }),
@@ -210,16 +210,16 @@ impl Partitions {
         self.0.change_hosted(|hosted| self.apply_to(hosted, image));
     }
 
-    fn apply_to(&self, hosted: &mut Hosted, image: &MetadataImage) {
+    fn apply_to(&self, hosted: &mut HostedPartitions, image: &MetadataImage) {
         let delta = &MetadataDelta::between(&hosted.image, image);
         hosted.image = image.clone();
         // A new topic may reuse the name of a deleted one, so the old directories are renamed first.
         let deleted: Vec<_> = delta.deleted_topics.iter().flat_map(|topic| hosted.remove(topic)).collect();
         self.0.delete(&deleted);
-        delta.deleted_topics.iter().for_each(|topic| self.0.traffic.forget(topic.id));
-        self.0.forget_unassigned(image);
+        delta.deleted_topics.iter().for_each(|topic| self.0.traffic.remove(topic.id));
+        self.0.delete_unassigned(image);
         self.0.rename_deleted(image);
-        self.0.forget_lost(image);
+        self.0.clear_lost_logs(image);
         let mut removed = Vec::new();
         for topic in &delta.created_topics {
             self.host(hosted, topic, &mut removed);
@@ -231,7 +231,7 @@ impl Partitions {
             for partition in hosted.partitions() {
                 let topic = image.topic_by_id(partition.topic_id);
                 let assigned = topic.and_then(|topic| topic.partition(partition.index));
-                partition.see_brokers(&|node| live_replica(image, assigned?, node));
+                partition.update_live_brokers(&|node| live_replica(image, assigned?, node));
             }
         }
         self.configure(hosted, delta);
@@ -239,7 +239,7 @@ impl Partitions {
     }
 
     /// Opens the partitions of `topic` that are assigned to this broker, updates the open ones, and removes the others.
-    fn host(&self, hosted: &mut Hosted, topic: &TopicImage, removed: &mut Vec<Arc<Partition>>) {
+    fn host(&self, hosted: &mut HostedPartitions, topic: &TopicImage, removed: &mut Vec<Arc<Partition>>) {
         let mut partitions =
             hosted.by_id.get(&topic.id).map(|topic| HostedTopic::clone(topic)).unwrap_or_default();
         let config = OnceCell::new();
@@ -269,7 +269,7 @@ impl Partitions {
         hosted.put(topic.id, &topic.name, partitions);
     }
 
-    fn configure(&self, hosted: &Hosted, delta: &MetadataDelta) {
+    fn configure(&self, hosted: &HostedPartitions, delta: &MetadataDelta) {
         let all = delta.broker_configs_changed();
         let changed = delta.changed_topic_configs().filter_map(|name| hosted.by_name.get(name));
         let topics: Vec<&Arc<HostedTopic>> =
@@ -282,7 +282,7 @@ impl Partitions {
     }
 }
 
-impl Hosted {
+impl HostedPartitions {
     fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.by_id.values().flat_map(|topic| topic.values())
     }
@@ -301,7 +301,7 @@ impl Hosted {
         self.change_topic(partition, |topic| drop(topic.remove(&partition.index)));
     }
 
-    /// Copies the topic only if a published [`Hosted`] shares it.
+    /// Copies the topic only if a published [`HostedPartitions`] shares it.
     fn change_topic(&mut self, partition: &Partition, change: impl FnOnce(&mut HostedTopic)) {
         self.by_name.remove(&partition.topic);
         let mut topic = self.by_id.remove(&partition.topic_id).map(Arc::unwrap_or_clone).unwrap_or_default();
@@ -318,7 +318,7 @@ impl Hosted {
 
 impl Inner {
     /// Returns the error code for a partition that exists in the image but is not open on this broker.
-    fn absence(&self, image: &PartitionImage) -> ErrorCode {
+    fn missing_partition_error(&self, image: &PartitionImage) -> ErrorCode {
         let belongs_here = image.replicas.contains(&self.node_id);
         if belongs_here { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower }
     }

@@ -47,7 +47,7 @@ impl Throttle {
     }
 
     /// Creates the throttle for moves between log directories (KIP-113).
-    pub(crate) fn of_moves(live: &LiveProperties) -> Self {
+    pub(crate) fn for_moves(live: &LiveProperties) -> Self {
         let properties = live.current();
         let count = properties.int(&server::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM);
         let seconds = properties.int(&server::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_client::ClientError;
-use milena_core::partition::{IsrAnswer, IsrProposal};
+use milena_core::partition::{IsrProposal, IsrResponse};
 use milena_protocol::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerState, RequestPartitionData, RequestTopicData,
     ResponsePartitionData,
@@ -21,15 +21,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
-use crate::rpc::update_queue::{Exchange, Key, Pace};
+use crate::rpc::update_queue::{BatchLimits, Key, UpdateQueue};
 
-const PACE: Pace = Pace { partitions_max: 10_000, pause: Duration::from_millis(50) };
+const BATCH_LIMITS: BatchLimits = BatchLimits { partitions_max: 10_000, pause: Duration::from_millis(50) };
 /// The leader recovery state RECOVERED. Milena's leaders never report that they are recovering from an unclean election.
 const RECOVERED: i8 = 0;
 
 /// Pending ISR changes. Clones share the queue.
 #[derive(Clone, Default)]
-pub(crate) struct IsrChanges(Exchange<Change>);
+pub(crate) struct IsrChanges(UpdateQueue<Change>);
 
 struct Change {
     partition: Arc<Partition>,
@@ -65,9 +65,9 @@ impl IsrChanges {
     {
         let send_batch = |changes| {
             let pending = send(request(broker(), &changes));
-            async { settle(changes, pending.await) }
+            async { apply_response(changes, pending.await) }
         };
-        self.0.run(PACE, send_batch, &stop).await;
+        self.0.run(BATCH_LIMITS, send_batch, &stop).await;
     }
 }
 
@@ -98,7 +98,7 @@ fn request(
 }
 
 /// Passes the results to the partitions. Returns the changes to retry.
-fn settle(
+fn apply_response(
     changes: BTreeMap<Key, Change>,
     result: Result<AlterPartitionResponse, ClientError>,
 ) -> BTreeMap<Key, Change> {
@@ -121,14 +121,14 @@ fn settle(
             let (topic, partition) = (&change.partition.topic, change.partition.index.0);
             tracing::debug!(%topic, partition, %code, "ISR change failed");
         }
-        change.partition.on_isr_answer(&change.proposal, result)
+        change.partition.on_isr_response(&change.proposal, result)
     };
     changes.into_iter().filter(should_retry).collect()
 }
 
-fn by_partition(response: AlterPartitionResponse) -> BTreeMap<Key, Result<IsrAnswer, ErrorCode>> {
+fn by_partition(response: AlterPartitionResponse) -> BTreeMap<Key, Result<IsrResponse, ErrorCode>> {
     let to_result = |partition: ResponsePartitionData| match ErrorCode::from(partition.error_code) {
-        ErrorCode::None => Ok(IsrAnswer {
+        ErrorCode::None => Ok(IsrResponse {
             leader_epoch: LeaderEpoch(partition.leader_epoch),
             partition_epoch: partition.partition_epoch,
             isr: partition.isr.into_iter().map(NodeId).collect(),

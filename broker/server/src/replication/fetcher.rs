@@ -18,25 +18,25 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::membership::lifecycle::Lifecycle;
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::{Cut, Partition};
+use crate::replica::partition::{Partition, TruncationTarget};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
-use crate::replication::leader_liveness::Suspects;
+use crate::replication::leader_liveness::LeaderLiveness;
 use crate::runtime::task;
 
 mod fetching;
 mod link;
 
-use fetching::Fetching;
+use fetching::FetcherTask;
 use link::Links;
 
 /// The broker components that the fetchers use.
-pub(crate) struct Surroundings {
+pub(crate) struct FetcherContext {
     pub(crate) quorum: QuorumHandle,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) partitions: Partitions,
     pub(crate) throttle: Arc<Throttle>,
-    pub(crate) suspects: Arc<Suspects>,
+    pub(crate) leader_liveness: Arc<LeaderLiveness>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -58,7 +58,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Table {
-    fetchers: BTreeMap<FetcherId, Arc<Fetching>>,
+    fetchers: BTreeMap<FetcherId, Arc<FetcherTask>>,
     assigned: HashMap<Key, FetcherId>,
 }
 
@@ -71,8 +71,9 @@ struct FetcherId {
 
 impl Followers {
     /// Creates an empty set of fetchers.
-    pub(crate) fn new(config: &Config, context: Surroundings) -> Self {
-        let Surroundings { quorum, lifecycle, partitions, throttle, suspects: liveness, stop } = context;
+    pub(crate) fn new(config: &Config, context: FetcherContext) -> Self {
+        let FetcherContext { quorum, lifecycle, partitions, throttle, leader_liveness: liveness, stop } =
+            context;
         let properties = &config.properties;
         let settings = FetcherSettings {
             node_id: config.node_id,
@@ -99,11 +100,11 @@ impl Followers {
         let mut newest = self.image();
         newest.clone_from(image);
         for topic in &delta.deleted_topics {
-            self.forget(topic);
+            self.release_topic(topic);
         }
         let changed = delta.changed_topics.iter().map(|(_, topic)| topic);
         for topic in delta.created_topics.iter().chain(changed) {
-            self.see(topic);
+            self.update_topic(topic);
         }
     }
 
@@ -113,7 +114,7 @@ impl Followers {
             self.0.partitions.reopened().await;
             task::block_in_place(|| {
                 let newest = self.image();
-                newest.topics().for_each(|topic| self.see(topic));
+                newest.topics().for_each(|topic| self.update_topic(topic));
             });
         }
     }
@@ -122,20 +123,20 @@ impl Followers {
         self.0.image.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn forget(&self, topic: &TopicImage) {
+    fn release_topic(&self, topic: &TopicImage) {
         for (partition, _) in topic.partitions() {
             self.release(Key { topic_id: topic.id, partition });
         }
     }
 
-    fn see(&self, topic: &TopicImage) {
+    fn update_topic(&self, topic: &TopicImage) {
         let node_id = self.0.settings.node_id;
         for (index, assigned) in topic.partitions() {
             let key = Key { topic_id: topic.id, partition: index };
             let is_followed = assigned.leader != NodeId::NONE
                 && assigned.leader != node_id
                 && assigned.replicas.contains(&node_id);
-            match self.0.partitions.of_id(topic.id, index) {
+            match self.0.partitions.by_id(topic.id, index) {
                 Ok(partition) if is_followed => {
                     self.follow(key, &partition, (assigned.leader, assigned.leader_epoch));
                 }
@@ -145,11 +146,11 @@ impl Followers {
     }
 
     fn follow(&self, key: Key, partition: &Arc<Partition>, (leader, epoch): (NodeId, LeaderEpoch)) {
-        let id = FetcherId { leader, number: number_of(key, self.0.per_leader) };
+        let id = FetcherId { leader, number: fetcher_number(key, self.0.per_leader) };
         let (is_elsewhere, is_followed) = {
             let table = self.table();
             let follows =
-                |fetching: &Arc<Fetching>| !fetching.is_over() && fetching.follows(key, partition, epoch);
+                |fetching: &Arc<FetcherTask>| !fetching.is_over() && fetching.follows(key, partition, epoch);
             let assigned = table.assigned.get(&key);
             (
                 assigned.is_some_and(|it| *it != id),
@@ -162,27 +163,33 @@ impl Followers {
         if is_elsewhere {
             self.release(key);
         }
-        self.cut_unproven(partition, epoch);
+        self.truncate_if_no_epochs(partition, epoch);
         let mut table = self.table();
         table.assigned.insert(key, id);
         if let Some(fetching) = table.fetchers.get(&id).filter(|fetching| !fetching.is_over()) {
             fetching.follow(key, partition.clone(), epoch);
             return;
         }
-        let fetching = Arc::new(Fetching::new(leader, self.0.settings, self.0.throttle.clone()));
+        let fetching = Arc::new(FetcherTask::new(leader, self.0.settings, self.0.throttle.clone()));
         fetching.follow(key, partition.clone(), epoch);
         table.fetchers.insert(id, fetching.clone());
         let (shared, run) = (self.0.clone(), fetching);
-        task::keep("fetcher", async move { run.run(&shared.links, &shared.partitions, &shared.stop).await });
+        task::spawn_essential("fetcher", async move {
+            run.run(&shared.links, &shared.partitions, &shared.stop).await
+        });
     }
 
     /// Truncates a log without leader epochs to its high watermark, because such records cannot be compared with the leader's.
-    fn cut_unproven(&self, partition: &Arc<Partition>, leader_epoch: LeaderEpoch) {
+    fn truncate_if_no_epochs(&self, partition: &Arc<Partition>, leader_epoch: LeaderEpoch) {
         let position = partition.position();
         if position.last_epoch != LeaderEpoch::NONE || position.log_end == Offset::ZERO {
             return;
         }
-        let truncation = Truncation { partition: partition.clone(), leader_epoch, cut: Cut::Unproven };
+        let truncation = Truncation {
+            partition: partition.clone(),
+            leader_epoch,
+            target: TruncationTarget::ToHighWatermarkIfNoEpochs,
+        };
         if self.0.partitions.truncate(&[truncation]).iter().any(Result::is_err) {
             partition.close_for("cannot truncate records without a leader epoch");
         }
@@ -192,7 +199,7 @@ impl Followers {
         let mut table = self.table();
         if let Some(id) = table.assigned.remove(&key)
             && let Some(fetching) = table.fetchers.get(&id)
-            && fetching.forget(key)
+            && fetching.remove(key)
         {
             table.fetchers.remove(&id);
         }
@@ -203,7 +210,7 @@ impl Followers {
     }
 }
 
-fn number_of(key: Key, per_leader: u64) -> u64 {
+fn fetcher_number(key: Key, per_leader: u64) -> u64 {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     hasher.finish() % per_leader

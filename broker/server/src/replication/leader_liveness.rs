@@ -3,11 +3,11 @@
 //! A client requests metadata as soon as its connection to a killed leader breaks, about 100 ms before the controller confirms
 //! the failure. librdkafka looks for lost leaders once per second, so each of these two responses would delay it by a second:
 //!
-//! - A response that still lists the failed leader. [`Suspects::verdict`] therefore delays the response until the metadata has
-//!   new leaders or the leader is reachable again, for at most [`PATIENCE`].
+//! - A response that still lists the failed leader. [`LeaderLiveness::wait_for_confirmation`] therefore delays the response until the metadata has
+//!   new leaders or the leader is reachable again, for at most [`CONFIRMATION_TIMEOUT`].
 //! - A response that lists the new leader but omits the failed broker. librdkafka then stops that broker's thread before it hands
-//!   over its partitions, which lose their leader again. The failed broker therefore stays listed for [`NAMED`]
-//!   ([`Suspects::is_named`]). The drawback: if the broker soon leads again, a client that has not refreshed its metadata keeps
+//!   over its partitions, which lose their leader again. The failed broker therefore stays listed for [`LISTING_PERIOD`]
+//!   ([`LeaderLiveness::is_listed`]). The drawback: if the broker soon leads again, a client that has not refreshed its metadata keeps
 //!   its reconnect backoff.
 //!
 //! This module does not fence brokers; see `membership::failure_detector`.
@@ -23,15 +23,15 @@ use tokio::time::Instant;
 use crate::quorum::QuorumHandle;
 
 /// Longer than electing a new controller and fencing a dead broker take, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failed broker stays in Metadata responses. Long enough for clients to learn the new leaders.
-const NAMED: Duration = Duration::from_secs(5);
+const LISTING_PERIOD: Duration = Duration::from_secs(5);
 
 /// The time at which the connection to each leader was lost. Has at most one entry for each broker that was ever followed.
 #[derive(Debug, Default)]
-pub(crate) struct Suspects(watch::Sender<BTreeMap<NodeId, Instant>>);
+pub(crate) struct LeaderLiveness(watch::Sender<BTreeMap<NodeId, Instant>>);
 
-impl Suspects {
+impl LeaderLiveness {
     /// Records that the connection to a leader broke or could not be opened. Repeated calls keep the first time.
     pub(crate) fn lost(&self, leader: NodeId) {
         self.0.send_modify(|lost| {
@@ -45,17 +45,19 @@ impl Suspects {
     }
 
     /// Returns true if a fenced broker must still be listed in Metadata responses.
-    pub(crate) fn is_named(&self, node: NodeId) -> bool {
-        is_named(&self.0.borrow(), node, Instant::now())
+    pub(crate) fn is_listed(&self, node: NodeId) -> bool {
+        is_listed(&self.0.borrow(), node, Instant::now())
     }
 
     /// Waits until each unreachable leader is fenced or reachable again, so that clients can rely on the metadata. Has a time
     /// limit.
-    pub(crate) async fn verdict(&self, quorum: &QuorumHandle) {
+    pub(crate) async fn wait_for_confirmation(&self, quorum: &QuorumHandle) {
         let mut lost = self.0.subscribe();
         loop {
             let image = quorum.image();
-            let Some(end) = end(&lost.borrow_and_update(), &image, Instant::now()) else { return };
+            let Some(end) = confirmation_deadline(&lost.borrow_and_update(), &image, Instant::now()) else {
+                return;
+            };
             tokio::select! {
                 // The sender lives as long as `self`.
                 _ = lost.changed() => {}
@@ -68,13 +70,17 @@ impl Suspects {
 
 /// Returns the deadline for confirming the unreachable leaders that are still active in `image`, or `None` if there is nothing to
 /// wait for.
-fn end(lost: &BTreeMap<NodeId, Instant>, image: &MetadataImage, now: Instant) -> Option<Instant> {
+fn confirmation_deadline(
+    lost: &BTreeMap<NodeId, Instant>,
+    image: &MetadataImage,
+    now: Instant,
+) -> Option<Instant> {
     let open = lost.iter().filter(|(node, _)| image.broker(**node).is_some_and(BrokerImage::is_active));
-    open.map(|(_, since)| *since + PATIENCE).max().filter(|end| *end > now)
+    open.map(|(_, since)| *since + CONFIRMATION_TIMEOUT).max().filter(|end| *end > now)
 }
 
-fn is_named(lost: &BTreeMap<NodeId, Instant>, node: NodeId, now: Instant) -> bool {
-    lost.get(&node).is_some_and(|since| now < *since + NAMED)
+fn is_listed(lost: &BTreeMap<NodeId, Instant>, node: NodeId, now: Instant) -> bool {
+    lost.get(&node).is_some_and(|since| now < *since + LISTING_PERIOD)
 }
 
 #[cfg(test)]
@@ -94,9 +100,10 @@ mod tests {
     }
 
     #[test]
-    fn the_fate_of_a_leader_is_open_for_a_moment_unless_it_is_known() {
-        let liveness = Suspects::default();
-        let is_open_at = |image: &MetadataImage, now| end(&liveness.0.borrow(), image, now).is_some();
+    fn unreachable_leader_is_awaited_until_it_is_fenced_or_reachable() {
+        let liveness = LeaderLiveness::default();
+        let is_open_at =
+            |image: &MetadataImage, now| confirmation_deadline(&liveness.0.borrow(), image, now).is_some();
         let is_open = |image: &MetadataImage| is_open_at(image, Instant::now());
         assert!(!is_open(&mk_image(false)));
         liveness.lost(LEADER);
@@ -106,23 +113,26 @@ mod tests {
         liveness.found(LEADER);
         assert!(!is_open(&mk_image(false)), "the leader is reachable again");
         liveness.lost(LEADER);
-        assert!(!is_open_at(&mk_image(false), Instant::now() + PATIENCE), "the timeout has expired");
+        assert!(
+            !is_open_at(&mk_image(false), Instant::now() + CONFIRMATION_TIMEOUT),
+            "the timeout has expired"
+        );
     }
 
     #[test]
-    fn a_leader_that_is_gone_stays_named_for_a_while() {
-        let liveness = Suspects::default();
-        let is_listed_at = |node, now| is_named(&liveness.0.borrow(), node, now);
+    fn failed_leader_stays_listed_for_a_while() {
+        let liveness = LeaderLiveness::default();
+        let is_listed_at = |node, now| is_listed(&liveness.0.borrow(), node, now);
         assert!(!is_listed_at(LEADER, Instant::now()));
         liveness.lost(LEADER);
         assert!(is_listed_at(LEADER, Instant::now()) && !is_listed_at(NodeId(7), Instant::now()));
-        assert!(!is_listed_at(LEADER, Instant::now() + NAMED));
+        assert!(!is_listed_at(LEADER, Instant::now() + LISTING_PERIOD));
         liveness.found(LEADER);
         assert!(!is_listed_at(LEADER, Instant::now()), "a reachable leader needs no special listing");
     }
 
     #[test]
-    fn a_leader_that_leaves_in_order_is_no_suspect() {
+    fn leader_in_controlled_shutdown_is_not_awaited() {
         let mut image = mk_image(false);
         let change = BrokerRegistrationChangeRecord {
             broker_id: LEADER.0,
@@ -130,8 +140,8 @@ mod tests {
             ..Default::default()
         };
         image.replay(Offset(2), &change.into()).unwrap();
-        let liveness = Suspects::default();
+        let liveness = LeaderLiveness::default();
         liveness.lost(LEADER);
-        assert!(end(&liveness.0.borrow(), &image, Instant::now()).is_none());
+        assert!(confirmation_deadline(&liveness.0.borrow(), &image, Instant::now()).is_none());
     }
 }

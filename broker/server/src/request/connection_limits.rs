@@ -51,7 +51,7 @@ pub(crate) struct Slot {
 
 /// The reason why a connection is rejected.
 #[derive(Debug)]
-pub(crate) enum Refused {
+pub(crate) enum ConnectionRejection {
     /// The address has reached this connection limit.
     TooMany(usize),
     /// The address has exceeded its connection creation rate. Close the connection after this delay.
@@ -68,7 +68,7 @@ impl Connections {
     /// Applies new limits, and closes the connections that exceed them.
     pub(crate) fn limit(&self, limits: Limits) {
         let mut state = self.lock();
-        state.counts.limit(limits);
+        state.counts.set_limits(limits);
         state.end_excess();
         drop(state);
         self.room.notify_waiters();
@@ -80,7 +80,7 @@ impl Connections {
         self: &Arc<Self>,
         listener: &Arc<Listener>,
         ip: IpAddr,
-    ) -> Result<Slot, Refused> {
+    ) -> Result<Slot, ConnectionRejection> {
         let ip = ip.to_canonical();
         let wait_ms = self.arrive(&listener.name, ip)?;
         if let Some(wait_ms) = u64::try_from(wait_ms).ok().filter(|wait_ms| *wait_ms > 0) {
@@ -99,20 +99,24 @@ impl Connections {
     }
 
     /// Counts a connection against the creation rates. Returns the number of milliseconds that it must wait.
-    fn arrive(&self, listener: &str, ip: IpAddr) -> Result<i64, Refused> {
+    fn arrive(&self, listener: &str, ip: IpAddr) -> Result<i64, ConnectionRejection> {
         let (mut state, now) = (self.lock(), self.now());
-        let pause = |ms| Refused::TooFast(Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
+        let pause = |ms| ConnectionRejection::TooFast(Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
         state.counts.arrive_from(now, ip).map_err(pause)?;
         Ok(state.counts.arrive(now, listener))
     }
 
-    fn try_admit(self: &Arc<Self>, listener: &Arc<Listener>, ip: IpAddr) -> Option<Result<Slot, Refused>> {
+    fn try_admit(
+        self: &Arc<Self>,
+        listener: &Arc<Listener>,
+        ip: IpAddr,
+    ) -> Option<Result<Slot, ConnectionRejection>> {
         let mut state = self.lock();
         if !state.counts.has_room(&listener.name) {
             return None;
         }
         if let Err(max) = state.counts.open(&listener.name, ip) {
-            return Some(Err(Refused::TooMany(max)));
+            return Some(Err(ConnectionRejection::TooMany(max)));
         }
         let open = Arc::new(Open {
             listener: listener.clone(),

@@ -28,7 +28,7 @@ pub(crate) struct RequestMemory {
 
 /// The memory that one request holds.
 #[derive(Debug, Default)]
-pub(crate) struct Grant {
+pub(crate) struct RequestPermit {
     pool: Option<OwnedSemaphorePermit>,
     beyond: Option<OwnedSemaphorePermit>,
 }
@@ -42,7 +42,7 @@ impl RequestMemory {
     }
 
     /// Returns true if a request is waiting for memory.
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
@@ -52,7 +52,7 @@ impl RequestMemory {
     }
 
     /// Waits until `request_permit` can grow by `bytes`. Cancel safe.
-    pub(crate) async fn grow(&self, request_permit: &mut Grant, bytes: usize) {
+    pub(crate) async fn grow(&self, request_permit: &mut RequestPermit, bytes: usize) {
         if request_permit.beyond.is_some() {
             return;
         }
@@ -95,7 +95,7 @@ pub(crate) struct ResponseMemory {
 
 /// The memory that one response holds. Dropping it releases the memory.
 #[derive(Debug)]
-pub(crate) struct Charge {
+pub(crate) struct ResponsePermit {
     memory: Arc<ResponseMemory>,
     bytes: usize,
 }
@@ -115,9 +115,9 @@ impl ResponseMemory {
     }
 
     /// Accounts for a response that holds `bytes` of memory.
-    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> ResponsePermit {
         self.used.fetch_add(bytes, Ordering::Relaxed);
-        Charge { memory: self.clone(), bytes }
+        ResponsePermit { memory: self.clone(), bytes }
     }
 
     /// Waits until the usage is below the limit. Cancel safe.
@@ -134,13 +134,13 @@ impl ResponseMemory {
     }
 }
 
-impl Charge {
+impl ResponsePermit {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 }
 
-impl Drop for Charge {
+impl Drop for ResponsePermit {
     fn drop(&mut self) {
         let before = self.memory.used.fetch_sub(self.bytes, Ordering::Relaxed);
         if before >= self.memory.bytes_max {
@@ -149,7 +149,7 @@ impl Drop for Charge {
     }
 }
 
-impl Grant {
+impl RequestPermit {
     fn add(&mut self, more: Option<OwnedSemaphorePermit>) {
         match (&mut self.pool, more) {
             (Some(held), Some(more)) => held.merge(more),
@@ -171,7 +171,8 @@ mod tests {
     #[test]
     fn one_request_at_a_time_goes_beyond_the_pool() {
         let memory = RequestMemory::new(4 * PERMIT_BYTES);
-        let [mut first, mut second, mut third] = [Grant::default(), Grant::default(), Grant::default()];
+        let [mut first, mut second, mut third] =
+            [RequestPermit::default(), RequestPermit::default(), RequestPermit::default()];
         assert!(memory.grow(&mut first, 4 * PERMIT_BYTES).now_or_never().is_some());
         assert!(memory.grow(&mut second, PERMIT_BYTES).now_or_never().is_some());
         assert!(memory.grow(&mut second, 100 * PERMIT_BYTES).now_or_never().is_some());
@@ -181,22 +182,23 @@ mod tests {
     }
 
     #[test]
-    fn request_that_waits_makes_memory_wanted() {
+    fn waiting_request_is_reported_as_a_waiter() {
         let memory = RequestMemory::new(PERMIT_BYTES);
-        let [mut first, mut second, mut third] = [Grant::default(), Grant::default(), Grant::default()];
+        let [mut first, mut second, mut third] =
+            [RequestPermit::default(), RequestPermit::default(), RequestPermit::default()];
         assert!(memory.grow(&mut first, PERMIT_BYTES).now_or_never().is_some());
         assert!(memory.grow(&mut second, PERMIT_BYTES).now_or_never().is_some());
-        assert!(!memory.is_wanted());
+        assert!(!memory.has_waiters());
         {
             let mut waiting = std::pin::pin!(memory.grow(&mut third, PERMIT_BYTES));
             assert!(waiting.as_mut().now_or_never().is_none());
-            assert!(memory.is_wanted());
+            assert!(memory.has_waiters());
         }
-        assert!(!memory.is_wanted());
+        assert!(!memory.has_waiters());
     }
 
     #[test]
-    fn full_response_memory_waits_for_what_is_sent() {
+    fn full_response_memory_has_room_after_a_response_is_sent() {
         let memory = ResponseMemory::new(10);
         let [first, second] = [memory.charge(9), memory.charge(5)];
         assert!(memory.is_full() && memory.room().now_or_never().is_none());
@@ -209,10 +211,10 @@ mod tests {
     }
 
     #[test]
-    fn grants_return_what_they_took() {
+    fn dropped_permits_release_their_memory() {
         let memory = RequestMemory::new(4 * PERMIT_BYTES);
         for _ in 0..3 {
-            let mut request_permit = Grant::default();
+            let mut request_permit = RequestPermit::default();
             for _ in 0..4 {
                 assert!(memory.grow(&mut request_permit, PERMIT_BYTES).now_or_never().is_some());
             }

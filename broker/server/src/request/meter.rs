@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn polls_are_charged_once_and_what_lies_between_is_not() {
+    fn polls_are_charged_once_and_time_between_polls_is_not() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut state = State::default();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn task_is_measured_only_where_that_is_wanted() {
+    async fn task_is_measured_only_when_enabled() {
         let meter = Meter::default();
         for is_enabled in [false, true] {
             meter

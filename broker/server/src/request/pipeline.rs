@@ -10,19 +10,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The position of a request in its connection's pipeline at the time it started.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum Turn {
+pub(crate) enum PipelinePosition {
     /// All earlier requests have completed.
     #[default]
-    Come,
+    First,
     /// Earlier requests are still pending. The handler sets the flag while it waits for them.
-    Ahead(Arc<AtomicBool>),
+    Queued(Arc<AtomicBool>),
 }
 
-impl Turn {
+impl PipelinePosition {
     /// Waits until all earlier requests have completed. Returns true if it had to wait. Must be called in the first poll of a
     /// handler.
-    pub(crate) async fn comes(&self) -> bool {
-        let Self::Ahead(is_awaited) = self else { return false };
+    pub(crate) async fn wait_until_first(&self) -> bool {
+        let Self::Queued(is_awaited) = self else { return false };
         is_awaited.store(true, Ordering::Relaxed);
         // After its first poll, a handler is polled again only when it is at the front of the queue.
         futures::pending!();
@@ -33,16 +33,16 @@ impl Turn {
 
 /// The request pipeline of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Turns(Arc<AtomicBool>);
+pub(crate) struct Pipeline(Arc<AtomicBool>);
 
-impl Turns {
+impl Pipeline {
     /// Returns the position of the next request.
-    pub(crate) fn next(&self, is_first: bool) -> Turn {
-        if is_first { Turn::Come } else { Turn::Ahead(self.0.clone()) }
+    pub(crate) fn next(&self, is_first: bool) -> PipelinePosition {
+        if is_first { PipelinePosition::First } else { PipelinePosition::Queued(self.0.clone()) }
     }
 
     /// Returns true if the most recently started request is waiting for the earlier ones.
-    pub(crate) fn is_awaited(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }

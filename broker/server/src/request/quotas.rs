@@ -20,12 +20,12 @@ use arc_swap::ArcSwap;
 use milena_core::config::Properties;
 use milena_core::config::broker::server;
 use milena_core::metadata::{ClientQuotas, MetadataDelta, MetadataImage};
-use milena_core::quota::{Account, Accounts, Kind, Limit, Limits, Payer};
+use milena_core::quota::{Account, Accounts, Kind, Limit, Limits, QuotaKey};
 use milena_protocol::Timestamp;
 use tokio::sync::watch;
 
 use crate::request::RequestContext;
-use crate::request::session::Expects;
+use crate::request::session::AuthState;
 
 /// One percent of a second, in nanoseconds.
 const NS_PER_PERCENT: f64 = 1e7;
@@ -45,7 +45,7 @@ pub(crate) struct Quota {
     kind: Kind,
     is_set: AtomicBool,
     limits: ArcSwap<Limits>,
-    accounts: Mutex<Accounts<Payer>>,
+    accounts: Mutex<Accounts<QuotaKey>>,
     burst_ms: i64,
     pause_ms_max: i64,
     started: Instant,
@@ -87,7 +87,7 @@ impl Quotas {
     }
 
     /// Returns true if any `request_percentage` quota is set.
-    pub(crate) fn limit_time(&self) -> bool {
+    pub(crate) fn has_time_quota(&self) -> bool {
         self.time.is_set.load(Ordering::Relaxed)
     }
 
@@ -101,12 +101,14 @@ impl Quotas {
     /// # Errors
     /// Returns the throttle time in milliseconds if the records do not fit.
     pub(crate) fn fetched(&self, context: &RequestContext, bytes: usize) -> Result<(), i32> {
-        let Some((quota_key, limit)) = self.fetched.find(context).filter(|_| bytes > 0) else { return Ok(()) };
+        let Some((quota_key, limit)) = self.fetched.find(context).filter(|_| bytes > 0) else {
+            return Ok(());
+        };
         let result = self.fetched.charge(quota_key, |now, account| {
             let result = account.bucket.take_if_room(now, bytes as f64, limit);
             match result {
                 Ok(()) => account.total += bytes as f64,
-                Err(pause_ms) => account.paused(pause_ms),
+                Err(pause_ms) => account.record_pause(pause_ms),
             }
             result
         });
@@ -143,13 +145,13 @@ impl Quotas {
 
     /// Discards the processing time of a request that is exempt from quotas.
     pub(crate) fn exempt(&self, context: &RequestContext) {
-        if self.limit_time() {
+        if self.has_time_quota() {
             context.meter.charge();
         }
     }
 
     fn charge_time(&self, context: &RequestContext) -> i32 {
-        if !self.limit_time() || context.session.expects() != Expects::Requests {
+        if !self.has_time_quota() || context.session.auth_state() != AuthState::Ready {
             return 0;
         }
         match context.meter.charge() {
@@ -164,7 +166,7 @@ impl Quotas {
         if let Some((quota_key, limit)) = self.mutations.find(context).filter(|_| pause_ms > 0) {
             self.mutations.charge(quota_key, |now, account| {
                 account.bucket.take(now, 0.0, limit);
-                account.paused(i64::from(pause_ms));
+                account.record_pause(i64::from(pause_ms));
             });
         }
     }
@@ -191,11 +193,11 @@ impl Quota {
     }
 
     /// Returns the quota key and the limit that apply to a request.
-    fn find(&self, context: &RequestContext) -> Option<(Payer, Limit)> {
-        if !self.is_set.load(Ordering::Relaxed) || context.session.is_own() {
+    fn find(&self, context: &RequestContext) -> Option<(QuotaKey, Limit)> {
+        if !self.is_set.load(Ordering::Relaxed) || context.session.is_local() {
             return None;
         }
-        let (rate, quota_key) = self.limits.load().of(&context.principal.name, &context.client_id)?;
+        let (rate, quota_key) = self.limits.load().for_client(&context.principal.name, &context.client_id)?;
         let Self { burst_ms, pause_ms_max, .. } = *self;
         Some((quota_key, Limit { rate, burst_ms, pause_ms_max }))
     }
@@ -206,15 +208,15 @@ impl Quota {
         milliseconds(self.charge(quota_key, |now, account| {
             let pause_ms = account.bucket.take(now, amount, limit);
             account.total += amount;
-            account.paused(pause_ms);
+            account.record_pause(pause_ms);
             pause_ms
         }))
     }
 
-    fn charge<T>(&self, quota_key: Payer, charge: impl FnOnce(Timestamp, &mut Account) -> T) -> T {
+    fn charge<T>(&self, quota_key: QuotaKey, charge: impl FnOnce(Timestamp, &mut Account) -> T) -> T {
         let now = Timestamp(i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX));
         let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
-        charge(now, accounts.of(now, quota_key, Payer::to_owned))
+        charge(now, accounts.get_or_insert(now, quota_key, QuotaKey::to_owned))
     }
 
     /// Returns the config key of this quota type.
@@ -223,7 +225,7 @@ impl Quota {
     }
 
     /// Returns the usage and the throttle times of all clients that have this quota.
-    pub(crate) fn accounts(&self) -> Vec<(Payer, Account)> {
+    pub(crate) fn accounts(&self) -> Vec<(QuotaKey, Account)> {
         let accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
         accounts.iter().map(|(quota_key, account)| (quota_key.clone(), *account)).collect()
     }

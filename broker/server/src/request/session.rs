@@ -10,105 +10,105 @@ use milena_core::principal::Principal;
 use milena_protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::security::{Accounts, Exchange, Failed, Logins, Step};
+use crate::security::{Accounts, AuthFailure, SaslConfig, SaslServer, Step};
 
 /// Minimum time between two authentications on one connection.
-const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
+const REAUTHENTICATION_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The authentication state of a connection. Clones share the state.
 #[derive(Debug, Clone)]
 pub(crate) struct Session {
     state: Arc<Mutex<State>>,
-    asker: Asker,
+    identity: ClientIdentity,
 }
 
 /// The source of a session's requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asker {
+enum ClientIdentity {
     Client,
     /// A client whose requests another broker forwards.
     Forwarded,
     /// This process.
-    Own,
+    Local,
 }
 
 #[derive(Debug)]
 struct State {
     principal: Arc<Principal>,
     /// The time when the client's credentials expire.
-    ends_at: Option<Instant>,
-    login: Login,
+    expires_at: Option<Instant>,
+    sasl: SaslState,
 }
 
 /// The progress of SASL authentication on a connection.
 #[derive(Debug)]
-enum Login {
+enum SaslState {
     /// The listener does not use SASL.
-    Unneeded,
+    NotRequired,
     /// The client has not sent a SaslHandshake yet.
-    Awaited,
+    AwaitingHandshake,
     /// The SASL exchange is in progress. During re-authentication, `previous` is the mechanism of the earlier authentication.
     Running {
-        exchange: Exchange,
+        exchange: SaslServer,
         is_raw: bool,
-        former: Option<Mechanism>,
+        previous: Option<Mechanism>,
     },
     Done {
         mechanism: Mechanism,
         at: Instant,
     },
     /// Authentication failed. The connection is closed after the error response.
-    Refused(String),
+    Rejected(String),
 }
 
 /// The type of frame that a connection accepts next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Expects {
+pub(crate) enum AuthState {
     /// Any request is allowed.
-    Requests,
+    Ready,
     /// Only authentication requests are allowed.
-    Login,
+    Authenticating,
     /// The next frame is a raw SASL token without a request header. This follows version 0 of SaslHandshake.
-    Message,
+    AwaitingRawToken,
 }
 
 impl Session {
     /// Creates the session of a client that does not need to authenticate.
     pub(crate) fn anonymous() -> Self {
-        Self::of(Principal::anonymous().clone(), None)
+        Self::for_principal(Principal::anonymous().clone(), None)
     }
 
-    pub(crate) fn of(principal: Principal, expires_at: Option<Instant>) -> Self {
-        Self::with(principal, expires_at, Login::Unneeded)
+    pub(crate) fn for_principal(principal: Principal, expires_at: Option<Instant>) -> Self {
+        Self::with(principal, expires_at, SaslState::NotRequired)
     }
 
     /// Creates the session for requests that this process sends to itself. They are always authorized.
-    pub(crate) fn own() -> Self {
-        Self { asker: Asker::Own, ..Self::anonymous() }
+    pub(crate) fn local() -> Self {
+        Self { identity: ClientIdentity::Local, ..Self::anonymous() }
     }
 
     /// Creates the session for a request that another broker forwarded for a client.
     pub(crate) fn forwarded(principal: Principal) -> Self {
-        Self { asker: Asker::Forwarded, ..Self::of(principal, None) }
+        Self { identity: ClientIdentity::Forwarded, ..Self::for_principal(principal, None) }
     }
 
-    pub(crate) fn is_own(&self) -> bool {
-        self.asker == Asker::Own
+    pub(crate) fn is_local(&self) -> bool {
+        self.identity == ClientIdentity::Local
     }
 
     /// Returns true if the peer is connected directly to this process. The peer can be a client or another node.
-    pub(crate) fn is_of_client(&self) -> bool {
-        self.asker == Asker::Client
+    pub(crate) fn is_direct(&self) -> bool {
+        self.identity == ClientIdentity::Client
     }
 
     /// Creates the session of a client that must authenticate with SASL.
-    pub(crate) fn to_log_in() -> Self {
-        Self::with(Principal::anonymous().clone(), None, Login::Awaited)
+    pub(crate) fn requiring_sasl() -> Self {
+        Self::with(Principal::anonymous().clone(), None, SaslState::AwaitingHandshake)
     }
 
-    fn with(principal: Principal, expires_at: Option<Instant>, sasl: Login) -> Self {
-        let state = State { principal: Arc::new(principal), ends_at: expires_at, login: sasl };
-        Self { state: Arc::new(Mutex::new(state)), asker: Asker::Client }
+    fn with(principal: Principal, expires_at: Option<Instant>, sasl: SaslState) -> Self {
+        let state = State { principal: Arc::new(principal), expires_at, sasl };
+        Self { state: Arc::new(Mutex::new(state)), identity: ClientIdentity::Client }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -120,93 +120,98 @@ impl Session {
     }
 
     /// Returns true if the client's credentials have expired.
-    pub(crate) fn is_over(&self) -> bool {
-        self.state().ends_at.is_some_and(|end| end <= Instant::now())
+    pub(crate) fn is_expired(&self) -> bool {
+        self.state().expires_at.is_some_and(|end| end <= Instant::now())
     }
 
-    pub(crate) fn expects(&self) -> Expects {
-        match &self.state().login {
-            Login::Unneeded | Login::Done { .. } => Expects::Requests,
-            Login::Running { is_raw: true, .. } => Expects::Message,
-            Login::Awaited | Login::Running { .. } | Login::Refused(_) => Expects::Login,
+    pub(crate) fn auth_state(&self) -> AuthState {
+        match &self.state().sasl {
+            SaslState::NotRequired | SaslState::Done { .. } => AuthState::Ready,
+            SaslState::Running { is_raw: true, .. } => AuthState::AwaitingRawToken,
+            SaslState::AwaitingHandshake | SaslState::Running { .. } | SaslState::Rejected(_) => {
+                AuthState::Authenticating
+            }
         }
     }
 
     /// Returns the reason why the ongoing exchange will fail. Used if the client disconnects before the final error.
-    pub(crate) fn complaint(&self) -> Option<String> {
-        match &self.state().login {
-            Login::Running { exchange, .. } => exchange.refusal().map(str::to_owned),
+    pub(crate) fn pending_rejection(&self) -> Option<String> {
+        match &self.state().sasl {
+            SaslState::Running { exchange, .. } => exchange.pending_rejection().map(str::to_owned),
             _ => None,
         }
     }
 
     /// Returns the reason if authentication has failed and the connection must be closed.
-    pub(crate) fn refusal(&self) -> Option<String> {
-        match &self.state().login {
-            Login::Refused(reason) => Some(reason.clone()),
+    pub(crate) fn rejection(&self) -> Option<String> {
+        match &self.state().sasl {
+            SaslState::Rejected(reason) => Some(reason.clone()),
             _ => None,
         }
     }
 
     /// Starts authentication or re-authentication with the mechanism `name`.
-    pub(crate) fn begin(&self, name: &str, is_raw: bool, sasl: &Logins) -> Result<(), ErrorCode> {
+    pub(crate) fn begin(&self, name: &str, is_raw: bool, sasl: &SaslConfig) -> Result<(), ErrorCode> {
         let mut state = self.state();
-        let previous = match &state.login {
-            Login::Awaited => None,
-            Login::Done { mechanism, at } if at.elapsed() >= LOGIN_INTERVAL => Some(*mechanism),
+        let previous = match &state.sasl {
+            SaslState::AwaitingHandshake => None,
+            SaslState::Done { mechanism, at } if at.elapsed() >= REAUTHENTICATION_INTERVAL_MIN => {
+                Some(*mechanism)
+            }
             _ => return Err(ErrorCode::IllegalSaslState),
         };
         let Some(mechanism) = sasl.mechanisms().find(|known| known.name() == name) else {
-            state.login =
-                Login::Refused(format!("the client requested the SASL mechanism {name}, which is not enabled on this listener"));
+            state.sasl = SaslState::Rejected(format!(
+                "the client requested the SASL mechanism {name}, which is not enabled on this listener"
+            ));
             return Err(ErrorCode::UnsupportedSaslMechanism);
         };
-        state.login = Login::Running { exchange: Exchange::Begun(mechanism), is_raw, former: previous };
+        state.sasl = SaslState::Running { exchange: SaslServer::Started(mechanism), is_raw, previous };
         Ok(())
     }
 
     /// Returns the delegation token with which `message` tries to authenticate.
     pub(crate) fn claimed_token(&self, message: &[u8]) -> Option<(Hash, String)> {
-        match &self.state().login {
-            Login::Running { exchange, .. } => exchange.claimed_token(message),
+        match &self.state().sasl {
+            SaslState::Running { exchange, .. } => exchange.claimed_token(message),
             _ => None,
         }
     }
 
     /// Returns the user name with which `message` tries to authenticate.
     pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
-        match &self.state().login {
-            Login::Running { exchange, .. } => exchange.claimed_user(message),
+        match &self.state().sasl {
+            SaslState::Running { exchange, .. } => exchange.claimed_user(message),
             _ => None,
         }
     }
 
     /// Processes a SASL message. Returns the reply, and the session lifetime once authentication is complete.
-    pub(crate) fn take(
+    pub(crate) fn authenticate(
         &self,
         message: &[u8],
-        sasl: &Logins,
+        sasl: &SaslConfig,
         accounts: Accounts<'_>,
     ) -> Result<(Bytes, Option<Duration>), (ErrorCode, String)> {
         let mut state = self.state();
-        let sasl_state = std::mem::replace(&mut state.login, Login::Unneeded);
-        let Login::Running { exchange, is_raw, former: previous } = sasl_state else {
-            state.login = sasl_state;
+        let sasl_state = std::mem::replace(&mut state.sasl, SaslState::NotRequired);
+        let SaslState::Running { exchange, is_raw, previous } = sasl_state else {
+            state.sasl = sasl_state;
             let reason = "SaslAuthenticate request received after successful authentication".to_owned();
             return Err((ErrorCode::IllegalSaslState, reason));
         };
         let mechanism = exchange.mechanism();
         let step = match previous {
-            Some(previous) if previous != mechanism => Err(Failed::from(format!(
+            Some(previous) if previous != mechanism => Err(AuthFailure::from(format!(
                 "SASL mechanism '{}' requested by client is not supported for re-authentication of mechanism '{}'",
                 mechanism.name(),
                 previous.name()
             ))),
-            _ => exchange.take(message, sasl, accounts),
+            _ => exchange.step(message, sasl, accounts),
         };
         let failure = match step {
             Ok(Step::Challenge(reply, exchange)) => {
-                state.login = Login::Running { exchange, is_raw, former: previous };
+                state.sasl = SaslState::Running { exchange, is_raw, previous };
                 return Ok((reply, None));
             }
             Ok(Step::Done { message, principal, expires_at }) => {
@@ -215,20 +220,20 @@ impl Session {
                         expires_at.map(|end| end.duration_since(SystemTime::now()).unwrap_or_default());
                     let lifetime = rest.into_iter().chain(sasl.lifetime(mechanism)).min();
                     let now = Instant::now();
-                    state.login = Login::Done { mechanism, at: now };
-                    state.ends_at = lifetime.and_then(|lifetime| now.checked_add(lifetime));
+                    state.sasl = SaslState::Done { mechanism, at: now };
+                    state.expires_at = lifetime.and_then(|lifetime| now.checked_add(lifetime));
                     state.principal = Arc::new(principal);
                     return Ok((message, lifetime));
                 }
                 let Principal { kind, name, .. } = &*state.principal;
-                Failed::from(format!(
+                AuthFailure::from(format!(
                     "Cannot change principals during re-authentication from {kind}.{name}: {}.{}",
                     principal.kind, principal.name
                 ))
             }
             Err(failed) => failed,
         };
-        state.login = Login::Refused(failure.reason);
-        Err((ErrorCode::SaslAuthenticationFailed, failure.told))
+        state.sasl = SaslState::Rejected(failure.reason);
+        Err((ErrorCode::SaslAuthenticationFailed, failure.client_message))
     }
 }

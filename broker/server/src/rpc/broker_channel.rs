@@ -15,7 +15,7 @@ use milena_protocol::{NodeId, Request};
 use crate::config::Config;
 use crate::config::dialer;
 use crate::quorum::QuorumHandle;
-use crate::request::Own;
+use crate::request::LocalChannel;
 
 /// Timeout for name resolution, connecting and the ApiVersions exchange together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ const IN_FLIGHT_MAX: usize = 64;
 /// Connections to brokers.
 pub(crate) struct BrokerChannel {
     node_id: NodeId,
-    own: Own,
+    local: LocalChannel,
     quorum: QuorumHandle,
     dialer: Dialer,
     /// The name of the inter-broker listener.
@@ -34,7 +34,7 @@ pub(crate) struct BrokerChannel {
 }
 
 impl BrokerChannel {
-    pub(crate) fn new(local: Own, quorum: QuorumHandle, config: &Config) -> Self {
+    pub(crate) fn new(local: LocalChannel, quorum: QuorumHandle, config: &Config) -> Self {
         let timeout_ms = config.properties.int(&server::REQUEST_TIMEOUT_MS);
         let options = Options {
             client_id: format!("broker-{}", config.node_id).into(),
@@ -45,7 +45,7 @@ impl BrokerChannel {
         };
         Self {
             node_id: config.node_id,
-            own: local,
+            local,
             quorum,
             dialer: dialer::dialer(config, &config.inter_broker_listener(), options),
             listener: config.inter_broker_listener(),
@@ -56,7 +56,7 @@ impl BrokerChannel {
     /// Sends a request to the broker `to`, without retries.
     pub(crate) async fn send<R: Request>(&self, to: NodeId, request: &R) -> Result<R::Response, ClientError> {
         if to == self.node_id {
-            return self.own.ask(self.dialer.options().client_id.clone(), request).await;
+            return self.local.send(self.dialer.options().client_id.clone(), request).await;
         }
         let image = self.quorum.image();
         let endpoint = image.broker(to).and_then(|known| known.endpoint(&self.listener));

@@ -8,7 +8,7 @@
 //! Apache Kafka's `NodeToControllerRequestThread`.
 //!
 //! A channel has one connection, and responses arrive in order. A caller that must not wait behind other requests creates a
-//! separate connection with [`ControllerChannel::lane`].
+//! separate connection with [`ControllerChannel::with_separate_connection`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,10 +32,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::config::Config;
 use crate::config::dialer;
 use crate::quorum::QuorumLeader;
-use crate::request::Own;
+use crate::request::LocalChannel;
 
 /// Default time limit for getting a response from the active controller, including retries.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a retry with the same leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for name resolution, connecting and the ApiVersions exchange together.
@@ -79,7 +79,7 @@ impl ToController for CreateTopicsRequest {
 /// Channel to the active controller. Clones share one connection.
 #[derive(Clone)]
 pub(crate) struct ControllerChannel {
-    own: Own,
+    local: LocalChannel,
     dialer: Arc<Dialer>,
     leader: watch::Receiver<QuorumLeader>,
     connection: Arc<Mutex<Option<Connection>>>,
@@ -87,7 +87,7 @@ pub(crate) struct ControllerChannel {
 
 impl ControllerChannel {
     /// Creates a channel that follows `leader`. `local` handles the requests while this node is the active controller.
-    pub(crate) fn new(local: Own, leader: watch::Receiver<QuorumLeader>, config: &Config) -> Self {
+    pub(crate) fn new(local: LocalChannel, leader: watch::Receiver<QuorumLeader>, config: &Config) -> Self {
         let timeout_ms = config.properties.int(&quorum::CONTROLLER_SOCKET_TIMEOUT_MS);
         let options = Options {
             client_id: format!("broker-{}", config.node_id).into(),
@@ -97,14 +97,14 @@ impl ControllerChannel {
             ..Options::default()
         };
         let dialer = Arc::new(dialer::dialer(config, &config.controller_listener_name(), options));
-        Self { own: local, dialer, leader, connection: Arc::default() }
+        Self { local, dialer, leader, connection: Arc::default() }
     }
 
     /// Returns a function that sends requests like [`ControllerChannel::send`], on a separate connection.
-    pub(crate) fn asker<R: ToController + 'static>(
+    pub(crate) fn sender<R: ToController + 'static>(
         &self,
     ) -> impl Fn(R) -> BoxFuture<'static, Result<R::Response, ClientError>> + use<R> {
-        let channel = self.lane();
+        let channel = self.with_separate_connection();
         move |request| {
             let channel = channel.clone();
             async move { channel.send(&request).await }.boxed()
@@ -112,14 +112,14 @@ impl ControllerChannel {
     }
 
     /// Returns a channel to the same controller with a separate connection.
-    pub(crate) fn lane(&self) -> Self {
+    pub(crate) fn with_separate_connection(&self) -> Self {
         Self { connection: Arc::default(), ..self.clone() }
     }
 
     /// Sends a request to the active controller. Fails if no controller responds in time or the controller does not support the
     /// request.
     pub(crate) async fn send<R: ToController>(&self, request: &R) -> Result<R::Response, ClientError> {
-        self.send_within(request, PATIENCE).await
+        self.send_within(request, DEFAULT_TIMEOUT).await
     }
 
     /// Like `send`, with a custom timeout.
@@ -130,13 +130,13 @@ impl ControllerChannel {
     ) -> Result<R::Response, ClientError> {
         let deadline = Instant::now() + timeout;
         let mut leader = self.leader.clone();
-        let mut failure = nobody(timeout);
+        let mut failure = no_controller_error(timeout);
         loop {
             let target = leader.borrow_and_update().clone();
             let result = tokio::select! {
                 biased;
                 result = timeout_at(deadline, self.attempt(&target, request)) => result,
-                () = succeeded(leader.clone(), &target) => continue,
+                () = leader_replaced(leader.clone(), &target) => continue,
             };
             match result {
                 Ok(Ok(response)) if R::error_code(&response) != ErrorCode::NotController.code() => {
@@ -156,7 +156,7 @@ impl ControllerChannel {
     }
 
     /// Sends a request to the remote quorum leader, without retries.
-    pub(crate) async fn ask_leader<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
+    pub(crate) async fn send_to_leader<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         let leader = self.leader.borrow().clone();
         self.connection(&leader).await?.send(request).await
     }
@@ -167,7 +167,7 @@ impl ControllerChannel {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         if leader.is_local {
-            self.own.ask(self.dialer.options().client_id.clone(), request).await
+            self.local.send(self.dialer.options().client_id.clone(), request).await
         } else {
             self.connection(leader).await?.send(request).await
         }
@@ -178,7 +178,7 @@ impl ControllerChannel {
         let Some((host, port)) = leader.endpoint.as_ref().filter(|_| leader.id.is_some()) else {
             // The caller cancels this sleep when a leader becomes known.
             sleep(RETRY_PAUSE).await;
-            return Err(nobody(RETRY_PAUSE));
+            return Err(no_controller_error(RETRY_PAUSE));
         };
         let address = address(host, *port);
         let mut current = self.connection.lock().await;
@@ -200,14 +200,14 @@ async fn changed(leader: &mut watch::Receiver<QuorumLeader>) {
 }
 
 /// Waits until a leader other than `target` is known.
-async fn succeeded(mut leader: watch::Receiver<QuorumLeader>, target: &QuorumLeader) {
+async fn leader_replaced(mut leader: watch::Receiver<QuorumLeader>, target: &QuorumLeader) {
     let moved = |now: &QuorumLeader| now.id.is_some() && (now.id, now.epoch) != (target.id, target.epoch);
     if leader.wait_for(moved).await.is_err() {
         std::future::pending().await
     }
 }
 
-fn nobody(timeout: Duration) -> ClientError {
+fn no_controller_error(timeout: Duration) -> ClientError {
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     ClientError::Timeout { address: "the active controller".to_owned(), timeout_ms }
 }
@@ -226,7 +226,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::request::{Close, Handler, Origin, Response};
+    use crate::request::{Close, Handler, Origin, ResponseFuture};
 
     const REQUEST: AllocateProducerIdsRequest = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: 5 };
 
@@ -236,14 +236,14 @@ mod tests {
         let port = socket.local_addr().unwrap().port();
         tokio::spawn(async move {
             while let Ok((stream, _)) = socket.accept().await {
-                tokio::spawn(answer(stream, error_code));
+                tokio::spawn(respond(stream, error_code));
             }
         });
         let endpoint = Some(("127.0.0.1".into(), port));
         QuorumLeader { id: Some(NodeId(id)), epoch: LeaderEpoch(id), endpoint, ..QuorumLeader::default() }
     }
 
-    async fn answer(mut stream: TcpStream, error_code: ErrorCode) {
+    async fn respond(mut stream: TcpStream, error_code: ErrorCode) {
         let mut buffer = BytesMut::new();
         while stream.read_buf(&mut buffer).await.is_ok_and(|bytes| bytes > 0) {
             let Some(size) = buffer.first_chunk::<4>().map(|size| i32::from_be_bytes(*size) as usize) else {
@@ -268,25 +268,29 @@ mod tests {
     }
 
     /// A local handler that rejects every request.
-    struct Nobody;
+    struct RejectingHandler;
 
-    impl Handler for Nobody {
-        fn newest(&self, _key: i16) -> i16 {
+    impl Handler for RejectingHandler {
+        fn max_version(&self, _key: i16) -> i16 {
             0
         }
 
-        fn start(self: Arc<Self>, _origin: &Origin, _frame: RequestFrame) -> Result<Response, Close> {
-            Err(Close::because("no local controller".to_owned()))
+        fn start(self: Arc<Self>, _origin: &Origin, _frame: RequestFrame) -> Result<ResponseFuture, Close> {
+            Err(Close::with_reason("no local controller".to_owned()))
         }
     }
 
     fn channel(leader: watch::Receiver<QuorumLeader>) -> ControllerChannel {
         let config = Config::load(None, &[], std::iter::empty()).unwrap();
-        ControllerChannel::new(Own::controller(Weak::<Nobody>::new(), &config), leader, &config)
+        ControllerChannel::new(
+            LocalChannel::controller(Weak::<RejectingHandler>::new(), &config),
+            leader,
+            &config,
+        )
     }
 
     #[tokio::test]
-    async fn a_request_follows_the_controller_until_one_answers() {
+    async fn a_request_follows_the_controller_until_one_responds() {
         let (moves, leader) = watch::channel(QuorumLeader::default());
         let channel = channel(leader);
         let pending = tokio::spawn(async move { channel.send(&REQUEST).await });
@@ -299,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn patience_ends_where_nobody_is_the_controller() {
+    async fn request_times_out_without_an_active_controller() {
         let (moves, leader) = watch::channel(controller(1, ErrorCode::NotController).await);
         let channel = channel(leader);
         let timeout = Duration::from_millis(200);

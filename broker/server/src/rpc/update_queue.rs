@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(crate) type Key = (TopicId, PartitionIndex);
 
 /// Pending controller updates. Clones share the queue.
-pub(crate) struct Exchange<V>(Arc<Shared<V>>);
+pub(crate) struct UpdateQueue<V>(Arc<Shared<V>>);
 
 struct Shared<V> {
     waiting: Mutex<BTreeMap<Key, V>>,
@@ -27,14 +27,14 @@ struct Shared<V> {
 
 /// Batch size and retry backoff of an update queue.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Pace {
+pub(crate) struct BatchLimits {
     /// Maximum number of partitions in one request.
     pub(crate) partitions_max: usize,
     /// Pause before the first retry.
     pub(crate) pause: Duration,
 }
 
-impl<V> Exchange<V> {
+impl<V> UpdateQueue<V> {
     /// Queues an update, replacing any pending update of the same partition.
     pub(crate) fn submit(&self, key: Key, value: V) {
         self.waiting().insert(key, value);
@@ -49,7 +49,7 @@ impl<V> Exchange<V> {
     /// Sends the pending updates with `send_batch` until `stop` is cancelled. `send_batch` returns the updates to retry.
     pub(crate) async fn run<F>(
         &self,
-        limits: Pace,
+        limits: BatchLimits,
         send_batch: impl Fn(BTreeMap<Key, V>) -> F,
         stop: &CancellationToken,
     ) where
@@ -91,13 +91,13 @@ impl<V> Exchange<V> {
     }
 }
 
-impl<V> Clone for Exchange<V> {
+impl<V> Clone for UpdateQueue<V> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<V> Default for Exchange<V> {
+impl<V> Default for UpdateQueue<V> {
     fn default() -> Self {
         Self(Arc::new(Shared { waiting: Mutex::default(), arrived: Notify::new() }))
     }
@@ -114,8 +114,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_not_taken_is_told_again_unless_something_newer_waits() {
-        let (queue, stop) = (Exchange::default(), CancellationToken::new());
+    async fn failed_update_is_retried_unless_a_newer_one_is_queued() {
+        let (queue, stop) = (UpdateQueue::default(), CancellationToken::new());
         (0..3).for_each(|partition| queue.submit(key(partition), "old"));
         let sent = Mutex::new(Vec::new());
         let send_batch = |now: BTreeMap<Key, &'static str>| {
@@ -130,7 +130,7 @@ mod tests {
             // The first request fails.
             std::future::ready(if sent.len() == 1 { now } else { BTreeMap::new() })
         };
-        let limits = Pace { partitions_max: 2, pause: Duration::from_millis(1) };
+        let limits = BatchLimits { partitions_max: 2, pause: Duration::from_millis(1) };
         queue.run(limits, send_batch, &stop).await;
         let sent = sent.into_inner().unwrap();
         let expected =
@@ -139,8 +139,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_never_taken_is_told_again_after_longer_and_longer_pauses() {
-        let (queue, stop) = (Exchange::default(), CancellationToken::new());
+    async fn failing_update_is_retried_with_growing_pauses() {
+        let (queue, stop) = (UpdateQueue::default(), CancellationToken::new());
         queue.submit(key(0), ());
         let sent = Mutex::new(Vec::new());
         let send_batch = |now: BTreeMap<Key, ()>| {
@@ -151,7 +151,7 @@ mod tests {
             }
             std::future::ready(now)
         };
-        let limits = Pace { partitions_max: 2, pause: Duration::from_millis(5) };
+        let limits = BatchLimits { partitions_max: 2, pause: Duration::from_millis(5) };
         queue.run(limits, send_batch, &stop).await;
         let sent = sent.into_inner().unwrap();
         for (pair, pause_ms) in sent.windows(2).zip([5, 10, 20, 40]) {

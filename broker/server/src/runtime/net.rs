@@ -14,12 +14,12 @@ mod simulated;
 mod stream;
 
 #[cfg(not(feature = "simulation"))]
-pub(crate) use kernel::{TcpStream, first_byte, left, lookup_host, poll_send_file, prepare};
+pub(crate) use kernel::{TcpStream, first_byte, lookup_host, peer_closed, poll_send_file, prepare};
 #[cfg(not(feature = "simulation"))]
 pub(crate) use listener::{TcpListener, listen};
 pub(crate) use options::{SocketOptions, replica_receive_buffer_bytes};
 #[cfg(feature = "simulation")]
 pub(crate) use simulated::{
-    TcpListener, TcpStream, first_byte, left, listen, lookup_host, poll_send_file, prepare,
+    TcpListener, TcpStream, first_byte, listen, lookup_host, peer_closed, poll_send_file, prepare,
 };
 pub(crate) use stream::Stream;

@@ -32,22 +32,25 @@ pub(crate) async fn block_beside_others(work: impl FnOnce()) {
 }
 
 /// Spawns a task that must run until the process exits. If it panics, `/livez` fails.
-pub(crate) fn keep(name: &'static str, future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+pub(crate) fn spawn_essential(
+    name: &'static str,
+    future: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
     spawn(watched(name, future))
 }
 
 async fn watched(name: &'static str, future: impl Future<Output = ()>) {
     if let Err(panic) = AssertUnwindSafe(future).catch_unwind().await {
-        panics::note(name, &*panic);
+        panics::record(name, &*panic);
         resume_unwind(panic)
     }
 }
 
 /// Wraps `work` for [`spawn_blocking`], so that `/livez` reports its panic under `name`.
-pub(crate) fn noted<R>(name: &'static str, work: impl FnOnce() -> R) -> impl FnOnce() -> R {
+pub(crate) fn report_panic<R>(name: &'static str, work: impl FnOnce() -> R) -> impl FnOnce() -> R {
     move || {
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-            panics::note(name, &*panic);
+            panics::record(name, &*panic);
             resume_unwind(panic)
         })
     }
@@ -55,7 +58,7 @@ pub(crate) fn noted<R>(name: &'static str, work: impl FnOnce() -> R) -> impl FnO
 
 /// Runs `future` on a dedicated thread with its own runtime, so that other tasks cannot delay it.
 #[cfg(not(feature = "simulation"))]
-pub(crate) fn run_apart(
+pub(crate) fn run_on_dedicated_thread(
     name: &'static str,
     future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
@@ -66,11 +69,11 @@ pub(crate) fn run_apart(
 
 /// Runs `future` as a normal task, because the simulation has only one thread.
 #[cfg(feature = "simulation")]
-pub(crate) fn run_apart(
+pub(crate) fn run_on_dedicated_thread(
     name: &'static str,
     future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    drop(keep(name, future));
+    drop(spawn_essential(name, future));
     Ok(())
 }
 
@@ -114,14 +117,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn panics_of_work_that_is_needed_are_shown_with_name_and_reason() {
-        let task = keep("polisher", async { panic!("out of wax") });
+    async fn panics_of_essential_tasks_are_reported_with_name_and_reason() {
+        let task = spawn_essential("polisher", async { panic!("out of wax") });
         assert!(task.await.expect_err("it panicked").is_panic());
         for _ in 0..2 {
-            let task = spawn_blocking(noted("duster", || panic!("{} feathers", 0)));
+            let task = spawn_blocking(report_panic("duster", || panic!("{} feathers", 0)));
             assert!(task.await.expect_err("it panicked").is_panic());
         }
-        let panics_of = |name: &str| panicked().into_iter().filter(|it| it.starts_with(name)).collect::<Vec<_>>();
+        let panics_of =
+            |name: &str| panicked().into_iter().filter(|it| it.starts_with(name)).collect::<Vec<_>>();
         assert_eq!(panics_of("polisher"), ["polisher panicked: out of wax"]);
         assert_eq!(panics_of("duster"), ["duster panicked: 0 feathers"]);
     }

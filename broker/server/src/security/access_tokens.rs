@@ -23,12 +23,12 @@ const UNSIGNED_OPTION: &str = "unsecured";
 
 /// Validates the access tokens of a listener.
 #[derive(Debug)]
-pub(super) enum Accepted {
+pub(super) enum TokenValidator {
     Signed(TokenRules, Arc<ProviderKeys>),
     Unsigned(TokenRules),
 }
 
-impl Accepted {
+impl TokenValidator {
     /// Reads a listener's token settings. Reuses the provider keys of `previous` if their source is unchanged.
     pub(super) fn read<'a>(
         text: &dyn Fn(&str) -> Option<&'a str>,
@@ -53,9 +53,9 @@ impl Accepted {
     }
 
     /// Starts a refresh of the provider's keys if one is due.
-    pub(super) fn tend(&self) {
+    pub(super) fn refresh_if_due(&self) {
         if let Self::Signed(_, keys) = self {
-            keys.tend();
+            keys.refresh_if_due();
         }
     }
 
@@ -80,8 +80,8 @@ fn signed<'a>(
     text: &dyn Fn(&str) -> Option<&'a str>,
     url: &str,
     module: Option<Module>,
-    previous: Option<&Accepted>,
-) -> anyhow::Result<Accepted> {
+    previous: Option<&TokenValidator>,
+) -> anyhow::Result<TokenValidator> {
     let number = |name: &str| text(name).and_then(|text| text.parse().ok()).unwrap_or_default();
     let source = Source {
         url: url.to_owned(),
@@ -92,7 +92,7 @@ fn signed<'a>(
     };
     ensure!(!source.refresh.is_zero(), "sasl.oauthbearer.jwks.endpoint.refresh.ms must be at least 1");
     let keys = match previous {
-        Some(Accepted::Signed(_, keys)) if *keys.source() == source => keys.clone(),
+        Some(TokenValidator::Signed(_, keys)) if *keys.source() == source => keys.clone(),
         _ => Arc::new(ProviderKeys::load(source)?),
     };
     let claim = |name: &str| {
@@ -109,10 +109,10 @@ fn signed<'a>(
         scope_claim: claim("sasl.oauthbearer.scope.claim.name")?,
         scopes: Vec::new(),
     };
-    Ok(Accepted::Signed(rules, keys))
+    Ok(TokenValidator::Signed(rules, keys))
 }
 
-fn unsigned(module: Option<&Module>) -> anyhow::Result<Accepted> {
+fn unsigned(module: Option<&Module>) -> anyhow::Result<TokenValidator> {
     let option = |name: &str| {
         let value = module?.options.get(&format!("{UNSIGNED_OPTION}Validator{name}"))?.trim();
         (!value.is_empty()).then_some(value)
@@ -120,7 +120,7 @@ fn unsigned(module: Option<&Module>) -> anyhow::Result<Accepted> {
     let skew = option("AllowableClockSkewMs").map(str::parse).transpose();
     let skew = skew.context("unsecuredValidatorAllowableClockSkewMs is not a number of milliseconds")?;
     let scopes = option("RequiredScope").unwrap_or_default().split(' ');
-    Ok(Accepted::Unsigned(TokenRules {
+    Ok(TokenValidator::Unsigned(TokenRules {
         audiences: Vec::new(),
         issuer: None,
         clock_skew: Duration::from_millis(skew.unwrap_or_default()),

@@ -55,7 +55,7 @@ impl TokenSecrets {
     }
 
     /// Returns the secret of the token with this id.
-    pub(crate) fn of(&self, id: &str) -> Bytes {
+    pub(crate) fn secret_for(&self, id: &str) -> Bytes {
         Hash::Sha512.hmac(self.0.key.as_bytes(), id.as_bytes()).into()
     }
 
@@ -71,11 +71,11 @@ impl TokenSecrets {
     }
 
     fn password(&self, id: &str) -> String {
-        BASE64_STANDARD.encode(self.of(id))
+        BASE64_STANDARD.encode(self.secret_for(id))
     }
 
     /// Returns the credential, owner and expiry time for authentication with `token`, or `None` if it has expired.
-    pub(crate) async fn known(&self, token: &DelegationTokenRecord, hash: Hash) -> Option<KnownToken> {
+    pub(crate) async fn resolve(&self, token: &DelegationTokenRecord, hash: Hash) -> Option<KnownToken> {
         let expires_ms = u64::try_from(token.expiration_timestamp.min(token.max_timestamp)).ok()?;
         let expires_at = UNIX_EPOCH.checked_add(Duration::from_millis(expires_ms))?;
         let owner = Principal::parse(&token.owner).filter(|_| expires_at > SystemTime::now())?;

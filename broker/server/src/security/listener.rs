@@ -14,14 +14,14 @@ use milena_core::principal::mapping::MappingRules;
 use rustls::ServerConfig;
 use rustls::server::ServerSessionMemoryCache;
 
-use super::{Certificate, Known, Shown, Wanted};
+use super::{Certificate, CertificateInfo, ListenerSpec, LoadedCertificate};
 
 /// Maximum number of TLS sessions that clients can resume without a new certificate check. A reload clears the cache.
 const SESSIONS_MAX: usize = 10_000;
 
 /// The TLS configuration of a listener.
 #[derive(Debug, PartialEq, Eq)]
-struct Configured {
+struct TlsConfig {
     tls: TlsSettings,
     /// Whether clients must or may present a certificate.
     client_auth: ClientAuth,
@@ -36,8 +36,8 @@ enum ClientAuth {
 
 #[derive(Debug)]
 pub(super) struct ListenerTls {
-    wanted: Wanted,
-    current: Mutex<Configured>,
+    spec: ListenerSpec,
+    current: Mutex<TlsConfig>,
     acceptor: Option<ArcSwap<ServerConfig>>,
     to_others: Option<Tls>,
     to_itself: Option<Tls>,
@@ -56,16 +56,16 @@ const FILES: [(&str, Purpose); 2] =
     [("ssl.keystore.location", Purpose::Keys), ("ssl.truststore.location", Purpose::Trust)];
 
 impl ListenerTls {
-    pub(super) fn load(properties: &Properties, spec: Wanted) -> anyhow::Result<Self> {
+    pub(super) fn load(properties: &Properties, spec: ListenerSpec) -> anyhow::Result<Self> {
         let files = Mutex::new(files(properties, &spec.name));
-        let configured = Configured::read(properties, &spec)?;
+        let configured = TlsConfig::read(properties, &spec)?;
         let acceptor = spec.is_served.then(|| configured.acceptor()).transpose()?;
-        let to_others = spec.is_dialled.then(|| Tls::new(&configured.tls)).transpose()?;
+        let to_others = spec.is_outbound.then(|| Tls::new(&configured.tls)).transpose()?;
         let to_itself = spec.is_served.then(|| Tls::to_itself(&configured.tls)).transpose()?;
         let rules = properties.text_for(&spec.name, "ssl.principal.mapping.rules");
         Ok(Self {
             users: MappingRules::parse(rules.unwrap_or_default())?,
-            wanted: spec,
+            spec,
             current: Mutex::new(configured),
             acceptor: acceptor.map(ArcSwap::from_pointee),
             to_others,
@@ -98,7 +98,7 @@ impl ListenerTls {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         Tls::to_peers(
             &current.tls,
-            self.wanted.protocol.has_login() && current.client_auth == ClientAuth::Required,
+            self.spec.protocol.has_sasl() && current.client_auth == ClientAuth::Required,
         )
     }
 
@@ -106,20 +106,20 @@ impl ListenerTls {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).client_auth == ClientAuth::Required
     }
 
-    pub(super) fn shown(&self) -> Option<Shown<'_>> {
+    pub(super) fn certificate_info(&self) -> Option<CertificateInfo<'_>> {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let identity = current.tls.identity.as_ref()?.chain.first()?;
-        Some(Shown {
-            listener: &self.wanted.name,
-            certificate: Known::of(identity)?,
-            trusted: current.tls.trusted.iter().flatten().filter_map(Known::of).collect(),
+        Some(CertificateInfo {
+            listener: &self.spec.name,
+            certificate: LoadedCertificate::from_der(identity)?,
+            trusted: current.tls.trusted.iter().flatten().filter_map(LoadedCertificate::from_der).collect(),
             is_stale: self.is_stale.load(Ordering::Relaxed),
         })
     }
 
     /// Reloads the settings if a config or a file has changed, or if the last reload failed.
-    pub(super) fn look(&self, properties: &Properties, is_changed: bool) {
-        let next = files(properties, &self.wanted.name);
+    pub(super) fn reload_if_changed(&self, properties: &Properties, is_changed: bool) {
+        let next = files(properties, &self.spec.name);
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         if is_changed || *files != next || self.is_stale.load(Ordering::Relaxed) {
             *files = next;
@@ -129,14 +129,18 @@ impl ListenerTls {
 
     /// Applies the changed settings. If they are invalid, keeps the previous ones and marks them as stale.
     fn reload(&self, properties: &Properties) {
-        let listener = &self.wanted.name;
-        match self.take_over(properties) {
+        let listener = &self.spec.name;
+        match self.try_reload(properties) {
             Ok(false) => {}
             Ok(true) => tracing::info!(listener, "reloaded keys and certificates for new connections"),
             Err(error) => {
                 if !self.is_stale.swap(true, Ordering::Relaxed) {
                     let error = format!("{error:#}");
-                    tracing::error!(listener, error, "cannot reload keys and certificates; keeping the previous ones");
+                    tracing::error!(
+                        listener,
+                        error,
+                        "cannot reload keys and certificates; keeping the previous ones"
+                    );
                 }
                 return;
             }
@@ -145,13 +149,13 @@ impl ListenerTls {
     }
 
     /// Reads and applies the settings. Returns true if they have changed.
-    fn take_over(&self, properties: &Properties) -> anyhow::Result<bool> {
-        let next = Configured::read(properties, &self.wanted)?;
+    fn try_reload(&self, properties: &Properties) -> anyhow::Result<bool> {
+        let next = TlsConfig::read(properties, &self.spec)?;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if next == *current {
             return Ok(false);
         }
-        check_names(properties, &self.wanted.name, [&current.tls, &next.tls])?;
+        check_names(properties, &self.spec.name, [&current.tls, &next.tls])?;
         let acceptor = self.acceptor.as_ref().map(|_| next.acceptor()).transpose()?;
         if let Some(tls) = &self.to_others {
             tls.replace(&next.tls)?;
@@ -167,14 +171,14 @@ impl ListenerTls {
     }
 }
 
-impl Configured {
-    fn read(properties: &Properties, spec: &Wanted) -> anyhow::Result<Self> {
+impl TlsConfig {
+    fn read(properties: &Properties, spec: &ListenerSpec) -> anyhow::Result<Self> {
         let name = &spec.name;
         let tls = TlsSettings::read(&|key| properties.text_for(name, key).map(str::to_owned))?;
         let key = "ssl.client.auth";
         // A SASL listener requests client certificates only if the key is set for this specific listener.
-        let auth = match properties.of_listener(name, key) {
-            None if spec.protocol.has_login() => None,
+        let auth = match properties.listener_value(name, key) {
+            None if spec.protocol.has_sasl() => None,
             None => properties.text_for(name, key),
             own => own,
         };
@@ -188,7 +192,7 @@ impl Configured {
             "TLS needs a certificate: set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain"
         );
         // Check the keys before they are used, because a node that its peers reject is worse than a missing node.
-        if spec.is_served && spec.is_dialled {
+        if spec.is_served && spec.is_outbound {
             tls.check_among_equals()?;
         }
         Ok(Self { tls, client_auth })

@@ -17,11 +17,11 @@ use milena_client::security::jwt::KeySet;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::LOOK_INTERVAL;
+use super::CHECK_INTERVAL;
 use crate::runtime::task;
 
 /// Minimum time between two fetches that unknown keys trigger.
-const ASK_INTERVAL: Duration = Duration::from_secs(60);
+const ON_DEMAND_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// Maximum time that an authentication waits for a fetch.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -40,7 +40,7 @@ pub(super) struct Source {
 #[derive(Debug)]
 pub(super) struct ProviderKeys {
     source: Source,
-    place: Place,
+    location: Place,
     keys: ArcSwap<KeySet>,
     /// The number of completed fetches.
     reads: watch::Sender<u64>,
@@ -51,7 +51,7 @@ pub(super) struct ProviderKeys {
 struct State {
     is_reading: bool,
     next_at: Instant,
-    asked_at: Option<Instant>,
+    last_on_demand_at: Option<Instant>,
     failures: u32,
     /// The last error, so that a repeated error is logged only once.
     failure: Option<String>,
@@ -69,12 +69,17 @@ impl ProviderKeys {
             }
             Place::Server(_) => Ok(KeySet::default()),
         };
-        let state =
-            State { is_reading: false, next_at: Instant::now(), asked_at: None, failures: 0, failure: None };
+        let state = State {
+            is_reading: false,
+            next_at: Instant::now(),
+            last_on_demand_at: None,
+            failures: 0,
+            failure: None,
+        };
         Ok(Self {
             keys: ArcSwap::from_pointee(keys.context(name)?),
             source,
-            place: location,
+            location,
             reads: watch::Sender::default(),
             state: Mutex::new(state),
         })
@@ -93,10 +98,10 @@ impl ProviderKeys {
     }
 
     /// Starts a fetch if one is due.
-    pub(super) fn tend(self: &Arc<Self>) {
+    pub(super) fn refresh_if_due(self: &Arc<Self>) {
         let is_due = self.state().next_at <= Instant::now();
         if is_due {
-            self.begin();
+            self.start_refresh();
         }
     }
 
@@ -105,7 +110,8 @@ impl ProviderKeys {
     pub(super) async fn await_key_of(self: &Arc<Self>, token: &str) -> bool {
         let found = async {
             let mut reads = self.reads.subscribe();
-            while !self.current().has_key_of(token) && (self.current().is_empty() || self.ask()) {
+            while !self.current().has_key_of(token) && (self.current().is_empty() || self.refresh_on_demand())
+            {
                 reads.changed().await.ok();
             }
         };
@@ -114,22 +120,22 @@ impl ProviderKeys {
     }
 
     /// Starts a fetch for an unknown key, unless the rate limit prevents it. Returns true if a fetch is running.
-    fn ask(self: &Arc<Self>) -> bool {
+    fn refresh_on_demand(self: &Arc<Self>) -> bool {
         let mut state = self.state();
         if state.is_reading {
             return true;
         }
         let now = Instant::now();
-        if state.asked_at.is_some_and(|last| now.duration_since(last) < ASK_INTERVAL) {
+        if state.last_on_demand_at.is_some_and(|last| now.duration_since(last) < ON_DEMAND_INTERVAL_MIN) {
             return false;
         }
-        state.asked_at = Some(now);
+        state.last_on_demand_at = Some(now);
         drop(state);
-        self.begin();
+        self.start_refresh();
         true
     }
 
-    fn begin(self: &Arc<Self>) {
+    fn start_refresh(self: &Arc<Self>) {
         if !std::mem::replace(&mut self.state().is_reading, true) {
             let keys = self.clone();
             task::spawn(async move { keys.read().await });
@@ -137,7 +143,7 @@ impl ProviderKeys {
     }
 
     async fn read(&self) {
-        let document = self.place.read().await.map_err(|error| error.reason);
+        let document = self.location.read().await.map_err(|error| error.reason);
         let keys = document.and_then(|document| KeySet::parse(&document));
         let mut state = self.state();
         state.is_reading = false;
@@ -146,7 +152,7 @@ impl ProviderKeys {
                 self.keys.store(Arc::new(keys));
                 (state.failures, state.failure) = (0, None);
                 // A file is checked at the same interval as the TLS files.
-                if matches!(self.place, Place::File(_)) { LOOK_INTERVAL } else { self.source.refresh }
+                if matches!(self.location, Place::File(_)) { CHECK_INTERVAL } else { self.source.refresh }
             }
             Err(error) => {
                 let pause = self.source.backoff.saturating_mul(1 << state.failures.min(16));

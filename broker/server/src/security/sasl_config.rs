@@ -16,20 +16,20 @@ use milena_client::security::scram::{Credential, Hash};
 use milena_client::security::{Login, Mechanism, is_same_secret};
 use milena_core::config::Properties;
 
-use super::Wanted;
-use super::access_tokens::Accepted;
+use super::ListenerSpec;
+use super::access_tokens::TokenValidator;
 
 /// The name of the server section in a JAAS file.
 const SECTION: &str = "KafkaServer";
 /// The prefix of the JAAS options that define PLAIN users.
 const USER_OPTION: &str = "user_";
 /// The only mechanism of Apache Kafka that Milena does not support.
-const UNBUILT: &str = "GSSAPI";
+const UNSUPPORTED: &str = "GSSAPI";
 /// Config keys for the Java callback handler classes of a mechanism.
 const HANDLERS: [&str; 2] = ["sasl.server.callback.handler.class", "sasl.login.callback.handler.class"];
 
 #[derive(Debug, Default)]
-pub(crate) struct Logins {
+pub(crate) struct SaslConfig {
     /// The enabled mechanisms, each with its maximum session lifetime.
     mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// Passwords by user.
@@ -37,16 +37,16 @@ pub(crate) struct Logins {
     /// The SCRAM credentials of this node. Empty on listeners that only clients use.
     own: Vec<(String, Hash, Credential)>,
     /// The token validator, if OAUTHBEARER is enabled.
-    access_tokens: Option<Accepted>,
+    access_tokens: Option<TokenValidator>,
     to_others: Option<Login>,
 }
 
-impl Logins {
+impl SaslConfig {
     /// Reads a listener's SASL settings from `properties` or from the sections of a JAAS file. Reuses the keys that `previous`
     /// has already fetched.
     pub(super) fn read(
         properties: &Properties,
-        spec: &Wanted,
+        spec: &ListenerSpec,
         sections: &Sections,
         previous: Option<&Self>,
     ) -> anyhow::Result<Self> {
@@ -56,7 +56,7 @@ impl Logins {
         for enabled in enabled.split(',').map(str::trim).filter(|_| spec.is_served) {
             let mechanism = mechanism("sasl.enabled.mechanisms", enabled)?;
             let text = |key: &str| {
-                of_mechanism(properties, name, mechanism, key).or_else(|| properties.text_for(name, key))
+                mechanism_config(properties, name, mechanism, key).or_else(|| properties.text_for(name, key))
             };
             let lifetime = text("connections.max.reauth.ms").and_then(|text| text.parse().ok());
             let lifetime = lifetime.filter(|ms| *ms > 0).map(Duration::from_millis);
@@ -74,7 +74,7 @@ impl Logins {
                 Mechanism::Scram(hash) => {
                     check_handlers(properties, name, mechanism)?;
                     let option = |name: &str| module.as_ref()?.options.get(name);
-                    if (spec.is_dialled || spec.is_of_controllers)
+                    if (spec.is_outbound || spec.is_controller)
                         && let (Some(user), Some(password)) = (option("username"), option("password"))
                     {
                         sasl.own.push((user.clone(), hash, hash.new_credential(password)));
@@ -82,24 +82,24 @@ impl Logins {
                 }
                 Mechanism::OAuthBearer => {
                     let previous = previous.and_then(|previous| previous.access_tokens.as_ref());
-                    sasl.access_tokens = Some(Accepted::read(&text, module, previous)?);
+                    sasl.access_tokens = Some(TokenValidator::read(&text, module, previous)?);
                 }
             }
         }
-        if spec.is_dialled {
-            sasl.to_others = Some(sasl.login_to_others(properties, spec, sections)?);
+        if spec.is_outbound {
+            sasl.to_others = Some(sasl.outbound_credentials(properties, spec, sections)?);
         }
         Ok(sasl)
     }
 
-    fn login_to_others(
+    fn outbound_credentials(
         &self,
         properties: &Properties,
-        spec: &Wanted,
+        spec: &ListenerSpec,
         sections: &Sections,
     ) -> anyhow::Result<Login> {
         let name = &spec.name;
-        let key = if spec.is_of_controllers {
+        let key = if spec.is_controller {
             "sasl.mechanism.controller.protocol"
         } else {
             "sasl.mechanism.inter.broker.protocol"
@@ -138,19 +138,19 @@ impl Logins {
     }
 
     /// Returns true if `password` is correct for the PLAIN user.
-    pub(super) fn has(&self, user: &str, password: &str) -> bool {
+    pub(super) fn verify_plain(&self, user: &str, password: &str) -> bool {
         self.plain.get(user).is_some_and(|known| is_same_secret(known, password))
     }
 
     /// Starts a refresh of the signing keys for access tokens if one is due.
-    pub(super) fn tend(&self) {
+    pub(super) fn refresh_keys_if_due(&self) {
         if let Some(validator) = &self.access_tokens {
-            validator.tend();
+            validator.refresh_if_due();
         }
     }
 
     /// Returns the validator for access tokens, if OAUTHBEARER is enabled.
-    pub(super) fn access_tokens(&self) -> Option<&Accepted> {
+    pub(super) fn access_tokens(&self) -> Option<&TokenValidator> {
         self.access_tokens.as_ref()
     }
 
@@ -179,7 +179,7 @@ fn mechanism(key: &str, name: &str) -> anyhow::Result<Mechanism> {
     let known = Mechanism::ALL.map(Mechanism::name).join(", ");
     match Mechanism::from_name(name.trim()) {
         Some(mechanism) => Ok(mechanism),
-        None if name.trim() == UNBUILT => bail!("{key}={name} is not supported: use one of {known}"),
+        None if name.trim() == UNSUPPORTED => bail!("{key}={name} is not supported: use one of {known}"),
         None => bail!("{key}: {name} is not one of {known}"),
     }
 }
@@ -187,7 +187,7 @@ fn mechanism(key: &str, name: &str) -> anyhow::Result<Mechanism> {
 /// Rejects callback handler classes for a mechanism that does not support them.
 fn check_handlers(properties: &Properties, listener: &str, mechanism: Mechanism) -> anyhow::Result<()> {
     for key in HANDLERS {
-        if let Some(class) = of_mechanism(properties, listener, mechanism, key) {
+        if let Some(class) = mechanism_config(properties, listener, mechanism, key) {
             bail!("{key}={class} is not supported for {}: remove this line", mechanism.name());
         }
     }
@@ -199,13 +199,13 @@ fn missing(listener: &str, mechanism: Mechanism) -> String {
     format!("set listener.name.{listener}.{mechanism}.sasl.jaas.config")
 }
 
-fn of_mechanism<'a>(
+fn mechanism_config<'a>(
     properties: &'a Properties,
     listener: &str,
     mechanism: Mechanism,
     key: &str,
 ) -> Option<&'a str> {
-    properties.of_listener(listener, &format!("{}.{key}", mechanism.name().to_lowercase()))
+    properties.listener_value(listener, &format!("{}.{key}", mechanism.name().to_lowercase()))
 }
 
 /// Returns a mechanism's JAAS entry from its `sasl.jaas.config` key, or otherwise from the JAAS file.
@@ -215,7 +215,7 @@ fn module(
     mechanism: Mechanism,
     sections: &Sections,
 ) -> anyhow::Result<Option<Module>> {
-    if let Some(text) = of_mechanism(properties, listener, mechanism, "sasl.jaas.config") {
+    if let Some(text) = mechanism_config(properties, listener, mechanism, "sasl.jaas.config") {
         let module = jaas::module(text).map_err(anyhow::Error::msg);
         let module = module.with_context(|| missing(listener, mechanism).replacen("set ", "", 1))?;
         let (class, expected) = (&module.class, mechanism.login_module());

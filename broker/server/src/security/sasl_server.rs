@@ -14,13 +14,13 @@ use milena_client::security::scram::{
 use milena_core::principal::Principal;
 
 use super::delegation::KnownToken;
-use super::sasl_config::Logins;
+use super::sasl_config::SaslConfig;
 
 /// The server's state in a SASL exchange.
 #[derive(Debug)]
-pub(crate) enum Exchange {
+pub(crate) enum SaslServer {
     /// The client has selected the mechanism.
-    Begun(Mechanism),
+    Started(Mechanism),
     /// The client has sent its user name, but not yet the proof of its password.
     Challenged {
         mechanism: Mechanism,
@@ -29,12 +29,12 @@ pub(crate) enum Exchange {
         expires_at: Option<SystemTime>,
     },
     /// The access token was rejected, and the client has not yet acknowledged the rejection.
-    Refused(Failed),
+    Rejected(AuthFailure),
 }
 
 /// The result of processing one client message.
 pub(crate) enum Step {
-    Challenge(Bytes, Exchange),
+    Challenge(Bytes, SaslServer),
     Done {
         message: Bytes,
         principal: Principal,
@@ -45,16 +45,16 @@ pub(crate) enum Step {
 
 /// An authentication failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Failed {
+pub(crate) struct AuthFailure {
     /// The message that is sent to the client.
-    pub(crate) told: String,
+    pub(crate) client_message: String,
     /// The reason that is logged.
     pub(crate) reason: String,
 }
 
-impl From<String> for Failed {
+impl From<String> for AuthFailure {
     fn from(client_message: String) -> Self {
-        Self { reason: client_message.clone(), told: client_message }
+        Self { reason: client_message.clone(), client_message }
     }
 }
 
@@ -68,55 +68,55 @@ pub(crate) struct Accounts<'a> {
     pub(crate) token: Option<KnownToken>,
 }
 
-impl Exchange {
+impl SaslServer {
     pub(crate) fn mechanism(&self) -> Mechanism {
         match self {
-            Self::Begun(mechanism) | Self::Challenged { mechanism, .. } => *mechanism,
-            Self::Refused(_) => Mechanism::OAuthBearer,
+            Self::Started(mechanism) | Self::Challenged { mechanism, .. } => *mechanism,
+            Self::Rejected(_) => Mechanism::OAuthBearer,
         }
     }
 
     /// Returns the reason if the exchange has failed but the client has not received the final error yet.
-    pub(crate) fn refusal(&self) -> Option<&str> {
+    pub(crate) fn pending_rejection(&self) -> Option<&str> {
         match self {
-            Self::Refused(failure) => Some(&failure.reason),
-            Self::Begun(_) | Self::Challenged { .. } => None,
+            Self::Rejected(failure) => Some(&failure.reason),
+            Self::Started(_) | Self::Challenged { .. } => None,
         }
     }
 
     /// Returns the user name with which `message` tries to authenticate.
     pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
         match self {
-            Self::Begun(Mechanism::Plain) => {
+            Self::Started(Mechanism::Plain) => {
                 let user = message.split(|byte| *byte == 0).nth(1)?;
                 Some(String::from_utf8_lossy(user).into_owned())
             }
-            Self::Begun(Mechanism::Scram(_)) => ClientFirst::parse(message).map(|first| first.user),
-            Self::Begun(Mechanism::OAuthBearer) => jwt::subject(&Presented::parse(message)?.token),
+            Self::Started(Mechanism::Scram(_)) => ClientFirst::parse(message).map(|first| first.user),
+            Self::Started(Mechanism::OAuthBearer) => jwt::subject(&Presented::parse(message)?.token),
             Self::Challenged { principal, .. } => Some(principal.name.to_string()),
-            Self::Refused(_) => None,
+            Self::Rejected(_) => None,
         }
     }
 
     /// Returns the delegation token with which `message` tries to authenticate.
     pub(crate) fn claimed_token(&self, message: &[u8]) -> Option<(Hash, String)> {
-        let Self::Begun(Mechanism::Scram(hash)) = self else { return None };
+        let Self::Started(Mechanism::Scram(hash)) = self else { return None };
         let first = ClientFirst::parse(message).filter(|first| first.by_token)?;
         Some((*hash, first.user))
     }
 
     /// Processes one client message.
-    pub(crate) fn take(
+    pub(crate) fn step(
         self,
         message: &[u8],
-        sasl: &Logins,
+        sasl: &SaslConfig,
         accounts: Accounts<'_>,
-    ) -> Result<Step, Failed> {
+    ) -> Result<Step, AuthFailure> {
         match self {
-            Self::Begun(Mechanism::Plain) => plain(message, sasl),
-            Self::Begun(Mechanism::OAuthBearer) => bearer(message, sasl),
-            Self::Begun(Mechanism::Scram(hash)) => scram(hash, message, sasl, accounts),
-            Self::Refused(failure) => Err(failure),
+            Self::Started(Mechanism::Plain) => plain(message, sasl),
+            Self::Started(Mechanism::OAuthBearer) => bearer(message, sasl),
+            Self::Started(Mechanism::Scram(hash)) => scram(hash, message, sasl, accounts),
+            Self::Rejected(failure) => Err(failure),
             Self::Challenged { mechanism, exchange, principal, expires_at } => {
                 let message = exchange.finish(message).ok_or_else(|| invalid(mechanism))?;
                 Ok(Step::Done { message: message.into(), principal, expires_at })
@@ -126,7 +126,7 @@ impl Exchange {
 }
 
 /// Processes the first SCRAM message.
-fn scram(hash: Hash, message: &[u8], sasl: &Logins, accounts: Accounts<'_>) -> Result<Step, Failed> {
+fn scram(hash: Hash, message: &[u8], sasl: &SaslConfig, accounts: Accounts<'_>) -> Result<Step, AuthFailure> {
     let mechanism = Mechanism::Scram(hash);
     let first = ClientFirst::parse(message).ok_or_else(|| invalid(mechanism))?;
     if !first.acts_as.is_empty() && first.acts_as != first.user {
@@ -149,11 +149,11 @@ fn scram(hash: Hash, message: &[u8], sasl: &Logins, accounts: Accounts<'_>) -> R
     });
     let exchange = Box::new(ServerExchange::new(hash, first, credential));
     let challenge = Bytes::copy_from_slice(exchange.answer().as_bytes());
-    Ok(Step::Challenge(challenge, Exchange::Challenged { mechanism, exchange, principal, expires_at }))
+    Ok(Step::Challenge(challenge, SaslServer::Challenged { mechanism, exchange, principal, expires_at }))
 }
 
 /// Source: `PlainSaslServer` of Apache Kafka.
-fn plain(message: &[u8], sasl: &Logins) -> Result<Step, Failed> {
+fn plain(message: &[u8], sasl: &SaslConfig) -> Result<Step, AuthFailure> {
     let message = String::from_utf8_lossy(message);
     let parts: Vec<&str> = message.splitn(4, '\0').collect();
     let [acts_as, user, password] = parts[..] else {
@@ -165,7 +165,7 @@ fn plain(message: &[u8], sasl: &Logins) -> Result<Step, Failed> {
             return Err(format!("Authentication failed: {name} not specified").into());
         }
     }
-    if !sasl.has(user, password) {
+    if !sasl.verify_plain(user, password) {
         return Err("Authentication failed: Invalid username or password".to_owned().into());
     }
     if !acts_as.is_empty() && acts_as != user {
@@ -175,7 +175,7 @@ fn plain(message: &[u8], sasl: &Logins) -> Result<Step, Failed> {
 }
 
 /// Source: `OAuthBearerSaslServer` of Apache Kafka.
-fn bearer(message: &[u8], sasl: &Logins) -> Result<Step, Failed> {
+fn bearer(message: &[u8], sasl: &SaslConfig) -> Result<Step, AuthFailure> {
     let mechanism = Mechanism::OAuthBearer;
     let presented = Presented::parse(message).ok_or_else(|| invalid(mechanism))?;
     let validator = sasl.access_tokens().ok_or_else(|| invalid(mechanism))?;
@@ -191,17 +191,20 @@ fn bearer(message: &[u8], sasl: &Logins) -> Result<Step, Failed> {
                 None => r#"{"status":"invalid_token"}"#.to_owned(),
             };
             let challenge = Bytes::copy_from_slice(client_message.as_bytes());
-            Ok(Step::Challenge(challenge, Exchange::Refused(Failed { told: client_message, reason: rejection.reason })))
+            Ok(Step::Challenge(
+                challenge,
+                SaslServer::Rejected(AuthFailure { client_message, reason: rejection.reason }),
+            ))
         }
     }
 }
 
-fn other_user() -> Failed {
+fn other_user() -> AuthFailure {
     let reason = "Client requested an authorization id that is different from username";
     format!("Authentication failed: {reason}").into()
 }
 
-fn invalid(mechanism: Mechanism) -> Failed {
+fn invalid(mechanism: Mechanism) -> AuthFailure {
     let name = mechanism.name();
     let reason = "Authentication failed during authentication due to invalid credentials with SASL mechanism";
     format!("{reason} {name}").into()

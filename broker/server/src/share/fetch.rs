@@ -9,14 +9,14 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use milena_core::group::TopicPartition;
-use milena_core::share::{BatchSpan, Demand, SessionKey, ShareKey, SharePartition, ShareSettings};
+use milena_core::share::{AcquireRequest, BatchSpan, SessionKey, ShareKey, SharePartition, ShareSettings};
 use milena_protocol::messages::share_fetch::AcquiredRecords;
 use milena_protocol::records::{BatchHeader, batches};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
 use tokio::time::{Instant, timeout_at};
 
 use super::Shares;
-use super::leader::Led;
+use super::leader::LeaderSharePartition;
 use crate::replica::partition::{Isolation, Progress, Read, ReadRequest};
 
 /// Size of the first read of a share partition, before the size of its records is known.
@@ -30,7 +30,7 @@ const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(crate) struct Fetch {
     pub(crate) session: SessionKey,
     pub(crate) settings: ShareSettings,
-    pub(crate) demand: Demand,
+    pub(crate) demand: AcquireRequest,
     pub(crate) bytes_min: usize,
     pub(crate) bytes_max: usize,
     pub(crate) deadline: Instant,
@@ -50,17 +50,18 @@ impl Shares {
     pub(crate) async fn fetch(self: &Arc<Self>, mut fetch: Fetch, partitions: &[TopicPartition]) -> Results {
         let (mut results, mut sources) = (Results::new(), Vec::new());
         for &partition in partitions {
-            match self.led(ShareKey { group: fetch.session.group.clone(), partition }) {
+            match self.share_partition(ShareKey { group: fetch.session.group.clone(), partition }) {
                 Ok(share_partition) => sources.push(share_partition),
                 Err(code) => results.push((partition, Err(code))),
             }
         }
         fetch.bytes_max = fetch.bytes_max.min(RESPONSE_BYTES_MAX);
         while !sources.is_empty() && self.table().sessions.contains(&fetch.session) {
-            let mut changes: FuturesUnordered<_> = sources.iter().map(|share_partition| changed(share_partition)).collect();
+            let mut changes: FuturesUnordered<_> =
+                sources.iter().map(|share_partition| changed(share_partition)).collect();
             let is_due = Instant::now() >= fetch.deadline;
             if is_due || fetch.has_enough(&sources) {
-                fetch.take_all(&sources, &mut results);
+                fetch.acquire_all(&sources, &mut results);
             }
             if is_due || !results.is_empty() {
                 break;
@@ -72,11 +73,13 @@ impl Shares {
 }
 
 /// Completes when the share partition or its log has changed since this call.
-fn changed(share_partition: &Led) -> impl Future<Output = ()> {
+fn changed(share_partition: &LeaderSharePartition) -> impl Future<Output = ()> {
     let readable_end = |progress: &Progress| (progress.high_watermark, progress.last_stable_offset);
-    let (availability, end) = (*share_partition.supply.borrow(), readable_end(&share_partition.log.progress()));
+    let (availability, end) =
+        (*share_partition.availability.borrow(), readable_end(&share_partition.log.progress()));
     async move {
-        let (mut updates, mut progress) = (share_partition.supply.subscribe(), share_partition.log.watch());
+        let (mut updates, mut progress) =
+            (share_partition.availability.subscribe(), share_partition.log.watch());
         tokio::select! {
             biased;
             _ = updates.wait_for(|now| *now != availability) => {}
@@ -86,10 +89,13 @@ fn changed(share_partition: &Led) -> impl Future<Output = ()> {
 }
 
 impl Fetch {
-    fn has_enough(&self, sources: &[Arc<Led>]) -> bool {
-        let bytes = |share_partition: &Arc<Led>| {
-            let availability = *share_partition.supply.borrow();
-            match availability.next_available.map(|offset| self.read(share_partition, offset, self.bytes_max, true)) {
+    fn has_enough(&self, sources: &[Arc<LeaderSharePartition>]) -> bool {
+        let bytes = |share_partition: &Arc<LeaderSharePartition>| {
+            let availability = *share_partition.availability.borrow();
+            match availability
+                .next_available
+                .map(|offset| self.read(share_partition, offset, self.bytes_max, true))
+            {
                 Some(Ok(read)) if !read.ends_early => read.records.len(),
                 None if availability.end.is_none() => 0,
                 _ => self.bytes_min,
@@ -98,16 +104,18 @@ impl Fetch {
         self.bytes_min <= 1 || sources.iter().map(bytes).sum::<usize>() >= self.bytes_min.min(self.bytes_max)
     }
 
-    fn take_all(&mut self, sources: &[Arc<Led>], results: &mut Results) {
+    fn acquire_all(&mut self, sources: &[Arc<LeaderSharePartition>], results: &mut Results) {
         let mut is_first = true;
         for share_partition in sources {
-            let end = share_partition.supply.borrow().end;
+            let end = share_partition.availability.borrow().end;
             let result = match end {
                 // The group has not initialized this partition.
                 Some(ErrorCode::InvalidRequest) => Some(Err(ErrorCode::UnknownServerError)),
                 Some(_) => Some(Err(ErrorCode::NotLeaderOrFollower)),
                 None if self.demand.records_max <= 0 || self.bytes_max == 0 => None,
-                None => share_partition.change(|state, now| self.take(share_partition, state, now, is_first).transpose()).flatten(),
+                None => share_partition
+                    .change(|state, now| self.acquire(share_partition, state, now, is_first).transpose())
+                    .flatten(),
             };
             if let Some(Ok(Delivery { batches, acquired })) = &result {
                 self.demand.records_max -=
@@ -120,16 +128,17 @@ impl Fetch {
         }
     }
 
-    fn take(
+    fn acquire(
         &self,
-        share_partition: &Led,
+        share_partition: &LeaderSharePartition,
         state: &mut SharePartition,
         now: Timestamp,
         is_first: bool,
     ) -> Result<Option<Delivery>, ErrorCode> {
         state.settings = self.settings;
         state.skip_to(share_partition.log.log_start_offset());
-        let Some(offset) = state.next_available().filter(|next| *next < share_partition.log.high_watermark()) else {
+        let Some(offset) = state.next_available().filter(|next| *next < share_partition.log.high_watermark())
+        else {
             return Ok(None);
         };
         let records =
@@ -162,7 +171,7 @@ impl Fetch {
 
     fn read(
         &self,
-        share_partition: &Led,
+        share_partition: &LeaderSharePartition,
         offset: Offset,
         bytes_max: usize,
         at_least_one: bool,

@@ -20,17 +20,17 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The availability of records, which fetches wait on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Supply {
+pub(super) struct Availability {
     pub(super) next_available: Option<Offset>,
     /// Set when the share partition has stopped.
     pub(super) end: Option<ErrorCode>,
 }
 
 /// A share partition that this broker leads.
-pub(super) struct Led {
+pub(super) struct LeaderSharePartition {
     pub(super) key: ShareKey,
     pub(super) log: Arc<Partition>,
-    pub(super) supply: watch::Sender<Supply>,
+    pub(super) availability: watch::Sender<Availability>,
     /// The average record size in the last read. Used to size the next read.
     pub(super) record_bytes: std::sync::atomic::AtomicUsize,
     /// The state of the log when the share partition was created.
@@ -43,13 +43,13 @@ pub(super) struct Led {
     started: Instant,
 }
 
-impl Led {
+impl LeaderSharePartition {
     pub(super) fn new(key: ShareKey, log: Arc<Partition>) -> Self {
         Self {
             key,
             leadership: log.progress(),
             log,
-            supply: watch::Sender::default(),
+            availability: watch::Sender::default(),
             record_bytes: 0.into(),
             state: Mutex::default(),
             stored: watch::Sender::default(),
@@ -70,7 +70,9 @@ impl Led {
             self.wake.notify_one();
         }
         let next = state.next_available();
-        self.supply.send_if_modified(|availability| std::mem::replace(&mut availability.next_available, next) != next);
+        self.availability.send_if_modified(|availability| {
+            std::mem::replace(&mut availability.next_available, next) != next
+        });
         Some(result)
     }
 
@@ -109,9 +111,9 @@ impl Led {
         }
         let end = Some(served.err().unwrap_or(ErrorCode::NotLeaderOrFollower));
         self.set_state(None);
-        shares.table().led.remove(&self.key);
+        shares.table().share_partitions.remove(&self.key);
         self.stored.send_modify(|stored| stored.1 = end);
-        self.supply.send_replace(Supply { next_available: None, end });
+        self.availability.send_replace(Availability { next_available: None, end });
     }
 
     fn set_state(&self, state: Option<SharePartition>) {

@@ -16,12 +16,12 @@ use tokio::time::{sleep, timeout};
 use crate::config::Config;
 use crate::coordinator::Coordinators;
 use crate::quorum::QuorumHandle;
-use crate::request::Own;
+use crate::request::LocalChannel;
 use crate::rpc::broker_channel::BrokerChannel;
 
 /// Time limit for an operation, including retries. Longer than the broker session timeout, shorter than the clients' request
 /// timeout.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The FindCoordinator key type for share partitions.
@@ -47,7 +47,7 @@ macro_rules! call {
 }
 
 impl Persister {
-    pub(super) fn new(local: Own, quorum: QuorumHandle, config: &Config) -> Self {
+    pub(super) fn new(local: LocalChannel, quorum: QuorumHandle, config: &Config) -> Self {
         Self { node_id: config.node_id, channel: BrokerChannel::new(local, quorum.clone(), config), quorum }
     }
 
@@ -109,7 +109,7 @@ impl Persister {
                 if let Some(coordinator) = self.coordinator(key).await {
                     match self.channel.send(coordinator, &request).await.ok().and_then(result) {
                         Some((ErrorCode::None, result)) => return Ok(result),
-                        Some((code, _)) if !self.passes(code, key) => return Err(code),
+                        Some((code, _)) if !self.is_retriable(code, key) => return Err(code),
                         // Do not retry: the lost request may still arrive later and undo the work done after the retry. A new
                         // attempt fences it.
                         None if R::KEY == InitializeShareGroupStateRequest::KEY => {
@@ -122,11 +122,11 @@ impl Persister {
                 pause = PAUSE_MAX.min(pause * 2);
             }
         };
-        timeout(PATIENCE, tries).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
+        timeout(TIMEOUT, tries).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
     }
 
     /// Returns true if a retry may succeed. The coordinator's metadata may not contain a new partition yet.
-    fn passes(&self, code: ErrorCode, ShareKey { partition: (topic, index), .. }: &ShareKey) -> bool {
+    fn is_retriable(&self, code: ErrorCode, ShareKey { partition: (topic, index), .. }: &ShareKey) -> bool {
         match code {
             ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorNotAvailable

@@ -1,7 +1,7 @@
 //! Writes the commit or abort markers of transactions whose outcome is decided.
 //!
 //! The decision is final, so the writes are retried until the coordinator stops, with pauses that grow to [`PAUSE_MAX`]. A marker
-//! that a leader has written is not sent again. A partition that is missing from the metadata after [`MISSING_FOR`] is treated as
+//! that a leader has written is not sent again. A partition that is missing from the metadata after [`METADATA_LAG_MAX`] is treated as
 //! deleted, together with its part of the transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use crate::broker::Broker;
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Maximum expected lag of this broker's metadata.
-const MISSING_FOR: Duration = Duration::from_secs(5);
+const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
 
 /// Another broker is now the coordinator of the transactional id.
 struct Fenced;
@@ -31,7 +31,7 @@ struct Fenced;
 pub(super) async fn write(broker: &Arc<Broker>, mut markers: Markers) {
     let (started_at, mut pause) = (Instant::now(), PAUSE_MIN);
     loop {
-        let Ok(left) = attempt(broker, &markers, started_at.elapsed() >= MISSING_FOR).await else {
+        let Ok(left) = attempt(broker, &markers, started_at.elapsed() >= METADATA_LAG_MAX).await else {
             tracing::info!(id = %markers.id, "coordinator was fenced; the new coordinator completes the transaction");
             return;
         };

@@ -23,7 +23,7 @@ use crate::coordinator::{Coordinators, TRANSACTIONS_TOPIC};
 
 /// The partitions that a producer is about to write to.
 #[derive(Debug, Clone)]
-pub(crate) struct Asked {
+pub(crate) struct VerificationRequest {
     pub(crate) id: ByteString,
     pub(crate) producer: Producer,
     pub(crate) partitions: BTreeSet<TopicPartition>,
@@ -32,13 +32,16 @@ pub(crate) struct Asked {
 }
 
 /// Returns the coordinator's error code for each partition, or NETWORK_EXCEPTION if the coordinator does not respond.
-pub(crate) async fn verify(broker: &Arc<Broker>, verification: &Asked) -> BTreeMap<TopicPartition, ErrorCode> {
+pub(crate) async fn verify(
+    broker: &Arc<Broker>,
+    verification: &VerificationRequest,
+) -> BTreeMap<TopicPartition, ErrorCode> {
     let ms =
         |key| Duration::from_millis(u64::try_from(broker.config.properties.int(key)).unwrap_or_default());
     let pause = ms(&keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS);
     let deadline = Instant::now() + ms(&keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS);
     loop {
-        let codes_by_partition = ask(broker, verification).await;
+        let codes_by_partition = send_request(broker, verification).await;
         let code = |partition| match &codes_by_partition {
             Ok(codes) => codes.get(partition).copied().unwrap_or(ErrorCode::NetworkException),
             Err(code) => *code,
@@ -53,7 +56,10 @@ pub(crate) async fn verify(broker: &Arc<Broker>, verification: &Asked) -> BTreeM
     }
 }
 
-async fn ask(broker: &Arc<Broker>, verification: &Asked) -> Result<BTreeMap<TopicPartition, ErrorCode>, ErrorCode> {
+async fn send_request(
+    broker: &Arc<Broker>,
+    verification: &VerificationRequest,
+) -> Result<BTreeMap<TopicPartition, ErrorCode>, ErrorCode> {
     let image = broker.image();
     let partition = Coordinators::<Transactions>::partition_of(&image, &verification.id);
     let leader = partition.and_then(|partition| image.leader(TRANSACTIONS_TOPIC, partition));
@@ -79,7 +85,8 @@ async fn ask(broker: &Arc<Broker>, verification: &Asked) -> Result<BTreeMap<Topi
 }
 
 fn codes(response: AddPartitionsToTxnResponse) -> BTreeMap<TopicPartition, ErrorCode> {
-    let topics = response.results_by_transaction.into_iter().flat_map(|transaction| transaction.topic_results);
+    let topics =
+        response.results_by_transaction.into_iter().flat_map(|transaction| transaction.topic_results);
     let mut codes = BTreeMap::new();
     for topic in topics {
         for partition in topic.results_by_partition {

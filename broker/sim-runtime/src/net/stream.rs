@@ -10,13 +10,13 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{End, Listening, Resolve, Segment, Side, WINDOW_BYTES};
+use super::{ListenerState, Resolve, Segment, Side, Socket, WINDOW_BYTES};
 use crate::{CURRENT, HostId, with};
 
 /// Maximum size of a segment. A write is split into segments of random size up to this limit.
 const SEGMENT_BYTES_MAX: u64 = 64 * 1024;
 
-fn here() -> HostId {
+fn current_host() -> HostId {
     CURRENT.get().expect("the network is only used from a host's task")
 }
 
@@ -33,11 +33,11 @@ impl TcpListener {
     /// # Errors
     /// `AddrInUse` if the port already has a listener.
     pub async fn bind(address: impl Resolve) -> io::Result<Self> {
-        let (host, address) = (here(), address.resolve()?);
+        let (host, address) = (current_host(), address.resolve()?);
         with(|world| match world.network.listening.entry((host, address.port())) {
             std::collections::btree_map::Entry::Occupied(_) => Err(io::ErrorKind::AddrInUse.into()),
             std::collections::btree_map::Entry::Vacant(vacant) => {
-                vacant.insert(Listening::default());
+                vacant.insert(ListenerState::default());
                 Ok(Self { host, address })
             }
         })
@@ -89,16 +89,16 @@ impl Drop for TcpListener {
 
 /// Owns one end of a connection, and closes it when the last half is dropped.
 #[derive(Debug)]
-struct Held(Side);
+struct SocketHandle(Side);
 
-impl Drop for Held {
+impl Drop for SocketHandle {
     fn drop(&mut self) {
         with(|world| world.close(self.0));
     }
 }
 
-impl Held {
-    fn end<R>(&self, act: impl FnOnce(&mut End) -> R) -> Option<R> {
+impl SocketHandle {
+    fn end<R>(&self, act: impl FnOnce(&mut Socket) -> R) -> Option<R> {
         let (id, side) = self.0;
         with(|world| world.network.connections.get_mut(&id).map(|ends| act(&mut ends[side])))
     }
@@ -114,7 +114,7 @@ impl Held {
                 if end.is_reset {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
-                if end.is_ended {
+                if end.has_received_fin {
                     return Poll::Ready(Ok(()));
                 }
                 end.reader = Some(context.waker().clone());
@@ -141,7 +141,7 @@ impl Held {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             };
             let end = &mut ends[side];
-            if end.is_reset || end.has_finished {
+            if end.is_reset || end.has_sent_fin {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
             if end.unread_bytes >= WINDOW_BYTES {
@@ -162,7 +162,7 @@ impl Held {
         let (id, side) = self.0;
         with(|world| {
             let Some(ends) = world.network.connections.get_mut(&id) else { return };
-            if !std::mem::replace(&mut ends[side].has_finished, true) {
+            if !std::mem::replace(&mut ends[side].has_sent_fin, true) {
                 world.send((id, side), Segment::Fin);
             }
         });
@@ -180,11 +180,11 @@ fn gathered(slices: &[IoSlice<'_>], bytes_max: usize) -> Bytes {
 
 /// One end of a connection.
 #[derive(Debug)]
-pub struct TcpStream(Held);
+pub struct TcpStream(SocketHandle);
 
 impl TcpStream {
     fn new(side: Side) -> Self {
-        Self(Held(side))
+        Self(SocketHandle(side))
     }
 
     /// Connects to an address. Waits without a timeout if the peer does not respond.
@@ -192,7 +192,7 @@ impl TcpStream {
     /// # Errors
     /// `ConnectionRefused` if there is no listener, and name resolution errors.
     pub async fn connect(address: impl Resolve) -> io::Result<Self> {
-        let (from, to) = (here(), address.resolve()?);
+        let (from, to) = (current_host(), address.resolve()?);
         let stream = Self::new((with(|world| world.connect(from, to))?, 0));
         let poll_connected = |context: &mut Context<'_>| -> Poll<io::Result<()>> {
             let poll = stream.0.end(|end| {
@@ -224,8 +224,8 @@ impl TcpStream {
     /// # Errors
     /// Never fails. The next read reports any error.
     pub async fn readable(&self) -> io::Result<()> {
-        let waits = |end: &mut End, context: &mut Context<'_>| {
-            if end.is_reset || end.is_ended || !end.arrived.is_empty() {
+        let waits = |end: &mut Socket, context: &mut Context<'_>| {
+            if end.is_reset || end.has_received_fin || !end.arrived.is_empty() {
                 return Poll::Ready(Ok(()));
             }
             end.reader = Some(context.waker().clone());
@@ -280,7 +280,7 @@ impl AsyncWrite for TcpStream {
 
 /// The read half of a stream.
 #[derive(Debug)]
-pub struct OwnedReadHalf(Arc<Held>);
+pub struct OwnedReadHalf(Arc<SocketHandle>);
 
 impl AsyncRead for OwnedReadHalf {
     fn poll_read(
@@ -294,7 +294,7 @@ impl AsyncRead for OwnedReadHalf {
 
 /// The write half of a stream.
 #[derive(Debug)]
-pub struct OwnedWriteHalf(Arc<Held>);
+pub struct OwnedWriteHalf(Arc<SocketHandle>);
 
 impl AsyncWrite for OwnedWriteHalf {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {

@@ -5,7 +5,7 @@
 use super::{MemDisk, Survival};
 
 /// The number of random subsets of the unsynced writes to test at each crash point.
-const TOSSES: u64 = 4;
+const RANDOM_CRASHES_PER_STEP: u64 = 4;
 
 /// The state of the disk after a crash.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct Crash {
 
 impl Crash {
     /// Returns whether only the process crashed, so that all writes survived.
-    pub fn is_of_process(&self) -> bool {
+    pub fn is_process_crash(&self) -> bool {
         self.survival == Survival::All
     }
 }
@@ -44,7 +44,8 @@ pub fn crash_everywhere<P>(
         let disk = prepare();
         disk.fail_after(step);
         let guarantees = scenario(&disk);
-        let random_subsets = (0..TOSSES).map(|seed| Survival::Some(step * TOSSES + seed));
+        let random_subsets =
+            (0..RANDOM_CRASHES_PER_STEP).map(|seed| Survival::Some(step * RANDOM_CRASHES_PER_STEP + seed));
         for survival in [Survival::All, Survival::None].into_iter().chain(random_subsets) {
             check(&Crash { step, survival, disk: disk.crash(survival) }, &guarantees);
             crashes += 1;

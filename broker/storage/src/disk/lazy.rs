@@ -57,7 +57,7 @@ impl LazyDisk {
             path: Mutex::new(path.to_owned()),
             file: ArcSwapOption::empty(),
             is_used: AtomicBool::new(false),
-            is_kept: AtomicBool::new(false),
+            is_unlinked: AtomicBool::new(false),
         });
         files.insert(path.into(), Arc::downgrade(&file));
         file
@@ -82,7 +82,7 @@ impl LazyDisk {
             let opened = file.open_as(&path).ok();
             // Eviction checks the flag under this lock.
             let _open = lock(&self.0.open);
-            file.is_kept.store(true, Ordering::Relaxed);
+            file.is_unlinked.store(true, Ordering::Relaxed);
             file.file.store(opened.map(Arc::new));
         }
     }
@@ -174,7 +174,7 @@ struct LazyFile {
     /// Whether the file was used since the last eviction sweep.
     is_used: AtomicBool,
     /// The file was removed or replaced, so it could not be reopened after closing.
-    is_kept: AtomicBool,
+    is_unlinked: AtomicBool,
 }
 
 impl LazyFile {
@@ -194,7 +194,7 @@ impl LazyFile {
         if let Some(file) = &*self.file.load() {
             return Ok(Arc::clone(file));
         }
-        if self.is_kept.load(Ordering::Relaxed) {
+        if self.is_unlinked.load(Ordering::Relaxed) {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the file was removed or replaced"));
         }
         let file = self.shared.disk.open(path, Open::Existing)?;
@@ -213,7 +213,7 @@ impl LazyFile {
                 break;
             }
             let Some(other) = open.pop_front().and_then(|other| other.upgrade()) else { continue };
-            if other.is_kept.load(Ordering::Relaxed) {
+            if other.is_unlinked.load(Ordering::Relaxed) {
                 continue;
             }
             if other.is_used.swap(false, Ordering::Relaxed) {

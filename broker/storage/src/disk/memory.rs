@@ -17,7 +17,7 @@ use super::name::Name;
 use super::{DirEntry, Disk, DiskFile, Open};
 
 /// Added to a file's id to get the id of its copy.
-const COPY: u64 = 1 << 40;
+const COPY_ID_OFFSET: u64 = 1 << 40;
 /// The unit in which the page cache writes to disk.
 const PAGE_BYTES: usize = 4096;
 
@@ -59,14 +59,14 @@ pub(super) struct State {
     boots: u64,
     /// How many times a volume was mounted at each directory.
     pub(super) mounts: BTreeMap<PathBuf, u64>,
-    files_made: u64,
+    files_created: u64,
     changes: u64,
     changes_max: Option<u64>,
     opens: u64,
     open_files: u64,
     bytes_read: u64,
     /// The injected error number for each kind of operation.
-    refused: BTreeMap<Call, i32>,
+    injected_errors: BTreeMap<Call, i32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -120,8 +120,8 @@ impl MemDisk {
     }
 
     /// Makes every `call` fail with the OS error `errno`. `None` removes the fault.
-    pub fn refuse(&self, call: Call, errno: Option<i32>) {
-        let errors = &mut lock(&self.0).refused;
+    pub fn inject_error(&self, call: Call, errno: Option<i32>) {
+        let errors = &mut lock(&self.0).injected_errors;
         match errno {
             Some(errno) => drop(errors.insert(call, errno)),
             None => drop(errors.remove(&call)),
@@ -132,7 +132,7 @@ impl MemDisk {
     #[must_use]
     pub fn crash(&self, survival: Survival) -> Self {
         let state = lock(&self.0);
-        let mut random = Coin(if let Survival::Some(seed) = survival { seed } else { 0 });
+        let mut random = Random(if let Survival::Some(seed) = survival { seed } else { 0 });
         let names = state
             .names
             .iter()
@@ -143,8 +143,8 @@ impl MemDisk {
             })
             .collect();
         let boots = state.boots + u64::from(survival != Survival::All);
-        let (mounts, files_created) = (state.mounts.clone(), state.files_made);
-        Self(Arc::new(Mutex::new(State { names, boots, mounts, files_made: files_created, ..State::default() })))
+        let (mounts, files_created) = (state.mounts.clone(), state.files_created);
+        Self(Arc::new(Mutex::new(State { names, boots, mounts, files_created, ..State::default() })))
     }
 }
 
@@ -154,7 +154,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl State {
     fn allow(&self, call: Call) -> io::Result<()> {
-        self.refused.get(&call).map_or(Ok(()), |errno| Err(io::Error::from_raw_os_error(*errno)))
+        self.injected_errors.get(&call).map_or(Ok(()), |errno| Err(io::Error::from_raw_os_error(*errno)))
     }
 
     /// Counts a change, or fails it if a fault is injected.
@@ -170,8 +170,8 @@ impl State {
 
 impl Contents {
     /// Turns the file into a synced copy: the same contents with a different file id.
-    pub(super) fn written_anew(&mut self) {
-        self.number += COPY;
+    pub(super) fn make_copy(&mut self) {
+        self.number += COPY_ID_OFFSET;
         self.sync();
     }
 
@@ -185,21 +185,21 @@ impl Contents {
         self.pending.clear();
     }
 
-    fn crash(&self, survival: Survival, random: &mut Coin) -> Self {
+    fn crash(&self, survival: Survival, random: &mut Random) -> Self {
         let durable = match survival {
             Survival::All => self.current.clone(),
             Survival::None => self.durable.clone(),
             Survival::Some(_) => {
                 let mut bytes = self.durable.clone();
                 for change in &self.pending {
-                    match (random.toss(4), change) {
+                    match (random.below(4), change) {
                         (0, _) => {}
                         (1, Change::Write { position, bytes: written }) => {
-                            let torn = written[..random.toss(written.len() as u64 + 1) as usize].to_vec();
-                            apply(&mut bytes, &Change::Write { position: *position, bytes: torn });
+                            let partial = written[..random.below(written.len() as u64 + 1) as usize].to_vec();
+                            apply(&mut bytes, &Change::Write { position: *position, bytes: partial });
                         }
                         (2, Change::Write { position, bytes: written }) => {
-                            for page in pages(*position, written).filter(|_| random.toss(2) == 0) {
+                            for page in pages(*position, written).filter(|_| random.below(2) == 0) {
                                 apply(&mut bytes, &page);
                             }
                         }
@@ -237,10 +237,10 @@ fn apply(bytes: &mut Vec<u8>, change: &Change) {
 }
 
 /// A small random number generator that selects the surviving writes.
-struct Coin(u64);
+struct Random(u64);
 
-impl Coin {
-    fn toss(&mut self, sides: u64) -> u64 {
+impl Random {
+    fn below(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % sides
     }
@@ -259,8 +259,8 @@ impl Disk for MemDisk {
                     return Err(io::ErrorKind::NotFound.into());
                 }
                 state.change(Call::Open)?;
-                let contents = Contents { number: state.files_made, ..Contents::default() };
-                state.files_made += 1;
+                let contents = Contents { number: state.files_created, ..Contents::default() };
+                state.files_created += 1;
                 let contents = Arc::new(Mutex::new(contents));
                 state.names.insert(Name::new(path), Some(contents.clone()));
                 contents

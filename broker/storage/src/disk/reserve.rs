@@ -47,8 +47,8 @@ struct Reserve {
 
 impl Reserve {
     /// Runs `call`. While it fails for lack of space, releases part of the reserve and retries.
-    fn provide_for<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        self.refill();
+    fn retry_with_reserve<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        self.replenish();
         loop {
             match call() {
                 Err(error) if is_full(&error) && self.release().unwrap_or(false) => {}
@@ -58,7 +58,7 @@ impl Reserve {
     }
 
     /// Grows the reserve if it is below its full size. Errors are ignored, because the next call tries again.
-    fn refill(&self) {
+    fn replenish(&self) {
         let mut is_complete = self.is_complete.lock().unwrap_or_else(PoisonError::into_inner);
         *is_complete = *is_complete || self.grow().unwrap_or(false);
     }
@@ -72,7 +72,8 @@ impl Reserve {
         // A copy of the file can be sparse.
         let metadata = file.metadata()?;
         let reserved_bytes = metadata.len().min(metadata.blocks() * 512);
-        let size = full_size.min(reserved_bytes.saturating_add(bytes(volume.f_bavail).saturating_sub(STEP_BYTES)));
+        let size =
+            full_size.min(reserved_bytes.saturating_add(bytes(volume.f_bavail).saturating_sub(STEP_BYTES)));
         if size > reserved_bytes {
             match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
                 Err(rustix::io::Errno::OPNOTSUPP) => return Ok(true),
@@ -109,7 +110,7 @@ impl Disk for ReservingDisk {
             return FsDisk.open(path, open);
         }
         let file = match open {
-            Open::Create => self.reserve.provide_for(|| FsDisk.open(path, open))?,
+            Open::Create => self.reserve.retry_with_reserve(|| FsDisk.open(path, open))?,
             Open::Existing | Open::Listed => FsDisk.open(path, open)?,
         };
         Ok(Arc::new(ReservingFile { file, reserve: self.reserve.clone() }))
@@ -117,7 +118,7 @@ impl Disk for ReservingDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         if (self.may_use_reserve)(to) {
-            return self.reserve.provide_for(|| FsDisk.rename(from, to));
+            return self.reserve.retry_with_reserve(|| FsDisk.rename(from, to));
         }
         FsDisk.rename(from, to)
     }
@@ -168,11 +169,11 @@ struct ReservingFile {
 
 impl DiskFile for ReservingFile {
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        self.reserve.provide_for(|| self.file.write_all_at(parts, position))
+        self.reserve.retry_with_reserve(|| self.file.write_all_at(parts, position))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.reserve.provide_for(|| self.file.set_len(length))
+        self.reserve.retry_with_reserve(|| self.file.set_len(length))
     }
 
     fn len(&self) -> io::Result<u64> {

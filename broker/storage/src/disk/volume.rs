@@ -39,7 +39,7 @@ impl Volume {
     /// Returns the same contents with new file ids, as if restored from a backup.
     #[must_use]
     pub fn copied(mut self) -> Self {
-        self.0.values_mut().flatten().for_each(Contents::written_anew);
+        self.0.values_mut().flatten().for_each(Contents::make_copy);
         self
     }
 }

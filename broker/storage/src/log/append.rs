@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use milena_protocol::records::{BatchHeader, STAMP_BYTES};
 use milena_protocol::{Offset, ProducerId, Timestamp};
 
-use super::{Appended, Log, Placed, Writer};
+use super::{AppendResult, AssignedBatch, Log, Writer};
 use crate::aborted::AbortedTransaction;
 use crate::dir;
 use crate::error::{Context, StorageError};
@@ -41,7 +41,11 @@ impl Log {
     ///
     /// # Errors
     /// The same as [`Log::append_with`].
-    pub fn append(&self, batches: &[Placed<'_>], now: Timestamp) -> Result<Appended, StorageError> {
+    pub fn append(
+        &self,
+        batches: &[AssignedBatch<'_>],
+        now: Timestamp,
+    ) -> Result<AppendResult, StorageError> {
         self.append_with(batches, now, &mut ())
     }
 
@@ -51,12 +55,12 @@ impl Log {
     /// `OutOfRange` for a base offset below the end, and disk errors. The append is undone or the log is closed.
     pub fn append_with(
         &self,
-        batches: &[Placed<'_>],
+        batches: &[AssignedBatch<'_>],
         now: Timestamp,
         producers: &mut dyn ProducerState,
-    ) -> Result<Appended, StorageError> {
+    ) -> Result<AppendResult, StorageError> {
         let mut writer = self.lock_to_change()?;
-        let Some(last) = batches.last() else { return Ok(Appended { end_offset: self.end_offset() }) };
+        let Some(last) = batches.last() else { return Ok(AppendResult { end_offset: self.end_offset() }) };
         let active = self.close_unless_transient(|| self.prepare(&mut writer, batches, now, producers))?;
         let changes = writer.transactions.as_mut().map(|open| apply(open, batches)).unwrap_or_default();
         if let Err(error) =
@@ -82,7 +86,7 @@ impl Log {
         let end_offset = last.end_offset();
         assert!(end_offset > active.end().offset, "an append must advance the log end offset");
         active.set_end(SegmentEnd { position, offset: end_offset });
-        Ok(Appended { end_offset })
+        Ok(AppendResult { end_offset })
     }
 
     /// Appends batches copied from another log, whose start offset may be inside its first batch. If this log is empty and ends
@@ -92,12 +96,12 @@ impl Log {
     /// As [`Log::append_with`].
     pub fn append_copied(
         &self,
-        batches: &[Placed<'_>],
+        batches: &[AssignedBatch<'_>],
         now: Timestamp,
         producers: &mut dyn ProducerState,
-    ) -> Result<Appended, StorageError> {
+    ) -> Result<AppendResult, StorageError> {
         let start = self.start_offset();
-        let is_inside = |first: &Placed<'_>| first.base_offset < start && start < first.end_offset();
+        let is_inside = |first: &AssignedBatch<'_>| first.base_offset < start && start < first.end_offset();
         let Some(first) = batches.first().filter(|first| start == self.end_offset() && is_inside(first))
         else {
             return self.append_with(batches, now, producers);
@@ -114,7 +118,7 @@ impl Log {
     fn prepare(
         &self,
         writer: &mut Writer,
-        batches: &[Placed<'_>],
+        batches: &[AssignedBatch<'_>],
         now: Timestamp,
         producers: &dyn ProducerState,
     ) -> Result<Arc<Segment>, StorageError> {
@@ -142,13 +146,13 @@ impl Log {
     /// Thousands of logs are created without waiting for the disk, so the first change syncs the topic id.
     pub(super) fn sync_topic_id_once(&self, writer: &mut Writer) -> Result<(), StorageError> {
         if writer.is_unused {
-            dir::sync_topic_id(&*self.disk, &self.folder)?;
+            dir::sync_topic_id(&*self.disk, &self.dir)?;
             writer.is_unused = false;
         }
         Ok(())
     }
 
-    fn check_offsets(&self, mut end: Offset, batches: &[Placed<'_>]) -> Result<(), StorageError> {
+    fn check_offsets(&self, mut end: Offset, batches: &[AssignedBatch<'_>]) -> Result<(), StorageError> {
         for assigned in batches {
             let is_valid = (end..OFFSET_MAX).contains(&assigned.base_offset)
                 && assigned.batch.header().last_offset_delta >= 0
@@ -166,7 +170,7 @@ impl Log {
         &self,
         writer: &mut Writer,
         active: &Segment,
-        batches: &[Placed<'_>],
+        batches: &[AssignedBatch<'_>],
         aborted: &[AbortedTransaction],
     ) -> Result<(), StorageError> {
         let epochs = self.write_new_epochs(writer, batches)?;
@@ -186,7 +190,7 @@ impl Log {
     }
 }
 
-impl Placed<'_> {
+impl AssignedBatch<'_> {
     /// The offset that follows the batch.
     pub(super) fn end_offset(&self) -> Offset {
         self.base_offset + (i64::from(self.batch.header().last_offset_delta) + 1)
@@ -214,7 +218,7 @@ impl Writer {
     }
 }
 
-fn apply(open: &mut OpenTransactions, batches: &[Placed<'_>]) -> TransactionChanges {
+fn apply(open: &mut OpenTransactions, batches: &[AssignedBatch<'_>]) -> TransactionChanges {
     let mut changes = TransactionChanges::default();
     for assigned in batches.iter().filter(|assigned| is_transactional(assigned.batch.header())) {
         let header = assigned.header();
@@ -227,7 +231,7 @@ fn apply(open: &mut OpenTransactions, batches: &[Placed<'_>]) -> TransactionChan
 fn undo(
     writer: &mut Writer,
     active: &Segment,
-    batches: &[Placed<'_>],
+    batches: &[AssignedBatch<'_>],
     changes: &TransactionChanges,
     error: &StorageError,
 ) -> Result<(), StorageError> {
@@ -239,7 +243,7 @@ fn undo(
     }
     // If the file could not be opened, no batch data was written.
     if !error.is_out_of_files() {
-        active.cut_to_end()?;
+        active.truncate_to_end()?;
         if batches.len() > 1 {
             // The write may have left complete batches. Sync the truncation, so that a power loss cannot restore them in place of
             // later ones.
@@ -249,14 +253,16 @@ fn undo(
     Ok(())
 }
 
-fn write_batches(active: &Segment, batches: &[Placed<'_>]) -> Result<(), StorageError> {
+fn write_batches(active: &Segment, batches: &[AssignedBatch<'_>]) -> Result<(), StorageError> {
     let position = active.end().position;
     if let [assigned] = batches {
         let stamp = assigned.batch.stamp(assigned.base_offset, assigned.leader_epoch);
         return active.write(&[&stamp, &assigned.batch.bytes()[STAMP_BYTES..]], position);
     }
-    let stamps: Vec<[u8; STAMP_BYTES]> =
-        batches.iter().map(|assigned| assigned.batch.stamp(assigned.base_offset, assigned.leader_epoch)).collect();
+    let stamps: Vec<[u8; STAMP_BYTES]> = batches
+        .iter()
+        .map(|assigned| assigned.batch.stamp(assigned.base_offset, assigned.leader_epoch))
+        .collect();
     let parts: Vec<&[u8]> = batches
         .iter()
         .zip(&stamps)

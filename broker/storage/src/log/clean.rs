@@ -32,7 +32,7 @@ use super::Log;
 use crate::error::StorageError;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::segment::Segment;
-use crate::segment::scan::{BatchCheck, Checked};
+use crate::segment::scan::{BatchCheck, CheckedBatch};
 
 mod keys;
 mod output;
@@ -40,8 +40,8 @@ pub(super) mod swap;
 mod transactions;
 
 use keys::KeyTable;
-pub use output::Cleaned;
-use transactions::{Fate, Transactions};
+pub use output::CleanedSegment;
+use transactions::{Transactions, TxnOutcome};
 
 /// The size of the offset window whose aborted transactions are loaded into memory at a time.
 const ABORTED_WINDOW_OFFSETS: i64 = 16_384;
@@ -72,7 +72,7 @@ pub struct CleanRules {
 
 /// Called with a byte count before those bytes are processed. It may sleep to throttle the compaction, or return false to cancel
 /// it.
-pub type Pace<'a> = dyn FnMut(u64) -> bool + 'a;
+pub type CleanerThrottle<'a> = dyn FnMut(u64) -> bool + 'a;
 
 /// One compaction run on one log.
 #[derive(Debug)]
@@ -89,12 +89,12 @@ pub struct Cleaning<'a> {
     bound: Offset,
     /// The end of the range whose keys are in the table.
     end: Offset,
-    groups: VecDeque<Group>,
+    groups: VecDeque<SegmentGroup>,
 }
 
 /// Adjacent segments that are compacted into one.
 #[derive(Debug, Clone)]
-pub struct Group {
+pub struct SegmentGroup {
     segments: Vec<Arc<Segment>>,
     /// The base offset of the next segment.
     end: Offset,
@@ -112,7 +112,7 @@ impl Log {
         &self,
         dirty: std::ops::Range<Offset>,
         rules: CleanRules,
-        throttle: &mut Pace<'_>,
+        throttle: &mut CleanerThrottle<'_>,
     ) -> Result<Cleaning<'_>, StorageError> {
         let records = u64::try_from(dirty.end - dirty.start).unwrap_or(0);
         let keys = KeyTable::new(records, rules.table_bytes_max, rules.table_load_factor);
@@ -144,7 +144,7 @@ impl Cleaning<'_> {
     }
 
     /// Returns the next group of segments to compact.
-    pub fn next_group(&mut self) -> Option<Group> {
+    pub fn next_group(&mut self) -> Option<SegmentGroup> {
         self.groups.pop_front()
     }
 
@@ -154,19 +154,19 @@ impl Cleaning<'_> {
     /// Disk errors and `Corrupt`. `Interrupted` if the throttle callback returns false. The output must then be discarded.
     pub fn fill(
         &mut self,
-        group: &Group,
-        cleaned: &mut Cleaned,
-        throttle: &mut Pace<'_>,
+        group: &SegmentGroup,
+        cleaned: &mut CleanedSegment,
+        throttle: &mut CleanerThrottle<'_>,
     ) -> Result<(), StorageError> {
         // A replaced segment in the list would keep its files open and its disk space in use.
         Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= group.base_offset());
         for segment in &group.segments {
             each_batch(segment, 0, throttle, |position, batch| {
-                let outcome = self.pass(segment, position, batch)?;
+                let outcome = self.classify(segment, position, batch)?;
                 let retained = self
                     .filter(batch, outcome)
                     .map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
-                if let Fate::Aborts(aborted) = outcome {
+                if let TxnOutcome::Aborts(aborted) = outcome {
                     cleaned.push_aborted(self.log, aborted)?;
                 }
                 retained.map_or(Ok(()), |retained| cleaned.push(&retained)).map(|()| true)
@@ -176,19 +176,26 @@ impl Cleaning<'_> {
     }
 
     /// Classifies the next batch, after loading the aborted transactions that it may belong to.
-    fn pass(&mut self, segment: &Segment, position: u64, batch: &RecordBatch) -> Result<Fate, StorageError> {
+    fn classify(
+        &mut self,
+        segment: &Segment,
+        position: u64,
+        batch: &RecordBatch,
+    ) -> Result<TxnOutcome, StorageError> {
         let header = batch.header();
         if header.last_offset() >= self.transactions.loaded_end {
             let end = Offset(header.next_offset().0.saturating_add(ABORTED_WINDOW_OFFSETS));
             self.transactions.load(self.log.aborted_in(&self.segments, header.base_offset, end)?, end);
         }
-        self.transactions.pass(batch).map_err(|error| StorageError::corrupt(&segment.path, position, error))
+        self.transactions
+            .classify(batch)
+            .map_err(|error| StorageError::corrupt(&segment.path, position, error))
     }
 
     fn collect_keys(
         &mut self,
         dirty: std::ops::Range<Offset>,
-        throttle: &mut Pace<'_>,
+        throttle: &mut CleanerThrottle<'_>,
     ) -> Result<(), StorageError> {
         let segments = self.segments.clone();
         for (index, segment) in segments.iter().enumerate() {
@@ -200,8 +207,8 @@ impl Cleaning<'_> {
             let mut is_full = false;
             if let Some((position, _)) = from {
                 each_batch(segment, position, throttle, |position, batch| {
-                    let outcome = self.pass(segment, position, batch)?;
-                    let has_room = self.note_keys(batch, outcome, dirty.start);
+                    let outcome = self.classify(segment, position, batch)?;
+                    let has_room = self.add_keys(batch, outcome, dirty.start);
                     is_full =
                         !has_room.map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
                     Ok(!is_full)
@@ -216,9 +223,14 @@ impl Cleaning<'_> {
     }
 
     /// Adds the keys of the batch to the table. Returns false if they do not all fit.
-    fn note_keys(&mut self, batch: &RecordBatch, outcome: Fate, start: Offset) -> Result<bool, BatchError> {
+    fn add_keys(
+        &mut self,
+        batch: &RecordBatch,
+        outcome: TxnOutcome,
+        start: Offset,
+    ) -> Result<bool, BatchError> {
         let header = batch.header();
-        if outcome == Fate::Needed && !header.attributes.is_control() {
+        if outcome == TxnOutcome::Needed && !header.attributes.is_control() {
             for record in batch.records()? {
                 let record = record?;
                 let Some(key) = record.key.filter(|_| record.offset >= start) else { continue };
@@ -232,11 +244,11 @@ impl Cleaning<'_> {
     }
 
     /// Returns the retained part of a batch.
-    fn filter(&self, batch: &RecordBatch, outcome: Fate) -> Result<Option<RecordBatch>, BatchError> {
+    fn filter(&self, batch: &RecordBatch, outcome: TxnOutcome) -> Result<Option<RecordBatch>, BatchError> {
         let header = *batch.header();
         let is_marker = header.attributes.is_control();
         let has_expired = header.attributes.has_delete_horizon() && header.base_timestamp <= self.rules.now;
-        let is_unneeded = outcome == Fate::Unneeded;
+        let is_unneeded = outcome == TxnOutcome::Unneeded;
         let horizon = DeleteHorizon {
             at: Timestamp(self.rules.now.0.saturating_add(self.rules.delete_retention_ms)),
             always: is_unneeded && is_marker,
@@ -244,17 +256,17 @@ impl Cleaning<'_> {
         let filtered = if is_unneeded && (!is_marker || has_expired) {
             Filtered::Empty
         } else {
-            batch.filter(horizon, |record| is_marker || self.keeps(record, has_expired))?
+            batch.filter(horizon, |record| is_marker || self.should_retain(record, has_expired))?
         };
         Ok(match filtered {
             Filtered::Same => Some(batch.clone()),
             Filtered::Changed(changed) => Some(changed),
-            Filtered::Empty => self.must_stay(batch).then(|| batch.emptied()),
+            Filtered::Empty => self.must_retain_empty(batch).then(|| batch.emptied()),
         })
     }
 
     /// Returns whether a record is the latest for its key and is not an expired tombstone.
-    fn keeps(&self, record: &Record, has_expired: bool) -> bool {
+    fn should_retain(&self, record: &Record, has_expired: bool) -> bool {
         if record.offset >= self.end {
             return true;
         }
@@ -264,7 +276,7 @@ impl Cleaning<'_> {
     }
 
     /// Returns whether an empty batch must be retained, because it is the last batch of its producer or of the cleaned range.
-    fn must_stay(&self, batch: &RecordBatch) -> bool {
+    fn must_retain_empty(&self, batch: &RecordBatch) -> bool {
         let header = batch.header();
         let is_last_of_producer = match self.rules.producers.get(&header.producer_id) {
             _ if !header.has_producer_id() => false,
@@ -280,20 +292,20 @@ impl Cleaning<'_> {
     fn group_segments(&mut self) {
         let (segments, truncations) = (self.segments.clone(), self.truncations);
         let config = self.log.lock().config;
-        let mut group: Option<(Group, Size)> = None;
+        let mut group: Option<(SegmentGroup, Size)> = None;
         for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
             if segment.base_offset >= self.end {
                 break;
             }
-            let (size, end) = (Size::of(segment), next.base_offset);
+            let (size, end) = (Size::from_segment(segment), next.base_offset);
             match &mut group {
-                Some((group, total)) if total.fits(&size, &config) && group.reaches(end) => {
+                Some((group, total)) if total.fits(&size, &config) && group.can_span(end) => {
                     group.segments.push(segment.clone());
                     group.end = end;
                     *total = total.plus(&size);
                 }
                 _ => {
-                    let begun = (Group { segments: vec![segment.clone()], end, truncations }, size);
+                    let begun = (SegmentGroup { segments: vec![segment.clone()], end, truncations }, size);
                     self.groups.extend(group.replace(begun).map(|(group, _)| group));
                 }
             }
@@ -302,13 +314,13 @@ impl Cleaning<'_> {
     }
 }
 
-impl Group {
+impl SegmentGroup {
     fn base_offset(&self) -> Offset {
         self.segments.first().map_or(self.end, |first| first.base_offset)
     }
 
     /// Returns whether all offsets below `end` fit into 32 bits relative to the group's base offset.
-    fn reaches(&self, end: Offset) -> bool {
+    fn can_span(&self, end: Offset) -> bool {
         end - self.base_offset() <= i64::from(i32::MAX)
     }
 }
@@ -322,7 +334,7 @@ struct Size {
 }
 
 impl Size {
-    fn of(segment: &Segment) -> Self {
+    fn from_segment(segment: &Segment) -> Self {
         Self {
             log: segment.end().position.into(),
             offsets: (segment.offsets.len() * OffsetEntry::SIZE) as u64,
@@ -349,13 +361,13 @@ impl Size {
 fn each_batch(
     segment: &Segment,
     position: u32,
-    throttle: &mut Pace<'_>,
+    throttle: &mut CleanerThrottle<'_>,
     mut visit: impl FnMut(u64, &RecordBatch) -> Result<bool, StorageError>,
 ) -> Result<(), StorageError> {
     let mut batches = BatchCheck::new(segment, position);
     let mut next = u64::from(position);
     for found in &mut batches {
-        let Checked { position: at, batch, .. } = found?;
+        let CheckedBatch { position: at, batch, .. } = found?;
         let legacy =
             || StorageError::corrupt(&segment.path, at, "the message formats 0 and 1 cannot be compacted");
         let batch = batch.ok_or_else(legacy)?;

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use milena_protocol::{LeaderEpoch, Offset};
 
-use super::{Log, Placed, Writer};
+use super::{AssignedBatch, Log, Writer};
 use crate::checkpoint;
 use crate::dir::EPOCHS_FILE;
 use crate::disk::Disk;
@@ -68,7 +68,7 @@ impl Log {
     pub(super) fn write_new_epochs(
         &self,
         writer: &mut Writer,
-        batches: &[Placed<'_>],
+        batches: &[AssignedBatch<'_>],
     ) -> Result<Option<Vec<EpochStart>>, StorageError> {
         let newest = self.last_epoch().unwrap_or(LeaderEpoch::NONE);
         if !writer.has_stale_epochs && batches.iter().all(|assigned| assigned.leader_epoch <= newest) {
@@ -77,7 +77,7 @@ impl Log {
         let mut epochs = self.epochs.load().to_vec();
         batches.iter().for_each(|assigned| add(&mut epochs, assigned.leader_epoch, assigned.base_offset));
         writer.has_stale_epochs = true;
-        save(&*self.disk, &self.folder, &epochs, false)?;
+        save(&*self.disk, &self.dir, &epochs, false)?;
         Ok(Some(epochs))
     }
 
@@ -109,7 +109,7 @@ impl Log {
 
     pub(super) fn write_stale_epochs(&self, writer: &mut Writer) -> Result<(), StorageError> {
         if writer.has_stale_epochs {
-            save(&*self.disk, &self.folder, &self.epochs.load(), false)?;
+            save(&*self.disk, &self.dir, &self.epochs.load(), false)?;
             self.epochs_changed.fetch_add(1, Ordering::AcqRel);
             writer.has_stale_epochs = false;
         }

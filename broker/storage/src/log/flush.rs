@@ -38,11 +38,11 @@ impl Log {
     /// # Errors
     /// Disk errors. A failed sync closes the log, and all data that was not yet durable must be treated as lost.
     pub fn flush(&self) -> Result<(), StorageError> {
-        self.syncing(|| self.flush_alone())
+        self.with_sync_lock(|| self.flush_locked())
     }
 
     /// Runs one sync at a time, and none after a failed one, because the kernel reports a write error to only one sync.
-    pub(super) fn syncing(
+    pub(super) fn with_sync_lock(
         &self,
         sync: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
@@ -51,7 +51,7 @@ impl Log {
         self.close_unless_transient(sync)
     }
 
-    fn flush_alone(&self) -> Result<(), StorageError> {
+    fn flush_locked(&self) -> Result<(), StorageError> {
         let (durable, indexed) = (self.durable_end(), self.recovery_point());
         let segments = self.segments.load_full();
         let Some((active, finished)) = segments.split_last() else { return Ok(()) };
@@ -82,7 +82,7 @@ impl Log {
     pub(super) fn sync_finished(&self, segment: &Segment) -> Result<(), StorageError> {
         segment.sync_with_indexes()?;
         self.sync_snapshots(segment.end().offset)?;
-        self.disk.sync_dir(&self.folder).context("sync directory", &self.folder)
+        self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)
     }
 
     /// Like [`Log::flush`], and also advances the recovery point to the log end at the time of the call.
@@ -90,7 +90,7 @@ impl Log {
     /// # Errors
     /// The same as [`Log::flush`].
     pub fn checkpoint(&self) -> Result<(), StorageError> {
-        self.syncing(|| {
+        self.with_sync_lock(|| {
             let (active, end) = {
                 let (mut writer, active) = (self.lock(), self.active());
                 // Any index entries added after this point belong to later batches.
@@ -100,7 +100,7 @@ impl Log {
                 let end = active.end();
                 (active, end)
             };
-            self.flush_alone()?;
+            self.flush_locked()?;
             active.offsets.sync_written()?;
             active.times.sync_written()?;
             active.aborted.sync()?;
@@ -130,7 +130,7 @@ impl Log {
             return self.flush();
         }
         self.checkpoint()?;
-        self.syncing(|| self.active().sync())
+        self.with_sync_lock(|| self.active().sync())
     }
 
     /// Writes everything that [`Log::close`] would, and syncs nothing. An owner of many logs then syncs the whole disk and
@@ -139,17 +139,17 @@ impl Log {
     /// # Errors
     /// Disk errors.
     pub fn finish(&self) -> Result<(), StorageError> {
-        self.syncing(|| {
+        self.with_sync_lock(|| {
             let (mut writer, active) = (self.lock(), self.active());
             self.write_stale_epochs(&mut writer)?;
             let Some(indexer) = &mut writer.indexer else { return Ok(()) };
             indexer.index_time(&active);
-            active.cut_excess()?;
+            active.truncate_excess()?;
             let segments = self.segments.load();
             let is_unsynced = |end: Offset| end > self.recovery_point() || end == active.end().offset;
             for segment in segments.iter().filter(|segment| is_unsynced(segment.end().offset)) {
-                segment.offsets.write().and_then(|()| segment.offsets.cut_excess())?;
-                segment.times.write().and_then(|()| segment.times.cut_excess())?;
+                segment.offsets.write().and_then(|()| segment.offsets.truncate_excess())?;
+                segment.times.write().and_then(|()| segment.times.truncate_excess())?;
             }
             Ok(())
         })
@@ -181,11 +181,11 @@ impl Log {
         self.is_retired.load(Ordering::Acquire)
     }
 
-    /// Syncs the directory and its parent if files were created or removed. Call it inside [`Log::syncing`].
+    /// Syncs the directory and its parent if files were created or removed. Call it inside [`Log::with_sync_lock`].
     pub(super) fn sync_names(&self) -> Result<(), StorageError> {
-        once(&self.names_changed, &self.names_synced, || {
-            self.disk.sync_dir(&self.folder).context("sync directory", &self.folder)?;
-            match self.folder.parent() {
+        sync_if_changed(&self.names_changed, &self.names_synced, || {
+            self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
+            match self.dir.parent() {
                 Some(parent) => self.disk.sync_dir(parent).context("sync directory", parent),
                 None => Ok(()),
             }
@@ -193,19 +193,19 @@ impl Log {
     }
 
     fn sync_epochs(&self) -> Result<(), StorageError> {
-        once(&self.epochs_changed, &self.epochs_synced, || {
+        sync_if_changed(&self.epochs_changed, &self.epochs_synced, || {
             // Hold the lock, so that this write cannot overwrite a concurrent change to the file.
             let _writer = self.lock();
             if self.is_retired() {
                 return Ok(());
             }
-            epochs::save(&*self.disk, &self.folder, &self.epochs.load(), true)
+            epochs::save(&*self.disk, &self.dir, &self.epochs.load(), true)
         })
     }
 }
 
 /// Runs `sync` if there are changes that no earlier sync has covered. They count as durable only if it succeeds.
-fn once(
+fn sync_if_changed(
     changed: &AtomicU64,
     synced: &AtomicU64,
     sync: impl FnOnce() -> Result<(), StorageError>,

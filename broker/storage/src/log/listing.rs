@@ -8,10 +8,10 @@ use milena_protocol::Offset;
 use super::clean::swap;
 use super::loss::{LOSS_MARKER, PREALLOCATION_MARKER};
 use super::open::REBUILD_MARKER;
-use crate::disk::{Disk, remove_if_there};
+use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::producers;
-use crate::segment::{EXTENSIONS, ListedSegment, offset_of_name, segment_path};
+use crate::segment::{EXTENSIONS, ListedSegment, parse_base_offset, segment_path};
 
 #[derive(Debug)]
 pub(super) struct Listing {
@@ -28,20 +28,20 @@ impl Listing {
     /// Lists the directory. Completes or undoes an interrupted swap, and removes indexes whose segment is gone.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         let mut entries = disk.list(dir).context("list", dir)?;
-        if swap::settle(disk, dir, &entries)? {
+        if swap::recover_leftovers(disk, dir, &entries)? {
             entries = disk.list(dir).context("list", dir)?;
         }
         let mut sizes = BTreeMap::<Offset, [Option<u64>; EXTENSIONS.len()]>::new();
         for entry in &entries {
             for (index, extension) in EXTENSIONS.iter().enumerate() {
-                if let Some(base_offset) = offset_of_name(&entry.name, extension) {
+                if let Some(base_offset) = parse_base_offset(&entry.name, extension) {
                     sizes.entry(base_offset).or_default()[index] = Some(entry.size_bytes);
                 }
             }
         }
         let mut segments = Vec::new();
         for (base_offset, [log_bytes, index_bytes, time_index_bytes, aborted_index_bytes]) in sizes {
-            let remove = |extension| remove_if_there(disk, &segment_path(dir, base_offset, extension));
+            let remove = |extension| remove_if_exists(disk, &segment_path(dir, base_offset, extension));
             match log_bytes {
                 Some(log_bytes) => {
                     segments.push(ListedSegment {
@@ -59,7 +59,7 @@ impl Listing {
             segments,
             snapshots: entries
                 .iter()
-                .filter_map(|entry| offset_of_name(&entry.name, producers::EXTENSION))
+                .filter_map(|entry| parse_base_offset(&entry.name, producers::EXTENSION))
                 .collect(),
             has_rebuild_marker: entries.iter().any(|entry| entry.name == REBUILD_MARKER),
             has_loss_marker: entries.iter().any(|entry| entry.name == LOSS_MARKER),

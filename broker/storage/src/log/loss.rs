@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use milena_protocol::records::BatchError;
 
 use super::Log;
-use crate::disk::{Disk, Open, remove_if_there};
+use crate::disk::{Disk, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::segment::Segment;
 use crate::segment::scan::{BatchCheck, find_whole_batch};
@@ -23,7 +23,7 @@ const UNWRITTEN_BYTES_MIN: usize = 8;
 
 impl Log {
     /// Returns whether this or an earlier recovery found damage that a partial write cannot explain. Only a recovery with
-    /// [`super::Opening::has_kept_writes`] can detect this.
+    /// [`super::LogOpenOptions::has_kept_writes`] can detect this.
     pub fn has_lost_batches(&self) -> bool {
         self.has_lost_batches.load(Ordering::Acquire)
     }
@@ -32,10 +32,10 @@ impl Log {
     ///
     /// # Errors
     /// Disk errors. The call can be repeated.
-    pub fn forget_lost_batches(&self) -> Result<(), StorageError> {
+    pub fn clear_lost_batches(&self) -> Result<(), StorageError> {
         if self.has_lost_batches() {
-            remove_if_there(&*self.disk, &self.folder.join(LOSS_MARKER))?;
-            self.disk.sync_dir(&self.folder).context("sync directory", &self.folder)?;
+            remove_if_exists(&*self.disk, &self.dir.join(LOSS_MARKER))?;
+            self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
             self.has_lost_batches.store(false, Ordering::Release);
         }
         Ok(())
@@ -63,7 +63,7 @@ pub(super) fn ends_with_partial_write(
         check.check_in_pieces(size - position)?.is_some()
     } else {
         let mut last = [0; UNWRITTEN_BYTES_MIN];
-        segment.read_at(&mut last, position + check.claimed_bytes() - UNWRITTEN_BYTES_MIN as u64)?;
+        segment.read_at(&mut last, position + check.declared_bytes() - UNWRITTEN_BYTES_MIN as u64)?;
         is_preallocated && last == [0; UNWRITTEN_BYTES_MIN]
     };
     Ok(is_partial && find_whole_batch(segment, position)?.is_none())

@@ -14,9 +14,9 @@ use super::listing::Listing;
 use super::loss::create_marker;
 use super::recover::Recovery;
 use super::replay::index_of;
-use super::{Log, LogConfig, Opening, Writer, epochs};
+use super::{Log, LogConfig, LogOpenOptions, Writer, epochs};
 use crate::aborted;
-use crate::disk::{Disk, remove_if_there};
+use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::segment::ListedSegment;
 
@@ -27,7 +27,7 @@ pub(super) fn open(
     disk: Arc<dyn Disk>,
     dir: &Path,
     config: LogConfig,
-    options: Opening,
+    options: LogOpenOptions,
 ) -> Result<Log, StorageError> {
     disk.create_dir_all(dir).context("create", dir)?;
     let listing = Listing::read(&*disk, dir)?;
@@ -37,8 +37,7 @@ pub(super) fn open(
         create_marker(&*disk, dir, REBUILD_MARKER)?;
     }
     let stored_epochs = epochs::load(&*disk, dir)?;
-    let mut recovery =
-        Recovery::new(&*disk, dir, config, options, stored_epochs.clone().unwrap_or_default());
+    let mut recovery = Recovery::new(&*disk, dir, config, options, stored_epochs.clone().unwrap_or_default());
     recovery.load(&listing)?;
     let (start_offset, end) = recovery.range();
     // A crash may lose a new start offset and keep the epochs that were trimmed to it.
@@ -60,7 +59,7 @@ pub(super) fn open(
     let is_unused = start_offset == end;
     let log = Log {
         disk,
-        folder: dir.to_owned(),
+        dir: dir.to_owned(),
         has_aborted: AtomicBool::new(segments.iter().any(|segment| segment.aborted.len() > 0)),
         segments: ArcSwap::from_pointee(segments),
         start_offset: AtomicI64::new(start_offset.0),
@@ -76,7 +75,7 @@ pub(super) fn open(
         scanned_bytes,
         repair,
         has_lost_batches,
-        condemned: Mutex::default(),
+        pending_deletes: Mutex::default(),
         syncs: Mutex::default(),
         is_closed: AtomicBool::new(false),
         is_retired: AtomicBool::new(false),
@@ -101,7 +100,7 @@ pub(super) fn open(
 
 /// Returns whether a durable aborted index may have lost entries, through an interrupted deletion, a manual change or a failed
 /// write.
-fn may_lack_aborts(listing: &Listing, options: &Opening) -> bool {
+fn may_lack_aborts(listing: &Listing, options: &LogOpenOptions) -> bool {
     let is_durable = |next: Option<&ListedSegment>| {
         options.clean || next.is_some_and(|next| Some(next.base_offset) <= options.recovery_point)
     };
@@ -129,5 +128,5 @@ fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
     log.repair_aborted_index(log.first_base_offset())?;
     log.segments.load().iter().try_for_each(|segment| segment.aborted.sync())?;
     log.sync_names()?;
-    remove_if_there(&*log.disk, &log.folder.join(REBUILD_MARKER))
+    remove_if_exists(&*log.disk, &log.dir.join(REBUILD_MARKER))
 }

@@ -8,7 +8,7 @@ use milena_protocol::Timestamp;
 
 use super::Log;
 use super::clean::swap::DELETED;
-use crate::disk::remove_if_there;
+use crate::disk::remove_if_exists;
 use crate::error::{Context, StorageError};
 use crate::segment::{EXTENSIONS, Segment};
 
@@ -16,23 +16,23 @@ use crate::segment::{EXTENSIONS, Segment};
 const FILES_MAX: usize = 10_000;
 
 /// The renamed files, each with the time at which a sweep first saw it.
-pub(super) type Condemned = Vec<(PathBuf, Option<Timestamp>)>;
+pub(super) type PendingDeletes = Vec<(PathBuf, Option<Timestamp>)>;
 
 impl Log {
     /// Renames the files of `segments` to `.deleted`, oldest first. The caller closes the log if this fails.
-    pub(super) fn condemn(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
+    pub(super) fn schedule_deletion(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
         let paths = segments.iter().flat_map(|segment| EXTENSIONS.map(|it| segment.path.with_extension(it)));
         for path in paths {
-            if self.lock_condemned().len() >= FILES_MAX {
-                remove_if_there(&*self.disk, &path)?;
+            if self.lock_pending_deletes().len() >= FILES_MAX {
+                remove_if_exists(&*self.disk, &path)?;
                 continue;
             }
             let target = path.with_added_extension(DELETED);
             match self.disk.rename(&path, &target).context("rename", &path) {
-                Ok(()) => self.lock_condemned().push((target, None)),
+                Ok(()) => self.lock_pending_deletes().push((target, None)),
                 Err(error) if error.is_missing() => {}
                 // Renaming to a longer name can need disk space, but removing needs none.
-                Err(error) if error.is_full() => remove_if_there(&*self.disk, &path)?,
+                Err(error) if error.is_full() => remove_if_exists(&*self.disk, &path)?,
                 Err(error) => return Err(error),
             }
         }
@@ -45,7 +45,7 @@ impl Log {
     /// # Errors
     /// Disk errors. The remaining files are removed by the next call, or by recovery if the log is closed.
     pub fn sweep(&self, now: Timestamp) -> Result<(), StorageError> {
-        if self.lock_condemned().is_empty() {
+        if self.lock_pending_deletes().is_empty() {
             return Ok(());
         }
         let delay_ms = self.lock_to_change()?.config.file_delete_delay_ms;
@@ -64,10 +64,10 @@ impl Log {
         let is_due = |(_, since): &mut (PathBuf, Option<Timestamp>)| {
             now.ms_since(*since.get_or_insert(now)) >= delay_ms
         };
-        let mut due: Vec<_> = self.lock_condemned().extract_if(.., is_due).collect();
+        let mut due: Vec<_> = self.lock_pending_deletes().extract_if(.., is_due).collect();
         while let Some((path, _)) = due.last() {
-            if let Err(error) = self.close_unless_transient(|| remove_if_there(&*self.disk, path)) {
-                self.lock_condemned().append(&mut due);
+            if let Err(error) = self.close_unless_transient(|| remove_if_exists(&*self.disk, path)) {
+                self.lock_pending_deletes().append(&mut due);
                 return Err(error);
             }
             due.pop();
@@ -81,7 +81,7 @@ impl Log {
         if is_delayed { Ok(()) } else { self.sweep_now() }
     }
 
-    fn lock_condemned(&self) -> MutexGuard<'_, Condemned> {
-        self.condemned.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_pending_deletes(&self) -> MutexGuard<'_, PendingDeletes> {
+        self.pending_deletes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -17,18 +17,18 @@ use super::append::OFFSET_MAX;
 use super::listing::Listing;
 use super::loss::{LOSS_MARKER, create_marker, ends_with_partial_write};
 use super::side_files::SideFiles;
-use super::{EpochStart, LogConfig, Opening, Repair, epochs};
+use super::{EpochStart, LogConfig, LogOpenOptions, Repair, epochs};
 use crate::disk::Disk;
 use crate::error::StorageError;
-use crate::segment::scan::{BatchCheck, Checked, find_whole_batch};
+use crate::segment::scan::{BatchCheck, CheckedBatch, find_whole_batch};
 use crate::segment::{Indexer, ListedSegment, Segment, SegmentEnd, segment_path};
 use crate::transactions::ends_transaction;
 
 pub(super) struct Recovery<'a> {
     disk: &'a dyn Disk,
-    folder: &'a Path,
+    dir: &'a Path,
     config: LogConfig,
-    opening: Opening,
+    options: LogOpenOptions,
     pub(super) epochs: Vec<EpochStart>,
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) repair: Option<Repair>,
@@ -44,15 +44,15 @@ impl<'a> Recovery<'a> {
         disk: &'a dyn Disk,
         dir: &'a Path,
         config: LogConfig,
-        options: Opening,
+        options: LogOpenOptions,
         epochs: Vec<EpochStart>,
     ) -> Self {
         let (segments, repair, indexer) = (Vec::new(), None, None);
         Self {
             disk,
-            folder: dir,
+            dir,
             config,
-            opening: options,
+            options,
             epochs,
             segments,
             repair,
@@ -67,12 +67,12 @@ impl<'a> Recovery<'a> {
         for (index, listed) in listing.segments.iter().enumerate() {
             let later = &listing.segments[index + 1..];
             let next = later.first().map(|next| next.base_offset);
-            let segment = Arc::new(Segment::listed(self.disk, self.folder, listed)?);
+            let segment = Arc::new(Segment::listed(self.disk, self.dir, listed)?);
             if listed.base_offset >= OFFSET_MAX {
                 return Err(StorageError::corrupt(&segment.path, 0, "base offset is out of range"));
             }
             self.segments.push(segment.clone());
-            if !self.must_check(listed, next) && self.trust(&segment, listed, next, listing)? {
+            if !self.must_check(listed, next) && self.accept_unchecked(&segment, listed, next, listing)? {
                 continue;
             }
             let (from, damage) = self.check(&segment, next)?;
@@ -91,8 +91,8 @@ impl<'a> Recovery<'a> {
         }
         if self.segments.is_empty() {
             let base_offset =
-                self.opening.start_offset.filter(|start| (Offset::ZERO..OFFSET_MAX).contains(start));
-            let segment = Segment::create(self.disk, self.folder, base_offset.unwrap_or(Offset::ZERO), None)?;
+                self.options.start_offset.filter(|start| (Offset::ZERO..OFFSET_MAX).contains(start));
+            let segment = Segment::create(self.disk, self.dir, base_offset.unwrap_or(Offset::ZERO), None)?;
             self.segments.push(Arc::new(segment));
             self.indexer = Some(Indexer::default());
         }
@@ -103,13 +103,13 @@ impl<'a> Recovery<'a> {
     pub(super) fn range(&self) -> (Offset, Offset) {
         let end = self.segments.last().map_or(Offset(0), |segment| segment.end().offset);
         let first = self.segments.first().map_or(Offset(0), |segment| segment.base_offset);
-        (self.opening.start_offset.unwrap_or(first).max(first).min(end), end)
+        (self.options.start_offset.unwrap_or(first).max(first).min(end), end)
     }
 
     pub(super) fn collect_epochs(&mut self) -> Result<(), StorageError> {
         self.epochs.clear();
         for segment in &self.segments {
-            for found in segment.walk(0, segment.end().position).far() {
+            for found in segment.walk(0, segment.end().position).with_large_reads() {
                 let (_, header) = found?;
                 epochs::add(&mut self.epochs, header.leader_epoch, header.base_offset);
             }
@@ -119,8 +119,8 @@ impl<'a> Recovery<'a> {
 
     /// Returns whether the segment that precedes base offset `next` was completely synced.
     fn is_durable(&self, next: Option<Offset>) -> bool {
-        self.opening.clean
-            || next.is_some_and(|next| next <= self.opening.recovery_point.unwrap_or(Offset(0)))
+        self.options.clean
+            || next.is_some_and(|next| next <= self.options.recovery_point.unwrap_or(Offset(0)))
     }
 
     fn must_check(&self, listed: &ListedSegment, next: Option<Offset>) -> bool {
@@ -132,7 +132,7 @@ impl<'a> Recovery<'a> {
 
     /// Sets the end of a segment without scanning it, from the next segment or the last shutdown. Returns false if the segment
     /// must be checked.
-    fn trust(
+    fn accept_unchecked(
         &mut self,
         segment: &Segment,
         listed: &ListedSegment,
@@ -146,10 +146,10 @@ impl<'a> Recovery<'a> {
                 && position > 0
                 && listed.time_index_bytes > Some(0)
                 && listing.snapshots.contains(end)
-                && self.opening.size_bytes == Some(listing.segments.iter().map(|it| it.log_bytes).sum())
+                && self.options.size_bytes == Some(listing.segments.iter().map(|it| it.log_bytes).sum())
         };
-        if let Some(offset) = next.or_else(|| self.opening.recovery_point.filter(is_confirmed)) {
-            segment.leave_max_timestamp();
+        if let Some(offset) = next.or_else(|| self.options.recovery_point.filter(is_confirmed)) {
+            segment.defer_max_timestamp();
             segment.set_end(SegmentEnd { position, offset });
             self.indexer = None;
             return Ok(true);
@@ -195,7 +195,7 @@ impl<'a> Recovery<'a> {
     /// Writes the rebuilt index entries to disk, so that recovery's memory use does not grow with the log size.
     fn store_indexes(&self, segment: &Segment, from: u32, next: Option<Offset>) -> Result<(), StorageError> {
         let is_rebuilt = from == 0 && segment.offsets.len() > 0;
-        if self.is_durable(next) || is_rebuilt && Some(segment.base_offset) < self.opening.recovery_point {
+        if self.is_durable(next) || is_rebuilt && Some(segment.base_offset) < self.options.recovery_point {
             // The next recovery trusts the entries below the recovery point.
             return segment.offsets.sync().and_then(|()| segment.times.sync());
         }
@@ -223,7 +223,7 @@ impl<'a> Recovery<'a> {
         segment.set_end(end);
         let mut batches = BatchCheck::new(segment, from);
         for checked in &mut batches {
-            let Checked { header, .. } = checked?;
+            let CheckedBatch { header, .. } = checked?;
             let next_position = end.position + crate::segment::batch_size(&header);
             let is_indexed = from > 0 && end.position == from;
             if !is_indexed && !self.follows(segment, end, &header, next)? {
@@ -256,7 +256,7 @@ impl<'a> Recovery<'a> {
         {
             return Ok(false);
         }
-        if header.base_offset == end || self.opening.one_unsynced_batch {
+        if header.base_offset == end || self.options.one_unsynced_batch {
             return Ok(header.base_offset == end);
         }
         let next = header_at(segment, position + crate::segment::batch_size(header), u32::MAX)?
@@ -268,10 +268,10 @@ impl<'a> Recovery<'a> {
     /// Describes any unexplained gap or overlap between a checked segment that ends at `end` and the segment that starts at
     /// `next`.
     fn damage_before(&self, next: Option<Offset>, end: Offset) -> Option<String> {
-        let is_cleaned = Some(end) < self.opening.cleaned_to;
+        let is_cleaned = Some(end) < self.options.cleaned_to;
         // A crash cannot remove data from a durable segment.
-        let may_have_lost = !self.is_durable(next) || self.opening.one_unsynced_batch;
-        let follows = |next: Offset| end == next || end < next && (self.opening.may_have_gaps || is_cleaned);
+        let may_have_lost = !self.is_durable(next) || self.options.one_unsynced_batch;
+        let follows = |next: Offset| end == next || end < next && (self.options.may_have_gaps || is_cleaned);
         let next = next.filter(|next| may_have_lost && !follows(*next))?;
         Some(format!("segment ends at offset {end}, and the next one begins at {next}"))
     }
@@ -284,9 +284,9 @@ impl<'a> Recovery<'a> {
         size: u32,
     ) -> Result<Option<(u32, Indexer)>, StorageError> {
         let durable =
-            self.opening.recovery_point.map_or(0, |point| point.0.saturating_sub(segment.base_offset.0));
-        let entry = segment.offsets.keep_sound(|entry| i64::from(entry.relative_offset) < durable)?;
-        let time = segment.times.keep_sound(|entry| i64::from(entry.relative_offset) < durable)?;
+            self.options.recovery_point.map_or(0, |point| point.0.saturating_sub(segment.base_offset.0));
+        let entry = segment.offsets.truncate_to_valid(|entry| i64::from(entry.relative_offset) < durable)?;
+        let time = segment.times.truncate_to_valid(|entry| i64::from(entry.relative_offset) < durable)?;
         if let (Some(entry), Some(_)) = (entry, time)
             && let Some(header) = header_at(segment, entry.position, size)?
             && header.last_offset() == segment.base_offset + i64::from(entry.relative_offset)
@@ -308,35 +308,35 @@ impl<'a> Recovery<'a> {
         let position = u64::from(segment.end().position);
         self.reject_damage_of_synced_batches(segment, later, &reason)?;
         let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
-        if self.opening.has_kept_writes
+        if self.options.has_kept_writes
             && !(later.is_empty() && ends_with_partial_write(segment, is_preallocated)?)
         {
-            create_marker(self.disk, self.folder, LOSS_MARKER)?;
+            create_marker(self.disk, self.dir, LOSS_MARKER)?;
             self.has_lost_batches = true;
         }
-        let mut side_files = SideFiles::new(self.disk, self.folder, self.opening.now);
+        let mut side_files = SideFiles::new(self.disk, self.dir, self.options.now);
         later.iter().rev().try_for_each(|listed| side_files.take_segment(listed))?;
         side_files.copy_tail(segment)?;
         let side_files = side_files.finish()?;
-        segment.cut_to_end()?;
+        segment.truncate_to_end()?;
         // If the next crash lost the truncation, old batches could seem to follow new ones.
         segment.sync()?;
         self.repair = Some(Repair { path: segment.path.clone(), position, bytes, reason, side_files });
         Ok(())
     }
 
-    /// With [`Opening::one_unsynced_batch`], fails unless the damage can be a partial write of the last batch.
+    /// With [`LogOpenOptions::one_unsynced_batch`], fails unless the damage can be a partial write of the last batch.
     fn reject_damage_of_synced_batches(
         &self,
         segment: &Segment,
         later: &[ListedSegment],
         reason: &str,
     ) -> Result<(), StorageError> {
-        if !self.opening.one_unsynced_batch {
+        if !self.options.one_unsynced_batch {
             return Ok(());
         }
         let SegmentEnd { position, offset } = segment.end();
-        if self.opening.unsynced_from.is_none_or(|from| offset < from)
+        if self.options.unsynced_from.is_none_or(|from| offset < from)
             && let Some(found) = find_whole_batch(segment, position.into())?
         {
             let reason = format!("{reason}; a whole batch follows at byte {found}");
@@ -344,7 +344,7 @@ impl<'a> Recovery<'a> {
         }
         let Some(next) = later.iter().find(|listed| listed.log_bytes > 0) else { return Ok(()) };
         let reason = "the end of the previous segment is damaged or missing";
-        Err(StorageError::corrupt(&segment_path(self.folder, next.base_offset, "log"), 0, reason))
+        Err(StorageError::corrupt(&segment_path(self.dir, next.base_offset, "log"), 0, reason))
     }
 }
 

@@ -117,7 +117,7 @@ impl Log {
         for segment in &segments[index_of(&segments, from)..] {
             let end = segment.end();
             let Some((position, _)) = segment.find(from.max(segment.base_offset), end)? else { continue };
-            for found in segment.walk(position, end.position).far() {
+            for found in segment.walk(position, end.position).with_large_reads() {
                 let (position, header) = found?;
                 visit(segment, position, &header)?;
             }

@@ -133,7 +133,7 @@ impl Log {
         if segments.is_empty() {
             return Ok(());
         }
-        self.or_close(|| self.condemn(segments))?;
+        self.or_close(|| self.schedule_deletion(segments))?;
         self.names_changed.fetch_add(1, Ordering::AcqRel);
         self.sweep_unless_delayed()?;
         self.close_unless_transient(|| self.remove_snapshots(..self.first_base_offset()))

@@ -12,7 +12,7 @@ use milena_protocol::{Offset, Timestamp};
 
 use super::append::SEGMENT_OFFSETS_MAX;
 use super::loss::PREALLOCATION_MARKER;
-use super::{Log, LogConfig, Placed, Writer};
+use super::{AssignedBatch, Log, LogConfig, Writer};
 use crate::disk::Open;
 use crate::error::{Context as _, StorageError};
 use crate::index::{Entry, OffsetEntry, TimeEntry};
@@ -38,7 +38,7 @@ impl Log {
         &self,
         writer: &Writer,
         active: &Segment,
-        batches: &[Placed<'_>],
+        batches: &[AssignedBatch<'_>],
         now: Timestamp,
     ) -> Option<Offset> {
         let (first, last, end) = (batches.first()?, batches.last()?, active.end());
@@ -70,7 +70,7 @@ impl Log {
             return config.segment_age_ms_max;
         }
         let mut hasher = DefaultHasher::new();
-        (&self.folder, base_offset).hash(&mut hasher);
+        (&self.dir, base_offset).hash(&mut hasher);
         let jitter = hasher.finish() % jitter_max.cast_unsigned();
         config.segment_age_ms_max - jitter.cast_signed()
     }
@@ -86,17 +86,17 @@ impl Log {
         let active = self.active();
         assert!(base_offset >= active.end().offset, "a new segment must not overlap the active one");
         writer.indexer(&active)?.index_time(&active);
-        active.cut_excess()?;
+        active.truncate_excess()?;
         if !self.has_snapshot_at(active.end().offset) {
             self.write_snapshot_at(active.end().offset, producers)?;
         }
         if active.end().offset <= self.recovery_point() {
             self.sync_finished(&active)?;
         }
-        let created = Segment::create(&*self.disk, &self.folder, base_offset, None).and_then(|segment| {
+        let created = Segment::create(&*self.disk, &self.dir, base_offset, None).and_then(|segment| {
             if writer.config.preallocate {
                 // Not synced: only a recovery without a power loss reads the marker.
-                let marker = self.folder.join(PREALLOCATION_MARKER);
+                let marker = self.dir.join(PREALLOCATION_MARKER);
                 self.disk.open(&marker, Open::Create).context("create", &marker)?;
                 segment.reserve(writer.config.segment_bytes)?;
             }
@@ -106,7 +106,7 @@ impl Log {
         if created.is_err() {
             // Remove the new segment's files. Otherwise recovery would use their base offset as the end of the active segment.
             self.or_close(|| {
-                segment::remove_files(&*self.disk, &segment_path(&self.folder, base_offset, "log"))
+                segment::remove_files(&*self.disk, &segment_path(&self.dir, base_offset, "log"))
             })?;
         }
         let segment = created?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use milena_protocol::{Offset, Timestamp};
 
-use crate::disk::{Disk, DiskFile, Open, remove_if_there};
+use crate::disk::{Disk, DiskFile, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::segment::scan::find_whole_batch;
 use crate::segment::{self, ListedSegment, Segment, segment_path};
@@ -26,20 +26,20 @@ const COPY_BYTES: usize = 64 << 10;
 /// The side files of one recovery.
 pub(super) struct SideFiles<'a> {
     disk: &'a dyn Disk,
-    folder: &'a Path,
+    dir: &'a Path,
     now: Timestamp,
     created: Vec<PathBuf>,
 }
 
 impl<'a> SideFiles<'a> {
     pub(super) fn new(disk: &'a dyn Disk, dir: &'a Path, now: Timestamp) -> Self {
-        Self { disk, folder: dir, now, created: Vec::new() }
+        Self { disk, dir, now, created: Vec::new() }
     }
 
     /// Turns a whole segment into a side file.
     pub(super) fn take_segment(&mut self, listed: &ListedSegment) -> Result<(), StorageError> {
         let (path, target) =
-            (segment_path(self.folder, listed.base_offset, "log"), self.path(listed.base_offset, 0));
+            (segment_path(self.dir, listed.base_offset, "log"), self.path(listed.base_offset, 0));
         if listed.log_bytes > 0 {
             self.disk.rename(&path, &target).context("rename", &path)?;
             self.created.push(target);
@@ -54,7 +54,7 @@ impl<'a> SideFiles<'a> {
         match self.copy(segment, &path) {
             Ok(has_file) => self.created.extend(has_file.then_some(path)),
             Err(error) => {
-                remove_if_there(self.disk, &path)?;
+                remove_if_exists(self.disk, &path)?;
                 if !error.is_full() || find_whole_batch(segment, position.into())?.is_some() {
                     return Err(error);
                 }
@@ -65,7 +65,7 @@ impl<'a> SideFiles<'a> {
 
     /// Enforces the limits and syncs the directory. Returns the remaining files of this recovery.
     pub(super) fn finish(mut self) -> Result<Vec<PathBuf>, StorageError> {
-        let entries = self.disk.list(self.folder).context("list", self.folder)?;
+        let entries = self.disk.list(self.dir).context("list", self.dir)?;
         let side_files = entries.iter().filter_map(|entry| {
             let (time, location) = entry.name.strip_suffix(EXTENSION)?.split_once('-')?;
             Some((Reverse(time.parse::<i64>().ok()?), location, entry))
@@ -76,12 +76,12 @@ impl<'a> SideFiles<'a> {
         for (index, (.., entry)) in side_files.into_iter().enumerate() {
             bytes += entry.size_bytes;
             if index >= FILES_MAX || bytes > BYTES_MAX {
-                let path = self.folder.join(&entry.name);
-                remove_if_there(self.disk, &path)?;
+                let path = self.dir.join(&entry.name);
+                remove_if_exists(self.disk, &path)?;
                 self.created.retain(|created| *created != path);
             }
         }
-        self.disk.sync_dir(self.folder).context("sync directory", self.folder)?;
+        self.disk.sync_dir(self.dir).context("sync directory", self.dir)?;
         self.created.sort();
         Ok(self.created)
     }
@@ -104,6 +104,6 @@ impl<'a> SideFiles<'a> {
     }
 
     fn path(&self, base_offset: Offset, position: u32) -> PathBuf {
-        self.folder.join(format!("{}-{:020}-{position}.{EXTENSION}", self.now.0.max(0), base_offset.0))
+        self.dir.join(format!("{}-{:020}-{position}.{EXTENSION}", self.now.0.max(0), base_offset.0))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{MutexGuard, PoisonError};
 use milena_protocol::Offset;
 
 use super::Log;
-use crate::disk::{Open, remove_if_there};
+use crate::disk::{Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::producers::{self, ProducerEntry, ProducerState};
 use crate::segment::segment_path;
@@ -61,7 +61,7 @@ impl Log {
     pub(super) fn remove_snapshots(&self, offsets: impl RangeBounds<Offset>) -> Result<(), StorageError> {
         let offsets: Vec<_> = self.snapshots().range(offsets).copied().collect();
         for offset in offsets {
-            remove_if_there(&*self.disk, &self.snapshot_path(offset))?;
+            remove_if_exists(&*self.disk, &self.snapshot_path(offset))?;
             self.snapshots().remove(&offset);
         }
         Ok(())
@@ -80,7 +80,7 @@ impl Log {
     }
 
     fn snapshot_path(&self, offset: Offset) -> PathBuf {
-        segment_path(&self.folder, offset, producers::EXTENSION)
+        segment_path(&self.dir, offset, producers::EXTENSION)
     }
 
     fn snapshots(&self) -> MutexGuard<'_, BTreeSet<Offset>> {

@@ -41,7 +41,7 @@ impl Log {
     ///
     /// # Errors
     /// Disk errors and `Corrupt`.
-    pub fn times_of(&self, base_offset: Offset) -> Result<Option<SegmentTimes>, StorageError> {
+    pub fn segment_times(&self, base_offset: Offset) -> Result<Option<SegmentTimes>, StorageError> {
         let segments = self.segments.load_full();
         let index = segments.binary_search_by_key(&base_offset, |segment| segment.base_offset);
         let Some(segment) = index.ok().and_then(|index| segments.get(index)) else { return Ok(None) };

@@ -10,7 +10,7 @@ use super::*;
 use crate::disk::{Call, LazyDisk, MemDisk, Open, Survival, crash_everywhere};
 use crate::producers::ProducerEntry;
 
-const FOLDER: &str = "/data/truck_gps-0";
+const LOG_DIR: &str = "/data/truck_gps-0";
 /// Fewer than the files of one segment, so that files are constantly closed and reopened.
 const OPEN_FILES_MAX: usize = 2;
 /// EIO and EMFILE.
@@ -25,12 +25,12 @@ fn mk_config() -> LogConfig {
 }
 
 fn mk_log(disk: &MemDisk) -> Log {
-    open(disk, Opening::default())
+    open(disk, LogOpenOptions::default())
 }
 
-fn open(disk: &MemDisk, options: Opening) -> Log {
+fn open(disk: &MemDisk, options: LogOpenOptions) -> Log {
     let disk = LazyDisk::new(Arc::new(disk.clone()), OPEN_FILES_MAX);
-    Log::open(Arc::new(disk), Path::new(FOLDER), mk_config(), options).unwrap()
+    Log::open(Arc::new(disk), Path::new(LOG_DIR), mk_config(), options).unwrap()
 }
 
 /// Builds `count` records with timestamps one millisecond apart. Each value contains the record's offset.
@@ -47,10 +47,10 @@ fn mk_batch(offset: i64, count: i64) -> RecordBatch {
     builder.build()
 }
 
-fn append(log: &Log, count: i64, epoch: i32) -> Result<Appended, StorageError> {
+fn append(log: &Log, count: i64, epoch: i32) -> Result<AppendResult, StorageError> {
     let base_offset = log.end_offset();
     let batch = mk_batch(base_offset.0, count);
-    let assigned = Placed { batch: &batch, base_offset, leader_epoch: LeaderEpoch(epoch) };
+    let assigned = AssignedBatch { batch: &batch, base_offset, leader_epoch: LeaderEpoch(epoch) };
     log.append(&[assigned], Timestamp(START))
 }
 
@@ -72,7 +72,7 @@ fn to_end() -> ReadLimits {
     ReadLimits { end_offset: Offset(i64::MAX), bytes_max: usize::MAX >> 1, at_least_one: true }
 }
 
-fn batches_of(records: Records) -> Vec<RecordBatch> {
+fn parse_batches(records: Records) -> Vec<RecordBatch> {
     batches(records.into_bytes().unwrap()).map(Result::unwrap).collect()
 }
 
@@ -81,7 +81,7 @@ fn read_all(log: &Log, from: Offset) -> BTreeMap<i64, String> {
     let mut found = BTreeMap::new();
     let mut next = from;
     while next < log.end_offset() {
-        let read = batches_of(log.read(next, to_end()).unwrap());
+        let read = parse_batches(log.read(next, to_end()).unwrap());
         next = read.last().expect("a read below the end yields a batch").header().next_offset();
         for batch in read {
             batch.check_crc().unwrap();
@@ -111,7 +111,7 @@ fn assert_found_by_time(log: &Log) {
 }
 
 /// Asserts that the log's epoch list matches the epochs in its batches.
-fn assert_epochs_begin(log: &Log) {
+fn assert_epochs_match_batches(log: &Log) {
     let mut begun = Vec::<EpochStart>::new();
     log.headers_from(Offset(0), |header| {
         if begun.last().is_none_or(|last| last.epoch < header.leader_epoch) {
@@ -135,8 +135,8 @@ fn log_survives_being_opened_again() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
     log.close().unwrap();
-    let clean = open(&disk, Opening { clean: true, ..Opening::default() });
-    let checked = open(&disk, Opening::default());
+    let clean = open(&disk, LogOpenOptions { clean: true, ..LogOpenOptions::default() });
+    let checked = open(&disk, LogOpenOptions::default());
     for opened in [&clean, &checked] {
         assert_eq!(opened.end_offset(), log.end_offset());
         assert_eq!(opened.segment_count(), log.segment_count());
@@ -153,59 +153,59 @@ fn checked_indexes_equal_those_written_by_appends() {
     let log = mk_filled(&disk, 60);
     log.close().unwrap();
     let files = |disk: &MemDisk| -> BTreeMap<String, Vec<u8>> {
-        let names = disk.list(Path::new(FOLDER)).unwrap().into_iter().map(|entry| entry.name);
-        names.map(|name| (name.clone(), disk.read(&Path::new(FOLDER).join(name)).unwrap())).collect()
+        let names = disk.list(Path::new(LOG_DIR)).unwrap().into_iter().map(|entry| entry.name);
+        names.map(|name| (name.clone(), disk.read(&Path::new(LOG_DIR).join(name)).unwrap())).collect()
     };
     let before = files(&disk);
     assert!(before.values().filter(|contents| !contents.is_empty()).count() > 6);
-    open(&disk, Opening::default()).close().unwrap();
+    open(&disk, LogOpenOptions::default()).close().unwrap();
     assert_eq!(files(&disk), before);
 }
 
 #[test]
 fn reads_keep_to_whole_batches_and_limits() {
     let log = mk_filled(&MemDisk::new(), 30);
-    let one = batches_of(log.read(Offset(4), ReadLimits { bytes_max: 1, ..to_end() }).unwrap());
+    let one = parse_batches(log.read(Offset(4), ReadLimits { bytes_max: 1, ..to_end() }).unwrap());
     assert_eq!(one.len(), 1, "the first batch is returned in full");
     assert_eq!(one[0].header().base_offset, Offset(3), "offset 4 is inside the batch from 3");
     let none = log.read(Offset(4), ReadLimits { bytes_max: 1, at_least_one: false, ..to_end() }).unwrap();
     assert!(none.is_empty());
     let bytes_max = one[0].size_bytes() + 200;
-    let some = batches_of(log.read(Offset(3), ReadLimits { bytes_max, ..to_end() }).unwrap());
+    let some = parse_batches(log.read(Offset(3), ReadLimits { bytes_max, ..to_end() }).unwrap());
     assert!(some.len() > 1 && some.iter().map(RecordBatch::size_bytes).sum::<usize>() <= bytes_max);
-    let below = batches_of(log.read(Offset(0), ReadLimits { end_offset: Offset(6), ..to_end() }).unwrap());
+    let below = parse_batches(log.read(Offset(0), ReadLimits { end_offset: Offset(6), ..to_end() }).unwrap());
     assert_eq!(below.last().unwrap().header().next_offset(), Offset(6));
     assert!(log.read(log.end_offset(), to_end()).unwrap().is_empty());
     assert!(matches!(log.read(Offset(1_000), to_end()), Err(StorageError::OutOfRange { .. })));
 }
 
 #[test]
-fn refused_append_changes_nothing() {
+fn failed_append_changes_nothing() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 20);
     let (end, size) = (log.end_offset(), log.size_bytes());
-    disk.refuse(Call::Write, Some(NOSPC));
+    disk.inject_error(Call::Write, Some(NOSPC));
     assert!(append(&log, 3, 7).is_err());
     assert_eq!((log.end_offset(), log.size_bytes(), log.last_epoch()), (end, size, Some(LeaderEpoch(0))));
-    disk.refuse(Call::Write, None);
+    disk.inject_error(Call::Write, None);
     append(&log, 3, 0).unwrap();
     assert_holds_exactly(&log, 0);
 }
 
 #[test]
-fn refused_append_leaves_nothing_in_a_finished_segment() {
+fn failed_append_leaves_nothing_in_a_finished_segment() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 10);
-    disk.refuse(Call::Write, Some(NOSPC));
+    disk.inject_error(Call::Write, Some(NOSPC));
     append(&log, 20, 0).unwrap_err();
-    disk.refuse(Call::Write, None);
+    disk.inject_error(Call::Write, None);
     log.set_config(LogConfig { segment_bytes: 1, ..mk_config() });
     append(&log, 1, 0).unwrap();
     append(&log, 1, 0).unwrap();
     assert!(log.segment_count() > 2);
-    let killed = open(&disk.crash(Survival::All), Opening::default());
+    let killed = open(&disk.crash(Survival::All), LogOpenOptions::default());
     log.close().unwrap();
-    let stopped = open(&disk, Opening { clean: true, ..Opening::default() });
+    let stopped = open(&disk, LogOpenOptions { clean: true, ..LogOpenOptions::default() });
     for opened in [&killed, &stopped] {
         assert_eq!(opened.end_offset(), log.end_offset());
         assert_holds_exactly(opened, 0);
@@ -213,12 +213,12 @@ fn refused_append_leaves_nothing_in_a_finished_segment() {
 }
 
 #[test]
-fn folder_is_synced_again_where_it_could_not_be_opened() {
+fn directory_sync_is_retried_after_a_failed_open() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 1);
-    disk.refuse(Call::Sync, Some(TOO_MANY_OPEN_FILES));
+    disk.inject_error(Call::Sync, Some(TOO_MANY_OPEN_FILES));
     log.sync_names().unwrap_err();
-    disk.refuse(Call::Sync, None);
+    disk.inject_error(Call::Sync, None);
     let before = disk.changes();
     log.flush().unwrap();
     assert_eq!(disk.changes() - before, 3, "the segment, its directory and the parent directory");
@@ -232,11 +232,11 @@ fn after_a_sync_that_failed_nothing_becomes_durable() {
         log.flush().unwrap();
         let durable = log.durable_end();
         append(&log, 1, 0).unwrap();
-        disk.refuse(Call::Sync, Some(TOO_MANY_OPEN_FILES));
+        disk.inject_error(Call::Sync, Some(TOO_MANY_OPEN_FILES));
         assert!(!sync(&log).unwrap_err().is_sync(), "the sync was never attempted");
-        disk.refuse(Call::Sync, Some(INPUT_OUTPUT_ERROR));
+        disk.inject_error(Call::Sync, Some(INPUT_OUTPUT_ERROR));
         sync(&log).unwrap_err();
-        disk.refuse(Call::Sync, None);
+        disk.inject_error(Call::Sync, None);
         for again in [Log::flush, Log::checkpoint, Log::close] {
             assert!(
                 matches!(again(&log), Err(StorageError::Closed { .. })),
@@ -248,7 +248,7 @@ fn after_a_sync_that_failed_nothing_becomes_durable() {
 }
 
 #[test]
-fn roll_that_failed_at_any_step_hides_nothing_of_what_is_appended_later() {
+fn appends_after_a_failed_roll_survive_a_restart() {
     let rolls: [fn(&Log) -> bool; 3] = [
         |log| append(log, 100, 0).is_ok(),
         |log| log.begin_segment(Timestamp(START)).is_ok(),
@@ -266,12 +266,12 @@ fn roll_that_failed_at_any_step_hides_nothing_of_what_is_appended_later() {
             let is_done = roll(&log);
             disk.fail_after(u64::MAX >> 1);
             assert_eq!(log.is_closed(), !is_done);
-            let log = if is_done { log } else { open(&disk, Opening::default()) };
+            let log = if is_done { log } else { open(&disk, LogOpenOptions::default()) };
             let start = log.start_offset().0;
             append(&log, 2, 0).unwrap();
             append(&log, 3, 0).unwrap();
             assert_holds_exactly(&log, start);
-            let killed = open(&disk.crash(Survival::All), Opening::default());
+            let killed = open(&disk.crash(Survival::All), LogOpenOptions::default());
             let stopped = open(&disk, stop(&log));
             for opened in [&killed, &stopped] {
                 assert_eq!(opened.end_offset(), log.end_offset(), "step {step}");
@@ -297,26 +297,27 @@ fn flush_that_waited_for_one_that_failed_fails_too() {
 }
 
 #[test]
-fn flush_of_a_retired_log_leaves_the_epochs_of_its_namesake_alone() {
+fn flush_of_a_retired_log_does_not_overwrite_the_epochs_of_its_successor() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 30);
     log.retire();
-    log.disk.rename(Path::new(FOLDER), Path::new("/data/truck_gps-0.f00d-delete")).unwrap();
-    let successor = Log::open(log.disk.clone(), Path::new(FOLDER), mk_config(), Opening::default()).unwrap();
+    log.disk.rename(Path::new(LOG_DIR), Path::new("/data/truck_gps-0.f00d-delete")).unwrap();
+    let successor =
+        Log::open(log.disk.clone(), Path::new(LOG_DIR), mk_config(), LogOpenOptions::default()).unwrap();
     append(&successor, 1, 7).unwrap();
     log.checkpoint().unwrap();
     log.flush().unwrap();
-    let epochs = disk.read(&Path::new(FOLDER).join("leader-epoch-checkpoint")).unwrap();
+    let epochs = disk.read(&Path::new(LOG_DIR).join("leader-epoch-checkpoint")).unwrap();
     assert_eq!(String::from_utf8(epochs).unwrap(), "0\n1\n7 0\n");
 }
 
 #[test]
-fn index_of_an_emptied_segment_is_made_again() {
+fn index_of_an_emptied_segment_is_rebuilt() {
     let disk = MemDisk::new();
     mk_filled(&disk, 10).close().unwrap();
-    let path = Path::new(FOLDER).join("00000000000000000000.log");
+    let path = Path::new(LOG_DIR).join("00000000000000000000.log");
     disk.open(&path, Open::Existing).unwrap().set_len(0).unwrap();
-    let log = open(&disk, Opening { clean: true, ..Opening::default() });
+    let log = open(&disk, LogOpenOptions { clean: true, ..LogOpenOptions::default() });
     assert_eq!(log.end_offset(), Offset(0));
     append(&log, 3, 0).unwrap();
     assert_holds_exactly(&log, 0);
@@ -339,7 +340,7 @@ fn timestamps_are_found_inside_batches() {
 }
 
 #[test]
-fn epochs_tell_where_each_leader_ended() {
+fn end_of_epoch_returns_where_each_epoch_ended() {
     let disk = MemDisk::new();
     let log = mk_log(&disk);
     for epoch in [0, 0, 3, 3, 5] {
@@ -355,15 +356,15 @@ fn epochs_tell_where_each_leader_ended() {
         [before, none, first, first, first, third, third, (LeaderEpoch(5), Offset(10)), none]
     );
     assert_eq!(log.epoch_of(Offset(7)), Some(LeaderEpoch(3)));
-    let file = disk.open(&Path::new(FOLDER).join("leader-epoch-checkpoint"), Open::Existing).unwrap();
+    let file = disk.open(&Path::new(LOG_DIR).join("leader-epoch-checkpoint"), Open::Existing).unwrap();
     file.set_len(3).unwrap();
-    assert_eq!(ends(&open(&disk, Opening::default())), ends(&log), "a damaged file is rebuilt");
+    assert_eq!(ends(&open(&disk, LogOpenOptions::default())), ends(&log), "a damaged file is rebuilt");
     log.truncate_to(Offset(8)).unwrap();
     assert_eq!(log.last_epoch(), Some(LeaderEpoch(3)));
 }
 
 #[test]
-fn epoch_ends_before_the_next_one_whenever_it_is_asked_for() {
+fn end_of_epoch_is_consistent_during_concurrent_appends() {
     let log = mk_log(&MemDisk::new());
     append(&log, 1, 0).unwrap();
     std::thread::scope(|scope| {
@@ -380,18 +381,18 @@ fn epoch_ends_before_the_next_one_whenever_it_is_asked_for() {
 #[test]
 fn truncation_that_fails_halfway_closes_the_log() {
     let disk = MemDisk::new();
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     append(&log, 4, 0).unwrap();
     append(&log, 2, 3).unwrap();
-    disk.refuse(Call::Rename, Some(NOSPC));
+    disk.inject_error(Call::Rename, Some(NOSPC));
     assert!(log.truncate_to(Offset(4)).unwrap_err().is_full());
-    disk.refuse(Call::Rename, None);
+    disk.inject_error(Call::Rename, None);
     assert!(matches!(append(&log, 1, 1), Err(StorageError::Closed { .. })));
     assert!(matches!(log.read(Offset(0), to_end()), Err(StorageError::Closed { .. })));
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     assert_eq!((log.end_offset(), log.last_epoch()), (Offset(4), Some(LeaderEpoch(0))));
     append(&log, 2, 1).unwrap();
-    assert_epochs_begin(&open(&disk, Opening::default()));
+    assert_epochs_match_batches(&open(&disk, LogOpenOptions::default()));
 }
 
 #[test]
@@ -406,7 +407,7 @@ fn truncation_removes_from_the_batch_on() {
         assert!(log.recovery_point() <= Offset(offset));
         append(&log, 2, 1).unwrap();
         assert_holds_exactly(&log, 0);
-        let opened = open(&disk.crash(Survival::All), Opening::default());
+        let opened = open(&disk.crash(Survival::All), LogOpenOptions::default());
         assert_eq!(opened.end_offset(), end + 2);
         assert_holds_exactly(&opened, 0);
     }
@@ -423,29 +424,32 @@ fn emptied_log_goes_on_at_the_given_offset() {
 }
 
 #[test]
-fn nothing_is_appended_behind_files_that_are_gone() {
+fn append_fails_after_a_failed_full_truncation() {
     let disk = MemDisk::new();
-    let open = || Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default());
+    let open =
+        || Log::open(Arc::new(disk.clone()), Path::new(LOG_DIR), mk_config(), LogOpenOptions::default());
     let log = open().unwrap();
     let append = |base| {
         let batch = mk_batch(base, 2);
-        let assigned = Placed { batch: &batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
+        let assigned =
+            AssignedBatch { batch: &batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
         log.append(&[assigned], Timestamp(START))
     };
     append(0).unwrap();
-    disk.refuse(Call::Open, Some(24));
+    disk.inject_error(Call::Open, Some(24));
     assert!(log.truncate_fully(Offset(7)).is_err());
-    disk.refuse(Call::Open, None);
+    disk.inject_error(Call::Open, None);
     assert!(matches!(append(2), Err(StorageError::Closed { .. })), "there is no record before it");
     assert_holds_exactly(&open().unwrap(), 0);
 }
 
 /// Returns a log that starts at offset 7 and has copied batches from a log whose start is inside the batch `4..10`.
 fn copy_from_inside_a_batch(disk: &MemDisk) -> Result<Log, StorageError> {
-    let log = Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default())?;
+    let log = Log::open(Arc::new(disk.clone()), Path::new(LOG_DIR), mk_config(), LogOpenOptions::default())?;
     log.truncate_fully(Offset(7))?;
     let (first, second) = (mk_batch(4, 6), mk_batch(10, 2));
-    let assigned = |batch, base| Placed { batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
+    let assigned =
+        |batch, base| AssignedBatch { batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
     log.append_copied(&[assigned(&first, 4), assigned(&second, 10)], Timestamp(START), &mut ())?;
     Ok(log)
 }
@@ -456,7 +460,7 @@ fn copy_of_a_log_that_starts_inside_a_batch_holds_the_whole_batch_and_starts_the
     assert_eq!((log.start_offset(), log.end_offset()), (Offset(7), Offset(12)));
     assert_holds_exactly(&log, 4);
     let again = mk_batch(11, 2);
-    let assigned = Placed { batch: &again, base_offset: Offset(11), leader_epoch: LeaderEpoch(0) };
+    let assigned = AssignedBatch { batch: &again, base_offset: Offset(11), leader_epoch: LeaderEpoch(0) };
     assert!(
         log.append_copied(&[assigned], Timestamp(START), &mut ()).is_err(),
         "only an empty log accepts a batch that starts before its end"
@@ -464,21 +468,21 @@ fn copy_of_a_log_that_starts_inside_a_batch_holds_the_whole_batch_and_starts_the
 }
 
 #[test]
-fn copy_that_begins_anew_is_a_valid_log_after_a_crash_at_every_write() {
+fn copy_from_inside_a_batch_is_valid_after_a_crash_at_every_write() {
     let crashes = crash_everywhere(
         MemDisk::new,
         |disk| copy_from_inside_a_batch(disk).is_ok(),
         |crash, is_done| {
-            let stored = Opening {
+            let stored = LogOpenOptions {
                 recovery_point: Some(Offset(7)),
                 start_offset: Some(Offset(7)),
-                ..Opening::default()
+                ..LogOpenOptions::default()
             };
-            for options in [stored, Opening { may_have_gaps: true, ..stored }] {
+            for options in [stored, LogOpenOptions { may_have_gaps: true, ..stored }] {
                 let log = open(&crash.disk.crash(Survival::All), options);
                 assert!(log.start_offset() <= Offset(7), "step {}", crash.step);
                 let is_kept = log.end_offset() == Offset(12) && log.start_offset() == Offset(7);
-                assert!(is_kept || !is_done || !crash.is_of_process(), "step {}", crash.step);
+                assert!(is_kept || !is_done || !crash.is_process_crash(), "step {}", crash.step);
                 let is_empty = log.start_offset() == log.end_offset();
                 assert!(is_empty || log.epoch_of(log.start_offset()) == Some(LeaderEpoch(0)));
                 append(&log, 2, 9).unwrap();
@@ -507,13 +511,13 @@ fn retention_deletes_whole_segments_below_the_high_watermark() {
     assert_holds_exactly(&log, log.start_offset().0);
     expire(&log, START + 100_000, by_age).unwrap();
     assert_eq!((log.start_offset(), log.end_offset(), log.size_bytes()), (Offset(199), Offset(199), 0));
-    assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(199));
+    assert_eq!(open(&disk, LogOpenOptions::default()).end_offset(), Offset(199));
     append(&log, 1, 0).unwrap();
     assert_eq!(read_all(&log, Offset(199)).len(), 1);
 }
 
 #[test]
-fn full_disk_gets_room_from_what_is_deleted() {
+fn deletion_frees_space_on_a_full_disk() {
     type Deletion = fn(&Log) -> Result<(), StorageError>;
     let deletions: [Deletion; 3] = [
         |log| {
@@ -533,18 +537,18 @@ fn full_disk_gets_room_from_what_is_deleted() {
             append(&log, 2, epoch).unwrap();
         }
         let logs = || {
-            let names = disk.list(Path::new(FOLDER)).unwrap();
+            let names = disk.list(Path::new(LOG_DIR)).unwrap();
             names.iter().filter(|entry| entry.name.contains(".log")).count()
         };
         let before = logs();
         for call in [Call::Write, Call::Open] {
-            disk.refuse(call, Some(NOSPC));
+            disk.inject_error(call, Some(NOSPC));
         }
         delete(&log).ok();
         assert!(logs() < before, "{} of {before}", logs());
         assert_eq!(logs(), log.segment_count());
         for call in [Call::Write, Call::Open] {
-            disk.refuse(call, None);
+            disk.inject_error(call, None);
         }
         delete(&log).unwrap();
         assert!(log.epochs().iter().all(|epoch| epoch.start_offset >= log.start_offset()));
@@ -569,10 +573,12 @@ fn start_moves_up_inside_a_segment() {
 #[test]
 fn segment_rolls_with_age() {
     let config = LogConfig { segment_age_ms_max: 10, ..LogConfig::default() };
-    let log = Log::open(Arc::new(MemDisk::new()), Path::new(FOLDER), config, Opening::default()).unwrap();
+    let log =
+        Log::open(Arc::new(MemDisk::new()), Path::new(LOG_DIR), config, LogOpenOptions::default()).unwrap();
     for (offset, segments) in [(0, 1), (10, 1), (21, 2), (25, 2)] {
         let batch = mk_batch(offset, 1);
-        let assigned = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
+        let assigned =
+            AssignedBatch { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
         log.append(&[assigned], Timestamp(START)).unwrap();
         assert_eq!(log.segment_count(), segments);
     }
@@ -582,10 +588,12 @@ fn segment_rolls_with_age() {
 fn jitter_rolls_earlier_and_not_all_at_once() {
     let rolls_at = |dir: &str| {
         let config = LogConfig { segment_age_ms_max: 1_000, segment_jitter_ms: 400, ..LogConfig::default() };
-        let log = Log::open(Arc::new(MemDisk::new()), Path::new(dir), config, Opening::default()).unwrap();
+        let log =
+            Log::open(Arc::new(MemDisk::new()), Path::new(dir), config, LogOpenOptions::default()).unwrap();
         let append = |offset: i64| {
             let batch = mk_batch(offset, 1);
-            let assigned = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
+            let assigned =
+                AssignedBatch { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
             log.append(&[assigned], Timestamp(START)).unwrap();
             log.segment_count() > 1
         };
@@ -608,12 +616,12 @@ fn preallocated_segment_is_cut_when_it_is_finished() {
     assert_eq!(size(&log, 2), 2_000);
     assert_eq!(size(&log, 1), u64::from(log.segments.load()[1].end().position));
     for survival in [Survival::All, Survival::Some(3)] {
-        let opened = open(&disk.crash(survival), Opening::default());
+        let opened = open(&disk.crash(survival), LogOpenOptions::default());
         assert_holds_exactly(&opened, 0);
     }
     log.close().unwrap();
     assert_eq!(size(&log, 2), u64::from(log.segments.load()[2].end().position));
-    assert_holds_exactly(&open(&disk, Opening { clean: true, ..Opening::default() }), 0);
+    assert_holds_exactly(&open(&disk, LogOpenOptions { clean: true, ..LogOpenOptions::default() }), 0);
 }
 
 #[test]
@@ -624,14 +632,14 @@ fn records_without_timestamps_are_as_old_as_their_file() {
     builder.push(NewRecord { timestamp: Timestamp(-1), value: Some(&[0; 1_500]), ..NewRecord::default() });
     let batch = builder.build();
     for offset in (0..3).map(Offset) {
-        let assigned = Placed { batch: &batch, base_offset: offset, leader_epoch: LeaderEpoch(0) };
+        let assigned = AssignedBatch { batch: &batch, base_offset: offset, leader_epoch: LeaderEpoch(0) };
         log.append(&[assigned], Timestamp(START)).unwrap();
     }
     let retention = Retention { age_ms_max: Some(100), bytes_max: None };
     let delete = |now| log.delete_old(Timestamp(now), retention, log.end_offset()).unwrap();
     assert_eq!(delete(START), 0, "segments of unknown age are not deleted");
     for base in 0..2 {
-        let path = Path::new(FOLDER).join(format!("{base:020}.log"));
+        let path = Path::new(LOG_DIR).join(format!("{base:020}.log"));
         disk.open(&path, Open::Existing).unwrap().set_modified(Timestamp(START + base * 50)).unwrap();
     }
     assert_eq!(delete(START + 100), 0);
@@ -644,7 +652,7 @@ fn recovery_removes_the_files_of_a_deletion_that_failed() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
     let renamed = || {
-        let names = disk.list(Path::new(FOLDER)).unwrap();
+        let names = disk.list(Path::new(LOG_DIR)).unwrap();
         names.iter().filter(|entry| entry.name.ends_with(".deleted")).count()
     };
     disk.fail_after(2);
@@ -653,13 +661,13 @@ fn recovery_removes_the_files_of_a_deletion_that_failed() {
     disk.fail_after(u64::MAX >> 1);
     assert!(renamed() > 0);
     assert!(log.is_closed());
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     assert_holds_exactly(&log, log.start_offset().0);
     assert_eq!(renamed(), 0);
 }
 
 #[test]
-fn failed_sync_of_a_folder_is_told_as_one() {
+fn failed_directory_sync_is_reported_as_a_sync_error() {
     let path = Path::new("/data/file");
     let (last_change, mut failures) = (5, Vec::new());
     for changes in 0..=last_change + 1 {
@@ -677,14 +685,14 @@ fn failed_sync_of_a_folder_is_told_as_one() {
 }
 
 #[test]
-fn files_of_deleted_segments_wait_and_readers_go_on() {
+fn segment_deletion_is_delayed_and_readers_continue() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
     log.set_config(LogConfig { file_delete_delay_ms: 60_000, ..mk_config() });
     let earlier_read = log.read(Offset(0), to_end()).unwrap();
     log.advance_start(Offset(100)).unwrap();
     let waiting = |disk: &MemDisk| {
-        let names = disk.list(Path::new(FOLDER)).unwrap();
+        let names = disk.list(Path::new(LOG_DIR)).unwrap();
         names.iter().filter(|entry| entry.name.ends_with(".deleted")).count()
     };
     let count = waiting(&disk);
@@ -692,9 +700,9 @@ fn files_of_deleted_segments_wait_and_readers_go_on() {
     log.sweep(Timestamp(START)).unwrap();
     log.sweep(Timestamp(START + 59_999)).unwrap();
     assert_eq!(waiting(&disk), count);
-    assert_eq!(batches_of(earlier_read)[0].header().base_offset, Offset(0));
+    assert_eq!(parse_batches(earlier_read)[0].header().base_offset, Offset(0));
     let restarted = disk.crash(Survival::All);
-    open(&restarted, Opening::default());
+    open(&restarted, LogOpenOptions::default());
     assert_eq!(waiting(&restarted), 0, "opening the log ignores the delay");
     log.sweep(Timestamp(START + 60_000)).unwrap();
     assert_eq!(waiting(&disk), 0);
@@ -720,28 +728,29 @@ fn newest_whole_producer_snapshot_is_found() {
     };
     assert_eq!(replay(&log), (Offset(0), vec![]));
     let (base, batch) = (log.end_offset(), mk_batch(0, 200));
-    let assigned = Placed { batch: &batch, base_offset: base, leader_epoch: LeaderEpoch(0) };
+    let assigned = AssignedBatch { batch: &batch, base_offset: base, leader_epoch: LeaderEpoch(0) };
     log.append_with(&[assigned], Timestamp(START), &mut vec![entry]).unwrap();
     assert_eq!(replay(&log), (base, vec![entry]), "a roll writes a snapshot");
     log.write_snapshot(&vec![entry, entry]).unwrap();
     assert_eq!(replay(&log), (log.end_offset(), vec![entry, entry]));
-    let path = Path::new(FOLDER).join(format!("{:020}.snapshot", log.end_offset().0));
+    let path = Path::new(LOG_DIR).join(format!("{:020}.snapshot", log.end_offset().0));
     disk.open(&path, Open::Existing).unwrap().write_all_at(&[b"x"], 20).unwrap();
     assert_eq!(replay(&log), (base, vec![entry]));
 }
 
 /// The guarantees that a log gave before the disk failed.
 #[derive(Debug, Default)]
-struct Promised {
+struct Guarantees {
     acknowledged: Offset,
     flushed: Offset,
     recovery_point: Offset,
 }
 
 /// Appends batches, with occasional flushes and checkpoints, until the disk fails.
-fn run_until_failure(disk: &MemDisk) -> Promised {
-    let mut guarantees = Promised::default();
-    let opened = Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default());
+fn run_until_failure(disk: &MemDisk) -> Guarantees {
+    let mut guarantees = Guarantees::default();
+    let opened =
+        Log::open(Arc::new(disk.clone()), Path::new(LOG_DIR), mk_config(), LogOpenOptions::default());
     let Ok(log) = opened else { return guarantees };
     for index in 0..40 {
         match append(&log, 1 + index % 4, i32::try_from(index / 10).unwrap()) {
@@ -773,9 +782,12 @@ fn killed_process_keeps_what_was_acknowledged_at_every_write() {
     for step in 0..changes_of_a_run() {
         let disk = MemDisk::new();
         disk.fail_after(step);
-        let Promised { acknowledged, recovery_point, .. } = run_until_failure(&disk);
+        let Guarantees { acknowledged, recovery_point, .. } = run_until_failure(&disk);
         for recovery_point in [None, Some(recovery_point)] {
-            let log = open(&disk.crash(Survival::All), Opening { recovery_point, ..Opening::default() });
+            let log = open(
+                &disk.crash(Survival::All),
+                LogOpenOptions { recovery_point, ..LogOpenOptions::default() },
+            );
             assert!(log.end_offset() >= acknowledged, "step {step}: {} of {acknowledged}", log.end_offset());
             assert_holds_exactly(&log, 0);
             assert_found_by_time(&log);
@@ -790,12 +802,12 @@ fn crashed_machine_keeps_what_was_flushed_at_every_write() {
     for step in 0..changes_of_a_run() {
         let disk = MemDisk::new();
         disk.fail_after(step);
-        let Promised { flushed, recovery_point, .. } = run_until_failure(&disk);
+        let Guarantees { flushed, recovery_point, .. } = run_until_failure(&disk);
         let seeds = (0..8).map(|seed| Survival::Some(step * 8 + seed));
         for survival in seeds.chain([Survival::None]) {
             let crashed = disk.crash(survival);
             for recovery_point in [None, Some(recovery_point)] {
-                let log = open(&crashed, Opening { recovery_point, ..Opening::default() });
+                let log = open(&crashed, LogOpenOptions { recovery_point, ..LogOpenOptions::default() });
                 assert!(
                     log.end_offset() >= flushed,
                     "step {step} {survival:?}: {} of {flushed}",
@@ -803,7 +815,7 @@ fn crashed_machine_keeps_what_was_flushed_at_every_write() {
                 );
                 assert_holds_exactly(&log, 0);
                 assert_found_by_time(&log);
-                assert_epochs_begin(&log);
+                assert_epochs_match_batches(&log);
                 append(&log, 2, 9).unwrap();
                 assert_holds_exactly(&log, 0);
                 log.truncate_to(log.end_offset() + -2).unwrap();
@@ -816,13 +828,13 @@ fn crashed_machine_keeps_what_was_flushed_at_every_write() {
 fn crash_during_recovery_is_recovered() {
     let disk = MemDisk::new();
     disk.fail_after(changes_of_a_run() - 1);
-    let Promised { acknowledged, .. } = run_until_failure(&disk);
-    let torn = disk.crash(Survival::All);
+    let Guarantees { acknowledged, .. } = run_until_failure(&disk);
+    let partial = disk.crash(Survival::All);
     for step in 0..40 {
-        let disk = torn.crash(Survival::All);
+        let disk = partial.crash(Survival::All);
         disk.fail_after(step);
-        let _ = Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default());
-        let log = open(&disk.crash(Survival::All), Opening::default());
+        let _ = Log::open(Arc::new(disk.clone()), Path::new(LOG_DIR), mk_config(), LogOpenOptions::default());
+        let log = open(&disk.crash(Survival::All), LogOpenOptions::default());
         assert!(log.end_offset() >= acknowledged);
         assert_holds_exactly(&log, 0);
     }
@@ -845,8 +857,8 @@ fn crash_makes_the_next_start_read_what_follows_the_recovery_point() {
     let written = log.size_bytes() - before;
     for survival in [Survival::All, Survival::None] {
         let crashed = disk.crash(survival);
-        let whole = open(&crashed.crash(Survival::All), Opening::default());
-        let opened = open(&crashed, Opening { recovery_point, ..Opening::default() });
+        let whole = open(&crashed.crash(Survival::All), LogOpenOptions::default());
+        let opened = open(&crashed, LogOpenOptions { recovery_point, ..LogOpenOptions::default() });
         assert_eq!(opened.end_offset(), whole.end_offset());
         assert_eq!(whole.scanned_bytes(), whole.size_bytes());
         let interval = u64::from(mk_config().index_interval_bytes) + 2 * before / 200;
@@ -870,23 +882,28 @@ fn damage_below_the_recovery_point_is_not_hidden_by_it() {
     // Corrupt one byte in the batch that the last index entry points to.
     disk.open(&path, Open::Existing).unwrap().write_all_at(&[b"?"], u64::from(last.position) + 70).unwrap();
     let recovery_point = Some(log.recovery_point());
-    let opened = open(&disk, Opening { recovery_point, ..Opening::default() });
+    let opened = open(&disk, LogOpenOptions { recovery_point, ..LogOpenOptions::default() });
     assert!(opened.end_offset() < log.end_offset() && opened.end_offset() > Offset(0));
     assert_eq!(opened.repair().unwrap().position, u64::from(last.position));
     assert_holds_exactly(&opened, 0);
 }
 
 /// Shuts a log down as a partition does: writes a producer snapshot at the log end, then closes the log.
-fn stop(log: &Log) -> Opening {
+fn stop(log: &Log) -> LogOpenOptions {
     log.write_snapshot(&Vec::new()).unwrap();
     log.close().unwrap();
     let recovery_point = Some(log.recovery_point());
     assert_eq!(recovery_point, Some(log.end_offset()));
-    Opening { clean: true, recovery_point, size_bytes: Some(log.size_bytes()), ..Opening::default() }
+    LogOpenOptions {
+        clean: true,
+        recovery_point,
+        size_bytes: Some(log.size_bytes()),
+        ..LogOpenOptions::default()
+    }
 }
 
 #[test]
-fn start_after_an_orderly_stop_opens_no_file_of_a_segment() {
+fn start_after_a_clean_shutdown_opens_no_segment_file() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
     let options = stop(&log);
@@ -908,19 +925,20 @@ fn start_after_an_orderly_stop_opens_no_file_of_a_segment() {
 }
 
 #[test]
-fn lost_index_of_a_durable_segment_takes_nothing_behind_a_gap() {
+fn rebuilding_a_lost_index_keeps_the_records_after_a_gap() {
     let disk = MemDisk::new();
     let log = mk_log(&disk);
     for offset in (0..400).step_by(4) {
         let batch = mk_batch(offset, 1);
-        let assigned = Placed { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
+        let assigned =
+            AssignedBatch { batch: &batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) };
         log.append(&[assigned], Timestamp(START)).unwrap();
     }
     assert!(log.segment_count() > 2);
     let stopped = stop(&log);
-    for options in [stopped, Opening { clean: false, ..stopped }] {
+    for options in [stopped, LogOpenOptions { clean: false, ..stopped }] {
         let disk = disk.crash(Survival::All);
-        disk.remove_file(&Path::new(FOLDER).join("00000000000000000000.index")).unwrap();
+        disk.remove_file(&Path::new(LOG_DIR).join("00000000000000000000.index")).unwrap();
         let opened = open(&disk, options);
         assert_eq!((opened.segment_count(), opened.end_offset()), (log.segment_count(), log.end_offset()));
         assert_eq!(read_all(&opened, Offset(0)), read_all(&log, Offset(0)));
@@ -933,15 +951,17 @@ fn finished_logs_are_durable_after_one_sync_of_the_disk() {
     let log = mk_filled(&disk, 60);
     log.write_snapshot(&Vec::new()).unwrap();
     log.finish().unwrap();
-    disk.sync_all(Path::new(FOLDER)).unwrap();
+    disk.sync_all(Path::new(LOG_DIR)).unwrap();
     log.mark_durable();
     let recovery_point = Some(log.recovery_point());
     assert_eq!((recovery_point, log.durable_end()), (Some(log.end_offset()), log.end_offset()));
-    let opened =
-        open(&disk.crash(Survival::None), Opening { clean: true, recovery_point, ..Opening::default() });
+    let opened = open(
+        &disk.crash(Survival::None),
+        LogOpenOptions { clean: true, recovery_point, ..LogOpenOptions::default() },
+    );
     assert_holds_exactly(&opened, 0);
     assert_found_by_time(&opened);
-    assert_epochs_begin(&opened);
+    assert_epochs_match_batches(&opened);
     append(&opened, 3, 7).unwrap();
     assert_holds_exactly(&opened, 0);
 }
@@ -960,14 +980,14 @@ fn log_that_became_shorter_after_a_clean_shutdown_is_recovered() {
 }
 
 #[test]
-fn damage_in_the_middle_cuts_the_log_there() {
+fn damage_in_the_middle_truncates_the_log_there() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
     log.close().unwrap();
     let second = log.segments.load()[1].clone();
     let file = disk.open(&second.path, Open::Existing).unwrap();
     file.write_all_at(&[b"?"], 300).unwrap();
-    let opened = open(&disk, Opening::default());
+    let opened = open(&disk, LogOpenOptions::default());
     assert_eq!(opened.segment_count(), 2);
     assert_eq!(opened.repair().unwrap().path, second.path);
     assert!(opened.end_offset() > second.base_offset && opened.end_offset() < log.end_offset());
@@ -995,7 +1015,7 @@ proptest! {
                     let clean = argument % 2 == 0;
                     if clean { stop(&log); }
                     let recovery_point = Some(log.recovery_point());
-                    log = open(&disk, Opening { clean, recovery_point, start_offset, ..Opening::default() });
+                    log = open(&disk, LogOpenOptions { clean, recovery_point, start_offset, ..LogOpenOptions::default() });
                     prop_assert_eq!((log.start_offset().0, log.end_offset().0), (start, end));
                 }
             }
@@ -1010,31 +1030,31 @@ proptest! {
         clean in any::<bool>(),
     ) {
         let disk = MemDisk::new();
-        disk.create_dir_all(Path::new(FOLDER)).unwrap();
+        disk.create_dir_all(Path::new(LOG_DIR)).unwrap();
         for (extension, contents) in [("log", &contents), ("index", &index), ("timeindex", &index)] {
-            let path = Path::new(FOLDER).join(format!("{:020}.{extension}", 0));
+            let path = Path::new(LOG_DIR).join(format!("{:020}.{extension}", 0));
             disk.replace(&path, contents, true).unwrap();
         }
-        let log = open(&disk, Opening { clean, ..Opening::default() });
+        let log = open(&disk, LogOpenOptions { clean, ..LogOpenOptions::default() });
         let _ = log.read(Offset(0), to_end());
         let _ = log.offset_for_timestamp(Timestamp(0), Offset(i64::MAX));
     }
 }
 
 #[test]
-fn damage_that_whole_batches_follow_is_refused_where_only_the_last_batch_can_be_torn() {
+fn one_unsynced_batch_rejects_damage_before_valid_batches() {
     let segments = |disk: &MemDisk| -> Vec<PathBuf> {
-        let entries = disk.list(Path::new(FOLDER)).unwrap();
+        let entries = disk.list(Path::new(LOG_DIR)).unwrap();
         let logs = entries.into_iter().filter(|entry| entry.name.ends_with(".log"));
-        logs.map(|entry| Path::new(FOLDER).join(entry.name)).collect()
+        logs.map(|entry| Path::new(LOG_DIR).join(entry.name)).collect()
     };
-    let strict = Opening { one_unsynced_batch: true, ..Opening::default() };
+    let strict = LogOpenOptions { one_unsynced_batch: true, ..LogOpenOptions::default() };
     let written = MemDisk::new();
     mk_filled(&written, 30).flush().unwrap();
     let first = segments(&written)[0].clone();
     assert!(segments(&written).len() > 1);
     let open_strict = |disk: &MemDisk| {
-        Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), strict).map(|log| log.end_offset())
+        Log::open(Arc::new(disk.clone()), Path::new(LOG_DIR), mk_config(), strict).map(|log| log.end_offset())
     };
     let change = |path: &Path, position: u64, bytes: &[u8]| {
         let disk = written.crash(Survival::All);
@@ -1061,16 +1081,16 @@ fn damage_that_whole_batches_follow_is_refused_where_only_the_last_batch_can_be_
     assert_eq!(open_strict(&change(&last, size(&last), &[0; 500])).unwrap(), end);
     // Segments below the recovery point are not checked.
     let disk = change(&first, 70, &[0xff]);
-    let options = Opening { recovery_point: Some(end), ..strict };
-    let log = Log::open(Arc::new(disk), Path::new(FOLDER), mk_config(), options).unwrap();
+    let options = LogOpenOptions { recovery_point: Some(end), ..strict };
+    let log = Log::open(Arc::new(disk), Path::new(LOG_DIR), mk_config(), options).unwrap();
     assert_eq!(log.end_offset(), end);
 }
 
 #[test]
-fn indexes_without_their_segment_lead_nobody_astray() {
+fn indexes_without_a_segment_are_ignored() {
     let disk = MemDisk::new();
-    let index_files = ["index", "timeindex"].map(|kind| Path::new(FOLDER).join(format!("{:020}.{kind}", 0)));
-    disk.create_dir_all(Path::new(FOLDER)).unwrap();
+    let index_files = ["index", "timeindex"].map(|kind| Path::new(LOG_DIR).join(format!("{:020}.{kind}", 0)));
+    disk.create_dir_all(Path::new(LOG_DIR)).unwrap();
     disk.replace(&index_files[0], &[0, 0, 0, 0, 0, 0, 9, 9].repeat(4), false).unwrap();
     disk.replace(&index_files[1], &[0; 48], false).unwrap();
     let log = mk_log(&disk);
@@ -1079,7 +1099,7 @@ fn indexes_without_their_segment_lead_nobody_astray() {
 }
 
 #[test]
-fn epochs_of_records_that_a_crash_brings_back_are_found_in_them() {
+fn epochs_are_rebuilt_when_a_crash_restores_deleted_records() {
     let disk = MemDisk::new();
     let log = mk_log(&disk);
     for epoch in [3, 3, 5] {
@@ -1090,9 +1110,10 @@ fn epochs_of_records_that_a_crash_brings_back_are_found_in_them() {
     log.advance_start(Offset(6)).unwrap();
     assert_eq!(log.epochs()[0].start_offset, Offset(6));
     for start_offset in [Some(Offset(0)), None] {
-        let opened = open(&disk.crash(Survival::All), Opening { start_offset, ..Opening::default() });
+        let opened =
+            open(&disk.crash(Survival::All), LogOpenOptions { start_offset, ..LogOpenOptions::default() });
         assert_eq!((opened.start_offset(), opened.epochs()), (Offset(0), before.clone()));
     }
-    let stored = Opening { start_offset: Some(Offset(6)), ..Opening::default() };
+    let stored = LogOpenOptions { start_offset: Some(Offset(6)), ..LogOpenOptions::default() };
     assert_eq!(open(&disk.crash(Survival::All), stored).epochs(), log.epochs());
 }

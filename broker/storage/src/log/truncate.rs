@@ -79,7 +79,7 @@ impl Log {
             self.remove_snapshots(..)?;
             self.truncate_epochs(&mut writer, Offset(i64::MIN))?;
             self.remove_from_end(&self.segments.load_full())?;
-            let segment = Segment::create(&*self.disk, &self.folder, offset, None)?;
+            let segment = Segment::create(&*self.disk, &self.dir, offset, None)?;
             self.segments.store(Arc::new(vec![Arc::new(segment)]));
             self.start_offset.store(offset.0, Ordering::Release);
             writer.indexer = Some(Indexer::default());
@@ -99,7 +99,7 @@ impl Log {
     fn remove_from_end(&self, removed: &[Arc<Segment>]) -> Result<(), StorageError> {
         for segment in removed.iter().rev() {
             segment.remove(&*self.disk)?;
-            self.disk.sync_dir(&self.folder).context("sync directory", &self.folder)?;
+            self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ impl<'a> HeaderWalk<'a> {
     }
 
     /// Reads larger chunks, which is faster for long walks.
-    pub(crate) fn far(self) -> Self {
+    pub(crate) fn with_large_reads(self) -> Self {
         Self { chunk_bytes: FAR_WALK_BYTES, ..self }
     }
 
@@ -76,7 +76,7 @@ impl Iterator for HeaderWalk<'_> {
 }
 
 /// A batch with a correct CRC.
-pub(crate) struct Checked {
+pub(crate) struct CheckedBatch {
     pub(crate) position: u64,
     pub(crate) header: BatchHeader,
     /// `None` for an entry of the message formats 0 and 1.
@@ -110,20 +110,20 @@ impl<'a> BatchCheck<'a> {
         Ok(grew)
     }
 
-    fn take_from_chunk(&mut self) -> Result<Checked, BatchError> {
+    fn take_from_chunk(&mut self) -> Result<CheckedBatch, BatchError> {
         if legacy::is_legacy(&self.chunk) {
             let header = legacy::check(&self.chunk)?;
             self.chunk.advance(header.size_bytes());
-            return Ok(Checked { position: self.position, header, batch: None });
+            return Ok(CheckedBatch { position: self.position, header, batch: None });
         }
         let batch = RecordBatch::take(&mut self.chunk.clone())?;
         batch.check_crc()?;
         self.chunk.advance(batch.size_bytes());
-        Ok(Checked { position: self.position, header: *batch.header(), batch: Some(batch) })
+        Ok(CheckedBatch { position: self.position, header: *batch.header(), batch: Some(batch) })
     }
 
     /// Returns the declared size of the next batch, or the size of a header if its header is invalid.
-    pub(crate) fn claimed_bytes(&self) -> u64 {
+    pub(crate) fn declared_bytes(&self) -> u64 {
         parse_header(&self.chunk).map_or(BATCH_HEADER_BYTES, |header| header.size_bytes()) as u64
     }
 
@@ -147,7 +147,7 @@ impl<'a> BatchCheck<'a> {
         Ok((computed != stored).then_some(BatchError::Crc { stored, computed }))
     }
 
-    fn take(&mut self) -> Result<Option<Result<Checked, BatchError>>, StorageError> {
+    fn take(&mut self) -> Result<Option<Result<CheckedBatch, BatchError>>, StorageError> {
         loop {
             match self.take_from_chunk() {
                 Err(BatchError::Truncated { needed, .. }) => {
@@ -178,7 +178,7 @@ impl<'a> BatchCheck<'a> {
 }
 
 impl Iterator for BatchCheck<'_> {
-    type Item = Result<Checked, StorageError>;
+    type Item = Result<CheckedBatch, StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.damage.is_some() {

@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, RecordBatch};
 use milena_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
-use milena_storage::{Call, CleanRules, Disk, LastBatch, Log, LogConfig, MemDisk, Opening, Placed};
+use milena_storage::{
+    AssignedBatch, Call, CleanRules, Disk, LastBatch, Log, LogConfig, LogOpenOptions, MemDisk,
+};
 
 use crate::support::{
-    FOLDER, append, batches_of, clean, files, mk_config, mk_disk, mk_rules, open, overwrite, records_of,
+    LOG_DIR, append, batches_of, clean, files, mk_config, mk_disk, mk_rules, open, overwrite, records_of,
     segment_file,
 };
 
 fn open_with(disk: &MemDisk, config: LogConfig) -> Log {
-    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), config, Opening::default()).unwrap()
+    Log::open(Arc::new(disk.clone()), LOG_DIR.as_ref(), config, LogOpenOptions::default()).unwrap()
 }
 
 fn with_record(mut builder: BatchBuilder, key: &[u8], value: &[u8], timestamp: i64) -> RecordBatch {
@@ -30,19 +32,22 @@ fn keyed(key: i64, timestamp: i64) -> RecordBatch {
     with_record(BatchBuilder::default(), &key.to_be_bytes(), b"v", timestamp)
 }
 
-fn of_producer(producer: i64, epoch: i16) -> BatchBuilder {
+fn producer_builder(producer: i64, epoch: i16) -> BatchBuilder {
     BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(epoch), 0).transactional()
 }
 
 fn marker(producer: i64, epoch: i16, kind: ControlRecordType) -> RecordBatch {
-    let mut builder = of_producer(producer, epoch);
+    let mut builder = producer_builder(producer, epoch);
     builder.push_control(kind, Timestamp(1), &[0; 6]);
     builder.build()
 }
 
-fn place(log: &Log, batch: &RecordBatch, offset: i64) {
-    log.append(&[Placed { batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) }], Timestamp(0))
-        .unwrap();
+fn append_at(log: &Log, batch: &RecordBatch, offset: i64) {
+    log.append(
+        &[AssignedBatch { batch, base_offset: Offset(offset), leader_epoch: LeaderEpoch(0) }],
+        Timestamp(0),
+    )
+    .unwrap();
 }
 
 fn clean_all(log: &Log, rules: CleanRules) {
@@ -84,10 +89,13 @@ fn segments_are_joined_within_the_limits_of_a_segment_and_its_indexes() {
 fn segments_are_joined_only_within_the_reach_of_relative_offsets() {
     let reach = i64::from(i32::MAX);
     for (last, segments) in [(reach + 9, 2), (reach + 10, 3)] {
-        let log = open(&MemDisk::new(), Opening { start_offset: Some(Offset(10)), ..Opening::default() });
-        place(&log, &keyed(1, 0), 10);
+        let log = open(
+            &MemDisk::new(),
+            LogOpenOptions { start_offset: Some(Offset(10)), ..LogOpenOptions::default() },
+        );
+        append_at(&log, &keyed(1, 0), 10);
         log.begin_segment(Timestamp(0)).unwrap();
-        place(&log, &keyed(2, 0), last);
+        append_at(&log, &keyed(2, 0), last);
         clean_all(&log, mk_rules(0));
         assert_eq!((log.segment_count(), batch_bases(&log)), (segments, vec![10, last]));
     }
@@ -95,8 +103,8 @@ fn segments_are_joined_only_within_the_reach_of_relative_offsets() {
 
 #[test]
 fn cleaning_counts_the_keys_of_committed_records_and_the_bytes_that_remain() {
-    let log = open(&MemDisk::new(), Opening::default());
-    let committed = with_record(of_producer(1, 0), b"a", b"v", 1);
+    let log = open(&MemDisk::new(), LogOpenOptions::default());
+    let committed = with_record(producer_builder(1, 0), b"a", b"v", 1);
     for batch in [keyed(1, 0), committed, marker(1, 0, ControlRecordType::Commit), keyed(2, 0), keyed(1, 0)] {
         append(&log, &batch, 0).unwrap();
     }
@@ -113,7 +121,7 @@ fn cleaning_counts_the_keys_of_committed_records_and_the_bytes_that_remain() {
 fn aborted_record_does_not_replace_the_value_of_its_key() {
     let disk = MemDisk::new();
     let log = open_with(&disk, LogConfig::default());
-    let aborted = with_record(of_producer(1, 0), &1_i64.to_be_bytes(), b"aborted", 1);
+    let aborted = with_record(producer_builder(1, 0), &1_i64.to_be_bytes(), b"aborted", 1);
     // The transaction spans several windows of loaded aborts, and its producer aborts and commits another one.
     let batches = [
         (0, keyed(1, 0)),
@@ -122,10 +130,10 @@ fn aborted_record_does_not_replace_the_value_of_its_key() {
         (200_000, marker(1, 0, ControlRecordType::Abort)),
         (200_001, aborted),
         (200_002, marker(1, 0, ControlRecordType::Abort)),
-        (200_003, with_record(of_producer(1, 0), b"b", b"v", 1)),
+        (200_003, with_record(producer_builder(1, 0), b"b", b"v", 1)),
         (200_004, marker(1, 0, ControlRecordType::Commit)),
     ];
-    batches.iter().for_each(|(offset, batch)| place(&log, batch, *offset));
+    batches.iter().for_each(|(offset, batch)| append_at(&log, batch, *offset));
     clean_all(&log, mk_rules(0));
     assert_eq!(batch_bases(&log), [0, 200_000, 200_002, 200_003, 200_004]);
     assert!(batches_of(&log).iter().all(|batch| !batch.header().attributes.has_delete_horizon()));
@@ -138,7 +146,7 @@ fn aborted_record_does_not_replace_the_value_of_its_key() {
 fn emptied_marker_stays_only_as_the_last_batch_of_its_producer() {
     let log = open_with(&MemDisk::new(), LogConfig::default());
     let abort = |producer, epoch| marker(producer, epoch, ControlRecordType::Abort);
-    let data = with_record(of_producer(1, 1), b"a", b"v", 1);
+    let data = with_record(producer_builder(1, 1), b"a", b"v", 1);
     for batch in [abort(1, 0), data, abort(1, 1), abort(2, 1), keyed(1, 0), keyed(1, 0)] {
         append(&log, &batch, 0).unwrap();
     }
@@ -172,7 +180,7 @@ fn large_cleaning_writes_in_pieces_and_keeps_the_modification_time() {
     assert!(log.swap(cleaned).unwrap());
     assert_eq!(written, [0, 0, 2, 2, 4]);
     assert_eq!(
-        (batches_of(&log), log.times_of(Offset(0)).unwrap().unwrap().largest),
+        (batches_of(&log), log.segment_times(Offset(0)).unwrap().unwrap().largest),
         (before, Timestamp(77))
     );
     let limits = milena_storage::ReadLimits { end_offset: Offset(5), bytes_max: 1, at_least_one: true };
@@ -185,7 +193,7 @@ fn large_cleaning_writes_in_pieces_and_keeps_the_modification_time() {
 #[test]
 fn damage_is_reported_at_its_position() {
     let disk = mk_disk(7);
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     overwrite(&disk, &segment_file(0, "log"), 390, b"?");
     let error = clean(&log, Offset(0)..Offset(6), mk_rules(0)).unwrap_err();
     assert!(matches!(error, milena_storage::StorageError::Corrupt { position: 300, .. }), "{error}");
@@ -194,7 +202,7 @@ fn damage_is_reported_at_its_position() {
 #[test]
 fn cleaning_of_deleted_segments_is_discarded() {
     let disk = mk_disk(20);
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     let mut cleaning = log.cleaning(Offset(0)..Offset(6), mk_rules(0), &mut |_| true).unwrap();
     let group = cleaning.next_group().unwrap();
     let mut cleaned = log.begin_cleaned(&group).unwrap();
@@ -211,7 +219,7 @@ fn start_completes_a_swap_unless_an_earlier_segment_was_still_being_cleaned() {
         let second = disk.read(&segment_file(6, "log")).unwrap();
         overwrite(&disk, &segment_file(6, "log.swap"), 0, &second[500..]);
         overwrite(&disk, &segment_file(cleaned, "index.cleaned"), 0, b"");
-        let log = open(&disk, Opening::default());
+        let log = open(&disk, LogOpenOptions::default());
         assert_eq!(batch_bases(&log).len(), if is_completed { 15 } else { 20 }, "{cleaned}");
         assert_eq!(files(&disk, ".swap").len() + files(&disk, ".cleaned").len(), 0);
     }
@@ -221,16 +229,20 @@ fn start_completes_a_swap_unless_an_earlier_segment_was_still_being_cleaned() {
 fn index_of_a_swap_replaces_no_file_that_cannot_be_opened() {
     let disk = mk_disk(1);
     overwrite(&disk, &segment_file(0, "index.swap"), 0, b"");
-    disk.refuse(Call::Open, Some(24));
-    assert!(Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), Opening::default()).is_err());
+    disk.inject_error(Call::Open, Some(24));
+    assert!(
+        Log::open(Arc::new(disk.clone()), Path::new(LOG_DIR), mk_config(), LogOpenOptions::default())
+            .is_err()
+    );
     assert_eq!(files(&disk, ".swap").len(), 1);
 }
 
 #[test]
 fn aborted_index_of_a_cleaned_segment_is_created_with_its_other_files() {
     let disk = MemDisk::new();
-    let log = open(&disk, Opening::default());
-    for batch in [with_record(of_producer(1, 0), b"a", b"v", 1), marker(1, 0, ControlRecordType::Abort)] {
+    let log = open(&disk, LogOpenOptions::default());
+    for batch in [with_record(producer_builder(1, 0), b"a", b"v", 1), marker(1, 0, ControlRecordType::Abort)]
+    {
         append(&log, &batch, 0).unwrap();
     }
     log.begin_segment(Timestamp(0)).unwrap();
@@ -245,7 +257,7 @@ fn completed_swap_replaces_every_segment_that_it_covers_and_brings_its_indexes()
     let joined = [0, 6].map(|base| disk.read(&segment_file(base, "log")).unwrap()[500..].to_vec()).concat();
     overwrite(&disk, &segment_file(0, "log.swap"), 0, &joined);
     overwrite(&disk, &segment_file(0, "txnindex.swap"), 0, b"");
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     assert_eq!((segment_bases(&log), &batch_bases(&log)[..3]), (vec![0, 12, 18], &[5, 11, 12][..]));
     assert_eq!((files(&disk, ".txnindex").len(), files(&disk, ".swap").len()), (1, 0));
 }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use milena_protocol::records::{BatchBuilder, Compression, ControlRecordType, NewRecord, RecordBatch};
 use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_storage::disk::Open;
-use milena_storage::{AbortedTransaction, CleanRules, Disk, LastBatch, Log, LogConfig, MemDisk, Opening};
+use milena_storage::{
+    AbortedTransaction, CleanRules, Disk, LastBatch, Log, LogConfig, LogOpenOptions, MemDisk,
+};
 use proptest::prelude::*;
 
 use crate::support::{self, append, batches_of, clean, mk_config, mk_rules, open, records_of};
@@ -60,7 +62,7 @@ impl Model {
 
 /// A batch to append: the codec, an optional producer, and for each record its key and whether it has a value.
 #[derive(Debug, Clone)]
-struct Written {
+struct BatchSpec {
     codec: usize,
     producer: Option<i64>,
     records: Vec<(u8, bool)>,
@@ -68,7 +70,7 @@ struct Written {
 
 #[derive(Debug, Clone)]
 enum Step {
-    Append(Written),
+    Append(BatchSpec),
     /// Compacts after `elapsed_ms`, with a table of at most `keys_max` keys.
     Clean {
         elapsed_ms: i64,
@@ -82,14 +84,14 @@ enum Step {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let record = (0_u8..12, prop::bool::weighted(0.8));
     let written = (0..CODECS.len(), prop::option::of(0_i64..3), prop::collection::vec(record, 1..6))
-        .prop_map(|(codec, producer, records)| Step::Append(Written { codec, producer, records }));
+        .prop_map(|(codec, producer, records)| Step::Append(BatchSpec { codec, producer, records }));
     let clean = (0_i64..900, prop_oneof![3 => Just(10_000_u64), 1 => 6_u64..12])
         .prop_map(|(elapsed_ms, keys_max)| Step::Clean { elapsed_ms, keys_max });
     let restart = any::<bool>().prop_map(|clean| Step::Restart { clean });
     prop::collection::vec(prop_oneof![12 => written, 2 => clean, 1 => restart], 1..90)
 }
 
-fn write(log: &Log, model: &mut Model, written: &Written, now: i64) {
+fn write(log: &Log, model: &mut Model, written: &BatchSpec, now: i64) {
     let base = log.end_offset().0;
     let mut builder = BatchBuilder::default().compression(CODECS[written.codec]);
     if let Some(producer) = written.producer {
@@ -154,7 +156,7 @@ proptest! {
     #[test]
     fn last_record_of_every_key_stays_where_it_was(steps in steps()) {
         let disk = MemDisk::new();
-        let (mut log, mut model) = (open(&disk, Opening::default()), Model::default());
+        let (mut log, mut model) = (open(&disk, LogOpenOptions::default()), Model::default());
         let (mut now, mut dirty) = (1_700_000_000_000, Offset(0));
         for step in steps {
             now += 10;
@@ -178,7 +180,7 @@ proptest! {
                 }
                 Step::Restart { clean } => {
                     if clean { log.close().unwrap() }
-                    log = open(&disk, Opening { clean, may_have_gaps: true, ..Opening::default() });
+                    log = open(&disk, LogOpenOptions { clean, may_have_gaps: true, ..LogOpenOptions::default() });
                 }
             }
             assert_same(&log, &model);
@@ -189,7 +191,7 @@ proptest! {
 /// Opens a log with one batch per segment, so that everything except the last batch can be compacted.
 fn mk_log(disk: &MemDisk) -> Log {
     let config = LogConfig { segment_bytes: 1, ..mk_config() };
-    Log::open(Arc::new(disk.clone()), support::FOLDER.as_ref(), config, Opening::default()).unwrap()
+    Log::open(Arc::new(disk.clone()), support::LOG_DIR.as_ref(), config, LogOpenOptions::default()).unwrap()
 }
 
 fn mk_batch(producer: i64, key: &str) -> RecordBatch {
@@ -212,7 +214,7 @@ fn mk_marker(producer: i64, kind: ControlRecordType) -> RecordBatch {
 }
 
 /// Returns the base offsets of the remaining data batches and of the remaining markers.
-fn kept(log: &Log) -> (Vec<i64>, Vec<i64>) {
+fn retained(log: &Log) -> (Vec<i64>, Vec<i64>) {
     let (markers, data): (Vec<_>, Vec<_>) =
         batches_of(log).into_iter().partition(|batch| batch.header().attributes.is_control());
     let bases =
@@ -221,7 +223,7 @@ fn kept(log: &Log) -> (Vec<i64>, Vec<i64>) {
 }
 
 #[test]
-fn markers_go_after_their_records_and_their_time() {
+fn markers_are_removed_after_their_records_and_their_horizon() {
     let disk = MemDisk::new();
     let log = mk_log(&disk);
     for batch in [
@@ -247,15 +249,19 @@ fn markers_go_after_their_records_and_their_time() {
     let once = |now| clean(&log, Offset(0)..end, mk_rules(now)).unwrap();
 
     once(1_000);
-    assert_eq!(kept(&log), (vec![4, 6], vec![2, 3, 5, 7]), "markers outlive the records of their transactions");
+    assert_eq!(
+        retained(&log),
+        (vec![4, 6], vec![2, 3, 5, 7]),
+        "markers outlive the records of their transactions"
+    );
     assert_eq!(log.aborted_transactions(Offset(0), Offset(8)).unwrap(), [aborted], "carried over");
     once(1_000);
-    assert_eq!(kept(&log).1, [2, 3, 5, 7], "no record is left, so the markers get a delete horizon");
+    assert_eq!(retained(&log).1, [2, 3, 5, 7], "no record is left, so the markers get a delete horizon");
     assert_eq!(log.aborted_transactions(Offset(0), Offset(8)).unwrap(), []);
     once(1_000 + mk_rules(0).delete_retention_ms - 1);
-    assert_eq!(kept(&log).1, [2, 3, 5, 7]);
+    assert_eq!(retained(&log).1, [2, 3, 5, 7]);
     once(1_000 + mk_rules(0).delete_retention_ms);
-    assert_eq!(kept(&log), (vec![4, 6], vec![5, 7]));
+    assert_eq!(retained(&log), (vec![4, 6], vec![5, 7]));
 }
 
 #[test]
@@ -277,10 +283,10 @@ fn records_without_a_key_are_dropped_and_small_segments_are_joined() {
     let offsets: Vec<i64> = records_of(&batches).iter().map(|record| record.offset.0).collect();
     assert_eq!(offsets, [2, 3, 4]);
     assert_eq!((log.start_offset(), log.end_offset()), (Offset(0), Offset(5)));
-    let opened = open(&disk, Opening { may_have_gaps: true, ..Opening::default() });
+    let opened = open(&disk, LogOpenOptions { may_have_gaps: true, ..LogOpenOptions::default() });
     assert_eq!(batches_of(&opened), batches);
     assert_eq!(opened.replay(&mut ()).unwrap(), Offset(4));
-    let names = milena_storage::Disk::list(&disk, Path::new(support::FOLDER)).unwrap();
+    let names = milena_storage::Disk::list(&disk, Path::new(support::LOG_DIR)).unwrap();
     assert_eq!(
         names.iter().filter(|entry| entry.name.ends_with(".snapshot")).count(),
         1,
@@ -289,7 +295,7 @@ fn records_without_a_key_are_dropped_and_small_segments_are_joined() {
 }
 
 #[test]
-fn cleaning_that_is_stopped_or_overtaken_changes_nothing() {
+fn cancelled_or_outdated_cleaning_changes_nothing() {
     let log = mk_log(&MemDisk::new());
     (0..6).for_each(|_| assert!(append(&log, &mk_batch(1, "a"), 0).is_ok()));
     let before = batches_of(&log);
@@ -312,7 +318,7 @@ fn damage_ends_a_cleaning() {
     let disk = MemDisk::new();
     let log = mk_log(&disk);
     (0..4).for_each(|_| assert!(append(&log, &mk_batch(1, "a"), 0).is_ok()));
-    let path = Path::new(support::FOLDER).join("00000000000000000001.log");
+    let path = Path::new(support::LOG_DIR).join("00000000000000000001.log");
     let file = disk.open(&path, Open::Existing).unwrap();
     file.write_all_at(&[b"?"], 70).unwrap();
     assert!(clean(&log, Offset(0)..log.active_base_offset(), mk_rules(1)).is_err());

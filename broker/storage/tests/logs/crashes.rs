@@ -10,9 +10,9 @@ use std::sync::Arc;
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::disk::{Crash, Disk, crash_everywhere};
-use milena_storage::{Log, LogConfig, MemDisk, Opening, PartitionKey, Retention, StorageError, dir};
+use milena_storage::{Log, LogConfig, LogOpenOptions, MemDisk, PartitionKey, Retention, StorageError, dir};
 
-use crate::support::{FOLDER, append, batches_of, clean, mk_config, mk_rules, open, records_of};
+use crate::support::{LOG_DIR, append, batches_of, clean, mk_config, mk_rules, open, records_of};
 
 const DATA: &str = "/data";
 const NOW: i64 = 1_700_000_000_000;
@@ -33,14 +33,14 @@ fn mk_batch(offset: i64) -> RecordBatch {
     builder.build()
 }
 
-fn try_open(disk: &MemDisk, options: Opening) -> Result<Log, StorageError> {
-    Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), options)
+fn try_open(disk: &MemDisk, options: LogOpenOptions) -> Result<Log, StorageError> {
+    Log::open(Arc::new(disk.clone()), Path::new(LOG_DIR), mk_config(), options)
 }
 
 /// Builds a log with many segments. All but its last records are durable.
 fn mk_disk() -> MemDisk {
     let disk = MemDisk::new();
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     for offset in 0..RECORDS {
         append(&log, &mk_batch(offset), 0).unwrap();
         if offset == RECORDS - 4 {
@@ -69,7 +69,7 @@ fn assert_nothing_else(log: &Log) {
 }
 
 /// Asserts that a reopened log accepts another record and returns it.
-fn assert_goes_on(log: &Log) {
+fn assert_usable(log: &Log) {
     let end = log.end_offset();
     append(log, &mk_batch(end.0), 1).unwrap();
     assert!(offsets(log).contains(&end.0));
@@ -77,25 +77,25 @@ fn assert_goes_on(log: &Log) {
 }
 
 /// Returns the options for opening the log after a crash, read from the checkpoint files.
-fn opening(crash: &Crash) -> Opening {
-    let key = PartitionKey::of_folder("truck_gps-0").unwrap();
+fn options_after(crash: &Crash) -> LogOpenOptions {
+    let key = PartitionKey::from_dir_name("truck_gps-0").unwrap();
     let data_dir = Path::new(DATA);
-    Opening {
+    LogOpenOptions {
         recovery_point: dir::read_recovery_points(&crash.disk, data_dir)
             .unwrap()
             .and_then(|points| points.get(&key).copied()),
         start_offset: dir::read_start_offsets(&crash.disk, data_dir).unwrap().get(&key).copied(),
-        ..Opening::default()
+        ..LogOpenOptions::default()
     }
 }
 
-fn of_log(offset: Offset) -> dir::Offsets {
-    BTreeMap::from([(PartitionKey::of_folder("truck_gps-0").unwrap(), offset)])
+fn checkpoint_at(offset: Offset) -> dir::Offsets {
+    BTreeMap::from([(PartitionKey::from_dir_name("truck_gps-0").unwrap(), offset)])
 }
 
 /// Twice compacts, writes the cleaner checkpoint and appends. Stores the flushed end offset in `flushed`.
 fn compact_twice(disk: &MemDisk, flushed: &mut Offset) -> Result<(), StorageError> {
-    let log = try_open(disk, Opening { may_have_gaps: true, ..Opening::default() })?;
+    let log = try_open(disk, LogOpenOptions { may_have_gaps: true, ..LogOpenOptions::default() })?;
     let mut dirty = Offset(0);
     for round in 0..2 {
         log.flush()?;
@@ -104,7 +104,7 @@ fn compact_twice(disk: &MemDisk, flushed: &mut Offset) -> Result<(), StorageErro
         log.set_config(LogConfig { segment_bytes: 1_800, ..mk_config() });
         dirty = clean(&log, dirty..log.active_base_offset(), mk_rules(NOW + round))?;
         log.set_config(mk_config());
-        dir::write_cleaner_offsets(disk, Path::new(DATA), &of_log(dirty))?;
+        dir::write_cleaner_offsets(disk, Path::new(DATA), &checkpoint_at(dirty))?;
         for _ in 0..8 {
             append(&log, &mk_batch(log.end_offset().0), 0)?;
         }
@@ -113,14 +113,14 @@ fn compact_twice(disk: &MemDisk, flushed: &mut Offset) -> Result<(), StorageErro
 }
 
 #[test]
-fn compaction_cut_at_any_write_keeps_the_last_record_of_every_key() {
+fn compaction_interrupted_at_any_write_keeps_the_last_record_of_every_key() {
     let scenario = |disk: &MemDisk| {
         let mut flushed = Offset(RECORDS - 3);
         let _ = compact_twice(disk, &mut flushed);
         flushed.0
     };
     let crashes = crash_everywhere(mk_disk, scenario, |crash, flushed| {
-        let options = Opening { may_have_gaps: true, ..opening(crash) };
+        let options = LogOpenOptions { may_have_gaps: true, ..options_after(crash) };
         let log = open(&crash.disk, options);
         let present = offsets(&log);
         let context = || format!("{:?} step {}", crash.survival, crash.step);
@@ -133,8 +133,8 @@ fn compaction_cut_at_any_write_keeps_the_last_record_of_every_key() {
         }
         assert!(present.iter().all(|offset| *offset < end));
         assert_nothing_else(&log);
-        assert_goes_on(&log);
-        let names = crash.disk.list(Path::new(FOLDER)).unwrap();
+        assert_usable(&log);
+        let names = crash.disk.list(Path::new(LOG_DIR)).unwrap();
         let is_leftover =
             |name: &str| [".cleaned", ".swap", ".deleted"].iter().any(|ending| name.ends_with(ending));
         assert!(!names.iter().any(|entry| is_leftover(&entry.name)), "{names:?}");
@@ -154,17 +154,17 @@ fn crash_while_a_swap_is_completed_is_recovered() {
     compact_twice(&disk, &mut flushed).unwrap();
     let changes = disk.changes() - before;
     for step in (0..changes).step_by(7) {
-        let torn = mk_disk();
-        torn.fail_after(step);
-        let _ = compact_twice(&torn, &mut flushed);
-        let prepare = || torn.crash(milena_storage::Survival::All);
-        let options = Opening { may_have_gaps: true, ..Opening::default() };
+        let partial = mk_disk();
+        partial.fail_after(step);
+        let _ = compact_twice(&partial, &mut flushed);
+        let prepare = || partial.crash(milena_storage::Survival::All);
+        let options = LogOpenOptions { may_have_gaps: true, ..LogOpenOptions::default() };
         let whole = offsets(&open(&prepare(), options));
         crash_everywhere(
             prepare,
             |disk| drop(try_open(disk, options)),
             |crash, ()| {
-                if crash.is_of_process() {
+                if crash.is_process_crash() {
                     assert_eq!(
                         offsets(&open(&crash.disk, options)),
                         whole,
@@ -179,7 +179,7 @@ fn crash_while_a_swap_is_completed_is_recovered() {
 
 /// The guarantees that were given before the crash.
 #[derive(Debug, Clone, Copy)]
-struct Kept {
+struct Guarantees {
     /// Records below this offset may be deleted. If `is_sure` is true, they must be deleted.
     start: i64,
     is_sure: bool,
@@ -189,16 +189,16 @@ struct Kept {
     acknowledged: i64,
 }
 
-fn delete_at_the_start(disk: &MemDisk, guarantees: &mut Kept) -> Result<(), StorageError> {
+fn delete_at_the_start(disk: &MemDisk, guarantees: &mut Guarantees) -> Result<(), StorageError> {
     let data_dir = Path::new(DATA);
-    let log = try_open(disk, Opening::default())?;
+    let log = try_open(disk, LogOpenOptions::default())?;
     log.flush()?;
     guarantees.flushed = RECORDS;
-    dir::write_recovery_points(disk, data_dir, &of_log(log.recovery_point()))?;
+    dir::write_recovery_points(disk, data_dir, &checkpoint_at(log.recovery_point()))?;
     // As in DeleteRecords: delete, write the checkpoint, then respond.
     (guarantees.start, guarantees.is_sure) = (7, false);
     log.advance_start(Offset(7))?;
-    dir::write_start_offsets(disk, data_dir, &of_log(log.start_offset()))?;
+    dir::write_start_offsets(disk, data_dir, &checkpoint_at(log.start_offset()))?;
     guarantees.is_sure = true;
     for offset in RECORDS..RECORDS + 6 {
         append(&log, &mk_batch(offset), 0)?;
@@ -209,23 +209,23 @@ fn delete_at_the_start(disk: &MemDisk, guarantees: &mut Kept) -> Result<(), Stor
     let retention = Retention { bytes_max: Some(900), age_ms_max: None };
     log.delete_old(Timestamp(NOW), retention, log.end_offset())?;
     log.sweep(Timestamp(NOW))?;
-    dir::write_start_offsets(disk, data_dir, &of_log(log.start_offset()))?;
+    dir::write_start_offsets(disk, data_dir, &checkpoint_at(log.start_offset()))?;
     log.close()
 }
 
 #[test]
-fn deletion_at_the_start_cut_at_any_write_takes_nothing_else() {
+fn deletion_interrupted_at_any_write_removes_nothing_else() {
     let scenario = |disk: &MemDisk| {
         let flushed = RECORDS - 3;
-        let mut guarantees = Kept { start: 0, is_sure: true, flushed, acknowledged: RECORDS };
+        let mut guarantees = Guarantees { start: 0, is_sure: true, flushed, acknowledged: RECORDS };
         let _ = delete_at_the_start(disk, &mut guarantees);
         guarantees
     };
     crash_everywhere(mk_disk, scenario, |crash, guarantees| {
-        let log = open(&crash.disk, opening(crash));
+        let log = open(&crash.disk, options_after(crash));
         let present = offsets(&log);
         let start = log.start_offset().0;
-        let end = if crash.is_of_process() { guarantees.acknowledged } else { guarantees.flushed };
+        let end = if crash.is_process_crash() { guarantees.acknowledged } else { guarantees.flushed };
         let context = || format!("step {} {:?} {guarantees:?}: {present:?}", crash.step, crash.survival);
         assert!((guarantees.start..end).all(|offset| present.contains(&offset)), "{}", context());
         assert!(!guarantees.is_sure || start >= guarantees.start, "{}", context());
@@ -234,28 +234,31 @@ fn deletion_at_the_start_cut_at_any_write_takes_nothing_else() {
             (start..log.end_offset().0).collect::<Vec<_>>()
         );
         assert_nothing_else(&log);
-        assert_goes_on(&log);
+        assert_usable(&log);
     });
 }
 
 #[test]
-fn checkpoint_cut_at_any_write_is_the_old_one_or_the_new_one() {
+fn checkpoint_interrupted_at_any_write_is_the_old_one_or_the_new_one() {
     let data_dir = Path::new(DATA);
     let prepare = || {
         let disk = MemDisk::new();
         disk.create_dir_all(data_dir).unwrap();
-        dir::write_recovery_points(&disk, data_dir, &of_log(Offset(1))).unwrap();
+        dir::write_recovery_points(&disk, data_dir, &checkpoint_at(Offset(1))).unwrap();
         disk
     };
     let scenario = |disk: &MemDisk| {
-        let written =
-            (2..5).take_while(|at| dir::write_recovery_points(disk, data_dir, &of_log(Offset(*at))).is_ok());
+        let written = (2..5)
+            .take_while(|at| dir::write_recovery_points(disk, data_dir, &checkpoint_at(Offset(*at))).is_ok());
         1 + written.count() as i64
     };
     crash_everywhere(prepare, scenario, |crash, written| {
         let read = dir::read_recovery_points(&crash.disk, data_dir).unwrap().unwrap_or_default();
         let one_more = Offset(written + 1);
-        assert!(read == of_log(Offset(*written)) || read == of_log(one_more), "{crash:?} {read:?}");
+        assert!(
+            read == checkpoint_at(Offset(*written)) || read == checkpoint_at(one_more),
+            "{crash:?} {read:?}"
+        );
     });
 }
 
@@ -273,9 +276,9 @@ fn mk_other(offset: i64) -> RecordBatch {
 
 /// The progress of a follower that truncates its log.
 #[derive(Debug, Clone, Copy)]
-struct Followed {
+struct FollowerProgress {
     /// Records from this offset on may be truncated. If `is_sure` is true, they must be truncated.
-    cut: i64,
+    truncated_to: i64,
     is_sure: bool,
     /// Records below this offset survive any crash, unless they may be truncated.
     flushed: i64,
@@ -284,19 +287,19 @@ struct Followed {
 }
 
 /// Truncates to `to`, stores the recovery point, and appends the new leader's records.
-fn follow_another(disk: &MemDisk, to: i64, progress: &mut Followed) -> Result<(), StorageError> {
+fn follow_another(disk: &MemDisk, to: i64, progress: &mut FollowerProgress) -> Result<(), StorageError> {
     let data_dir = Path::new(DATA);
-    let log = try_open(disk, Opening::default())?;
+    let log = try_open(disk, LogOpenOptions::default())?;
     log.checkpoint()?;
     progress.flushed = RECORDS;
-    dir::write_recovery_points(disk, data_dir, &of_log(log.recovery_point()))?;
-    progress.cut = to;
+    dir::write_recovery_points(disk, data_dir, &checkpoint_at(log.recovery_point()))?;
+    progress.truncated_to = to;
     if to > 0 {
         log.truncate_to(Offset(to))?
     } else {
         log.truncate_fully(Offset(0)).map(|()| true)?
     };
-    dir::write_recovery_points(disk, data_dir, &of_log(log.recovery_point()))?;
+    dir::write_recovery_points(disk, data_dir, &checkpoint_at(log.recovery_point()))?;
     (progress.is_sure, progress.end) = (true, to);
     for offset in to..to + 7 {
         append(&log, &mk_other(offset), 3)?;
@@ -306,27 +309,28 @@ fn follow_another(disk: &MemDisk, to: i64, progress: &mut Followed) -> Result<()
 }
 
 #[test]
-fn truncation_cut_at_any_write_leaves_the_old_log_or_the_new_one() {
+fn truncation_interrupted_at_any_write_leaves_the_old_log_or_the_new_one() {
     for to in [RECORDS - 1, RECORDS / 2, 1, 0] {
         let scenario = |disk: &MemDisk| {
-            let mut progress = Followed { cut: RECORDS, is_sure: false, flushed: RECORDS - 3, end: 0 };
+            let mut progress =
+                FollowerProgress { truncated_to: RECORDS, is_sure: false, flushed: RECORDS - 3, end: 0 };
             let _ = follow_another(disk, to, &mut progress);
             progress
         };
         crash_everywhere(mk_disk, scenario, |crash, progress| {
-            let log = open(&crash.disk, opening(crash));
+            let log = open(&crash.disk, options_after(crash));
             let context = || format!("to {to} step {} {:?} {progress:?}", crash.step, crash.survival);
             let records = records_of(&batches_of(&log));
             let present: Vec<i64> = records.iter().map(|record| record.offset.0).collect();
             assert_eq!(present, (0..log.end_offset().0).collect::<Vec<_>>(), "{}", context());
             let is_old = |record: &milena_protocol::records::Record| record.key.is_some();
             let old = records.iter().take_while(|record| is_old(record)).count() as i64;
-            assert!(old >= progress.cut.min(progress.flushed), "{}: {old}", context());
-            assert!(!progress.is_sure || old <= progress.cut, "{}: {old}", context());
+            assert!(old >= progress.truncated_to.min(progress.flushed), "{}: {old}", context());
+            assert!(!progress.is_sure || old <= progress.truncated_to, "{}: {old}", context());
             let others = &records[usize::try_from(old).unwrap()..];
             assert!(!others.iter().any(is_old), "{}", context());
-            assert!(others.is_empty() || old == progress.cut, "{}", context());
-            if crash.is_of_process() {
+            assert!(others.is_empty() || old == progress.truncated_to, "{}", context());
+            if crash.is_process_crash() {
                 assert!(log.end_offset().0 >= progress.end, "{}", context());
             }
             let first_other = (!others.is_empty()).then_some(old);

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{LeaderEpoch, Offset};
 use milena_storage::disk::{Crash, crash_everywhere};
-use milena_storage::{Disk, Log, LogConfig, MemDisk, Open, Opening, Survival};
+use milena_storage::{Disk, Log, LogConfig, LogOpenOptions, MemDisk, Open, Survival};
 
-use crate::support::{FOLDER, append, mk_config, mk_disk, open, overwrite, segment_file};
+use crate::support::{LOG_DIR, append, mk_config, mk_disk, open, overwrite, segment_file};
 
 const MIB: u64 = 1 << 20;
 
-fn after_kill() -> Opening {
-    Opening { has_kept_writes: true, ..Opening::default() }
+fn after_kill() -> LogOpenOptions {
+    LogOpenOptions { has_kept_writes: true, ..LogOpenOptions::default() }
 }
 
 fn resize(disk: &MemDisk, bytes: u64) {
@@ -31,7 +31,7 @@ fn mk_batch(value: &[u8]) -> RecordBatch {
 }
 
 fn open_large(disk: &MemDisk) -> Log {
-    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), LogConfig::default(), after_kill()).unwrap()
+    Log::open(Arc::new(disk.clone()), LOG_DIR.as_ref(), LogConfig::default(), after_kill()).unwrap()
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn only_a_partial_last_batch_is_no_loss() {
         let disk = mk_disk(3);
         damage(&disk);
         assert!(
-            !open(&disk.crash(Survival::All), Opening::default()).has_lost_batches(),
+            !open(&disk.crash(Survival::All), LogOpenOptions::default()).has_lost_batches(),
             "{name}: power loss"
         );
         let log = open(&disk, after_kill());
@@ -68,16 +68,16 @@ fn only_a_partial_last_batch_is_no_loss() {
 }
 
 #[test]
-fn loss_is_known_wherever_its_recovery_ends_and_until_it_is_forgotten() {
+fn loss_is_reported_after_an_interrupted_recovery_until_it_is_cleared() {
     let damaged = mk_disk(14);
     change(&damaged, 290, b"?");
-    damaged.sync_all(FOLDER.as_ref()).unwrap();
+    damaged.sync_all(LOG_DIR.as_ref()).unwrap();
     let recover =
-        |disk: &MemDisk| drop(Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), mk_config(), after_kill()));
+        |disk: &MemDisk| drop(Log::open(Arc::new(disk.clone()), LOG_DIR.as_ref(), mk_config(), after_kill()));
     let check = |crash: &Crash, (): &()| {
         let log = open(&crash.disk, after_kill());
         assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(2), true));
-        log.forget_lost_batches().unwrap();
+        log.clear_lost_batches().unwrap();
         assert!(!log.has_lost_batches() && !open(&crash.disk, after_kill()).has_lost_batches());
     };
     crash_everywhere(|| damaged.crash(Survival::All), recover, check);
@@ -117,7 +117,7 @@ fn partial_write_of_binary_records_is_no_loss() {
 #[test]
 fn zeros_of_a_preallocated_file_are_no_loss_after_the_configuration_has_changed() {
     let disk = mk_disk(6);
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     log.set_config(LogConfig { preallocate: true, ..mk_config() });
     append(&log, &mk_batch(b"in a new segment"), 0).unwrap();
     let log = open_large(&disk.crash(Survival::All));
@@ -127,7 +127,7 @@ fn zeros_of_a_preallocated_file_are_no_loss_after_the_configuration_has_changed(
 #[test]
 fn batches_that_a_power_loss_brought_back_keep_their_epoch() {
     let disk = mk_disk(3);
-    let epochs = Path::new(FOLDER).join("leader-epoch-checkpoint");
+    let epochs = Path::new(LOG_DIR).join("leader-epoch-checkpoint");
     disk.replace(&epochs, b"0\n2\n0 0\n3 2\n", true).unwrap();
-    assert_eq!(open(&disk, Opening::default()).last_epoch(), Some(LeaderEpoch(0)));
+    assert_eq!(open(&disk, LogOpenOptions::default()).last_epoch(), Some(LeaderEpoch(0)));
 }

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
-use milena_storage::{Call, Disk, Log, MemDisk, Open, Opening, Placed, ReadLimits, StorageError, Survival};
+use milena_storage::{
+    AssignedBatch, Call, Disk, Log, LogOpenOptions, MemDisk, Open, ReadLimits, StorageError, Survival,
+};
 
 use crate::support::{
-    FOLDER, append, batches_of, files, mk_config, mk_disk, mk_plain, open, overwrite, segment_file, stop,
+    LOG_DIR, append, batches_of, files, mk_config, mk_disk, mk_plain, open, overwrite, segment_file, stop,
 };
 
 const BATCH_BYTES: u64 = 100;
@@ -19,16 +21,16 @@ fn contents(disk: &MemDisk, ending: &str) -> Vec<u8> {
 }
 
 fn try_open(disk: &MemDisk) -> Result<Log, StorageError> {
-    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), mk_config(), Opening::default())
+    Log::open(Arc::new(disk.clone()), LOG_DIR.as_ref(), mk_config(), LogOpenOptions::default())
 }
 
 #[test]
 fn every_removed_byte_is_in_a_side_file() {
     let disk = mk_disk(20);
     overwrite(&disk, &segment_file(6, "log"), 2 * BATCH_BYTES + 90, b"?");
-    disk.sync_all(Path::new(FOLDER)).unwrap();
+    disk.sync_all(Path::new(LOG_DIR)).unwrap();
     let before = contents(&disk, ".log");
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     let repair = log.repair().unwrap();
     assert_eq!(
         (log.end_offset(), repair.position, repair.bytes),
@@ -46,30 +48,30 @@ fn zeros_of_a_preallocated_segment_need_no_side_file() {
     let disk = mk_disk(2);
     disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(200_000).unwrap();
     overwrite(&disk, &segment_file(9, "log"), 0, b"");
-    assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(2));
+    assert_eq!(open(&disk, LogOpenOptions::default()).end_offset(), Offset(2));
     assert_eq!((files(&disk, ".truncated").len(), files(&disk, ".log").len()), (0, 1));
 }
 
 #[test]
-fn oldest_side_files_go_beyond_the_limit() {
+fn oldest_side_files_are_removed_above_the_limit() {
     let disk = mk_disk(2);
     for time in 1..=1_000 {
-        overwrite(&disk, &Path::new(FOLDER).join(format!("{time}-0-0.truncated")), 0, b"x");
+        overwrite(&disk, &Path::new(LOG_DIR).join(format!("{time}-0-0.truncated")), 0, b"x");
     }
     overwrite(&disk, &segment_file(0, "log"), BATCH_BYTES + 90, b"?");
-    let log = open(&disk, Opening { now: Timestamp(2_000), ..Opening::default() });
+    let log = open(&disk, LogOpenOptions { now: Timestamp(2_000), ..LogOpenOptions::default() });
     let remaining = files(&disk, ".truncated");
     assert!(remaining.contains(&log.repair().unwrap().side_files[0]));
-    assert!(remaining.len() == 1_000 && !remaining.contains(&Path::new(FOLDER).join("1-0-0.truncated")));
+    assert!(remaining.len() == 1_000 && !remaining.contains(&Path::new(LOG_DIR).join("1-0-0.truncated")));
 }
 
 #[test]
-fn full_disk_gives_up_a_partial_write_but_no_valid_batch() {
+fn full_disk_discards_a_partial_write_but_no_valid_batch() {
     for (damaged, opens) in [(2, true), (1, false)] {
         let disk = mk_disk(3);
         overwrite(&disk, &segment_file(0, "log"), damaged * BATCH_BYTES + 90, b"?");
         let before = contents(&disk, ".log");
-        disk.refuse(Call::Write, Some(NO_SPACE));
+        disk.inject_error(Call::Write, Some(NO_SPACE));
         assert_eq!(try_open(&disk).is_ok(), opens);
         assert_eq!(contents(&disk, ".log") == before, !opens);
         assert_eq!(files(&disk, ".truncated").len(), 0);
@@ -77,11 +79,11 @@ fn full_disk_gives_up_a_partial_write_but_no_valid_batch() {
 }
 
 #[test]
-fn damaged_base_offset_is_the_damage_and_not_the_batch_after_it() {
+fn log_is_truncated_at_the_batch_with_the_damaged_base_offset() {
     for base_offset in [0_i64, 3, 1_000, 1 << 40, -1] {
         let disk = mk_disk(5);
         overwrite(&disk, &segment_file(0, "log"), 2 * BATCH_BYTES, &base_offset.to_be_bytes());
-        assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(2), "{base_offset}");
+        assert_eq!(open(&disk, LogOpenOptions::default()).end_offset(), Offset(2), "{base_offset}");
     }
 }
 
@@ -89,22 +91,26 @@ fn damaged_base_offset_is_the_damage_and_not_the_batch_after_it() {
 fn damaged_base_offset_of_the_last_batch_of_a_segment_does_not_move_the_log_end_up() {
     let disk = mk_disk(20);
     overwrite(&disk, &segment_file(0, "log"), 5 * BATCH_BYTES, &261_i64.to_be_bytes());
-    assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(5));
+    assert_eq!(open(&disk, LogOpenOptions::default()).end_offset(), Offset(5));
 }
 
 #[test]
 fn gaps_of_a_compacted_leader_are_no_damage_but_a_missing_end_of_a_segment_is() {
     let disk = MemDisk::new();
-    let (log, batch) = (open(&disk, Opening::default()), mk_plain(1));
+    let (log, batch) = (open(&disk, LogOpenOptions::default()), mk_plain(1));
     for base_offset in (5..100).step_by(5).map(Offset) {
-        log.append(&[Placed { batch: &batch, base_offset, leader_epoch: LeaderEpoch(0) }], Timestamp(0))
-            .unwrap();
+        log.append(
+            &[AssignedBatch { batch: &batch, base_offset, leader_epoch: LeaderEpoch(0) }],
+            Timestamp(0),
+        )
+        .unwrap();
     }
-    assert_eq!(batches_of(&open(&disk.crash(Survival::All), Opening::default())), batches_of(&log));
+    assert_eq!(batches_of(&open(&disk.crash(Survival::All), LogOpenOptions::default())), batches_of(&log));
     disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_len(5 * BATCH_BYTES).unwrap();
-    let with_gaps = open(&disk.crash(Survival::All), Opening { may_have_gaps: true, ..Opening::default() });
+    let with_gaps =
+        open(&disk.crash(Survival::All), LogOpenOptions { may_have_gaps: true, ..LogOpenOptions::default() });
     assert_eq!(
-        (with_gaps.end_offset(), open(&disk, Opening::default()).end_offset()),
+        (with_gaps.end_offset(), open(&disk, LogOpenOptions::default()).end_offset()),
         (Offset(96), Offset(26))
     );
 }
@@ -112,8 +118,9 @@ fn gaps_of_a_compacted_leader_are_no_damage_but_a_missing_end_of_a_segment_is() 
 #[test]
 fn offsets_beyond_the_reach_of_a_segment_begin_another_one() {
     let (disk, batch) = (MemDisk::new(), mk_plain(1));
-    let log = open(&disk, Opening::default());
-    let place = |base: i64| Placed { batch: &batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
+    let log = open(&disk, LogOpenOptions::default());
+    let place =
+        |base: i64| AssignedBatch { batch: &batch, base_offset: Offset(base), leader_epoch: LeaderEpoch(0) };
     let reach = i64::from(i32::MAX);
     for (base, segments) in [(0, 1), (reach - 1, 1), (reach, 2), (4 * reach, 3)] {
         log.append(&[place(base)], Timestamp(0)).unwrap();
@@ -140,47 +147,47 @@ fn messages_of_the_formats_0_and_1_are_kept_and_read() {
     let later = mk_plain(1).stamped(Offset(3), LeaderEpoch(0));
     let tail = [&legacy_entry(1, 0), &legacy_entry(2, 1), &later.bytes()[..]].concat();
     overwrite(&disk, &path, BATCH_BYTES, &tail);
-    let log = open(&disk.crash(Survival::All), Opening::default());
+    let log = open(&disk.crash(Survival::All), LogOpenOptions::default());
     assert_eq!((log.end_offset(), log.repair()), (Offset(4), None));
-    assert_eq!(log.times_of(Offset(0)).unwrap().unwrap().largest, Timestamp(77));
+    assert_eq!(log.segment_times(Offset(0)).unwrap().unwrap().largest, Timestamp(77));
     let limits = ReadLimits { end_offset: Offset(4), bytes_max: 1 << 20, at_least_one: true };
     assert_eq!(log.read(Offset(1), limits).unwrap().into_bytes().unwrap(), tail);
     overwrite(&disk, &path, BATCH_BYTES + 26, b"?");
-    assert_eq!(open(&disk, Opening::default()).end_offset(), Offset(1), "a wrong CRC is damage");
+    assert_eq!(open(&disk, LogOpenOptions::default()).end_offset(), Offset(1), "a wrong CRC is damage");
 }
 
 #[test]
 fn legacy_message_that_is_shorter_than_a_batch_header_is_no_damage() {
     for magic in [0, 1] {
         let disk = MemDisk::new();
-        disk.create_dir_all(FOLDER.as_ref()).unwrap();
+        disk.create_dir_all(LOG_DIR.as_ref()).unwrap();
         overwrite(&disk, &segment_file(0, "log"), 0, &legacy_entry(0, magic));
         overwrite(&disk, &segment_file(1, "log"), 0, mk_plain(1).stamped(Offset(1), LeaderEpoch(0)).bytes());
-        let log = open(&disk, Opening::default());
+        let log = open(&disk, LogOpenOptions::default());
         assert_eq!((log.end_offset(), log.repair()), (Offset(2), None));
     }
 }
 
 #[test]
-fn full_disk_does_not_give_up_a_legacy_message() {
+fn full_disk_does_not_discard_a_legacy_message() {
     let disk = mk_disk(1);
     overwrite(&disk, &segment_file(0, "log"), 90, b"?");
     overwrite(&disk, &segment_file(0, "log"), BATCH_BYTES, &legacy_entry(1, 1));
-    disk.refuse(Call::Write, Some(NO_SPACE));
+    disk.inject_error(Call::Write, Some(NO_SPACE));
     assert!(try_open(&disk).is_err_and(|error| error.is_full()));
 }
 
 #[test]
 fn recovery_writes_the_indexes_of_each_finished_segment() {
     let disk = mk_disk(20);
-    open(&disk, Opening::default());
+    open(&disk, LogOpenOptions::default());
     assert!(disk.read(&segment_file(12, "timeindex")).is_ok_and(|bytes| !bytes.is_empty()));
 }
 
 #[test]
-fn clean_shutdown_vouches_only_for_a_log_of_its_size() {
+fn clean_shutdown_is_trusted_only_if_the_log_size_matches() {
     let disk = mk_disk(10);
-    let options = stop(&open(&disk, Opening::default()));
+    let options = stop(&open(&disk, LogOpenOptions::default()));
     disk.remove_file(&segment_file(6, "log")).unwrap();
     assert_eq!(open(&disk, options).end_offset(), Offset(6));
     assert_eq!(files(&disk, "index").len(), 2, "indexes without their segment are removed");
@@ -189,14 +196,15 @@ fn clean_shutdown_vouches_only_for_a_log_of_its_size() {
 #[test]
 fn largest_timestamp_of_a_truncated_segment_survives_its_roll() {
     let disk = MemDisk::new();
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     [1, 1, 1, 500, 900]
         .into_iter()
         .for_each(|timestamp| assert!(append(&log, &mk_plain(timestamp), 0).is_ok()));
     log.checkpoint().unwrap();
     log.truncate_to(Offset(4)).unwrap();
     log.begin_segment(Timestamp(0)).unwrap();
-    let options = Opening { recovery_point: Some(log.recovery_point()), ..Opening::default() };
-    let largest = open(&disk.crash(Survival::None), options).times_of(Offset(0)).unwrap().unwrap().largest;
+    let options = LogOpenOptions { recovery_point: Some(log.recovery_point()), ..LogOpenOptions::default() };
+    let largest =
+        open(&disk.crash(Survival::None), options).segment_times(Offset(0)).unwrap().unwrap().largest;
     assert_eq!(largest, Timestamp(500));
 }

@@ -1,7 +1,7 @@
 //! Which segments retention deletes.
 
 use milena_protocol::{Offset, Timestamp};
-use milena_storage::{Call, Disk, Log, LogConfig, MemDisk, Opening, Retention, Survival};
+use milena_storage::{Call, Disk, Log, LogConfig, LogOpenOptions, MemDisk, Retention, Survival};
 
 use crate::support::{append, files, mk_config, mk_plain, open, segment_file};
 
@@ -10,7 +10,7 @@ const SEGMENT_BYTES: u64 = 600;
 
 /// Builds a log with one full segment of six records for each timestamp.
 fn mk_log(disk: &MemDisk, timestamps: &[i64]) -> Log {
-    let log = open(disk, Opening::default());
+    let log = open(disk, LogOpenOptions::default());
     for timestamp in timestamps.iter().flat_map(|timestamp| [*timestamp; 6]) {
         append(&log, &mk_plain(timestamp), 0).unwrap();
     }
@@ -51,18 +51,18 @@ fn size_deletes_first_and_age_deletes_from_the_rest() {
 }
 
 #[test]
-fn disk_without_space_for_a_snapshot_or_a_longer_name_still_loses_its_segments() {
+fn retention_works_without_space_for_a_snapshot_or_a_rename() {
     let disk = MemDisk::new();
     let log = mk_log(&disk, &[1, 1]);
-    disk.refuse(Call::Rename, Some(28));
+    disk.inject_error(Call::Rename, Some(28));
     assert_eq!(start_after(&log, Retention { age_ms_max: Some(1), bytes_max: None }, 12), 12);
     assert_eq!((files(&disk, ".log").len(), log.is_closed()), (1, false));
 }
 
 #[test]
-fn snapshots_go_with_their_segments() {
+fn snapshots_are_removed_with_their_segments() {
     let disk = MemDisk::new();
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     for _ in 0..3 {
         for _ in 0..6 {
             append(&log, &mk_plain(1), 0).unwrap();
@@ -103,7 +103,7 @@ fn failed_call_other_than_a_full_disk_is_not_worked_around() {
     let retention = Retention { age_ms_max: Some(1), bytes_max: None };
     let disk = MemDisk::new();
     let log = mk_log(&disk, &[1, 1]);
-    disk.refuse(Call::Rename, Some(24));
+    disk.inject_error(Call::Rename, Some(24));
     assert!(
         log.roll_if_expired(NOW, retention, Offset(12), &Vec::new()).is_err_and(|it| it.is_out_of_files())
     );

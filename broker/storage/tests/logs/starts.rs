@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
-use milena_storage::{Call, Disk, EpochStart, Log, MemDisk, Open, Opening, Placed, StorageError, Survival};
+use milena_storage::{
+    AssignedBatch, Call, Disk, EpochStart, Log, LogOpenOptions, MemDisk, Open, StorageError, Survival,
+};
 
 use crate::support::{
-    FOLDER, append, files, mk_config, mk_disk, mk_plain, open, overwrite, segment_file, stop,
+    LOG_DIR, append, files, mk_config, mk_disk, mk_plain, open, overwrite, segment_file, stop,
 };
 
 const NO_SPACE: i32 = 28;
@@ -15,18 +17,18 @@ const IO_ERROR: i32 = 5;
 type Damage = fn(&MemDisk);
 
 /// Builds segments at 0, 6 and 12, with a clean shutdown at offset 16. The third and fifth batch of each are indexed.
-fn mk_stopped() -> (MemDisk, Opening) {
+fn mk_stopped() -> (MemDisk, LogOpenOptions) {
     let disk = mk_disk(16);
-    let options = stop(&open(&disk, Opening::default()));
+    let options = stop(&open(&disk, LogOpenOptions::default()));
     (disk, options)
 }
 
-fn after_crash(recovery_point: i64) -> Opening {
-    Opening { recovery_point: Some(Offset(recovery_point)), ..Opening::default() }
+fn after_crash(recovery_point: i64) -> LogOpenOptions {
+    LogOpenOptions { recovery_point: Some(Offset(recovery_point)), ..LogOpenOptions::default() }
 }
 
-fn try_open(disk: &MemDisk, options: Opening) -> Result<Log, StorageError> {
-    Log::open(Arc::new(disk.clone()), FOLDER.as_ref(), mk_config(), options)
+fn try_open(disk: &MemDisk, options: LogOpenOptions) -> Result<Log, StorageError> {
+    Log::open(Arc::new(disk.clone()), LOG_DIR.as_ref(), mk_config(), options)
 }
 
 fn remove(disk: &MemDisk, base_offset: i64, extension: &str) {
@@ -69,14 +71,17 @@ fn end_that_the_last_segment_cannot_have_is_not_trusted() {
     for end in [12, 1 << 40] {
         let disk = disk.crash(Survival::All);
         overwrite(&disk, &segment_file(end, "snapshot"), 0, b"");
-        let log = open(&disk, Opening { recovery_point: Some(Offset(end)), ..options });
+        let log = open(&disk, LogOpenOptions { recovery_point: Some(Offset(end)), ..options });
         assert_eq!(log.end_offset(), Offset(16));
     }
     let emptied = disk.crash(Survival::All);
     resize(&emptied, 12, "log", 0);
-    assert_eq!(open(&emptied, Opening { size_bytes: Some(1_200), ..options }).end_offset(), Offset(12));
+    assert_eq!(
+        open(&emptied, LogOpenOptions { size_bytes: Some(1_200), ..options }).end_offset(),
+        Offset(12)
+    );
     overwrite(&disk, &segment_file(12, "log"), 300, &(1_i64 << 40).to_be_bytes());
-    assert_eq!(open(&disk, Opening { size_bytes: None, ..options }).end_offset(), Offset(15));
+    assert_eq!(open(&disk, LogOpenOptions { size_bytes: None, ..options }).end_offset(), Offset(15));
 }
 
 #[test]
@@ -84,7 +89,7 @@ fn empty_segments_need_no_indexes() {
     let (disk, options) = mk_stopped();
     [16, 20].into_iter().for_each(|base_offset| overwrite(&disk, &segment_file(base_offset, "log"), 0, b""));
     let disk = disk.crash(Survival::All);
-    disk.refuse(Call::Sync, Some(IO_ERROR));
+    disk.inject_error(Call::Sync, Some(IO_ERROR));
     assert_eq!(open(&disk, options).end_offset(), Offset(20), "nothing is rebuilt, so nothing is synced");
 }
 
@@ -117,7 +122,10 @@ fn time_index_entry_at_the_recovery_point_is_not_trusted() {
     let (disk, _) = mk_stopped();
     // The last entry points to offset 15.
     overwrite(&disk, &segment_file(12, "timeindex"), 12, &9_000_i64.to_be_bytes());
-    assert_eq!(open(&disk, after_crash(15)).times_of(Offset(12)).unwrap().unwrap().largest, Timestamp(15));
+    assert_eq!(
+        open(&disk, after_crash(15)).segment_times(Offset(12)).unwrap().unwrap().largest,
+        Timestamp(15)
+    );
 }
 
 #[test]
@@ -135,13 +143,13 @@ fn rebuilt_entries_are_synced_only_below_the_recovery_point() {
         let before = indexes(&disk, 0);
         damage(&disk);
         let unsyncable = disk.crash(Survival::All);
-        unsyncable.refuse(Call::Sync, Some(IO_ERROR));
+        unsyncable.inject_error(Call::Sync, Some(IO_ERROR));
         assert_eq!(try_open(&unsyncable, after_crash(recovery_point)).is_err(), is_synced, "{number}");
         open(&disk, after_crash(recovery_point));
         assert_eq!(indexes(&disk, 0), before, "{number}");
     }
     let disk = mk_disk(2);
-    disk.refuse(Call::Sync, Some(IO_ERROR));
+    disk.inject_error(Call::Sync, Some(IO_ERROR));
     assert!(try_open(&disk, after_crash(2)).is_ok(), "a segment without entries has none to sync");
 }
 
@@ -149,16 +157,16 @@ fn rebuilt_entries_are_synced_only_below_the_recovery_point() {
 fn full_disk_postpones_the_indexes_of_a_recovery_and_a_broken_one_fails_it() {
     for (errno, opens) in [(NO_SPACE, true), (IO_ERROR, false)] {
         let disk = mk_disk(16);
-        disk.refuse(Call::Write, Some(errno));
-        assert_eq!(try_open(&disk, Opening::default()).is_ok(), opens);
+        disk.inject_error(Call::Write, Some(errno));
+        assert_eq!(try_open(&disk, LogOpenOptions::default()).is_ok(), opens);
     }
 }
 
 #[test]
 fn gap_is_damage_unless_it_is_durable_or_allowed() {
-    let strict = Opening { one_unsynced_batch: true, ..after_crash(16) };
-    let cleaned_to = |offset| Opening { cleaned_to: Some(Offset(offset)), ..after_crash(0) };
-    let with_gaps = Opening { may_have_gaps: true, ..after_crash(0) };
+    let strict = LogOpenOptions { one_unsynced_batch: true, ..after_crash(16) };
+    let cleaned_to = |offset| LogOpenOptions { cleaned_to: Some(Offset(offset)), ..after_crash(0) };
+    let with_gaps = LogOpenOptions { may_have_gaps: true, ..after_crash(0) };
     for (options, end) in [
         (after_crash(0), Some(5)),
         (after_crash(16), Some(16)),
@@ -185,12 +193,16 @@ fn batch_after_a_gap_is_kept_unless_the_next_one_contradicts_it() {
         overwrite(&disk, &segment_file(0, "log"), 0, &batches.concat());
         try_open(&disk, options).unwrap().end_offset().0
     };
-    let strict = Opening { one_unsynced_batch: true, unsynced_from: Some(Offset(0)), ..Opening::default() };
-    assert_eq!(end_after_recovery([0, 5, 6], Opening::default()), 7);
+    let strict = LogOpenOptions {
+        one_unsynced_batch: true,
+        unsynced_from: Some(Offset(0)),
+        ..LogOpenOptions::default()
+    };
+    assert_eq!(end_after_recovery([0, 5, 6], LogOpenOptions::default()), 7);
     assert_eq!(end_after_recovery([0, 5, 6], strict), 1);
-    assert_eq!(end_after_recovery([0, 5, 2], Opening::default()), 1, "5 is the damage");
-    assert_eq!(end_after_recovery([0, 5, 1], Opening::default()), 6, "1 is the damage");
-    assert_eq!(end_after_recovery([0, 5, 0], Opening::default()), 6, "0 is the damage");
+    assert_eq!(end_after_recovery([0, 5, 2], LogOpenOptions::default()), 1, "5 is the damage");
+    assert_eq!(end_after_recovery([0, 5, 1], LogOpenOptions::default()), 6, "1 is the damage");
+    assert_eq!(end_after_recovery([0, 5, 0], LogOpenOptions::default()), 6, "0 is the damage");
 }
 
 #[test]
@@ -200,7 +212,7 @@ fn damage_before_whole_batches_is_a_partial_write_only_where_the_owner_left_them
         overwrite(&disk, &segment_file(0, "log"), 190, b"?");
         overwrite(&disk, &segment_file(4, "log"), 0, b"");
         let unsynced_from = Some(Offset(unsynced_from));
-        let options = Opening { one_unsynced_batch: true, unsynced_from, ..Opening::default() };
+        let options = LogOpenOptions { one_unsynced_batch: true, unsynced_from, ..LogOpenOptions::default() };
         assert_eq!(try_open(&disk, options).is_ok(), opens, "{unsynced_from:?}");
     }
 }
@@ -208,7 +220,7 @@ fn damage_before_whole_batches_is_a_partial_write_only_where_the_owner_left_them
 #[test]
 fn epochs_are_read_from_the_batches_only_if_their_file_lacks_the_log_start() {
     let disk = MemDisk::new();
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     (0..16).for_each(|offset| assert!(append(&log, &mk_plain(1), offset / 8).is_ok()));
     let (options, path) = (stop(&log), files(&disk, "leader-epoch-checkpoint").remove(0));
     let stored = disk.read(&path).unwrap();
@@ -221,7 +233,7 @@ fn epochs_are_read_from_the_batches_only_if_their_file_lacks_the_log_start() {
     disk.replace(&path, b"0\n1\n7 20\n", true).unwrap();
     let disk = disk.crash(Survival::All);
     assert_eq!(
-        **open(&disk, Opening { start_offset: Some(Offset(16)), ..options }).epochs(),
+        **open(&disk, LogOpenOptions { start_offset: Some(Offset(16)), ..options }).epochs(),
         [] as [EpochStart; 0]
     );
     assert!(disk.bytes_read() < 100, "a log without records has no epochs to find");
@@ -231,13 +243,16 @@ fn epochs_are_read_from_the_batches_only_if_their_file_lacks_the_log_start() {
 fn first_checkpoint_syncs_what_the_start_did_not_find_durable() {
     let syncs = |disk: &MemDisk, options| {
         let log = open(disk, options);
-        disk.refuse(Call::Sync, Some(IO_ERROR));
+        disk.inject_error(Call::Sync, Some(IO_ERROR));
         log.flush().is_err()
     };
     let (disk, clean) = mk_stopped();
     assert!(!syncs(&disk.crash(Survival::All), clean));
     assert!(syncs(&disk.crash(Survival::All), after_crash(16)), "names may be unsynced");
-    assert!(syncs(&MemDisk::new(), Opening { clean: true, ..Opening::default() }), "the log is new");
+    assert!(
+        syncs(&MemDisk::new(), LogOpenOptions { clean: true, ..LogOpenOptions::default() }),
+        "the log is new"
+    );
 
     let writes_epochs = |options| {
         let disk = disk.crash(Survival::All);
@@ -253,10 +268,11 @@ fn first_checkpoint_syncs_what_the_start_did_not_find_durable() {
 fn first_append_syncs_the_topic_id_only_of_a_log_without_records() {
     for (batches, is_synced) in [(0, true), (1, false)] {
         let disk = mk_disk(batches);
-        milena_storage::dir::write_topic_id(&disk, FOLDER.as_ref(), Default::default()).unwrap();
-        let (log, batch) = (open(&disk, Opening::default()), mk_plain(1));
-        disk.refuse(Call::Sync, Some(IO_ERROR));
-        let assigned = Placed { batch: &batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(0) };
+        milena_storage::dir::write_topic_id(&disk, LOG_DIR.as_ref(), Default::default()).unwrap();
+        let (log, batch) = (open(&disk, LogOpenOptions::default()), mk_plain(1));
+        disk.inject_error(Call::Sync, Some(IO_ERROR));
+        let assigned =
+            AssignedBatch { batch: &batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(0) };
         assert_eq!(log.append(&[assigned], Timestamp(0)).is_err(), is_synced);
     }
 }
@@ -272,7 +288,7 @@ fn snapshots_beyond_the_recovered_end_are_removed() {
 #[test]
 fn offset_of_the_first_batch_is_checked_unless_the_index_has_confirmed_it() {
     let (disk, _) = mk_stopped();
-    let without_gaps = Opening { one_unsynced_batch: true, ..after_crash(16) };
+    let without_gaps = LogOpenOptions { one_unsynced_batch: true, ..after_crash(16) };
     let log = open(&disk.crash(Survival::All), without_gaps);
     assert_eq!((log.end_offset(), log.scanned_bytes()), (Offset(16), 200));
     overwrite(&disk, &segment_file(12, "log"), 0, &3_i64.to_be_bytes());

@@ -8,21 +8,22 @@ use std::sync::Arc;
 use milena_protocol::records::{BatchBuilder, NewRecord, Record, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::{
-    Appended, CleanRules, Disk as _, Log, LogConfig, MemDisk, Open, Opening, Placed, ReadLimits, StorageError,
+    AppendResult, AssignedBatch, CleanRules, Disk as _, Log, LogConfig, LogOpenOptions, MemDisk, Open,
+    ReadLimits, StorageError,
 };
 
-pub(crate) const FOLDER: &str = "/data/truck_gps-0";
+pub(crate) const LOG_DIR: &str = "/data/truck_gps-0";
 
 pub(crate) fn mk_config() -> LogConfig {
     LogConfig { segment_bytes: 600, index_interval_bytes: 100, ..LogConfig::default() }
 }
 
-pub(crate) fn open(disk: &MemDisk, options: Opening) -> Log {
-    Log::open(Arc::new(disk.clone()), Path::new(FOLDER), mk_config(), options).unwrap()
+pub(crate) fn open(disk: &MemDisk, options: LogOpenOptions) -> Log {
+    Log::open(Arc::new(disk.clone()), Path::new(LOG_DIR), mk_config(), options).unwrap()
 }
 
-pub(crate) fn append(log: &Log, batch: &RecordBatch, epoch: i32) -> Result<Appended, StorageError> {
-    let assigned = Placed { batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(epoch) };
+pub(crate) fn append(log: &Log, batch: &RecordBatch, epoch: i32) -> Result<AppendResult, StorageError> {
+    let assigned = AssignedBatch { batch, base_offset: log.end_offset(), leader_epoch: LeaderEpoch(epoch) };
     log.append(&[assigned], Timestamp(0))
 }
 
@@ -40,19 +41,23 @@ pub(crate) fn mk_plain(timestamp: i64) -> RecordBatch {
 /// A log with segments of six batches, at the offsets 0, 6, 12 and so on.
 pub(crate) fn mk_disk(batches: i64) -> MemDisk {
     let disk = MemDisk::new();
-    let log = open(&disk, Opening::default());
+    let log = open(&disk, LogOpenOptions::default());
     (0..batches).for_each(|timestamp| assert!(append(&log, &mk_plain(timestamp), 0).is_ok()));
     disk
 }
 
 pub(crate) fn segment_file(base_offset: i64, extension: &str) -> PathBuf {
-    Path::new(FOLDER).join(format!("{base_offset:020}.{extension}"))
+    Path::new(LOG_DIR).join(format!("{base_offset:020}.{extension}"))
 }
 
 /// The files of the log with this ending, in order.
 pub(crate) fn files(disk: &MemDisk, ending: &str) -> Vec<PathBuf> {
-    let entries = disk.list(Path::new(FOLDER)).unwrap();
-    entries.iter().filter(|it| it.name.ends_with(ending)).map(|it| Path::new(FOLDER).join(&it.name)).collect()
+    let entries = disk.list(Path::new(LOG_DIR)).unwrap();
+    entries
+        .iter()
+        .filter(|it| it.name.ends_with(ending))
+        .map(|it| Path::new(LOG_DIR).join(&it.name))
+        .collect()
 }
 
 pub(crate) fn overwrite(disk: &MemDisk, path: &Path, position: u64, bytes: &[u8]) {
@@ -60,11 +65,11 @@ pub(crate) fn overwrite(disk: &MemDisk, path: &Path, position: u64, bytes: &[u8]
 }
 
 /// Shuts the log down as a partition does, and returns the options for the next open.
-pub(crate) fn stop(log: &Log) -> Opening {
+pub(crate) fn stop(log: &Log) -> LogOpenOptions {
     log.write_snapshot(&Vec::new()).unwrap();
     log.close().unwrap();
     let (recovery_point, size_bytes) = (Some(log.recovery_point()), Some(log.size_bytes()));
-    Opening { clean: true, recovery_point, size_bytes, ..Opening::default() }
+    LogOpenOptions { clean: true, recovery_point, size_bytes, ..LogOpenOptions::default() }
 }
 
 pub(crate) fn mk_rules(now: i64) -> CleanRules {

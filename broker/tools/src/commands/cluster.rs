@@ -8,7 +8,7 @@ use crate::connect::Cluster;
 use crate::failure::Failure;
 
 pub(super) async fn brokers(cluster: &Cluster, format: Format, out: &mut Out) -> Result<(), Failure> {
-    let described = cluster.ask(async || cluster.admin.describe_cluster().await).await?;
+    let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
     let mut table = Table::new(["id", "address", "rack", "serves", "cluster"]);
     for broker in described.brokers {
         table.row([
@@ -23,7 +23,7 @@ pub(super) async fn brokers(cluster: &Cluster, format: Format, out: &mut Out) ->
 }
 
 pub(super) async fn quorum(cluster: &Cluster, format: Format, out: &mut Out) -> Result<(), Failure> {
-    let quorum = cluster.ask(async || cluster.admin.describe_quorum().await).await?;
+    let quorum = cluster.retry(async || cluster.admin.describe_quorum().await).await?;
     let mut table = Table::new(["id", "role", "end", "behind"]);
     let leader_end =
         quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader).map_or(0, |it| it.log_end_offset);

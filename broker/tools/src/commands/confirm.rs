@@ -6,7 +6,7 @@ use crate::failure::Failure;
 
 /// The flags of every command that deletes or resets something.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Consent {
+pub(super) struct ConfirmArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -15,9 +15,9 @@ pub(super) struct Consent {
     pub(super) dry_run: bool,
 }
 
-impl Consent {
+impl ConfirmArgs {
     /// Returns whether to proceed. If standard input is not a terminal, `--yes` is required.
-    pub(super) fn given(self, question: &str) -> Result<bool, Failure> {
+    pub(super) fn confirm(self, question: &str) -> Result<bool, Failure> {
         if self.dry_run {
             eprintln!("would {question}");
             return Ok(false);

@@ -31,7 +31,7 @@ pub(super) struct Arguments {
     partition: Option<i32>,
     /// Where to start: start, end, an offset, -N for the last N records of each partition, or @TIME
     #[arg(long, default_value = "end", allow_hyphen_values = true)]
-    offset: Place,
+    offset: OffsetArg,
     /// Exit after the records that exist now
     #[arg(long)]
     exit_at_end: bool,
@@ -48,7 +48,7 @@ pub(super) struct Arguments {
 
 /// An offset given on the command line, which is resolved for each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum OffsetArg {
     Start,
     End,
     Offset(i64),
@@ -57,7 +57,7 @@ pub(super) enum Place {
     At(Timestamp),
 }
 
-impl FromStr for Place {
+impl FromStr for OffsetArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -66,7 +66,7 @@ impl FromStr for Place {
             "start" => Ok(Self::Start),
             "end" => Ok(Self::End),
             _ => match text.strip_prefix('@') {
-                Some(time) => moment(time).map(Self::At).ok_or_else(invalid),
+                Some(time) => parse_time(time).map(Self::At).ok_or_else(invalid),
                 None => match text.parse::<i64>() {
                     Ok(offset) if offset < 0 => Ok(Self::Last(offset.saturating_neg())),
                     Ok(offset) => Ok(Self::Offset(offset)),
@@ -78,7 +78,7 @@ impl FromStr for Place {
 }
 
 /// Parses a time: `2026-01-31T12:00:00Z`, milliseconds since the Unix epoch, `now`, or `-1h` for an hour ago.
-fn moment(text: &str) -> Option<Timestamp> {
+fn parse_time(text: &str) -> Option<Timestamp> {
     let time = match text.strip_prefix('-') {
         _ if text == "now" => Time::now(),
         Some(ago) => Time::now().checked_sub(ago.parse::<SignedDuration>().ok()?).ok()?,
@@ -98,7 +98,7 @@ pub(super) async fn run(
     consumer.assign(positions);
     let mut left = arguments.max.unwrap_or(usize::MAX);
     while left > 0 {
-        if arguments.exit_at_end && is_at(&consumer, &ends) {
+        if arguments.exit_at_end && has_reached(&consumer, &ends) {
             break;
         }
         for record in consumer.poll(WAIT).await? {
@@ -106,7 +106,7 @@ pub(super) async fn run(
             let partition = (record.topic.to_string(), record.partition);
             if left == 0
                 || arguments.exit_at_end && ends.get(&partition).is_some_and(is_new)
-                || !is_wanted(&record, arguments.grep.as_ref())
+                || !matches_grep(&record, arguments.grep.as_ref())
             {
                 continue;
             }
@@ -128,17 +128,18 @@ async fn positions(
     arguments: &Arguments,
 ) -> Result<(BTreeMap<TopicPartition, Position>, BTreeMap<TopicPartition, i64>), Failure> {
     let topics = [arguments.topic.clone()];
-    let described = cluster.ask(async || cluster.admin.describe_topics(&topics).await).await?;
+    let described = cluster.retry(async || cluster.admin.describe_topics(&topics).await).await?;
     let described = described.into_values().next().and_then(Result::ok);
     let described =
         described.ok_or_else(|| Failure::Failed(format!("topic {} does not exist", arguments.topic)))?;
-    let is_selected = |index: &PartitionIndex| arguments.partition.is_none_or(|requested| index.0 == requested);
+    let is_selected =
+        |index: &PartitionIndex| arguments.partition.is_none_or(|requested| index.0 == requested);
     let indexes: Vec<_> =
         described.partitions.iter().map(|partition| partition.index).filter(is_selected).collect();
     let offsets = async |spec: OffsetSpec| -> Result<BTreeMap<TopicPartition, i64>, Failure> {
         let requested: BTreeMap<_, _> =
             indexes.iter().map(|index| ((arguments.topic.clone(), *index), spec)).collect();
-        let found = cluster.ask(async || cluster.admin.list_offsets(&requested, false).await).await?;
+        let found = cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await?;
         Ok(found
             .into_iter()
             .filter_map(|(partition, found)| Some((partition, found.ok()?.offset.0)))
@@ -146,31 +147,31 @@ async fn positions(
     };
     let ends = offsets(OffsetSpec::Latest).await?;
     let time_offsets = match arguments.offset {
-        Place::At(time) => offsets(OffsetSpec::At(time)).await?,
+        OffsetArg::At(time) => offsets(OffsetSpec::At(time)).await?,
         _ => BTreeMap::new(),
     };
     let position = |(partition, end): (&TopicPartition, &i64)| {
         let position = match arguments.offset {
-            Place::Start => Position::Start,
-            Place::End => Position::At(Offset(*end)),
-            Place::Offset(offset) => Position::At(Offset(offset)),
-            Place::Last(count) => Position::At(Offset(end.saturating_sub(count).max(0))),
-            Place::At(_) => {
-                Position::At(Offset(time_offsets.get(partition).copied().filter(|at| *at >= 0).unwrap_or(*end)))
-            }
+            OffsetArg::Start => Position::Start,
+            OffsetArg::End => Position::At(Offset(*end)),
+            OffsetArg::Offset(offset) => Position::At(Offset(offset)),
+            OffsetArg::Last(count) => Position::At(Offset(end.saturating_sub(count).max(0))),
+            OffsetArg::At(_) => Position::At(Offset(
+                time_offsets.get(partition).copied().filter(|at| *at >= 0).unwrap_or(*end),
+            )),
         };
         (partition.clone(), position)
     };
     Ok((ends.iter().map(position).collect(), ends))
 }
 
-fn is_at(consumer: &Consumer, ends: &BTreeMap<TopicPartition, i64>) -> bool {
+fn has_reached(consumer: &Consumer, ends: &BTreeMap<TopicPartition, i64>) -> bool {
     let offsets = consumer.offsets();
     ends.iter()
         .all(|(partition, end)| *end == 0 || offsets.get(partition).is_some_and(|offset| offset.0 >= *end))
 }
 
-fn is_wanted(record: &ConsumerRecord, grep: Option<&Regex>) -> bool {
+fn matches_grep(record: &ConsumerRecord, grep: Option<&Regex>) -> bool {
     let matches =
         |part: &Option<Bytes>, regex: &Regex| part.as_ref().is_some_and(|part| regex.is_match(part));
     grep.is_none_or(|regex| matches(&record.record.key, regex) || matches(&record.record.value, regex))
@@ -230,21 +231,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_as_people_write_them() {
+    fn offset_arguments_are_parsed() {
         let table = [
-            ("start", Place::Start),
-            ("end", Place::End),
-            ("7", Place::Offset(7)),
-            ("-7", Place::Last(7)),
-            ("@5", Place::At(Timestamp(5))),
-            ("@1970-01-01T00:00:01Z", Place::At(Timestamp(1000))),
+            ("start", OffsetArg::Start),
+            ("end", OffsetArg::End),
+            ("7", OffsetArg::Offset(7)),
+            ("-7", OffsetArg::Last(7)),
+            ("@5", OffsetArg::At(Timestamp(5))),
+            ("@1970-01-01T00:00:01Z", OffsetArg::At(Timestamp(1000))),
         ];
         for (text, expected) in table {
             assert_eq!(text.parse(), Ok(expected), "{text}");
         }
-        assert!(matches!("@-1h".parse(), Ok(Place::At(_))));
+        assert!(matches!("@-1h".parse(), Ok(OffsetArg::At(_))));
         for text in ["", "x", "@", "@x", "1.5"] {
-            assert!(text.parse::<Place>().is_err(), "{text}");
+            assert!(text.parse::<OffsetArg>().is_err(), "{text}");
         }
     }
 }

@@ -6,8 +6,8 @@ use clap::Subcommand;
 use milena_client::admin::{OffsetSpec, TopicPartition};
 use serde_json::Value;
 
-use super::confirm::Consent;
-use super::consume::Place;
+use super::confirm::ConfirmArgs;
+use super::consume::OffsetArg;
 use super::table::{Format, Table};
 use crate::Out;
 use crate::connect::Cluster;
@@ -27,15 +27,15 @@ pub(super) enum Command {
         topic: Option<String>,
         /// start, end, an offset, or @TIME: 2026-01-31T12:00:00Z, or -1h for an hour ago
         #[arg(long, allow_hyphen_values = true)]
-        to: Place,
+        to: OffsetArg,
         #[command(flatten)]
-        consent: Consent,
+        consent: ConfirmArgs,
     },
     /// Delete a group and its offsets
     Delete {
         group: String,
         #[command(flatten)]
-        consent: Consent,
+        consent: ConfirmArgs,
     },
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn run(
     match command {
         Command::List => {
             let mut table = Table::new(["group", "type", "state"]);
-            for group in cluster.ask(async || cluster.admin.list_groups().await).await? {
+            for group in cluster.retry(async || cluster.admin.list_groups().await).await? {
                 table.row([group.id.into(), group.kind.into(), group.state.into()]);
             }
             table.print(format, out)
@@ -62,16 +62,17 @@ pub(super) async fn run(
             }
             table.print(format, out)?;
             std::io::Write::flush(out)?;
-            if !consent.given(&format!("set these offsets of {group}"))? {
+            if !consent.confirm(&format!("set these offsets of {group}"))? {
                 return Ok(());
             }
-            let results =
-                cluster.ask(async || cluster.admin.alter_any_group_offsets(&group, &requested).await).await?;
+            let results = cluster
+                .retry(async || cluster.admin.alter_any_group_offsets(&group, &requested).await)
+                .await?;
             results.into_values().try_for_each(|result| result.map_err(Failure::from))
         }
         Command::Delete { group, consent } => {
-            if consent.given(&format!("delete the group {group} and its offsets"))? {
-                cluster.ask(async || cluster.admin.delete_group(&group).await).await?;
+            if consent.confirm(&format!("delete the group {group} and its offsets"))? {
+                cluster.retry(async || cluster.admin.delete_group(&group).await).await?;
             }
             Ok(())
         }
@@ -84,16 +85,16 @@ async fn offsets(
     spec: OffsetSpec,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let requested: BTreeMap<_, _> = partitions.map(|partition| (partition, spec)).collect();
-    let found = cluster.ask(async || cluster.admin.list_offsets(&requested, false).await).await?;
+    let found = cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await?;
     Ok(found.into_iter().filter_map(|(partition, found)| Some((partition, found.ok()?.offset.0))).collect())
 }
 
 async fn describe(cluster: &Cluster, group: &str, format: Format, out: &mut Out) -> Result<(), Failure> {
-    let description = cluster.ask(async || cluster.admin.describe_any_group(group).await).await?;
+    let description = cluster.retry(async || cluster.admin.describe_any_group(group).await).await?;
     if description.state == "Dead" {
         return Err(Failure::Failed(format!("group {group} does not exist")));
     }
-    let committed = cluster.ask(async || cluster.admin.any_group_offsets(group).await).await?;
+    let committed = cluster.retry(async || cluster.admin.any_group_offsets(group).await).await?;
     let mut read: BTreeMap<&TopicPartition, Vec<&str>> = BTreeMap::new();
     for member in &description.members {
         member
@@ -124,35 +125,38 @@ async fn reset(
     cluster: &Cluster,
     group: &str,
     topic: Option<String>,
-    to: Place,
+    to: OffsetArg,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let partitions: Vec<TopicPartition> = match topic {
         Some(topic) => {
             let topics = [topic.clone()];
-            let described = cluster.ask(async || cluster.admin.describe_topics(&topics).await).await?;
+            let described = cluster.retry(async || cluster.admin.describe_topics(&topics).await).await?;
             let described = described.into_values().next().and_then(Result::ok);
-            let described = described.ok_or_else(|| Failure::Failed(format!("topic {topic} does not exist")))?;
+            let described =
+                described.ok_or_else(|| Failure::Failed(format!("topic {topic} does not exist")))?;
             described.partitions.iter().map(|partition| (topic.clone(), partition.index)).collect()
         }
         None => {
-            cluster.ask(async || cluster.admin.any_group_offsets(group).await).await?.into_keys().collect()
+            cluster.retry(async || cluster.admin.any_group_offsets(group).await).await?.into_keys().collect()
         }
     };
     let starts = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Earliest).await?;
     let ends = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Latest).await?;
     let time_offsets = match to {
-        Place::At(time) => offsets(cluster, partitions.iter().cloned(), OffsetSpec::At(time)).await?,
+        OffsetArg::At(time) => offsets(cluster, partitions.iter().cloned(), OffsetSpec::At(time)).await?,
         _ => BTreeMap::new(),
     };
     let offset = |partition: TopicPartition| {
         let (start, end) = (*starts.get(&partition)?, *ends.get(&partition)?);
         let offset = match to {
-            Place::Start => start,
-            Place::End => end,
-            Place::Offset(offset) => offset.clamp(start, end),
-            Place::Last(count) => end.saturating_sub(count).max(start),
+            OffsetArg::Start => start,
+            OffsetArg::End => end,
+            OffsetArg::Offset(offset) => offset.clamp(start, end),
+            OffsetArg::Last(count) => end.saturating_sub(count).max(start),
             // If no record is that recent, use the end offset.
-            Place::At(_) => time_offsets.get(&partition).copied().filter(|offset| *offset >= 0).unwrap_or(end),
+            OffsetArg::At(_) => {
+                time_offsets.get(&partition).copied().filter(|offset| *offset >= 0).unwrap_or(end)
+            }
         };
         Some((partition, offset))
     };

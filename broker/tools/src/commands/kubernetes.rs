@@ -119,7 +119,10 @@ fn pod(arguments: &Arguments) -> Result<Pod, Failure> {
         rows.iter().filter_map(|row| row.get(1).copied()).collect();
     if clusters.len() > 1 {
         let names: Vec<&str> = clusters.into_iter().collect();
-        return Err(Failure::Usage(format!("several clusters exist; choose one with --cluster: {}", names.join(", "))));
+        return Err(Failure::Usage(format!(
+            "several clusters exist; choose one with --cluster: {}",
+            names.join(", ")
+        )));
     }
     let ready = rows.iter().find(|row| row.get(2) == Some(&"True"));
     let ready = ready.ok_or_else(|| Failure::Failed("no broker pod is ready".to_owned()))?;

@@ -41,14 +41,14 @@ pub(super) async fn run(cluster: &Cluster, arguments: Arguments) -> Result<(), F
             record(&arguments, line).map_err(|reason| Failure::Failed(format!("line {number}: {reason}")))?;
         deliveries.push(producer.send(record).await?);
         if deliveries.len() >= 10_000 {
-            settle(&mut deliveries).await?;
+            await_deliveries(&mut deliveries).await?;
         }
     }
     producer.flush().await;
-    settle(&mut deliveries).await
+    await_deliveries(&mut deliveries).await
 }
 
-async fn settle(deliveries: &mut Vec<milena_client::Delivery>) -> Result<(), Failure> {
+async fn await_deliveries(deliveries: &mut Vec<milena_client::Delivery>) -> Result<(), Failure> {
     for delivery in deliveries.drain(..) {
         delivery.outcome().await?;
     }
@@ -96,7 +96,8 @@ fn object(mut record: ProducerRecord, line: &[u8]) -> Result<ProducerRecord, Str
     (record.key, record.value) = (part("key")?, part("value")?);
     record.timestamp = object.get("timestamp").and_then(Value::as_i64).map(Timestamp);
     for header in object.get("headers").and_then(Value::as_array).into_iter().flatten() {
-        let name = header.get(0).and_then(Value::as_str).ok_or("each header must be a pair of name and value")?;
+        let name =
+            header.get(0).and_then(Value::as_str).ok_or("each header must be a pair of name and value")?;
         let value = header.get(1).and_then(Value::as_str).map(|value| value.to_owned().into());
         record.headers.push((name.to_owned(), value));
     }

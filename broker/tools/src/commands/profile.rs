@@ -61,8 +61,11 @@ impl Profiles {
     }
 
     fn find(&self, name: &str) -> Result<&str, Failure> {
-        let missing =
-            || Failure::Failed(format!("profile {name} does not exist; create it with: milena profile set {name} HOST:PORT"));
+        let missing = || {
+            Failure::Failed(format!(
+                "profile {name} does not exist; create it with: milena profile set {name} HOST:PORT"
+            ))
+        };
         self.clusters.get(name).map(String::as_str).ok_or_else(missing)
     }
 }
@@ -70,7 +73,8 @@ impl Profiles {
 fn path() -> Result<PathBuf, Failure> {
     let env_path = |variable| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
     let dir = env_path("XDG_CONFIG_HOME").or_else(|| Some(env_path("HOME")?.join(".config")));
-    let dir = dir.ok_or_else(|| Failure::Failed("cannot locate the profiles file: HOME is not set".to_owned()))?;
+    let dir =
+        dir.ok_or_else(|| Failure::Failed("cannot locate the profiles file: HOME is not set".to_owned()))?;
     Ok(dir.join("milena/profiles.toml"))
 }
 

@@ -7,7 +7,7 @@ use milena_client::ClientError;
 use milena_client::admin::{ConfigChange, ConfigResource, NewTopic, OffsetSpec, TopicDescription};
 use serde_json::{Value, json};
 
-use super::confirm::Consent;
+use super::confirm::ConfirmArgs;
 use super::table::{Format, Table};
 use crate::Out;
 use crate::connect::{Cluster, pairs};
@@ -47,7 +47,7 @@ pub(super) enum Command {
         #[arg(required = true)]
         topics: Vec<String>,
         #[command(flatten)]
-        consent: Consent,
+        consent: ConfirmArgs,
     },
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn run(
         Command::Create { topic, partitions, replicas, config } => {
             let configs = pairs(config.iter().map(String::as_str)).collect();
             let new = [NewTopic { name: topic, partitions, replication_factor: replicas, configs }];
-            let created = cluster.ask(async || cluster.admin.create_topics(&new, false).await).await?;
+            let created = cluster.retry(async || cluster.admin.create_topics(&new, false).await).await?;
             failures(created.into_iter().map(|(topic, result)| (topic, result.err())))
         }
         Command::Config { topic, changes } if changes.is_empty() => {
@@ -75,15 +75,16 @@ pub(super) async fn run(
             };
             let changes = pairs(changes.iter().map(String::as_str)).map(change).collect();
             let changes = [(ConfigResource::topic(topic), changes)];
-            let results =
-                cluster.ask(async || cluster.admin.incremental_alter_configs(&changes, false).await).await?;
+            let results = cluster
+                .retry(async || cluster.admin.incremental_alter_configs(&changes, false).await)
+                .await?;
             failures(results.into_iter().map(|(resource, result)| (resource.name, result.err())))
         }
         Command::Delete { topics, consent } => {
-            if !consent.given(&format!("delete {} with all records", topics.join(", ")))? {
+            if !consent.confirm(&format!("delete {} with all records", topics.join(", ")))? {
                 return Ok(());
             }
-            let deleted = cluster.ask(async || cluster.admin.delete_topics(&topics).await).await?;
+            let deleted = cluster.retry(async || cluster.admin.delete_topics(&topics).await).await?;
             failures(deleted.into_iter().map(|(topic, result)| (topic, result.err())))
         }
     }
@@ -98,7 +99,7 @@ fn failures(results: impl Iterator<Item = (String, Option<milena_client::Refused
 }
 
 async fn all(cluster: &Cluster) -> Result<Vec<TopicDescription>, Failure> {
-    let topics = cluster.ask(async || cluster.admin.list_topics().await).await?;
+    let topics = cluster.retry(async || cluster.admin.list_topics().await).await?;
     Ok(topics.into_values().collect::<Result<_, _>>()?)
 }
 
@@ -129,7 +130,7 @@ async fn describe(
     };
     let offsets = async |spec: OffsetSpec| {
         let requested: BTreeMap<_, _> = partitions().map(|partition| (partition, spec)).collect();
-        cluster.ask(async || cluster.admin.list_offsets(&requested, false).await).await
+        cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await
     };
     let (starts, ends) = (offsets(OffsetSpec::Earliest).await?, offsets(OffsetSpec::Latest).await?);
     let mut table = Table::new(["topic", "partition", "leader", "replicas", "in_sync", "start", "end"]);
@@ -166,7 +167,7 @@ async fn configuration(
     out: &mut Out,
 ) -> Result<(), Failure> {
     let resource = [ConfigResource::topic(topic)];
-    let described = cluster.ask(async || cluster.admin.describe_configs(&resource).await).await?;
+    let described = cluster.retry(async || cluster.admin.describe_configs(&resource).await).await?;
     let mut table = Table::new(["key", "value", "source"]);
     for entries in described.into_values() {
         for (key, entry) in entries.map_err(ClientError::from)? {

@@ -12,9 +12,9 @@ use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::{Out, java};
 
-const OF_CLIENTS: [&str; 4] =
+const CLIENT_QUOTA_KEYS: [&str; 4] =
     ["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"];
-const OF_ADDRESSES: [&str; 1] = ["connection_creation_rate"];
+const IP_QUOTA_KEYS: [&str; 1] = ["connection_creation_rate"];
 
 impl Entity {
     /// Returns the entity type as the quota APIs name it.
@@ -52,7 +52,7 @@ pub(super) async fn alter(
         return users::alter(cluster, user, (added, deleted), out).await;
     }
     let kind = entities[0].kind;
-    let known = if kind == "ips" { &OF_ADDRESSES[..] } else { &OF_CLIENTS };
+    let known = if kind == "ips" { &IP_QUOTA_KEYS[..] } else { &CLIENT_QUOTA_KEYS };
     if let Some(unknown) = keys.iter().find(|key| !known.contains(key)) {
         return fail(format!("{unknown} is not a quota for {kind}; valid quotas are {}", known.join(", ")));
     }
@@ -73,7 +73,7 @@ pub(super) async fn alter(
     let entity: QuotaEntity = entities.iter().map(|entity| (entity.quota_type(), name(entity))).collect();
     let results = cluster.admin.alter_client_quotas(&[(entity, values)], false).await?;
     results.into_values().collect::<Result<(), _>>()?;
-    entities[0].say_updated(out)
+    entities[0].print_updated(out)
 }
 
 /// Returns the quotas of the entities that have exactly these types and match the given names.
@@ -87,7 +87,7 @@ async fn quotas(
         Some(name) => QuotaMatch::One(Some(name.to_owned())),
     };
     let filter = entities.iter().map(|entity| (entity.quota_type(), requested(entity))).collect();
-    Ok(cluster.ask(async || cluster.admin.describe_client_quotas(&filter).await).await?)
+    Ok(cluster.retry(async || cluster.admin.describe_client_quotas(&filter).await).await?)
 }
 
 pub(super) async fn describe(cluster: &Cluster, entities: &[Entity], out: &mut Out) -> Result<(), Failure> {

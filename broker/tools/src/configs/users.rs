@@ -39,7 +39,9 @@ pub(super) async fn alter(
         Ok(ScramCredentialDeletion { name: user.into(), mechanism })
     });
     let upsertions = added.iter().map(|(name, value)| {
-        let (Mechanism::Scram(hash), number) = mechanism(name)? else { unreachable!("only SCRAM is accepted") };
+        let (Mechanism::Scram(hash), number) = mechanism(name)? else {
+            unreachable!("only SCRAM is accepted")
+        };
         let option = |key: &str| {
             let pairs = value.split(',').filter_map(|pair| pair.split_once('='));
             pairs.filter(|(name, _)| name.trim() == key).map(|(_, value)| value.trim()).next()
@@ -71,7 +73,7 @@ pub(super) async fn alter(
 pub(super) async fn describe(cluster: &Cluster, user: Option<&str>, out: &mut Out) -> Result<(), Failure> {
     let users = user.map(|user| vec![UserName { name: user.into() }]);
     let request = DescribeUserScramCredentialsRequest { users };
-    let response = cluster.ask(async || cluster.admin.connection().await?.send(&request).await).await?;
+    let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await?;
     Refused::check(response.error_code, response.error_message.as_ref())?;
     for result in response.results.iter().filter(|result| result.error_code == 0) {
         let formatted = result.credential_infos.iter().filter_map(|info| {

@@ -33,9 +33,7 @@ impl Deserializer {
             "UUID" => Self::Uuid,
             "Boolean" => Self::Boolean,
             _ => {
-                return Err(Failure::Failed(format!(
-                    "{class} is not a supported Java class"
-                )));
+                return Err(Failure::Failed(format!("{class} is not a supported Java class")));
             }
         }))
     }

@@ -47,15 +47,15 @@ impl Format {
         properties.extend(connect::pairs(options.values("formatter-property")));
         let formatter = options.value("formatter").and_then(|class| class.rsplit('.').next());
         match formatter {
-            None | Some("DefaultMessageFormatter") => Self::of(&properties),
-            Some("NoOpMessageFormatter") => Ok(Self { columns: Vec::new(), ..Self::of(&properties)? }),
-            Some(class) => {
-                Err(Failure::Failed(format!("{class} is not a supported Java class")))
+            None | Some("DefaultMessageFormatter") => Self::from_properties(&properties),
+            Some("NoOpMessageFormatter") => {
+                Ok(Self { columns: Vec::new(), ..Self::from_properties(&properties)? })
             }
+            Some(class) => Err(Failure::Failed(format!("{class} is not a supported Java class"))),
         }
     }
 
-    fn of(properties: &Properties) -> Result<Self, Failure> {
+    fn from_properties(properties: &Properties) -> Result<Self, Failure> {
         let is_on = |name: &str| {
             let set = properties.get(name).map(|text| text.trim().eq_ignore_ascii_case("true"));
             set.unwrap_or(name == "print.value")
@@ -159,7 +159,7 @@ mod tests {
         let print = |entries: &[&str]| {
             let properties = connect::pairs(entries.iter().copied()).collect();
             let mut out = Vec::new();
-            Format::of(&properties).unwrap().write(&record, &mut out).unwrap();
+            Format::from_properties(&properties).unwrap().write(&record, &mut out).unwrap();
             String::from_utf8(out).unwrap()
         };
         assert_eq!(print(&[]), "v\n");

@@ -51,8 +51,9 @@ impl LineFormat {
         let null = self.null.as_ref().map(|null| ("null.marker", null));
         let others = separators.into_iter().chain([("key.separator", &self.key_separator)]);
         let with_null = others.filter_map(|separator| Some((null?, separator)));
-        let among = (0..3)
-            .flat_map(|position| separators[position + 1..].iter().map(move |other| (separators[position], *other)));
+        let among = (0..3).flat_map(|position| {
+            separators[position + 1..].iter().map(move |other| (separators[position], *other))
+        });
         match among.chain(with_null).find(|((_, one), (_, other))| one == other) {
             Some(((one, _), (other, _))) => {
                 Err(Failure::Failed(format!("{one} and {other} may not be equal")))
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused_or_a_value() {
+    fn unparsable_line_is_rejected_or_used_as_the_value() {
         let rejection = read(&["parse.key=true"], "v").unwrap_err();
         assert_eq!(rejection.message(), "No key separator found on line number 1: 'v'");
         assert_eq!(

@@ -5,16 +5,16 @@ use std::io::Write as _;
 
 use milena_client::admin::{GroupDescription, MemberDescription, OffsetSpec, TopicPartition};
 
-use super::{MISSING, described, wanted};
+use super::{MISSING, java_failure, selected_groups};
 use crate::Out;
 use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::Options;
 
 pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    for group in wanted(options, cluster).await.map_err(described)? {
+    for group in selected_groups(options, cluster).await.map_err(java_failure)? {
         let description =
-            cluster.ask(async || cluster.admin.describe_group(&group).await).await.map_err(described)?;
+            cluster.retry(async || cluster.admin.describe_group(&group).await).await.map_err(java_failure)?;
         let exists = check_state(&group, &description, out)?;
         if options.has("members") {
             print_members(&group, &description, options.has("verbose"), out)?;
@@ -65,7 +65,7 @@ async fn offsets(
     description: &GroupDescription,
 ) -> Result<Vec<Row>, Failure> {
     let committed =
-        cluster.ask(async || cluster.admin.group_offsets(group).await).await.map_err(described)?;
+        cluster.retry(async || cluster.admin.group_offsets(group).await).await.map_err(java_failure)?;
     let mut members: Vec<&MemberDescription> =
         description.members.iter().filter(|member| !member.partitions.is_empty()).collect();
     members.sort_by_key(|member| std::cmp::Reverse(member.partitions.len()));
@@ -79,25 +79,27 @@ async fn offsets(
     let partitions: Vec<_> = assigned.chain(others).collect();
     let latest: BTreeMap<_, _> =
         partitions.iter().map(|(partition, _)| ((*partition).clone(), OffsetSpec::Latest)).collect();
-    let ends =
-        cluster.ask(async || cluster.admin.list_offsets(&latest, false).await).await.map_err(described)?;
+    let ends = cluster
+        .retry(async || cluster.admin.list_offsets(&latest, false).await)
+        .await
+        .map_err(java_failure)?;
     let row = |(partition, member): (&TopicPartition, [String; 3])| {
         let at = committed.get(partition);
         let end = ends.get(partition).and_then(|found| Some(found.as_ref().ok()?.offset.0));
         let offset = at.map(|at| at.offset.0);
         Row {
             partition: partition.clone(),
-            leader_epoch: shown(at.and_then(|at| Some(i64::from(at.leader_epoch?.0)))),
-            committed: shown(offset),
-            end: shown(end),
-            lag: shown(end.zip(offset).map(|(end, offset)| end - offset)),
+            leader_epoch: format_optional(at.and_then(|at| Some(i64::from(at.leader_epoch?.0)))),
+            committed: format_optional(offset),
+            end: format_optional(end),
+            lag: format_optional(end.zip(offset).map(|(end, offset)| end - offset)),
             member,
         }
     };
     Ok(partitions.into_iter().map(row).collect())
 }
 
-pub(super) fn shown(number: Option<impl ToString>) -> String {
+pub(super) fn format_optional(number: Option<impl ToString>) -> String {
     number.map_or(MISSING.to_owned(), |number| number.to_string())
 }
 
@@ -185,11 +187,12 @@ fn print_members(
     for member in members {
         let (instance, count) = (instance(member), member.partitions.len().to_string());
         let cells = [group, &*member.id, &*instance, &*member.host, &*member.client_id, &*count];
-        let (target_epoch, upgraded) = (shown(epochs.map(|it| it.target)), (!member.is_classic).to_string());
+        let (target_epoch, upgraded) =
+            (format_optional(epochs.map(|it| it.target)), (!member.is_classic).to_string());
         line(
             cells,
             [
-                &shown(member.epoch),
+                &format_optional(member.epoch),
                 &assignment(&member.partitions),
                 &target_epoch,
                 &target(member),
@@ -222,6 +225,13 @@ fn print_state(
     line("GROUP", "COORDINATOR (ID)", "ASSIGNMENT-STRATEGY", "STATE", epochs, "#MEMBERS")?;
     let count = description.members.len().to_string();
     let (epoch, target) = description.epochs.map(|it| (it.group, it.target)).unzip();
-    line(group, &coordinator, assignor, &description.state, [&shown(epoch), &shown(target)], &count)?;
+    line(
+        group,
+        &coordinator,
+        assignor,
+        &description.state,
+        [&format_optional(epoch), &format_optional(target)],
+        &count,
+    )?;
     Ok(writeln!(out)?)
 }

@@ -8,7 +8,7 @@ use milena_client::ClientError;
 use milena_client::admin::{FoundOffset, OffsetSpec, TopicPartition};
 use milena_protocol::{ErrorCode, PartitionIndex, Timestamp};
 
-use super::{described, partitions, wanted};
+use super::{java_failure, partitions, selected_groups};
 use crate::Out;
 use crate::connect::Cluster;
 use crate::failure::Failure;
@@ -39,7 +39,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
         let names = TARGETS.map(|target| format!("[{target}]")).join(", ");
         Failure::Usage(format!("Option '[reset-offsets]' requires one of the following scenarios: {names}"))
     })?;
-    let groups = wanted(options, cluster).await.map_err(described)?;
+    let groups = selected_groups(options, cluster).await.map_err(java_failure)?;
     let plan = options.value("from-file").map(|path| read_plan(path, &groups)).transpose()?;
     let mut resets = BTreeMap::new();
     for group in &groups {
@@ -52,13 +52,13 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             continue;
         }
         let offsets = match &plan {
-            Some(plan) => within_logs(cluster, plan.get(group).cloned().unwrap_or_default()).await?,
+            Some(plan) => clamp_to_logs(cluster, plan.get(group).cloned().unwrap_or_default()).await?,
             None => offsets(options, cluster, (group, target), out).await?,
         };
         if options.has("execute") && !offsets.is_empty() {
-            let set = cluster.ask(async || cluster.admin.alter_group_offsets(group, &offsets).await).await;
-            for result in set.map_err(described)?.into_values() {
-                result.map_err(|rejection| described(rejection.into()))?;
+            let set = cluster.retry(async || cluster.admin.alter_group_offsets(group, &offsets).await).await;
+            for result in set.map_err(java_failure)?.into_values() {
+                result.map_err(|rejection| java_failure(rejection.into()))?;
             }
         }
         resets.insert(group.as_str(), offsets);
@@ -68,13 +68,13 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
 
 /// Returns the state of the group if it has members, and `None` otherwise.
 async fn active_state(cluster: &Cluster, group: &str) -> Result<Option<String>, Failure> {
-    match cluster.ask(async || cluster.admin.describe_group(group).await).await {
+    match cluster.retry(async || cluster.admin.describe_group(group).await).await {
         Ok(description) => {
             let state = description.state;
             Ok((!["Empty", "Dead"].contains(&&*state)).then_some(state))
         }
         Err(ClientError::Refused(rejection)) if rejection.code == ErrorCode::GroupIdNotFound => Ok(None),
-        Err(error) => Err(described(error)),
+        Err(error) => Err(java_failure(error)),
     }
 }
 
@@ -85,7 +85,7 @@ async fn offsets(
     out: &mut Out,
 ) -> Result<Offsets, Failure> {
     let committed =
-        cluster.ask(async || cluster.admin.group_offsets(group).await).await.map_err(described)?;
+        cluster.retry(async || cluster.admin.group_offsets(group).await).await.map_err(java_failure)?;
     let committed: Offsets = committed.into_iter().map(|(partition, at)| (partition, at.offset.0)).collect();
     let partitions: BTreeSet<TopicPartition> = match () {
         () if options.has("all-topics") => committed.keys().cloned().collect(),
@@ -96,16 +96,17 @@ async fn offsets(
         }
     };
     match target {
-        "to-earliest" => at(cluster, &partitions, OffsetSpec::Earliest).await,
-        "to-latest" => at(cluster, &partitions, OffsetSpec::Latest).await,
+        "to-earliest" => offsets_at(cluster, &partitions, OffsetSpec::Earliest).await,
+        "to-latest" => offsets_at(cluster, &partitions, OffsetSpec::Latest).await,
         "to-current" => {
-            let mut current = at(cluster, &partitions, OffsetSpec::Latest).await?;
+            let mut current = offsets_at(cluster, &partitions, OffsetSpec::Latest).await?;
             current.extend(committed.into_iter().filter(|(partition, _)| partitions.contains(partition)));
             Ok(current)
         }
         "to-offset" => {
             let offset = options.number("to-offset")?.unwrap_or_default();
-            within_logs(cluster, partitions.into_iter().map(|partition| (partition, offset)).collect()).await
+            clamp_to_logs(cluster, partitions.into_iter().map(|partition| (partition, offset)).collect())
+                .await
         }
         "shift-by" => {
             let by: i64 = options.number("shift-by")?.unwrap_or_default();
@@ -119,24 +120,26 @@ async fn offsets(
                 Ok((partition, offset))
             };
             let shifted: Result<Offsets, Failure> = partitions.into_iter().map(shifted).collect();
-            within_logs(cluster, shifted?).await
+            clamp_to_logs(cluster, shifted?).await
         }
         _ => at_time(cluster, &partitions, time(options, target)?, out).await,
     }
 }
 
 /// Returns the offset for `spec` in each partition.
-pub(super) async fn at(
+pub(super) async fn offsets_at(
     cluster: &Cluster,
     partitions: &BTreeSet<TopicPartition>,
     spec: OffsetSpec,
 ) -> Result<Offsets, Failure> {
     let specs = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-    let found =
-        cluster.ask(async || cluster.admin.list_offsets(&specs, false).await).await.map_err(described)?;
+    let found = cluster
+        .retry(async || cluster.admin.list_offsets(&specs, false).await)
+        .await
+        .map_err(java_failure)?;
     let offset = |(partition, found): (TopicPartition, Result<FoundOffset, _>)| match found {
         Ok(found) => Ok((partition, found.offset.0)),
-        Err(rejection) => Err(described(ClientError::Refused(rejection))),
+        Err(rejection) => Err(java_failure(ClientError::Refused(rejection))),
     };
     found.into_iter().map(offset).collect()
 }
@@ -148,7 +151,7 @@ pub(super) async fn at_time(
     time: Timestamp,
     out: &mut Out,
 ) -> Result<Offsets, Failure> {
-    let mut found = at(cluster, partitions, OffsetSpec::At(time)).await?;
+    let mut found = offsets_at(cluster, partitions, OffsetSpec::At(time)).await?;
     let missing: BTreeSet<_> =
         found.iter().filter(|(_, offset)| **offset < 0).map(|(it, _)| it.clone()).collect();
     for (topic, index) in &missing {
@@ -158,16 +161,16 @@ pub(super) async fn at_time(
         )?;
     }
     if !missing.is_empty() {
-        found.extend(at(cluster, &missing, OffsetSpec::Latest).await?);
+        found.extend(offsets_at(cluster, &missing, OffsetSpec::Latest).await?);
     }
     Ok(found)
 }
 
 /// Clamps each offset to the range between the log start offset and the log end offset.
-async fn within_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets, Failure> {
+async fn clamp_to_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets, Failure> {
     let partitions = requested.keys().cloned().collect();
-    let starts = at(cluster, &partitions, OffsetSpec::Earliest).await?;
-    let ends = at(cluster, &partitions, OffsetSpec::Latest).await?;
+    let starts = offsets_at(cluster, &partitions, OffsetSpec::Earliest).await?;
+    let ends = offsets_at(cluster, &partitions, OffsetSpec::Latest).await?;
     let bounded = |(partition, offset): (TopicPartition, i64)| {
         let bounds =
             (starts.get(&partition).copied().unwrap_or(0), ends.get(&partition).copied().unwrap_or(i64::MAX));
@@ -222,7 +225,8 @@ fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMap<String, O
             let [topic, index, offset] = *cells else { return None };
             Some(((topic.to_owned(), PartitionIndex(index.parse().ok()?)), offset.parse().ok()?))
         };
-        let invalid = || Failure::Usage(format!("{path}: line {number} is not topic,partition,offset: {line}"));
+        let invalid =
+            || Failure::Usage(format!("{path}: line {number} is not topic,partition,offset: {line}"));
         let (partition, offset) = parsed().ok_or_else(invalid)?;
         plan.entry(group.to_owned()).or_default().insert(partition, offset);
     }

@@ -7,8 +7,8 @@ use milena_client::ClientError;
 use milena_client::admin::{GroupDescription, OffsetSpec};
 use milena_protocol::ErrorCode;
 
-use super::describe::{assignment, shown};
-use super::{ACTIONS, check, cluster, described, partitions, print_deleted, reported, reset};
+use super::describe::{assignment, format_optional};
+use super::{ACTIONS, check, cluster, java_failure, partitions, print_deleted, report_failure, reset};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::Options;
@@ -16,16 +16,17 @@ use crate::{Out, java};
 
 const ABOUT: &str = "List, describe and delete share groups, or reset their offsets.";
 /// The options of `kafka-consumer-groups` that this tool lacks.
-const WITHOUT: [&str; 8] =
+const EXCLUDED_OPTIONS: [&str; 8] =
     ["validate-regex", "type", "export", "to-current", "to-offset", "shift-by", "by-duration", "from-file"];
 /// The columns that are shown only with `--verbose`.
 const VERBOSE: [&str; 4] = ["LEADER-EPOCH", "MEMBER-EPOCH", "GROUP-EPOCH", "ASSIGNMENT-EPOCH"];
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
-    let specs: Vec<_> = super::SPECS.iter().copied().filter(|spec| !WITHOUT.contains(&spec.0)).collect();
+    let specs: Vec<_> =
+        super::SPECS.iter().copied().filter(|spec| !EXCLUDED_OPTIONS.contains(&spec.0)).collect();
     let options = Options::parse(arguments, ABOUT, &specs)?;
-    let action =
-        options.one_of(&Vec::from_iter(ACTIONS.into_iter().filter(|action| !WITHOUT.contains(action))))?;
+    let action = options
+        .one_of(&Vec::from_iter(ACTIONS.into_iter().filter(|action| !EXCLUDED_OPTIONS.contains(action))))?;
     let cluster = cluster(&options, "kafka-share-groups")?;
     check(&options, action)?;
     let done = match action {
@@ -35,7 +36,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         "reset-offsets" => reset_offsets(&options, &cluster, out).await,
         _ => delete_offsets(&options, &cluster, out).await,
     };
-    reported("share", done, out)
+    report_failure("share", done, out)
 }
 
 /// Formats a table. Each column has a title and a minimum width.
@@ -57,7 +58,7 @@ fn table<const N: usize>(
 
 /// Returns the state of each share group.
 async fn states(cluster: &Cluster) -> Result<BTreeMap<String, String>, Failure> {
-    let groups = cluster.ask(async || cluster.admin.list_groups().await).await.map_err(described)?;
+    let groups = cluster.retry(async || cluster.admin.list_groups().await).await.map_err(java_failure)?;
     Ok(groups
         .into_iter()
         .filter(|it| it.kind.eq_ignore_ascii_case("share"))
@@ -65,7 +66,7 @@ async fn states(cluster: &Cluster) -> Result<BTreeMap<String, String>, Failure> 
         .collect())
 }
 
-async fn wanted(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>, Failure> {
+async fn selected_groups(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>, Failure> {
     match options.has("all-groups") {
         true => Ok(states(cluster).await?.into_keys().collect()),
         false => Ok(options.values("group").map(ToOwned::to_owned).collect()),
@@ -89,9 +90,11 @@ async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(),
 }
 
 async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    for id in wanted(options, cluster).await? {
-        let group =
-            cluster.ask(async || cluster.admin.describe_share_group(&id).await).await.map_err(described)?;
+    for id in selected_groups(options, cluster).await? {
+        let group = cluster
+            .retry(async || cluster.admin.describe_share_group(&id).await)
+            .await
+            .map_err(java_failure)?;
         if group.members.is_empty() {
             eprintln!("\nShare group '{id}' has no active members.");
         }
@@ -125,7 +128,7 @@ fn members(options: &Options, id: &str, mut group: GroupDescription) -> String {
             it.host,
             it.client_id,
             it.partitions.len().to_string(),
-            shown(it.epoch),
+            format_optional(it.epoch),
             assigned,
         ]
     });
@@ -143,13 +146,14 @@ fn state(options: &Options, id: String, group: GroupDescription) -> String {
     ];
     let GroupDescription { coordinator: broker, state, epochs, members, .. } = group;
     let coordinator = format!("{}:{}  ({})", broker.host, broker.port, broker.id);
-    let (epoch, target) = (shown(epochs.map(|it| it.group)), shown(epochs.map(|it| it.target)));
+    let (epoch, target) =
+        (format_optional(epochs.map(|it| it.group)), format_optional(epochs.map(|it| it.target)));
     table(options, columns, [[id, coordinator, state, epoch, target, members.len().to_string()]])
 }
 
 async fn offsets(options: &Options, cluster: &Cluster, id: &str) -> Result<String, Failure> {
     let starts =
-        cluster.ask(async || cluster.admin.share_group_offsets(id).await).await.map_err(described)?;
+        cluster.retry(async || cluster.admin.share_group_offsets(id).await).await.map_err(java_failure)?;
     if starts.is_empty() {
         return Ok(format!("Share group '{id}' has no offset information.\n"));
     }
@@ -162,19 +166,26 @@ async fn offsets(options: &Options, cluster: &Cluster, id: &str) -> Result<Strin
         ("LAG", 0),
     ];
     let rows = starts.into_iter().map(|((topic, index), at)| {
-        let start = shown(Some(at.offset.0).filter(|start| *start >= 0));
-        [id.to_owned(), topic, index.to_string(), shown(at.leader_epoch), start, shown(at.unfinished)]
+        let start = format_optional(Some(at.offset.0).filter(|start| *start >= 0));
+        [
+            id.to_owned(),
+            topic,
+            index.to_string(),
+            format_optional(at.leader_epoch),
+            start,
+            format_optional(at.unfinished),
+        ]
     });
     Ok(table(options, columns, rows))
 }
 
 async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let (states, mut results) = (states(cluster).await?, Vec::new());
-    for group in wanted(options, cluster).await? {
+    for group in selected_groups(options, cluster).await? {
         let result = match states.get(&group).map(String::as_str) {
             None => Err(format!("java.lang.IllegalArgumentException: Group '{group}' is not a share group.")),
             Some("Empty") => cluster
-                .ask(async || cluster.admin.delete_group(&group).await)
+                .retry(async || cluster.admin.delete_group(&group).await)
                 .await
                 .map_err(|it| java::cause(&it)),
             Some(_) => Err(format!(
@@ -191,29 +202,29 @@ async fn reset_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> R
     let mode = options.one_of(&["execute", "dry-run"])?;
     let scope = options.one_of(&["topic", "all-topics"])?;
     let target = options.one_of(&["to-earliest", "to-latest", "to-datetime"])?;
-    match cluster.ask(async || admin.describe_share_group(group).await).await {
+    match cluster.retry(async || admin.describe_share_group(group).await).await {
         Ok(found) if found.members.is_empty() => {}
         Ok(_) => return Err(Failure::Usage(format!("Share group '{group}' is not empty."))),
         Err(ClientError::Refused(rejection)) if rejection.code == ErrorCode::GroupIdNotFound => {}
-        Err(error) => return Err(described(error)),
+        Err(error) => return Err(java_failure(error)),
     }
     let partitions = match scope {
         "topic" => partitions(options, cluster).await?,
         _ => cluster
-            .ask(async || admin.share_group_offsets(group).await)
+            .retry(async || admin.share_group_offsets(group).await)
             .await
-            .map_err(described)?
+            .map_err(java_failure)?
             .into_keys()
             .collect(),
     };
     let offsets = match target {
-        "to-earliest" => reset::at(cluster, &partitions, OffsetSpec::Earliest).await?,
-        "to-latest" => reset::at(cluster, &partitions, OffsetSpec::Latest).await?,
+        "to-earliest" => reset::offsets_at(cluster, &partitions, OffsetSpec::Earliest).await?,
+        "to-latest" => reset::offsets_at(cluster, &partitions, OffsetSpec::Latest).await?,
         _ => reset::at_time(cluster, &partitions, reset::time(options, target)?, out).await?,
     };
     if mode == "execute" {
         cluster
-            .ask(async || admin.alter_share_group_offsets(group, &offsets).await)
+            .retry(async || admin.alter_share_group_offsets(group, &offsets).await)
             .await?
             .into_values()
             .try_for_each(|it| it)?;
@@ -224,12 +235,12 @@ async fn reset_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> R
 async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let (group, topics) = (options.required("group")?, Vec::from_iter(options.values("topic")));
     let results =
-        match cluster.ask(async || cluster.admin.delete_share_group_offsets(group, &topics).await).await {
+        match cluster.retry(async || cluster.admin.delete_share_group_offsets(group, &topics).await).await {
             Err(ClientError::Refused(rejection)) => {
                 writeln!(out, "\nError: {}", java::message(&rejection))?;
                 topics.iter().map(|topic| ((*topic).to_owned(), Err(rejection.clone()))).collect()
             }
-            results => results.map_err(described)?,
+            results => results.map_err(java_failure)?,
         };
     let rows = results.into_iter().map(|(topic, result)| match result {
         Ok(()) => [topic, "Successful".to_owned()],

@@ -61,7 +61,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         "topic" => Source::Topic(options.required("topic")?.to_owned()),
         _ => Source::Matching(TopicPattern::new(options.required("include")?)?),
     };
-    let cluster = Cluster::at(options.required("bootstrap-server")?, &properties, "perf-consumer-client")?;
+    let cluster = Cluster::new(options.required("bootstrap-server")?, &properties, "perf-consumer-client")?;
     let reset = if options.has("from-latest") { Reset::Latest } else { Reset::Earliest };
     let group = options.value("group").map(|group| client_options::member(&properties, group)).transpose()?;
     let mut reader =

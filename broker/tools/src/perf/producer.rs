@@ -113,7 +113,7 @@ fn connect(options: &Options) -> Result<Producer, Failure> {
     let missing =
         "At least one of --bootstrap-server, --command-property or --command-config must be specified.";
     let servers = servers.ok_or_else(|| Failure::Usage(missing.to_owned()))?;
-    let cluster = Cluster::at(servers, &properties, "perf-producer-client")?;
+    let cluster = Cluster::new(servers, &properties, "perf-producer-client")?;
     Ok(Producer::new(cluster.admin.clone(), client_options::producer(&properties)?))
 }
 

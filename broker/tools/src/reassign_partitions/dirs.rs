@@ -20,23 +20,26 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The current log directory of a replica, and the future one while it is being moved.
 #[derive(Debug, Default)]
-struct Place {
+struct ReplicaDirs {
     current: Option<String>,
     future: Option<String>,
 }
 
 /// Returns the log directory of each replica that is on an unfenced broker.
-pub(super) async fn of(cluster: &Cluster, assignment: &Assignment) -> Result<Dirs, Failure> {
+pub(super) async fn current_dirs(cluster: &Cluster, assignment: &Assignment) -> Result<Dirs, Failure> {
     let replicas =
         assignment.iter().flat_map(|(partition, nodes)| nodes.iter().map(|node| (partition.clone(), *node)));
-    let locations = places(cluster, replicas.collect()).await?;
+    let locations = describe_replica_dirs(cluster, replicas.collect()).await?;
     Ok(locations.into_iter().filter_map(|(replica, location)| Some((replica, location.current?))).collect())
 }
 
-async fn places(cluster: &Cluster, replicas: BTreeSet<Replica>) -> Result<BTreeMap<Replica, Place>, Failure> {
+async fn describe_replica_dirs(
+    cluster: &Cluster,
+    replicas: BTreeSet<Replica>,
+) -> Result<BTreeMap<Replica, ReplicaDirs>, Failure> {
     let brokers = super::brokers(cluster).await?;
     let nodes: BTreeSet<NodeId> = replicas.iter().map(|(_, node)| *node).collect();
-    let mut locations: BTreeMap<Replica, Place> = BTreeMap::new();
+    let mut locations: BTreeMap<Replica, ReplicaDirs> = BTreeMap::new();
     for node in nodes.intersection(&brokers) {
         let request = DescribeLogDirsRequest { topics: None };
         for dir in cluster.admin.broker(*node).await?.send(&request).await?.results {
@@ -49,7 +52,8 @@ async fn places(cluster: &Cluster, replicas: BTreeSet<Replica>) -> Result<BTreeM
                         continue;
                     }
                     let location = locations.entry(replica).or_default();
-                    let slot = if partition.is_future_key { &mut location.future } else { &mut location.current };
+                    let slot =
+                        if partition.is_future_key { &mut location.future } else { &mut location.current };
                     *slot = Some(dir.log_dir.to_string());
                 }
             }
@@ -60,7 +64,7 @@ async fn places(cluster: &Cluster, replicas: BTreeSet<Replica>) -> Result<BTreeM
 
 /// Prints the status of each move. Returns whether any move is still in progress.
 pub(super) async fn verify(cluster: &Cluster, requested: &Dirs, out: &mut Out) -> Result<bool, Failure> {
-    let mut locations = places(cluster, requested.keys().cloned().collect()).await?;
+    let mut locations = describe_replica_dirs(cluster, requested.keys().cloned().collect()).await?;
     let mut is_in_progress = false;
     let mut ordered: Vec<_> = requested.iter().collect();
     ordered.sort_by_key(|((partition, node), _)| (*node, partition));
@@ -108,7 +112,7 @@ pub(super) async fn cancel(
     timeout_ms: u64,
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let locations = places(cluster, requested.keys().cloned().collect()).await?;
+    let locations = describe_replica_dirs(cluster, requested.keys().cloned().collect()).await?;
     let moving = locations.into_iter().filter(|(_, location)| location.future.is_some());
     let back: Dirs = moving.filter_map(|(replica, location)| Some((replica, location.current?))).collect();
     if back.is_empty() {
@@ -126,7 +130,7 @@ pub(super) async fn change(
 ) -> Result<(), Failure> {
     let end = Instant::now() + Duration::from_millis(timeout_ms);
     while !pending.is_empty() {
-        let mut begun = ask(cluster, &pending).await?;
+        let mut begun = request_moves(cluster, &pending).await?;
         begun.sort_by_key(|(partition, node)| (*node, partition.clone()));
         for replica in begun {
             let Some(dir) = pending.remove(&replica) else { continue };
@@ -141,7 +145,7 @@ pub(super) async fn change(
             let names: Vec<String> = pending.keys().map(replica_name).collect();
             let (s, names) = (plural(names.len()), names.join(","));
             writeln!(out, "Timed out before log directory move{s} could be started for: {names}")?;
-            return Err(Failure::Said);
+            return Err(Failure::Reported);
         }
         if !pending.is_empty() {
             tokio::time::sleep(PAUSE).await;
@@ -151,7 +155,7 @@ pub(super) async fn change(
 }
 
 /// Sends one AlterReplicaLogDirs request to each broker. Returns the replicas whose move was accepted.
-async fn ask(cluster: &Cluster, pending: &Dirs) -> Result<Vec<Replica>, Failure> {
+async fn request_moves(cluster: &Cluster, pending: &Dirs) -> Result<Vec<Replica>, Failure> {
     let mut by_broker: BTreeMap<NodeId, BTreeMap<&str, BTreeMap<&str, Vec<i32>>>> = BTreeMap::new();
     for (((topic, index), node), dir) in pending {
         by_broker.entry(*node).or_default().entry(dir).or_default().entry(topic).or_default().push(index.0);

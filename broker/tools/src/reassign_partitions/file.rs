@@ -20,17 +20,18 @@ const ANY: &str = "any";
 
 /// The target replicas and log directories from a reassignment file.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct ReassignmentPlan {
     pub(super) replicas: Assignment,
     pub(super) dirs: Dirs,
 }
 
-impl Wanted {
+impl ReassignmentPlan {
     pub(super) fn read(path: &str) -> Result<Self, Failure> {
         let mut requested = Self::default();
         for (partition, entry) in partitions::read(path)? {
-            let invalid =
-                |what: &str| Failure::Failed(format!("{path}: {what} of {} must be a list", name(&partition)));
+            let invalid = |what: &str| {
+                Failure::Failed(format!("{path}: {what} of {} must be a list", name(&partition)))
+            };
             let replicas = numbers(entry.get("replicas")).ok_or_else(|| invalid("replicas"))?;
             let dirs = match entry.get("log_dirs") {
                 Some(dirs) => texts(dirs).ok_or_else(|| invalid("log_dirs"))?,
@@ -62,7 +63,8 @@ impl Wanted {
             if replicas.is_empty() {
                 return failed("Partition replica list cannot be empty".to_owned());
             }
-            let duplicate = (1..replicas.len()).find(|position| replicas[..*position].contains(&replicas[*position]));
+            let duplicate =
+                (1..replicas.len()).find(|position| replicas[..*position].contains(&replicas[*position]));
             if let Some(position) = duplicate {
                 let (name, node) = (name(partition), replicas[position]);
                 return failed(format!(

@@ -17,7 +17,7 @@ pub(super) async fn run(cluster: &Cluster, options: &Options, out: &mut Out) -> 
     let topics = topics(options.required("topics-to-move-json-file")?)?;
     let candidates = candidates(cluster, options).await?;
     let current = assignment_of(cluster, topics.iter()).await?;
-    let current_dirs = dirs::of(cluster, &current).await?;
+    let current_dirs = dirs::current_dirs(cluster, &current).await?;
     writeln!(out, "Current partition replica assignment\n{}\n", file::json(&current, &current_dirs))?;
     let mut proposed = Assignment::new();
     for topic in &topics {
@@ -37,13 +37,13 @@ pub(super) async fn run(cluster: &Cluster, options: &Options, out: &mut Out) -> 
 async fn candidates(cluster: &Cluster, options: &Options) -> Result<Vec<Candidate>, Failure> {
     let listed = options.required("broker-list")?;
     let ids: Result<Vec<i32>, _> = listed.split(',').map(|id| id.trim().parse()).collect();
-    let ids =
-        ids.map_err(|_| Failure::Failed(format!("Error: --broker-list {listed} is not a list of broker ids")))?;
+    let ids = ids
+        .map_err(|_| Failure::Failed(format!("Error: --broker-list {listed} is not a list of broker ids")))?;
     if ids.iter().collect::<BTreeSet<_>>().len() < ids.len() {
         return Err(Failure::Failed(format!("Error: Broker list contains duplicate entries: {listed}")));
     }
     let is_aware = !options.has("disable-rack-aware");
-    let described = cluster.ask(async || cluster.admin.describe_cluster().await).await?;
+    let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
     let listed = described.brokers.into_iter().filter(|broker| !broker.fenced && ids.contains(&broker.id.0));
     let candidate = |id: NodeId, rack| Candidate { id, rack, fenced: false };
     let candidates: Vec<_> =

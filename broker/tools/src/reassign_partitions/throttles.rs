@@ -7,7 +7,7 @@ use milena_client::ClientError;
 use milena_client::admin::{ConfigChange, ConfigResource, Reassignment, TopicPartition};
 use milena_protocol::NodeId;
 
-use super::file::Wanted;
+use super::file::ReassignmentPlan;
 use super::{Assignment, plural};
 use crate::Out;
 use crate::connect::Cluster;
@@ -25,7 +25,7 @@ type Changes = BTreeMap<ConfigResource, BTreeMap<String, ConfigChange>>;
 pub(super) async fn set(
     cluster: &Cluster,
     options: &Options,
-    requested: &Wanted,
+    requested: &ReassignmentPlan,
     (moving, current): (&BTreeMap<TopicPartition, Reassignment>, &Assignment),
     out: &mut Out,
 ) -> Result<(), Failure> {
@@ -65,7 +65,7 @@ pub(super) async fn set(
 /// Returns the throttled-replica configs for each topic, and the brokers involved. For a partition that is already being
 /// reassigned, the replicas that are being added still count as targets, not as sources.
 fn moves(
-    requested: &Wanted,
+    requested: &ReassignmentPlan,
     moving: &BTreeMap<TopicPartition, Reassignment>,
     current: &Assignment,
 ) -> (Changes, BTreeSet<NodeId>) {
@@ -93,7 +93,11 @@ fn moves(
 }
 
 /// Removes the throttles from all brokers and from the topics in the reassignment file.
-pub(super) async fn clear(cluster: &Cluster, requested: &Wanted, out: &mut Out) -> Result<(), Failure> {
+pub(super) async fn clear(
+    cluster: &Cluster,
+    requested: &ReassignmentPlan,
+    out: &mut Out,
+) -> Result<(), Failure> {
     let delete = |keys: &[&str]| -> BTreeMap<String, ConfigChange> {
         keys.iter().map(|key| ((*key).to_owned(), ConfigChange::Delete)).collect()
     };
@@ -117,7 +121,7 @@ pub(super) async fn clear(cluster: &Cluster, requested: &Wanted, out: &mut Out) 
 async fn apply(cluster: &Cluster, changes: Changes) -> Result<(), Failure> {
     let changes: Vec<_> = changes.into_iter().collect();
     let results =
-        cluster.ask(async || cluster.admin.incremental_alter_configs(&changes, false).await).await?;
+        cluster.retry(async || cluster.admin.incremental_alter_configs(&changes, false).await).await?;
     results.into_values().try_for_each(|result| result.map_err(ClientError::from))?;
     Ok(())
 }

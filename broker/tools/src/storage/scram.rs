@@ -29,10 +29,10 @@ pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, St
         let bare = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
         Ok((name, bare.unwrap_or(value)))
     });
-    of_parts((mechanism, hash), parts.collect::<Result<_, String>>()?)
+    from_parts((mechanism, hash), parts.collect::<Result<_, String>>()?)
 }
 
-fn of_parts(
+fn from_parts(
     (mechanism, hash): (&str, Hash),
     mut parts: BTreeMap<&str, &str>,
 ) -> Result<UserScramCredentialRecord, String> {

@@ -8,7 +8,7 @@ use milena_protocol::Timestamp;
 use milena_protocol::messages::describe_producers::ProducerState;
 use milena_protocol::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 
-use super::{coordinator, failed, listed, producers};
+use super::{coordinator, failed, list_transactions, producers};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::Options;
@@ -19,7 +19,7 @@ const TIMEOUT_MINUTES: i64 = 15;
 const MINUTE_MS: i64 = 60_000;
 
 /// A partition and a producer with an open transaction in it.
-type Open = ((String, i32), ProducerState);
+type OpenTransaction = ((String, i32), ProducerState);
 
 pub(super) async fn find(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let wrong = |message: &str| Err(Failure::Failed(message.to_owned()));
@@ -40,7 +40,7 @@ pub(super) async fn find(options: &Options, cluster: &Cluster, out: &mut Out) ->
         without_coordinator(cluster, open).await
     };
     let found = found.await.map_err(|error| failed("Failed to find hanging transactions", &error))?;
-    let row = |((topic, partition), producer): Open| {
+    let row = |((topic, partition), producer): OpenTransaction| {
         let minutes = java::now().ms_since(Timestamp(producer.last_timestamp)) / MINUTE_MS;
         [
             topic,
@@ -76,7 +76,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// Returns the transactions that are open for longer than the timeout.
-    async fn open(&self, cluster: &Cluster) -> Result<Vec<Open>, ClientError> {
+    async fn open(&self, cluster: &Cluster) -> Result<Vec<OpenTransaction>, ClientError> {
         let topics = match self.topic {
             Some(topic) => cluster.admin.describe_topics(&[topic.to_owned()]).await?,
             None => cluster.admin.list_topics().await?,
@@ -115,7 +115,10 @@ impl Search<'_> {
 }
 
 /// Returns the open transactions that their coordinator does not know.
-async fn without_coordinator(cluster: &Cluster, open: Vec<Open>) -> Result<Vec<Open>, ClientError> {
+async fn without_coordinator(
+    cluster: &Cluster,
+    open: Vec<OpenTransaction>,
+) -> Result<Vec<OpenTransaction>, ClientError> {
     let producers: BTreeSet<i64> = open.iter().map(|(_, producer)| producer.producer_id).collect();
     if producers.is_empty() {
         return Ok(open);
@@ -126,7 +129,7 @@ async fn without_coordinator(cluster: &Cluster, open: Vec<Open>) -> Result<Vec<O
         ..ListTransactionsRequest::default()
     };
     let mut known = BTreeSet::new();
-    for (id, _, producer, _) in listed(cluster, &request).await? {
+    for (id, _, producer, _) in list_transactions(cluster, &request).await? {
         let (_, connection) = coordinator(cluster, &id).await?;
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
         let states = connection.send(&request).await?.transaction_states;
@@ -135,7 +138,7 @@ async fn without_coordinator(cluster: &Cluster, open: Vec<Open>) -> Result<Vec<O
             known.extend(partitions.map(|partition| (producer, topic.topic.to_string(), partition)));
         }
     }
-    let is_known = |((topic, partition), producer): &Open| {
+    let is_known = |((topic, partition), producer): &OpenTransaction| {
         known.contains(&(producer.producer_id, topic.clone(), *partition))
     };
     Ok(open.into_iter().filter(|open| !is_known(open)).collect())

@@ -17,7 +17,7 @@ const CORDONED_KEY: &str = "cordoned.log.dirs";
 const RATE_KEYS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 
 /// Executes `step`. Returns the error message if it fails; the next reconcile then plans again.
-pub(crate) async fn take(
+pub(crate) async fn execute(
     admin: &Admin,
     cluster: &ValidatedCluster,
     cluster_id: &str,
@@ -38,7 +38,7 @@ pub(crate) async fn take(
             let change = BTreeMap::from([(MIN_IN_SYNC_KEY.to_owned(), ConfigChange::Set(count.to_string()))]);
             let outcomes =
                 admin.incremental_alter_configs(&[(ConfigResource::all_brokers(), change)], false).await;
-            outcomes.and_then(first_refusal)
+            outcomes.and_then(first_rejection)
         }
         Step::Unregister(id) => {
             tracing::info!(cluster = %cluster.key, broker = %id, "unregistering removed broker");
@@ -56,7 +56,7 @@ pub(crate) async fn take(
             tracing::info!(cluster = %cluster.key, partitions = assignments.len(), "reassigning partitions");
             let topics: BTreeSet<_> = assignments.keys().map(|(topic, _)| topic.as_str()).collect();
             match throttle(admin, cluster.move_rate, topics.into_iter()).await {
-                Ok(()) => admin.alter_reassignments(assignments).await.and_then(first_refusal),
+                Ok(()) => admin.alter_reassignments(assignments).await.and_then(first_rejection),
                 failed => failed,
             }
         }
@@ -75,7 +75,7 @@ async fn throttle(
     let Some(rate) = rate else { return Ok(()) };
     let rates = RATE_KEYS.map(|key| (key.to_owned(), ConfigChange::Set(rate.to_string())));
     let changes = [(ConfigResource::all_brokers(), BTreeMap::from(rates))];
-    admin.incremental_alter_configs(&changes, false).await.and_then(first_refusal)?;
+    admin.incremental_alter_configs(&changes, false).await.and_then(first_rejection)?;
     set_throttled(admin, topics, &ConfigChange::Set(ALL_REPLICAS.to_owned())).await
 }
 
@@ -86,10 +86,10 @@ async fn set_throttled(
 ) -> Result<(), ClientError> {
     let keys = BTreeMap::from(THROTTLED_KEYS.map(|key| (key.to_owned(), change.clone())));
     let changes: Vec<_> = topics.map(|topic| (ConfigResource::topic(topic), keys.clone())).collect();
-    admin.incremental_alter_configs(&changes, false).await.and_then(first_refusal)
+    admin.incremental_alter_configs(&changes, false).await.and_then(first_rejection)
 }
 
-fn first_refusal<K>(outcomes: PerItem<K, ()>) -> Result<(), ClientError> {
+fn first_rejection<K>(outcomes: PerItem<K, ()>) -> Result<(), ClientError> {
     outcomes.into_values().collect::<Result<(), Refused>>().map_err(ClientError::from)
 }
 
@@ -98,5 +98,5 @@ async fn cordon(admin: &Admin, brokers: &[NodeId], on: bool) -> Result<(), Clien
     let change = if on { ConfigChange::Set("*".to_owned()) } else { ConfigChange::Delete };
     let change = BTreeMap::from([(CORDONED_KEY.to_owned(), change)]);
     let changes: Vec<_> = brokers.iter().map(|id| (ConfigResource::broker(*id), change.clone())).collect();
-    admin.incremental_alter_configs(&changes, false).await.and_then(first_refusal)
+    admin.incremental_alter_configs(&changes, false).await.and_then(first_rejection)
 }

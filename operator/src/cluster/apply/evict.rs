@@ -12,17 +12,17 @@ use thiserror::Error;
 
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::roll::{self, Roll};
-use crate::cluster::{LOOK_AGAIN, LOOK_AGAIN_MIN};
+use crate::cluster::{REQUEUE_DELAY, REQUEUE_DELAY_MIN};
 use crate::names::ClusterKey;
 use crate::operator::Operator;
-use crate::queue::Again;
-use crate::report::told;
+use crate::queue::Requeue;
+use crate::report::error_message;
 
 /// Delay before retrying an eviction that the PodDisruptionBudget blocked.
 const EVICTION_RETRY: Duration = Duration::from_secs(5);
 /// Timeout of an eviction request. The client retries by itself when the budget blocks an eviction, which would delay the
 /// reconcile that raises the budget.
-const EVICTION_PATIENCE: Duration = Duration::from_secs(3);
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The status that the API server returns when a PodDisruptionBudget blocks an eviction.
 const TOO_MANY_REQUESTS: u16 = 429;
 const NOT_FOUND: u16 = 404;
@@ -30,38 +30,38 @@ const CONFLICT: u16 = 409;
 
 /// An eviction that failed for a reason other than the PodDisruptionBudget.
 #[derive(Debug, Error)]
-#[error("evict {pod}: {}", told(source))]
+#[error("evict {pod}: {}", error_message(source))]
 pub(crate) struct EvictionError {
     pod: String,
     source: Box<kube::Error>,
 }
 
 /// Evicts the next pods of the rolling restart. If the StatefulSet has just changed, waits for its watch event instead.
-pub(crate) async fn roll_on(
+pub(crate) async fn continue_roll(
     operator: &Operator,
     key: &ClusterKey,
     observed: &ObservedCluster,
     roll: Roll,
     changed: bool,
-) -> Result<(Roll, Again), EvictionError> {
+) -> Result<(Roll, Requeue), EvictionError> {
     if changed || observed.stateful_sets.is_empty() {
-        return Ok((roll::applying(), Again::Never));
+        return Ok((roll::applying(), Requeue::Never));
     }
-    let Roll::Stop { pods } = &roll else { return Ok((roll, Again::Never)) };
-    if !observed.lets_go(key, pods) {
+    let Roll::Stop { pods } = &roll else { return Ok((roll, Requeue::Never)) };
+    if !observed.allows_eviction(key, pods) {
         let message = format!("the disruption budget does not yet allow evicting {}", pods.join(", "));
-        return Ok((roll::rolling(message), Again::After(LOOK_AGAIN_MIN)));
+        return Ok((roll::rolling(message), Requeue::After(REQUEUE_DELAY_MIN)));
     }
     let api: Api<Pod> = Api::namespaced(operator.client.clone(), &key.namespace);
     for pod in pods {
         let (params, body) = (PostParams::default(), eviction(observed, pod));
         let evicted = api.create_subresource::<_, Status>("eviction", pod, &params, &body);
-        let evicted = tokio::time::timeout(EVICTION_PATIENCE, evicted).await;
-        let Ok(evicted) = evicted else { return Ok((forbidden(pod), Again::After(LOOK_AGAIN))) };
+        let evicted = tokio::time::timeout(EVICTION_TIMEOUT, evicted).await;
+        let Ok(evicted) = evicted else { return Ok((blocked_by_budget(pod), Requeue::After(REQUEUE_DELAY))) };
         match evicted {
             Ok(_) => tracing::info!(cluster = %key, pod, "evicted pod to apply the changed spec"),
             Err(kube::Error::Api(status)) if status.code == TOO_MANY_REQUESTS => {
-                return Ok((forbidden(pod), Again::After(EVICTION_RETRY)));
+                return Ok((blocked_by_budget(pod), Requeue::After(EVICTION_RETRY)));
             }
             // The pod is already gone. A new pod with the same name may have replaced it.
             Err(kube::Error::Api(status)) if [NOT_FOUND, CONFLICT].contains(&status.code) => {}
@@ -70,7 +70,7 @@ pub(crate) async fn roll_on(
             }
         }
     }
-    Ok((roll, Again::Never))
+    Ok((roll, Requeue::Never))
 }
 
 /// Builds an eviction for the observed pod `name`. The UID precondition prevents evicting a pod that has replaced it.
@@ -86,7 +86,7 @@ fn eviction(observed: &ObservedCluster, name: &str) -> Eviction {
     }
 }
 
-fn forbidden(pod: &str) -> Roll {
+fn blocked_by_budget(pod: &str) -> Roll {
     roll::rolling(format!("the disruption budget does not yet allow evicting {pod}"))
 }
 
@@ -98,7 +98,7 @@ mod tests {
     use crate::names::Role;
 
     #[test]
-    fn an_eviction_means_the_very_pod_that_was_observed() {
+    fn eviction_targets_the_observed_pod_by_uid() {
         let pod = |id: i32| {
             let name = format!("demo-broker-{id}");
             let pod = json!({"metadata": {"name": name, "uid": format!("uid-{id}")}});

@@ -13,7 +13,7 @@ use crate::cluster::resources::{Kind, Manifest};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 use crate::operator::Operator;
-use crate::report::told;
+use crate::report::error_message;
 
 /// The kind, name and UID of an object to delete.
 type Leftover = (Kind, String, Option<String>);
@@ -40,8 +40,8 @@ pub(crate) async fn remove(
         .objects
         .keys()
         .filter(|(kind, name)| uncached.contains(kind) && !desired.contains(&(*kind, name)));
-    let uncached = uncached.filter_map(|(kind, name)| own(cluster, observed, (*kind, name.clone())));
-    for (kind, name, uid) in services.chain(controllers(cluster, observed)).chain(uncached) {
+    let uncached = uncached.filter_map(|(kind, name)| deletable(cluster, observed, (*kind, name.clone())));
+    for (kind, name, uid) in services.chain(controller_leftovers(cluster, observed)).chain(uncached) {
         let resource = kind.resource();
         let api: Api<DynamicObject> =
             Api::namespaced_with(operator.client.clone(), &cluster.key.namespace, &resource);
@@ -52,24 +52,28 @@ pub(crate) async fn remove(
                 tracing::info!(cluster = %cluster.key, ?kind, name, "deleted unused object")
             }
             Err(error) => {
-                tracing::warn!(cluster = %cluster.key, ?kind, name, error = told(&error), "cannot delete unused object; will retry");
+                tracing::warn!(cluster = %cluster.key, ?kind, name, error = error_message(&error), "cannot delete unused object; will retry");
             }
         }
     }
 }
 
 /// Returns the remaining objects of dedicated controllers, if the cluster no longer has any.
-fn controllers(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Vec<Leftover> {
+fn controller_leftovers(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Vec<Leftover> {
     if cluster.replicas(Role::Controller) > 0 {
         return Vec::new();
     }
     let name = cluster.key.pods(Role::Controller);
     let kinds = [Kind::StatefulSet, Kind::PodDisruptionBudget, Kind::NetworkPolicy, Kind::ConfigMap];
-    kinds.into_iter().filter_map(|kind| own(cluster, observed, (kind, name.clone()))).collect()
+    kinds.into_iter().filter_map(|kind| deletable(cluster, observed, (kind, name.clone()))).collect()
 }
 
 /// Returns an observed object if the cluster owns it and it is not already being deleted.
-fn own(cluster: &ValidatedCluster, observed: &ObservedCluster, object: (Kind, String)) -> Option<Leftover> {
+fn deletable(
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+    object: (Kind, String),
+) -> Option<Leftover> {
     let metadata = &observed.objects.get(&object)?["metadata"];
     let is_own = metadata["ownerReferences"].as_array()?.iter().any(|it| it["uid"] == cluster.uid.as_str());
     let is_deletable = is_own && metadata["deletionTimestamp"].is_null();

@@ -9,18 +9,18 @@ use serde_json::json;
 
 use super::ApplyError;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::observe::{ObservedCluster, size_of};
+use crate::cluster::observe::{ObservedCluster, requested_size};
 use crate::cluster::resources::Kind;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, INSTANCE_LABEL, Role};
 use crate::quantity;
-use crate::report::told;
+use crate::report::error_message;
 
 /// Applies `deleteClaims: false` even though the spec is rejected, because the cluster may be deleted before the spec is
 /// corrected. A rejected spec never has the opposite effect of allowing PVC deletion. The next valid spec takes over the field
 /// again.
-pub(crate) async fn keep(
+pub(crate) async fn retain_on_deletion(
     client: &Client,
     cluster: &KafkaCluster,
     observed: &ObservedCluster,
@@ -30,7 +30,7 @@ pub(crate) async fn keep(
     }
     let api: Api<StatefulSet> = Api::namespaced(client.clone(), &cluster.namespace().unwrap_or_default());
     let patch = json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain"}}});
-    for set in observed.stateful_sets.values().filter(|set| lets_go(cluster, set)) {
+    for set in observed.stateful_sets.values().filter(|set| deletes_pvcs(cluster, set)) {
         let name = set.name_any();
         let patched = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await;
         patched.map_err(|source| ApplyError::ApplyFailed {
@@ -44,26 +44,28 @@ pub(crate) async fn keep(
 }
 
 /// Updates the labels, annotations and sizes of the PVCs. Returns the reason if a volume cannot be expanded.
-pub(crate) async fn tend(
+pub(crate) async fn ensure(
     client: &Client,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
 ) -> Option<String> {
-    untrack(client, &cluster.key, observed).await;
+    remove_argo_cd_label(client, &cluster.key, observed).await;
     annotate(client, cluster, observed).await;
-    grow(client, cluster, observed).await
+    expand(client, cluster, observed).await
 }
 
 /// Removes Argo CD's application label from the PVCs, because Argo CD deletes a labelled PVC once no cluster owns it. Failures
 /// are retried in the next reconcile.
-async fn untrack(client: &Client, key: &ClusterKey, observed: &ObservedCluster) {
+async fn remove_argo_cd_label(client: &Client, key: &ClusterKey, observed: &ObservedCluster) {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
     let patch = json!({"metadata": {"labels": {INSTANCE_LABEL: null}}});
-    for pvc in observed.claims.values().filter(|pvc| pvc.labels().contains_key(INSTANCE_LABEL)) {
+    for pvc in observed.pvcs.values().filter(|pvc| pvc.labels().contains_key(INSTANCE_LABEL)) {
         let name = pvc.name_any();
         match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
             Ok(_) => tracing::info!(cluster = %key, name, "removed the Argo CD label from PVC"),
-            Err(error) => tracing::warn!(cluster = %key, name, %error, "cannot remove the Argo CD label from PVC"),
+            Err(error) => {
+                tracing::warn!(cluster = %key, name, %error, "cannot remove the Argo CD label from PVC")
+            }
         }
     }
 }
@@ -72,7 +74,7 @@ async fn untrack(client: &Client, key: &ClusterKey, observed: &ObservedCluster) 
 /// reconcile.
 async fn annotate(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCluster) {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for (((role, _), _), pvc) in &observed.claims {
+    for (((role, _), _), pvc) in &observed.pvcs {
         let desired = &cluster.storage_of(*role).annotations;
         if desired.iter().all(|(name, value)| pvc.annotations().get(name) == Some(value)) {
             continue;
@@ -80,16 +82,16 @@ async fn annotate(client: &Client, cluster: &ValidatedCluster, observed: &Observ
         let name = pvc.name_any();
         let patch = json!({"metadata": {"annotations": desired}});
         if let Err(error) = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            tracing::warn!(cluster = %cluster.key, name, error = told(&error), "cannot annotate PVC");
+            tracing::warn!(cluster = %cluster.key, name, error = error_message(&error), "cannot annotate PVC");
         }
     }
 }
 
 /// Expands the PVCs to the size in the spec. Larger PVCs are left unchanged. Returns the first error, if any.
-async fn grow(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+async fn expand(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
     let mut first_error = None;
-    for (((role, _), _), pvc) in &observed.claims {
+    for (((role, _), _), pvc) in &observed.pvcs {
         let desired = &cluster.storage_of(*role).size;
         if !is_smaller(pvc, desired) {
             continue;
@@ -98,7 +100,7 @@ async fn grow(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCl
         let patch = json!({"spec": {"resources": {"requests": {"storage": desired}}}});
         match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
             Ok(_) => tracing::info!(cluster = %cluster.key, name, size = desired, "expanding PVC"),
-            Err(error) => drop(first_error.get_or_insert(told(&error))),
+            Err(error) => drop(first_error.get_or_insert(error_message(&error))),
         }
     }
     first_error
@@ -107,23 +109,23 @@ async fn grow(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCl
 /// Returns true if the PVC is bound and smaller than `desired`. Kubernetes cannot resize an unbound PVC.
 fn is_smaller(pvc: &PersistentVolumeClaim, desired: &str) -> bool {
     let is_bound = pvc.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
-    let has = size_of(pvc).and_then(quantity::bytes);
+    let has = requested_size(pvc).and_then(quantity::bytes);
     is_bound && has.zip(quantity::bytes(desired)).is_some_and(|(has, wants)| has < wants)
 }
 
 /// Deletes the PVCs of removed nodes. Broker PVCs are deleted only if the spec allows it. Controller PVCs are always deleted:
 /// they hold no user records, and a stale metadata log must never vote again.
-pub(crate) async fn discard(
+pub(crate) async fn delete_unused(
     client: &Client,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     view: &ClusterView,
 ) {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for (((role, id), _), pvc) in &observed.claims {
+    for (((role, id), _), pvc) in &observed.pvcs {
         let may_delete = *role == Role::Controller || cluster.delete_claims;
         let is_deletable = may_delete && pvc.metadata.deletion_timestamp.is_none();
-        if !is_deletable || !has_left((*role, *id), cluster, observed, view) {
+        if !is_deletable || !is_removed((*role, *id), cluster, observed, view) {
             continue;
         }
         let name = pvc.name_any();
@@ -135,7 +137,7 @@ pub(crate) async fn discard(
 }
 
 /// Returns true if the node is permanently removed and the cluster has no replicas on it.
-fn has_left(
+fn is_removed(
     (role, id): (Role, i32),
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
@@ -145,11 +147,11 @@ fn has_left(
     let is_beyond =
         id >= role.first_id() + cluster.replicas(role) && !observed.pods.contains_key(&(role, id));
     let has_replicas = || view.partitions.iter().any(|partition| partition.replicas.contains(&node));
-    observed.replicas(role) == cluster.replicas(role) && is_beyond && !view.knows(node) && !has_replicas()
+    observed.replicas(role) == cluster.replicas(role) && is_beyond && !view.has_node(node) && !has_replicas()
 }
 
 /// Returns true if the cluster owns `set` and deleting `set` would also delete its PVCs.
-fn lets_go(cluster: &KafkaCluster, set: &StatefulSet) -> bool {
+fn deletes_pvcs(cluster: &KafkaCluster, set: &StatefulSet) -> bool {
     let is_own = set.owner_references().iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref());
     let spec = set.spec.as_ref();
     let policy = spec.and_then(|spec| spec.persistent_volume_claim_retention_policy.as_ref());

@@ -15,7 +15,7 @@ use crate::names::{ClusterKey, ZONE_LABEL};
 const LABELLED_SINCE: u32 = 35;
 
 /// Returns true if the API server is too old to label pods with their zone.
-pub(crate) async fn is_copied(client: &Client) -> Result<bool, kube::Error> {
+pub(crate) async fn needs_copying(client: &Client) -> Result<bool, kube::Error> {
     let version = client.apiserver_version().await?;
     Ok(is_older(&version.major, &version.minor))
 }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_versions_are_told_apart() {
+    fn versions_before_1_35_are_detected() {
         for (major, minor, older) in
             [("1", "33", true), ("1", "34+", true), ("1", "35", false), ("1", "40", false), ("2", "0", false)]
         {

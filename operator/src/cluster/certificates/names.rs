@@ -13,18 +13,18 @@ const NAMED_MAX: i32 = 200;
 /// The default DNS domain of Kubernetes clusters.
 const DOMAIN: &str = "cluster.local";
 
-pub(crate) fn of_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addresses) -> Vec<String> {
+pub(crate) fn for_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addresses) -> Vec<String> {
     let key = &cluster.key;
     let peers = key.service_host(&key.headless_service(role));
     let mut names = BTreeSet::from([format!("*.{peers}"), format!("*.{peers}.{DOMAIN}")]);
-    let quorum = cluster.quorum_nodes().filter(|(of, _)| *of == role);
+    let quorum = cluster.quorum_nodes().filter(|(node_role, _)| *node_role == role);
     // The wildcards above already cover the pod names.
     names.extend(
         quorum.filter(|_| !cluster.layout.is_first).map(|(role, id)| cluster.controller_host(role, id)),
     );
     if role == Role::Broker {
-        names.extend(of_bootstrap(cluster));
-        names.extend(of_brokers(cluster));
+        names.extend(bootstrap_names(cluster));
+        names.extend(broker_names(cluster));
         names.extend(addresses.hosts(None));
         names.extend(cluster.listeners.iter().flat_map(|listener| listener.alternative_names.clone()));
     }
@@ -32,26 +32,26 @@ pub(crate) fn of_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addres
 }
 
 /// Returns the names under which clients reach one listener.
-pub(crate) fn of_listener(cluster: &ValidatedCluster, name: &str, addresses: &Addresses) -> Vec<String> {
+pub(crate) fn for_listener(cluster: &ValidatedCluster, name: &str, addresses: &Addresses) -> Vec<String> {
     let listener = cluster.listeners.iter().find(|listener| listener.name == name);
     let Some(listener) = listener else { return Vec::new() };
     let mut names: BTreeSet<_> = listener.alternative_names.iter().cloned().collect();
-    if listener.is_outer() {
+    if listener.is_external() {
         names.extend(addresses.hosts(Some(name)));
     } else {
-        names.extend(of_bootstrap(cluster));
-        names.extend(of_brokers(cluster));
+        names.extend(bootstrap_names(cluster));
+        names.extend(broker_names(cluster));
     }
     names.into_iter().collect()
 }
 
-fn of_bootstrap(cluster: &ValidatedCluster) -> [String; 4] {
+fn bootstrap_names(cluster: &ValidatedCluster) -> [String; 4] {
     let (service, namespace) = (cluster.key.bootstrap_service(), &cluster.key.namespace);
     let host = cluster.key.service_host(&service);
     [format!("{service}.{namespace}"), format!("{host}.{DOMAIN}"), host, service]
 }
 
-fn of_brokers(cluster: &ValidatedCluster) -> Vec<String> {
+fn broker_names(cluster: &ValidatedCluster) -> Vec<String> {
     if cluster.brokers > NAMED_MAX {
         return vec![cluster.key.service_host("*")];
     }

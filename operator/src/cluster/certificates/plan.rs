@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::reports::{self, Reports};
-use crate::ca::{Authority, AuthorityError, Certificate};
+use crate::ca::{Ca, CaError, Certificate};
 use crate::crd::ClusterCa;
 use crate::names::{ClusterKey, Role};
 
@@ -29,8 +29,8 @@ pub(crate) type Secrets = BTreeMap<String, Files>;
 
 pub(crate) const CERTIFICATE: &str = "tls.crt";
 pub(crate) const KEY: &str = "tls.key";
-pub(crate) const AUTHORITY: &str = "ca.crt";
-pub(crate) const AUTHORITY_KEY: &str = "ca.key";
+pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
+pub(crate) const CA_KEY: &str = "ca.key";
 /// The next CA, which is already trusted but does not sign yet.
 const NEXT: &str = "next.crt";
 const NEXT_KEY: &str = "next.key";
@@ -38,7 +38,7 @@ const NEXT_KEY: &str = "next.key";
 const FORMER: &str = "former.crt";
 const FORMER_UNTIL: &str = "former-until";
 /// A chain of cross-signed CAs: the current CA signed by the previous one, that one signed by its predecessor, and so on.
-const ENDORSED: &str = "endorsed.crt";
+const CROSS_SIGNED: &str = "endorsed.crt";
 /// The CA generation in the spec when the newest CA was created.
 const GENERATION: &str = "generation";
 
@@ -52,19 +52,19 @@ const END: &str = "-----END CERTIFICATE-----\n";
 
 /// The certificates that a cluster needs.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct DesiredCerts<'a> {
     pub(crate) key: &'a ClusterKey,
-    pub(crate) authority: &'a ClusterCa,
+    pub(crate) ca: &'a ClusterCa,
     /// The subject alternative names for each role. `None` keeps the current names.
     pub(crate) pools: BTreeMap<Role, Option<Vec<String>>>,
     /// CA certificates of externally provided certificates, which clients must trust. `None` keeps the current ones.
-    pub(crate) others: Option<&'a str>,
+    pub(crate) provided_cas: Option<&'a str>,
     /// The listeners with externally provided certificates, by their name in the broker config.
-    pub(crate) other_listeners: BTreeSet<String>,
+    pub(crate) provided_listeners: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Planned {
+pub(crate) struct CertificatePlan {
     /// The desired contents of the Secrets.
     pub(crate) secrets: Secrets,
     /// When each certificate expires, by Secret.
@@ -78,32 +78,32 @@ pub(crate) struct Planned {
 /// Plans the Secrets. `reports` lists the certificates that the pods have loaded. If it is `None`, steps that depend on the pods
 /// are not taken.
 pub(crate) fn plan(
-    desired: &Wanted<'_>,
+    desired: &DesiredCerts<'_>,
     present: &Secrets,
     reports: Option<&Reports>,
     now: Timestamp,
-) -> Result<Planned, AuthorityError> {
+) -> Result<CertificatePlan, CaError> {
     let key = desired.key;
     let files = |name: &String| present.get(name).cloned().unwrap_or_default();
-    let name = key.authority_secret();
-    let former = desired.pools.keys().filter_map(|role| present.get(&key.pods(*role))?.get(AUTHORITY));
+    let name = key.ca_secret();
+    let former = desired.pools.keys().filter_map(|role| present.get(&key.pods(*role))?.get(CA_CERTIFICATE));
     let mut ca_bundle = match present.get(&name) {
-        Some(files) => Authorities::read(files)?,
-        None => Authorities::new(desired, former.max().cloned().unwrap_or_default(), now)?,
+        Some(files) => CaBundle::read(files)?,
+        None => CaBundle::new(desired, former.max().cloned().unwrap_or_default(), now)?,
     };
-    let others = match desired.others {
+    let others = match desired.provided_cas {
         Some(others) => others.to_owned(),
-        None => others(&files(&key.trust_secret()), &ca_bundle.trusted()),
+        None => provided_cas(&files(&key.trust_secret()), &ca_bundle.trusted()),
     };
     let node_certificates = desired
         .pools
         .keys()
         .filter_map(|role| Certificate::read(present.get(&key.pods(*role))?.get(CERTIFICATE)?));
     let node_certificates: Vec<_> = node_certificates.collect();
-    let mut waits_for = ca_bundle.go_on(desired, (&node_certificates, reports), now)?;
+    let mut waits_for = ca_bundle.advance_rotation(desired, (&node_certificates, reports), now)?;
     let mut secrets = Secrets::new();
     let mut expiries = BTreeMap::from([(name.clone(), ca_bundle.signing.not_after())]);
-    let due_at = ca_bundle.due_at(desired.authority);
+    let due_at = ca_bundle.due_at(desired.ca);
     let mut next_at = ca_bundle.former_until.map_or(due_at, |until| until.min(due_at));
     for (role, names) in &desired.pools {
         let (name, former) = (key.pods(*role), files(&key.pods(*role)));
@@ -115,56 +115,56 @@ pub(crate) fn plan(
     }
     secrets.insert(name, ca_bundle.files());
     let trusted = ca_bundle.trusted() + &others;
-    secrets.insert(key.trust_secret(), [(AUTHORITY.to_owned(), trusted)].into());
-    Ok(Planned { secrets, expiries, waits_for, next_at })
+    secrets.insert(key.trust_secret(), [(CA_CERTIFICATE.to_owned(), trusted)].into());
+    Ok(CertificatePlan { secrets, expiries, waits_for, next_at })
 }
 
 /// Returns the certificates in the trust Secret that are not the cluster's own CAs.
-fn others(present: &Files, own: &str) -> String {
-    let present = present.get(AUTHORITY).map(String::as_str).unwrap_or_default();
+fn provided_cas(present: &Files, own: &str) -> String {
+    let present = present.get(CA_CERTIFICATE).map(String::as_str).unwrap_or_default();
     present.split_inclusive(END).filter(|certificate| !own.contains(certificate)).collect()
 }
 
 /// Returns all trusted CA certificates from the files of the CA Secret.
 pub(crate) fn trusted(files: &Files) -> String {
-    [AUTHORITY, NEXT, FORMER].iter().filter_map(|name| files.get(*name).map(String::as_str)).collect()
+    [CA_CERTIFICATE, NEXT, FORMER].iter().filter_map(|name| files.get(*name).map(String::as_str)).collect()
 }
 
 /// The contents of the CA Secret.
 #[derive(Debug)]
-struct Authorities {
-    signing: Authority,
-    next: Option<Authority>,
+struct CaBundle {
+    signing: Ca,
+    next: Option<Ca>,
     /// The previous CA certificates, in PEM.
     former: String,
     former_until: Option<Timestamp>,
-    endorsed: String,
+    cross_signed: String,
     generation: u32,
 }
 
-impl Authorities {
+impl CaBundle {
     /// Creates a new CA. If the CA Secret was lost, `former` holds the CAs that the nodes already trust.
-    fn new(desired: &Wanted<'_>, former: String, now: Timestamp) -> Result<Self, AuthorityError> {
-        let former_until = (!former.is_empty()).then(|| overlap(desired.authority, now));
+    fn new(desired: &DesiredCerts<'_>, former: String, now: Timestamp) -> Result<Self, CaError> {
+        let former_until = (!former.is_empty()).then(|| overlap_end(desired.ca, now));
         Ok(Self {
-            signing: authority(desired, now)?,
+            signing: generate_ca(desired, now)?,
             next: None,
             former,
             former_until,
-            endorsed: String::new(),
-            generation: desired.authority.generation,
+            cross_signed: String::new(),
+            generation: desired.ca.generation,
         })
     }
 
-    fn read(files: &Files) -> Result<Self, AuthorityError> {
+    fn read(files: &Files) -> Result<Self, CaError> {
         let text = |name: &str| files.get(name).map(String::as_str).unwrap_or_default();
-        let next = files.get(NEXT).map(|certificate| Authority::from_pem(certificate, text(NEXT_KEY)));
+        let next = files.get(NEXT).map(|certificate| Ca::from_pem(certificate, text(NEXT_KEY)));
         Ok(Self {
-            signing: Authority::from_pem(text(AUTHORITY), text(AUTHORITY_KEY))?,
+            signing: Ca::from_pem(text(CA_CERTIFICATE), text(CA_KEY))?,
             next: next.transpose()?,
             former: text(FORMER).to_owned(),
             former_until: text(FORMER_UNTIL).parse().ok(),
-            endorsed: text(ENDORSED).to_owned(),
+            cross_signed: text(CROSS_SIGNED).to_owned(),
             generation: text(GENERATION).parse().unwrap_or_default(),
         })
     }
@@ -172,13 +172,13 @@ impl Authorities {
     fn files(&self) -> Files {
         let next = self.next.as_ref();
         let files = [
-            (AUTHORITY, self.signing.certificate().to_owned()),
-            (AUTHORITY_KEY, self.signing.key()),
+            (CA_CERTIFICATE, self.signing.certificate().to_owned()),
+            (CA_KEY, self.signing.key()),
             (NEXT, next.map(|next| next.certificate().to_owned()).unwrap_or_default()),
-            (NEXT_KEY, next.map(Authority::key).unwrap_or_default()),
+            (NEXT_KEY, next.map(Ca::key).unwrap_or_default()),
             (FORMER, self.former.clone()),
             (FORMER_UNTIL, self.former_until.map(|until| until.to_string()).unwrap_or_default()),
-            (ENDORSED, self.endorsed.clone()),
+            (CROSS_SIGNED, self.cross_signed.clone()),
             (GENERATION, self.generation.to_string()),
         ];
         let files = files.into_iter().filter(|(_, contents)| !contents.is_empty());
@@ -191,47 +191,45 @@ impl Authorities {
 
     /// Takes the next step of a CA rotation if it is due and safe. Returns the condition that the rotation is waiting for.
     /// `nodes` holds the current node certificates.
-    fn go_on(
+    fn advance_rotation(
         &mut self,
-        desired: &Wanted<'_>,
+        desired: &DesiredCerts<'_>,
         (nodes, reports): (&[Certificate], Option<&Reports>),
         now: Timestamp,
-    ) -> Result<Option<String>, AuthorityError> {
+    ) -> Result<Option<String>, CaError> {
         if let Some(next) = self.next.take() {
             let fingerprint = next.fingerprint();
-            if let Some(pods) = reports::lacking(reports, |report| report.trusted.contains(&fingerprint)) {
+            if let Some(pods) = reports::pending_pods(reports, |report| report.trusted.contains(&fingerprint))
+            {
                 self.next = Some(next);
                 return Ok(Some(format!("{pods} to trust the next CA")));
             }
-            self.give_way(next, desired.authority, now)?;
+            self.activate_next(next, desired.ca, now)?;
         } else if self.former_until.is_some_and(|until| until <= now) {
             let is_new = |fingerprint_in_use: &String| {
-                nodes.iter().any(|node| node.fingerprint == *fingerprint_in_use && node.is_of(&self.signing))
+                nodes
+                    .iter()
+                    .any(|node| node.fingerprint == *fingerprint_in_use && node.is_signed_by(&self.signing))
             };
-            if let Some(pods) = reports::lacking(reports, |report| report.shown.iter().all(is_new)) {
+            if let Some(pods) = reports::pending_pods(reports, |report| report.presented.iter().all(is_new)) {
                 return Ok(Some(format!("{pods} to present a certificate signed by the new CA")));
             }
-            (self.former, self.former_until, self.endorsed) = (String::new(), None, String::new());
+            (self.former, self.former_until, self.cross_signed) = (String::new(), None, String::new());
         }
-        if now < self.due_at(desired.authority) && desired.authority.generation <= self.generation {
+        if now < self.due_at(desired.ca) && desired.ca.generation <= self.generation {
             return Ok(None);
         }
-        self.next = Some(authority(desired, now)?);
-        self.generation = desired.authority.generation.max(self.generation);
+        self.next = Some(generate_ca(desired, now)?);
+        self.generation = desired.ca.generation.max(self.generation);
         Ok(Some("all pods to trust the next CA".to_owned()))
     }
 
-    fn give_way(
-        &mut self,
-        next: Authority,
-        policy: &ClusterCa,
-        now: Timestamp,
-    ) -> Result<(), AuthorityError> {
-        let cross_signed = [self.signing.endorse(&next)?.as_str(), &self.endorsed].concat();
-        self.endorsed = cross_signed.split_inclusive(END).take(FORMER_MAX).collect();
+    fn activate_next(&mut self, next: Ca, policy: &ClusterCa, now: Timestamp) -> Result<(), CaError> {
+        let cross_signed = [self.signing.cross_sign(&next)?.as_str(), &self.cross_signed].concat();
+        self.cross_signed = cross_signed.split_inclusive(END).take(FORMER_MAX).collect();
         let former = [self.signing.certificate(), &self.former].concat();
         self.former = former.split_inclusive(END).take(FORMER_MAX).collect();
-        self.former_until = Some(overlap(policy, now));
+        self.former_until = Some(overlap_end(policy, now));
         self.signing = next;
         Ok(())
     }
@@ -245,14 +243,14 @@ impl Authorities {
     }
 }
 
-fn authority(desired: &Wanted<'_>, now: Timestamp) -> Result<Authority, AuthorityError> {
+fn generate_ca(desired: &DesiredCerts<'_>, now: Timestamp) -> Result<Ca, CaError> {
     // The timestamp gives each CA a distinct name.
     let since = Timestamp::from_second(now.as_second()).unwrap_or(now);
-    Authority::new(&format!("{} {since}", desired.key.name), now, desired.authority.validity_days)
+    Ca::new(&format!("{} {since}", desired.key.name), now, desired.ca.validity_days)
 }
 
 /// Returns the time until which a previous CA stays trusted.
-fn overlap(policy: &ClusterCa, now: Timestamp) -> Timestamp {
+fn overlap_end(policy: &ClusterCa, now: Timestamp) -> Timestamp {
     let days = policy.overlap_days.unwrap_or(policy.renewal_days);
     now.saturating_add(SignedDuration::from_hours(24 * i64::from(days)).max(OVERLAP_MIN)).unwrap_or(now)
 }
@@ -268,12 +266,12 @@ struct Pool {
 /// Plans the node certificate of a role: keeps the current one, or issues a new one if it is due. A node never presents a
 /// certificate that the other nodes do not trust yet.
 fn pool(
-    ca_bundle: &Authorities,
+    ca_bundle: &CaBundle,
     (key, names): (&ClusterKey, Option<&[String]>),
     present: &Files,
     reports: Option<&Reports>,
     now: Timestamp,
-) -> Result<Pool, AuthorityError> {
+) -> Result<Pool, CaError> {
     let signing = &ca_bundle.signing;
     let file = |name: &str| present.get(name).map(String::as_str).unwrap_or_default();
     let current = Certificate::read(file(CERTIFICATE))
@@ -281,13 +279,13 @@ fn pool(
     let mut waits_for = None;
     let is_kept = current.as_ref().is_some_and(|current| {
         let is_named = names.is_none_or(|names| names.iter().all(|name| current.names.contains(name)));
-        let is_signed = current.is_of(signing);
+        let is_signed = current.is_signed_by(signing);
         if is_named && is_signed && now < renewal_at(current) {
             return true;
         }
         let fingerprint = signing.fingerprint();
-        let pods =
-            reports::lacking(reports, |report| report.trusted.contains(&fingerprint)).filter(|_| !is_signed);
+        let pods = reports::pending_pods(reports, |report| report.trusted.contains(&fingerprint))
+            .filter(|_| !is_signed);
         waits_for = pods.map(|pods| format!("{pods} to trust the new CA"));
         waits_for.is_some()
     });
@@ -301,9 +299,9 @@ fn pool(
     };
     let parsed = Certificate::read(&certificate);
     let files = [
-        (CERTIFICATE, certificate + &ca_bundle.endorsed),
+        (CERTIFICATE, certificate + &ca_bundle.cross_signed),
         (KEY, private),
-        (AUTHORITY, ca_bundle.trusted()),
+        (CA_CERTIFICATE, ca_bundle.trusted()),
     ];
     Ok(Pool {
         files: files.map(|(name, contents)| (name.to_owned(), contents)).into(),

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use super::plan::{AUTHORITY, CERTIFICATE, KEY};
+use super::plan::{CA_CERTIFICATE, CERTIFICATE, KEY};
 use crate::cluster::apply::ApplyError;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{IssuerRef, Listener};
@@ -15,9 +15,9 @@ use crate::names::ClusterKey;
 
 /// The state of the externally provided certificate Secrets.
 #[derive(Debug, Default)]
-pub(crate) struct Others {
+pub(crate) struct ProvidedCerts {
     /// Their CA certificates in PEM, for clients to trust.
-    pub(crate) authorities: String,
+    pub(crate) ca_certificates: String,
     /// Describes a missing Secret or file that prevents the pods from starting.
     pub(crate) missing: Option<String>,
 }
@@ -28,9 +28,12 @@ pub(crate) fn secret(key: &ClusterKey, listener: &Listener) -> Option<String> {
     Some(certificate.secret_name.clone().unwrap_or_else(|| format!("{}-tls", key.listener(&listener.name))))
 }
 
-pub(crate) async fn look(client: &Client, cluster: &ValidatedCluster) -> Result<Others, ApplyError> {
+pub(crate) async fn observe(
+    client: &Client,
+    cluster: &ValidatedCluster,
+) -> Result<ProvidedCerts, ApplyError> {
     let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    let mut others = Others::default();
+    let mut others = ProvidedCerts::default();
     for name in cluster.listeners.iter().filter_map(|listener| secret(&cluster.key, listener)) {
         let secret = api.get_opt(&name).await.map_err(|source| super::failed(&name, source))?;
         let data = secret.and_then(|secret| secret.data).unwrap_or_default();
@@ -38,9 +41,9 @@ pub(crate) async fn look(client: &Client, cluster: &ValidatedCluster) -> Result<
         if let Some(file) = [CERTIFICATE, KEY].into_iter().find(lacks) {
             others.missing.get_or_insert(format!("the Secret {name} has no {file} yet"));
         }
-        if let Some(ca) = data.get(AUTHORITY).map(|contents| String::from_utf8_lossy(&contents.0)) {
-            others.authorities += ca.trim();
-            others.authorities.push('\n');
+        if let Some(ca) = data.get(CA_CERTIFICATE).map(|contents| String::from_utf8_lossy(&contents.0)) {
+            others.ca_certificates += ca.trim();
+            others.ca_certificates.push('\n');
         }
     }
     Ok(others)

@@ -14,19 +14,19 @@ use milena_protocol::Bytes;
 use crate::names::HTTP_PORT;
 
 /// Limits on the number of concurrent requests, the request time and the response size.
-const ASKED_MAX: usize = 16;
-const PATIENCE: Duration = Duration::from_secs(2);
+const CONCURRENT_REQUESTS_MAX: usize = 16;
+const TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of pods listed by name in a message.
 const NAMED_MAX: usize = 3;
-const SHOWN: &str = "milena_certificate_info";
-const TRUSTED: &str = "milena_trusted_certificate_expiry_timestamp_seconds";
+const PRESENTED_METRIC: &str = "milena_certificate_info";
+const TRUSTED_METRIC: &str = "milena_trusted_certificate_expiry_timestamp_seconds";
 
 /// The fingerprints of the certificates that a pod has loaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     /// The certificates that the pod presents, except on listeners with an externally provided certificate.
-    pub(crate) shown: BTreeSet<String>,
+    pub(crate) presented: BTreeSet<String>,
     /// The CA certificates that all listeners of the pod trust.
     pub(crate) trusted: BTreeSet<String>,
 }
@@ -36,7 +36,7 @@ pub(crate) type Reports = BTreeMap<String, Option<Report>>;
 
 /// Lists the pods for which `is_done` is not true yet, as text. Returns `None` if all pods are done. Without `reports`, all pods
 /// count as pending.
-pub(crate) fn lacking(reports: Option<&Reports>, is_done: impl Fn(&Report) -> bool) -> Option<String> {
+pub(crate) fn pending_pods(reports: Option<&Reports>, is_done: impl Fn(&Report) -> bool) -> Option<String> {
     let Some(reports) = reports else { return Some("all pods".to_owned()) };
     let lacking = reports.iter().filter(|(_, report)| !report.as_ref().is_some_and(&is_done));
     let mut names: Vec<_> = lacking.map(|(pod, _)| pod.as_str()).collect();
@@ -51,23 +51,29 @@ pub(crate) fn lacking(reports: Option<&Reports>, is_done: impl Fn(&Report) -> bo
 
 /// Fetches the report of each pod. `provided_listeners` holds the broker config names of listeners with an externally provided
 /// certificate.
-pub(crate) async fn ask(pods: impl Iterator<Item = &Pod>, provided_listeners: &BTreeSet<String>) -> Reports {
-    let ask = |pod: &Pod| {
+pub(crate) async fn fetch(
+    pods: impl Iterator<Item = &Pod>,
+    provided_listeners: &BTreeSet<String>,
+) -> Reports {
+    let fetch = |pod: &Pod| {
         let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
         let name = pod.name_any();
         async move {
-            let requests = tokio::time::timeout(PATIENCE, page(address.as_deref()?));
-            let page =
-                requests.await.ok()?.inspect_err(|error| tracing::debug!(name, error, "cannot read certificate metrics")).ok()?;
+            let requests = tokio::time::timeout(TIMEOUT, fetch_metrics(address.as_deref()?));
+            let page = requests
+                .await
+                .ok()?
+                .inspect_err(|error| tracing::debug!(name, error, "cannot read certificate metrics"))
+                .ok()?;
             Some((name, Some(read(&page, provided_listeners))))
         }
     };
-    let names = pods.map(|pod| (pod.name_any(), ask(pod))).collect::<Vec<_>>();
-    let requests = names.into_iter().map(|(name, ask)| async move { ask.await.unwrap_or((name, None)) });
-    stream::iter(requests.collect::<Vec<_>>()).buffer_unordered(ASKED_MAX).collect().await
+    let names = pods.map(|pod| (pod.name_any(), fetch(pod))).collect::<Vec<_>>();
+    let requests = names.into_iter().map(|(name, fetch)| async move { fetch.await.unwrap_or((name, None)) });
+    stream::iter(requests.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
 }
 
-async fn page(address: &str) -> Result<String, String> {
+async fn fetch_metrics(address: &str) -> Result<String, String> {
     let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
     let address = format!("http://{host}:{HTTP_PORT}/metrics/certificates");
     let address = address.parse().map_err(|error| format!("{address}: {error}"))?;
@@ -92,8 +98,10 @@ fn read(page: &str, provided_listeners: &BTreeSet<String>) -> Report {
             |label: &str| Some(rest.split_once(&format!("{label}=\""))?.1.split_once('"')?.0.to_owned());
         let Some((listener, fingerprint)) = label("listener").zip(label("sha256")) else { continue };
         match name {
-            SHOWN if !provided_listeners.contains(&listener) => drop(report.shown.insert(fingerprint)),
-            TRUSTED => drop(trusted.entry(listener).or_default().insert(fingerprint)),
+            PRESENTED_METRIC if !provided_listeners.contains(&listener) => {
+                report.presented.insert(fingerprint);
+            }
+            TRUSTED_METRIC => drop(trusted.entry(listener).or_default().insert(fingerprint)),
             _ => {}
         }
     }
@@ -106,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_says_what_is_shown_and_what_is_trusted() {
+    fn metrics_are_parsed_into_presented_and_trusted_certificates() {
         let page = "# HELP milena_certificate_info Always 1.\n\
             milena_certificate_info{listener=\"REPLICATION\",sha256=\"aa\"} 1\n\
             milena_certificate_info{listener=\"OUTER\",sha256=\"bb\"} 1\n\
@@ -116,22 +124,23 @@ mod tests {
             milena_trusted_certificate_expiry_timestamp_seconds{listener=\"REPLICATION\",sha256=\"cc\"} 7\n# EOF\n";
         let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
         let report = read(page, &set(&["OUTER"]));
-        assert_eq!(report, Report { shown: set(&["aa"]), trusted: set(&["cc"]) });
-        assert_eq!(read(page, &set(&[])).shown, set(&["aa", "bb"]));
+        assert_eq!(report, Report { presented: set(&["aa"]), trusted: set(&["cc"]) });
+        assert_eq!(read(page, &set(&[])).presented, set(&["aa", "bb"]));
     }
 
     #[test]
-    fn pods_that_say_nothing_are_waited_for() {
+    fn pods_that_do_not_respond_are_pending() {
         let report = |trusts: &str| Some(Report { trusted: [trusts.to_owned()].into(), ..Report::default() });
         let reports = |all: &[(&str, Option<Report>)]| -> Reports {
             all.iter().map(|(name, report)| ((*name).to_owned(), report.clone())).collect()
         };
-        let lacking = |reports: &Reports| lacking(Some(reports), |report| report.trusted.contains("new"));
+        let lacking =
+            |reports: &Reports| pending_pods(Some(reports), |report| report.trusted.contains("new"));
         assert_eq!(lacking(&reports(&[])), None);
         assert_eq!(lacking(&reports(&[("a", report("new"))])), None);
         assert_eq!(lacking(&reports(&[("a", report("old")), ("b", None)])).unwrap(), "a, b");
         let many = ["a", "b", "c", "d", "e"].map(|name| (name, None));
         assert_eq!(lacking(&reports(&many)).unwrap(), "a, b, c and 2 more pods");
-        assert_eq!(super::lacking(None, |_| true).unwrap(), "all pods");
+        assert_eq!(super::pending_pods(None, |_| true).unwrap(), "all pods");
     }
 }

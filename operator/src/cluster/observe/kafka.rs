@@ -1,4 +1,4 @@
-//! The state of a cluster as read through the Kafka protocol, and the safety checks based on it. Only `look` does I/O.
+//! The state of a cluster as read through the Kafka protocol, and the safety checks based on it. Only `observe` does I/O.
 //!
 //! A broker may stop if two conditions hold. Every partition keeps at least `min.insync.replicas` replicas in sync, and at least
 //! one. The remaining caught-up voters are a majority of all voters. Sometimes a condition cannot hold even when everything is in
@@ -142,7 +142,7 @@ impl ClusterView {
     }
 
     /// Describes what must catch up before the operator may stop a broker. Returns `None` if everything is in sync.
-    pub(crate) fn unsettled(&self) -> Option<String> {
+    pub(crate) fn sync_problem(&self) -> Option<String> {
         if self.leader.is_none() {
             return Some("the metadata quorum has no leader".to_owned());
         }
@@ -169,7 +169,7 @@ impl ClusterView {
     }
 
     /// Returns the reason why these nodes must not stop together, or `None` if they may.
-    pub(crate) fn hold(&self, stopped: &BTreeSet<NodeId>) -> Option<String> {
+    pub(crate) fn stop_blocker(&self, stopped: &BTreeSet<NodeId>) -> Option<String> {
         if let Some(partition) = self.partitions.iter().find(|partition| !partition.survives(stopped)) {
             let (name, required) = (partition.name(), partition.required());
             return Some(format!("partition {name} would have fewer than {required} replicas in sync"));
@@ -185,15 +185,15 @@ impl ClusterView {
     }
 
     /// Returns true if any single node can be stopped safely now.
-    pub(crate) fn spares_any(&self) -> bool {
+    pub(crate) fn can_stop_any_node(&self) -> bool {
         let nodes = self.brokers.keys().chain(self.voters.keys());
         let nodes: BTreeSet<_> = nodes.copied().collect();
-        self.unsettled().is_none()
-            && nodes.into_iter().all(|node| self.hold(&BTreeSet::from([node])).is_none())
+        self.sync_problem().is_none()
+            && nodes.into_iter().all(|node| self.stop_blocker(&BTreeSet::from([node])).is_none())
     }
 
     /// Returns true if the node is a registered broker or a voter.
-    pub(crate) fn knows(&self, node: NodeId) -> bool {
+    pub(crate) fn has_node(&self, node: NodeId) -> bool {
         self.brokers.contains_key(&node) || self.voters.contains_key(&node)
     }
 
@@ -204,7 +204,7 @@ impl ClusterView {
 }
 
 /// Reads the quorum, brokers, partitions, reassignments and `min.insync.replicas` values from the cluster.
-pub(crate) async fn look(admin: &Admin) -> Result<ClusterView, ClientError> {
+pub(crate) async fn observe(admin: &Admin) -> Result<ClusterView, ClientError> {
     let quorum = admin.describe_quorum().await?;
     let cluster = admin.describe_cluster().await?;
     let mut moving = admin.list_reassignments().await?;
@@ -230,7 +230,8 @@ pub(crate) async fn look(admin: &Admin) -> Result<ClusterView, ClientError> {
     let throttled = described.iter().filter(|(_, entries)| entries.as_ref().is_ok_and(is_throttled));
     let throttled = throttled.map(|(topic, _)| topic.name.clone()).collect();
     set_min_in_sync(&mut partitions, described)?;
-    let cluster_wide = cluster_wide.as_ref().and_then(min_in_sync).and_then(|count| i32::try_from(count).ok());
+    let cluster_wide =
+        cluster_wide.as_ref().and_then(min_in_sync).and_then(|count| i32::try_from(count).ok());
     let brokers = cluster.brokers.into_iter();
     let brokers = brokers.map(|it| (it.id, BrokerView::from(it))).collect();
     let leader = quorum.leader;

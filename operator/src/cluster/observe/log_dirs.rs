@@ -19,7 +19,7 @@ pub(crate) struct Disk {
 }
 
 /// Describes the log directories of every unfenced broker. Brokers that do not respond are skipped.
-pub(crate) async fn look(admin: &Admin, view: &mut ClusterView) {
+pub(crate) async fn observe(admin: &Admin, view: &mut ClusterView) {
     let unfenced = view.brokers.iter().filter(|(_, broker)| !broker.fenced);
     for id in unfenced.map(|(id, _)| *id).collect::<Vec<_>>() {
         let dirs = match admin.describe_log_dirs(id).await {
@@ -41,7 +41,7 @@ pub(crate) async fn look(admin: &Admin, view: &mut ClusterView) {
 impl ClusterView {
     /// Returns the size of the replicas on the `leaving` brokers and the free space on the others, in bytes. Returns `None` if a
     /// remaining broker does not report its free space.
-    pub(crate) fn room(&self, leaving: &BTreeSet<NodeId>) -> Option<(u64, u64)> {
+    pub(crate) fn required_and_free_bytes(&self, leaving: &BTreeSet<NodeId>) -> Option<(u64, u64)> {
         let staying = self.brokers.keys().filter(|id| !leaving.contains(id));
         let free_bytes = staying.map(|id| self.disks.get(id)?.free).sum::<Option<u64>>()?;
         let leave = leaving.iter().filter_map(|id| self.disks.get(id)).flat_map(|disk| disk.sizes.values());

@@ -8,10 +8,10 @@ use kube::{Api, Client, ResourceExt};
 
 use super::ObservedCluster;
 use crate::names::ClusterKey;
-use crate::report::told;
+use crate::report::error_message;
 
 /// Returns the StatefulSets that have fewer pods than desired.
-fn lacking(observed: &ObservedCluster) -> impl Iterator<Item = &StatefulSet> {
+fn incomplete_sets(observed: &ObservedCluster) -> impl Iterator<Item = &StatefulSet> {
     let lacks = |set: &&StatefulSet| {
         let has = set.status.as_ref().map_or(0, |status| status.replicas);
         set.spec.as_ref().and_then(|spec| spec.replicas).is_some_and(|wants| has < wants)
@@ -20,20 +20,20 @@ fn lacking(observed: &ObservedCluster) -> impl Iterator<Item = &StatefulSet> {
 }
 
 /// Returns true if pods are missing, possibly because Kubernetes rejects their creation.
-pub(crate) fn is_possible(observed: &ObservedCluster) -> bool {
-    lacking(observed).next().is_some()
+pub(crate) fn has_missing_pods(observed: &ObservedCluster) -> bool {
+    incomplete_sets(observed).next().is_some()
 }
 
 /// Returns the message of the newest `FailedCreate` Event.
 pub(crate) async fn reason(client: &Client, key: &ClusterKey, observed: &ObservedCluster) -> Option<String> {
     let api: Api<Event> = Api::namespaced(client.clone(), &key.namespace);
-    for set in lacking(observed) {
+    for set in incomplete_sets(observed) {
         let name = set.name_any();
         let fields = format!("reason=FailedCreate,regarding.kind=StatefulSet,regarding.name={name}");
         let events = match api.list(&ListParams::default().fields(&fields)).await {
             Ok(events) => events.items,
             Err(error) => {
-                tracing::warn!(cluster = %key, name, error = told(&error), "cannot list the Events of StatefulSet");
+                tracing::warn!(cluster = %key, name, error = error_message(&error), "cannot list the Events of StatefulSet");
                 return None;
             }
         };

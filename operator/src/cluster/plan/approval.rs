@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::nodes::Present;
+use super::nodes::CurrentNodes;
 use super::quorum::surplus_voters;
 use super::roll::{PodView, Roll};
 use super::scale_down;
-use super::scale_up::{Balance, Growth, Step};
-use super::volume_migration::Refill;
+use super::scale_up::{Balance, ScalingPlan, Step};
+use super::volume_migration::VolumeMigration;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::resources::hash_of;
@@ -23,7 +23,7 @@ use crate::crd::{APPROVED_PLAN, Approval, KafkaCluster, Plan};
 use crate::names::Role;
 
 /// Returns a message if the plan is waiting for approval, or `None` if it may start.
-pub(crate) fn awaited(
+pub(crate) fn pending_approval(
     cluster: &ValidatedCluster,
     resource: &KafkaCluster,
     observed: &ObservedCluster,
@@ -48,7 +48,7 @@ fn id(cluster: &ValidatedCluster, observed: &ObservedCluster) -> String {
 }
 
 /// Postpones the restart of ready pods while the plan is waiting for approval.
-pub(crate) fn hold(planned: Roll, pods: &[PodView], pending: Option<&str>) -> Roll {
+pub(crate) fn postpone_roll(planned: Roll, pods: &[PodView], pending: Option<&str>) -> Roll {
     let Some(message) = pending else { return planned };
     let serves = |name: &String| pods.iter().any(|pod| pod.name == *name && pod.ready);
     match &planned {
@@ -73,12 +73,20 @@ pub(crate) fn is_repair(step: &Step, cluster: &ValidatedCluster, view: &ClusterV
     }
 }
 
+/// The state of Kafka and of the changes that are in progress.
+#[derive(Clone, Copy)]
+pub(crate) struct Progress<'a> {
+    pub(crate) view: Option<&'a ClusterView>,
+    pub(crate) scaling: Option<&'a ScalingPlan>,
+    pub(crate) migration: &'a VolumeMigration,
+}
+
 /// Lists the pending steps in order, or returns `None` if there are none.
 pub(crate) fn plan(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
-    (pods, current): (&[PodView], Present),
-    (view, scaling, migration): (Option<&ClusterView>, Option<&Growth>, &Refill),
+    (pods, current): (&[PodView], CurrentNodes),
+    Progress { view, scaling, migration }: Progress<'_>,
 ) -> Option<Plan> {
     let mut steps = Vec::new();
     let outdated: Vec<_> = pods.iter().filter(|pod| pod.outdated).map(|pod| pod.name.as_str()).collect();
@@ -86,39 +94,40 @@ pub(crate) fn plan(
         steps.push(format!("restart {}: the spec has changed", outdated.join(", ")));
     }
     if let Some(view) = view {
-        steps.extend(of_quorum(cluster, view, current));
+        steps.extend(quorum_steps(cluster, view, current));
         let leaving = scale_down::leaving(cluster, view, current);
         let affected = view.partitions.iter().filter(|it| it.replicas.iter().any(|id| leaving.contains(id)));
         if !leaving.is_empty() {
             let names: Vec<_> = leaving.iter().map(ToString::to_string).collect();
             let (names, count) = (names.join(", "), affected.count());
             let size = view
-                .room(&leaving)
-                .map_or(String::new(), |(size, _)| format!(" ({})", crate::quantity::shown(size)));
+                .required_and_free_bytes(&leaving)
+                .map_or(String::new(), |(size, _)| format!(" ({})", crate::quantity::format_bytes(size)));
             steps.push(format!(
                 "stop brokers {names}, once {count} partitions{size} have moved to the others"
             ));
         }
     }
     match scaling {
-        Some(Growth { progress: Some((_, message)), .. }) if steps.is_empty() => steps.push(message.clone()),
-        Some(Growth { step: Some(Step::SetMinInSync(count)), .. }) => {
+        Some(ScalingPlan { progress: Some((_, message)), .. }) if steps.is_empty() => {
+            steps.push(message.clone())
+        }
+        Some(ScalingPlan { step: Some(Step::SetMinInSync(count)), .. }) => {
             steps.push(format!("set min.insync.replicas of all brokers to {count}"));
         }
-        Some(Growth { balance: Balance::Moving(count), .. }) if cluster.rebalance => {
-            steps.push(format!(
-                "move {count} partitions or more, to balance the replicas across the brokers"
-            ));
+        Some(ScalingPlan { balance: Balance::Moving(count), .. }) if cluster.rebalance => {
+            steps
+                .push(format!("move {count} partitions or more, to balance the replicas across the brokers"));
         }
         _ => {}
     }
-    if let Refill::Next { message, .. } | Refill::Waiting(message) = migration {
+    if let VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) = migration {
         steps.push(message.clone());
     }
     (!steps.is_empty()).then(|| Plan { id: id(cluster, observed), steps })
 }
 
-fn of_quorum(cluster: &ValidatedCluster, view: &ClusterView, current: Present) -> Vec<String> {
+fn quorum_steps(cluster: &ValidatedCluster, view: &ClusterView, current: CurrentNodes) -> Vec<String> {
     let names = |ids: &[String]| ids.join(", ");
     let to_add: Vec<_> =
         cluster.voters().filter(|id| !view.voters.keys().any(|voter| voter.0 == *id)).collect();
@@ -145,25 +154,25 @@ mod tests {
         KafkaCluster::new("demo", serde_saphyr::from_str(&spec).unwrap())
     }
 
-    fn awaited_of(resource: &KafkaCluster) -> Option<String> {
-        let cluster = validate(resource, "image", Layout::of_new(&[])).unwrap();
-        awaited(&cluster, resource, &ObservedCluster::default())
+    fn pending_approval_for(resource: &KafkaCluster) -> Option<String> {
+        let cluster = validate(resource, "image", Layout::for_new_cluster(&[])).unwrap();
+        pending_approval(&cluster, resource, &ObservedCluster::default())
     }
 
     #[test]
     fn an_approval_holds_for_one_plan() {
-        assert_eq!(awaited_of(&resource("brokers: 3")), None);
+        assert_eq!(pending_approval_for(&resource("brokers: 3")), None);
         let mut manual = resource("brokers: 3, approval: Manual");
-        let message = awaited_of(&manual).expect("the plan needs approval");
+        let message = pending_approval_for(&manual).expect("the plan needs approval");
         let id = message.rsplit(' ').next().unwrap().to_owned();
         manual.metadata.annotations = Some([(APPROVED_PLAN.to_owned(), id)].into());
-        assert_eq!(awaited_of(&manual), None);
+        assert_eq!(pending_approval_for(&manual), None);
         manual.spec.brokers = 5;
-        assert!(awaited_of(&manual).is_some());
+        assert!(pending_approval_for(&manual).is_some());
     }
 
     #[test]
-    fn pods_that_serve_nobody_do_not_wait() {
+    fn unready_pods_restart_without_approval() {
         let pod = |ready| PodView {
             id: milena_protocol::NodeId(0),
             role: Role::Broker,
@@ -174,10 +183,10 @@ mod tests {
             stopping: false,
         };
         let stop = || Roll::Stop { pods: vec!["demo-broker-0".to_owned()] };
-        assert_eq!(hold(stop(), &[pod(false)], Some("waits")), stop());
-        assert_eq!(hold(stop(), &[pod(true)], None), stop());
+        assert_eq!(postpone_roll(stop(), &[pod(false)], Some("waits")), stop());
+        assert_eq!(postpone_roll(stop(), &[pod(true)], None), stop());
         assert!(matches!(
-            hold(stop(), &[pod(true)], Some("waits")),
+            postpone_roll(stop(), &[pod(true)], Some("waits")),
             Roll::Waiting { reason: "ApprovalPending", .. }
         ));
     }

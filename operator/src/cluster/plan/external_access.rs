@@ -1,5 +1,5 @@
 //! Computes the address at which external clients reach each broker. This is the host in the spec if set, otherwise the address
-//! of the broker's Service or of the Kubernetes node that it runs on. Only [`show`] does I/O.
+//! of the broker's Service or of the Kubernetes node that it runs on.
 //!
 //! The addresses are stored in a file next to the broker configuration. Brokers reload the file when it changes.
 
@@ -7,20 +7,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Patch, PatchParams};
-use kube::{Api, Client, ResourceExt};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::resources::Kind;
-use crate::cluster::resources::config::{ADDRESSES, listener_name};
+use crate::cluster::resources::config::listener_name;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Listener, ListenerType};
 use crate::names::Role;
-use crate::report::told;
-
-/// Pod annotation with the external addresses that the broker should advertise.
-const SHOWN_ANNOTATION: &str = "kafka.milena.dev/addresses";
 
 /// An address that is advertised to external clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,11 +31,11 @@ pub(crate) struct Address {
 pub(crate) struct Addresses(BTreeMap<(i32, String), Option<Address>>);
 
 impl Addresses {
-    pub(crate) fn of(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Self {
+    pub(crate) fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Self {
         let mut addresses = BTreeMap::new();
-        for listener in cluster.listeners.iter().filter(|listener| listener.is_outer()) {
+        for listener in cluster.listeners.iter().filter(|listener| listener.is_external()) {
             for id in cluster.ids(Role::Broker) {
-                let service = cluster.key.outer_service(id, &listener.name);
+                let service = cluster.key.external_service(id, &listener.name);
                 let service = observed.objects.get(&(Kind::Service, service));
                 let node = observed.pods.get(&(Role::Broker, id)).and_then(|pod| node_of(pod));
                 let address = service.and_then(|service| address(listener, id, service, node));
@@ -66,9 +60,12 @@ impl Addresses {
     }
 
     /// Returns the comma-separated external addresses of a broker.
-    fn of_broker(&self, id: i32) -> String {
-        let assigned =
-            self.0.iter().filter(|((of, _), _)| *of == id).filter_map(|(_, address)| address.as_ref());
+    pub(crate) fn for_broker(&self, id: i32) -> String {
+        let assigned = self
+            .0
+            .iter()
+            .filter(|((broker, _), _)| *broker == id)
+            .filter_map(|(_, address)| address.as_ref());
         let advertised = assigned.map(|it| join(it.host.as_deref().unwrap_or_default(), it.port));
         advertised.collect::<Vec<_>>().join(",")
     }
@@ -76,7 +73,7 @@ impl Addresses {
     /// Returns the names of the Services that have no address yet.
     pub(crate) fn missing(&self, cluster: &ValidatedCluster) -> Vec<String> {
         let missing = self.0.iter().filter(|(_, address)| address.is_none());
-        missing.map(|((id, listener), _)| cluster.key.outer_service(id, listener)).collect()
+        missing.map(|((id, listener), _)| cluster.key.external_service(id, listener)).collect()
     }
 
     /// Returns the host names and IP addresses, without ports, of one listener or of all listeners.
@@ -89,7 +86,7 @@ impl Addresses {
     }
 
     /// Returns the addresses of a listener, ordered by broker id.
-    pub(crate) fn of_listener(&self, name: &str) -> Vec<String> {
+    pub(crate) fn for_listener(&self, name: &str) -> Vec<String> {
         let of_listener = self.0.iter().filter(|((_, listener), _)| listener == name);
         let address = |address: &Address| {
             Some(join(address.host.as_deref().or(address.node.as_deref())?, address.port))
@@ -127,37 +124,10 @@ fn join(host: &str, port: i64) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Annotates the pods so that kubelets refresh a changed address file immediately. A kubelet refreshes ConfigMap volumes on every
-/// pod change, and otherwise within a minute or two.
-pub(crate) async fn show(
-    client: &Client,
-    cluster: &ValidatedCluster,
-    observed: &ObservedCluster,
-    addresses: &Addresses,
-) {
-    let config_map = observed.objects.get(&(Kind::ConfigMap, cluster.key.brokers()));
-    let file = config_map.and_then(|map| map["data"][ADDRESSES].as_str());
-    // Wait until the operator's cache has the new file. Before that, kubelets may still get the old one.
-    if addresses.is_empty() || file != Some(&addresses.file()) {
-        return;
-    }
-    let api: Api<Pod> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for id in cluster.ids(Role::Broker) {
-        let Some(pod) = observed.pods.get(&(Role::Broker, id)) else { continue };
-        let advertised = addresses.of_broker(id);
-        if advertised.is_empty() || pod.annotations().get(SHOWN_ANNOTATION) == Some(&advertised) {
-            continue;
-        }
-        let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {SHOWN_ANNOTATION: advertised}}});
-        let name = pod.name_any();
-        if let Err(error) = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            tracing::warn!(cluster = %cluster.key, name, error = told(&error), "cannot annotate pod; its addresses will be refreshed later");
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::cluster::validate::layout::Layout;
     use crate::cluster::validate::validate;
@@ -168,26 +138,36 @@ mod tests {
             "{{brokers: 1, storage: {{size: 1Gi}}, listeners: [{{name: outer, port: 9094, {listener}}}]}}"
         );
         let cluster = KafkaCluster::new("demo", serde_saphyr::from_str(&spec).unwrap());
-        let cluster = validate(&cluster, "image", Layout::of_new(&[])).unwrap();
+        let cluster = validate(&cluster, "image", Layout::for_new_cluster(&[])).unwrap();
         let pod: Pod = serde_json::from_value(json!({"status": {"hostIP": "10.0.0.7"}})).unwrap();
         let observed = ObservedCluster {
             objects: [((Kind::Service, "demo-broker-0-outer".to_owned()), service)].into(),
             pods: [((Role::Broker, 0), pod.into())].into(),
             ..ObservedCluster::default()
         };
-        Addresses::of(&cluster, &observed)
+        Addresses::new(&cluster, &observed)
     }
 
     #[test]
-    fn brokers_are_reached_where_kubernetes_says_or_the_spec() {
+    fn addresses_come_from_the_spec_or_from_kubernetes() {
         let node_port = || json!({"spec": {"ports": [{"nodePort": 30123}]}});
         let load_balancer = |ingress| json!({"status": {"loadBalancer": {"ingress": [ingress]}}});
         for (listener, service, file, advertised) in [
             ("type: NodePort", node_port(), "0.OUTER=:30123\n", "10.0.0.7:30123"),
             ("type: NodePort, service: {host: k.org}", node_port(), "0.OUTER=k.org:30123\n", "k.org:30123"),
-            ("type: LoadBalancer", load_balancer(json!({"ip": "1.2.3.4"})), "0.OUTER=1.2.3.4:9094\n", "1.2.3.4:9094"),
+            (
+                "type: LoadBalancer",
+                load_balancer(json!({"ip": "1.2.3.4"})),
+                "0.OUTER=1.2.3.4:9094\n",
+                "1.2.3.4:9094",
+            ),
             ("type: LoadBalancer", load_balancer(json!({"ip": "::1"})), "0.OUTER=[::1]:9094\n", "[::1]:9094"),
-            ("type: LoadBalancer", load_balancer(json!({"hostname": "a.lb"})), "0.OUTER=a.lb:9094\n", "a.lb:9094"),
+            (
+                "type: LoadBalancer",
+                load_balancer(json!({"hostname": "a.lb"})),
+                "0.OUTER=a.lb:9094\n",
+                "a.lb:9094",
+            ),
             (
                 "type: LoadBalancer, service: {host: 'b-{id}.org'}",
                 json!({}),
@@ -197,11 +177,11 @@ mod tests {
         ] {
             let addresses = addresses(listener, service);
             assert_eq!(addresses.file(), file);
-            assert_eq!(addresses.of_listener("outer"), [advertised]);
+            assert_eq!(addresses.for_listener("outer"), [advertised]);
         }
         let routed = "type: TLSRoute, tls: true, gateway: {name: g}, service: {host: 'b-{id}.org'}";
         assert_eq!(addresses(routed, json!({})).file(), "0.OUTER=b-0.org:443\n");
         let pending = addresses("type: LoadBalancer", json!({}));
-        assert_eq!((pending.file().as_str(), pending.of_listener("outer").len()), ("0.OUTER=\n", 0));
+        assert_eq!((pending.file().as_str(), pending.for_listener("outer").len()), ("0.OUTER=\n", 0));
     }
 }

@@ -11,7 +11,7 @@ use crate::names::Role;
 
 /// The nodes that currently exist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Present {
+pub(crate) struct CurrentNodes {
     /// Number of broker pods.
     pub(crate) pods: i32,
     /// Number of brokers that have PVCs, including brokers whose pods are gone.
@@ -24,7 +24,7 @@ pub(crate) struct Present {
     pub(crate) leaving_from: Option<i32>,
 }
 
-impl Present {
+impl CurrentNodes {
     /// Returns true if the node is, or was, a pod of this cluster.
     pub(crate) fn has(self, id: NodeId) -> bool {
         let controllers = Role::Controller.first_id();
@@ -37,7 +37,7 @@ impl Present {
 /// loses a role.
 pub(crate) fn running(
     cluster: &ValidatedCluster,
-    current: Present,
+    current: CurrentNodes,
     view: Option<&ClusterView>,
 ) -> ValidatedCluster {
     // An empty voter list only means that the quorum has no leader, so ignore that view.
@@ -56,7 +56,7 @@ pub(crate) fn running(
 }
 
 /// Returns the broker count: that of the spec, raised to include the highest broker id that still has replicas or is a voter.
-fn brokers(cluster: &ValidatedCluster, current: Present, view: Option<&ClusterView>) -> i32 {
+fn brokers(cluster: &ValidatedCluster, current: CurrentNodes, view: Option<&ClusterView>) -> i32 {
     let most = current.pods.max(current.volumes).max(cluster.brokers);
     let Some(view) = view else { return current.pods.max(cluster.brokers) };
     let replicas = view.partitions.iter().flat_map(|partition| &partition.replicas);
@@ -76,7 +76,7 @@ fn brokers(cluster: &ValidatedCluster, current: Present, view: Option<&ClusterVi
 /// Returns the controllers of the spec, plus the nodes that are still voters.
 fn controller_nodes(
     cluster: &ValidatedCluster,
-    current: Present,
+    current: CurrentNodes,
     view: Option<&ClusterView>,
 ) -> ControllerNodes {
     let desired = cluster.controller_nodes;

@@ -7,7 +7,7 @@
 use milena_client::admin::NewVoter;
 use milena_protocol::NodeId;
 
-use super::nodes::Present;
+use super::nodes::CurrentNodes;
 use super::roll::PodView;
 use super::scale_up::Step;
 use crate::cluster::observe::kafka::{ClusterView, MetadataReplica};
@@ -29,16 +29,18 @@ pub(crate) struct Change {
 pub(crate) fn next(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    (pods, current): (&[PodView], Present),
+    (pods, current): (&[PodView], CurrentNodes),
 ) -> Option<Change> {
-    lost(view).or_else(|| missing(cluster, view, pods)).or_else(|| surplus(cluster, view, current))
+    remove_lost_voter(view)
+        .or_else(|| add_missing_voter(cluster, view, pods))
+        .or_else(|| remove_surplus_voter(cluster, view, current))
 }
 
 /// Returns the voters that are pods of this cluster but are not desired voters.
 pub(crate) fn surplus_voters(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    current: Present,
+    current: CurrentNodes,
 ) -> impl Iterator<Item = NodeId> {
     let desired = cluster.voters();
     let ours = view.voters.keys().copied().filter(move |id| current.has(*id));
@@ -46,7 +48,7 @@ pub(crate) fn surplus_voters(
 }
 
 /// Plans the removal of a voter whose node restarted without its metadata log.
-fn lost(view: &ClusterView) -> Option<Change> {
+fn remove_lost_voter(view: &ClusterView) -> Option<Change> {
     let is_lost = |(id, voter): &(&NodeId, &MetadataReplica)| {
         let new = view.observers.get(*id).filter(|new| new.caught_up && !voter.caught_up);
         new.is_some_and(|new| new.directory != voter.directory)
@@ -59,7 +61,7 @@ fn lost(view: &ClusterView) -> Option<Change> {
 
 /// Plans adding the first desired voter that is missing. A pod with an outdated revision must restart first, because it may not
 /// have the controller role.
-fn missing(cluster: &ValidatedCluster, view: &ClusterView, pods: &[PodView]) -> Option<Change> {
+fn add_missing_voter(cluster: &ValidatedCluster, view: &ClusterView, pods: &[PodView]) -> Option<Change> {
     let id = cluster.voters().find(|id| !view.voters.contains_key(&NodeId(*id)))?;
     let is_outdated = pods.iter().any(|pod| pod.id.0 == id && pod.outdated);
     let observer = view.observers.get(&NodeId(id)).filter(|it| it.caught_up && !is_outdated);
@@ -80,7 +82,11 @@ fn missing(cluster: &ValidatedCluster, view: &ClusterView, pods: &[PodView]) -> 
 }
 
 /// Plans the removal of the next surplus voter, once a majority of the other voters has caught up.
-fn surplus(cluster: &ValidatedCluster, view: &ClusterView, current: Present) -> Option<Change> {
+fn remove_surplus_voter(
+    cluster: &ValidatedCluster,
+    view: &ClusterView,
+    current: CurrentNodes,
+) -> Option<Change> {
     let id = surplus_voters(cluster, view, current).min_by_key(|id| (Some(*id) == view.leader, *id))?;
     let reason = "ShrinkingQuorum";
     let others = view.voters.iter().filter(|(other, _)| **other != id);

@@ -61,7 +61,7 @@ pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
         newest.insert(*role, newest_revision(set).ok_or_else(applying)?);
     }
     let is_replaced =
-        |node: &(Role, i32)| observed.claims_of(*node).any(|pvc| volume_migration::is_replaced(pvc));
+        |node: &(Role, i32)| observed.pvcs_of(*node).any(|pvc| volume_migration::is_replaced(pvc));
     let view = |(node @ (role, id), pod): (&(Role, i32), &std::sync::Arc<Pod>)| {
         let newest = newest.get(role)?;
         Some(PodView {
@@ -107,21 +107,21 @@ pub(crate) fn next_pods(
     let Some(view) = view else {
         return rolling("the cluster does not respond, so no broker can be stopped safely".to_owned());
     };
-    let is_free = |pod: &&&PodView| !pod.ready && view.hold(&BTreeSet::from([pod.id])).is_none();
+    let is_free = |pod: &&&PodView| !pod.ready && view.stop_blocker(&BTreeSet::from([pod.id])).is_none();
     if let Some(down) = outdated.iter().find(is_free) {
         return stop(&[down]);
     }
     if let Some(message) = first {
         return rolling(message.to_owned());
     }
-    if let Some(pod) = pods.iter().find(|pod| !pod.ready && view.knows(pod.id)) {
+    if let Some(pod) = pods.iter().find(|pod| !pod.ready && view.has_node(pod.id)) {
         return rolling(format!("{} is not ready yet", pod.name));
     }
     let has_pod = |id: &&NodeId| pods.iter().any(|pod| pod.id == **id);
     if let Some(id) = view.brokers.keys().chain(view.voters.keys()).find(|id| !has_pod(id)) {
         return rolling(format!("node {id} has no pod"));
     }
-    if let Some(message) = view.unsettled() {
+    if let Some(message) = view.sync_problem() {
         return rolling(message);
     }
     choose(view, &outdated)
@@ -138,7 +138,7 @@ fn choose(view: &ClusterView, outdated: &[&PodView]) -> Roll {
     let mut blocker = None;
     for (at, first) in candidates.iter().enumerate() {
         let mut ids = BTreeSet::from([first.id]);
-        if let Some(message) = view.hold(&ids) {
+        if let Some(message) = view.stop_blocker(&ids) {
             blocker.get_or_insert(format!("{}: {message}", first.name));
             continue;
         }
@@ -148,7 +148,7 @@ fn choose(view: &ClusterView, outdated: &[&PodView]) -> Roll {
                 continue;
             }
             let together = ids.iter().copied().chain([next.id]).collect();
-            if view.hold(&together).is_none() {
+            if view.stop_blocker(&together).is_none() {
                 ids = together;
                 group.push(next);
             }
@@ -165,7 +165,7 @@ pub(crate) fn budget(view: Option<&ClusterView>, pods: &[PodView], roll: &Roll, 
     if single {
         return Budget { brokers: 1, controllers: 1 };
     }
-    let can_stop_any = view.is_some_and(ClusterView::spares_any);
+    let can_stop_any = view.is_some_and(ClusterView::can_stop_any_node);
     let for_role = |role: Role| {
         let count = |predicate: &dyn Fn(&PodView) -> bool| {
             pods.iter().filter(|pod| pod.role == role && predicate(pod)).count()
@@ -174,7 +174,7 @@ pub(crate) fn budget(view: Option<&ClusterView>, pods: &[PodView], roll: &Roll, 
             Roll::Stop { pods: stopped } => count(&|pod| pod.ready && stopped.contains(&pod.name)),
             _ => usize::from(can_stop_any),
         };
-        let is_new = |pod: &PodView| !pod.ready && view.is_some_and(|view| !view.knows(pod.id));
+        let is_new = |pod: &PodView| !pod.ready && view.is_some_and(|view| !view.has_node(pod.id));
         if healthy == 0 { 0 } else { healthy + count(&is_new) }
     };
     Budget { brokers: for_role(Role::Broker), controllers: for_role(Role::Controller) }

@@ -15,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::NodeId;
 
-use super::nodes::Present;
+use super::nodes::CurrentNodes;
 use super::quorum;
 use super::roll::PodView;
 use super::scale_up::{Step, internal_replicas};
 use crate::cluster::observe::kafka::{ClusterView, PartitionView};
-use crate::cluster::resources::config::wanted_in_sync;
+use crate::cluster::resources::config::desired_min_in_sync;
 use crate::cluster::validate::ValidatedCluster;
-use crate::quantity::shown;
+use crate::quantity::format_bytes;
 use crate::replicas::{Assignments, MOVING_MAX, Spread};
 
 /// Maximum number of topics listed by name in a message.
@@ -30,17 +30,21 @@ const NAMED_MAX: usize = 3;
 
 /// The state of a scale-down.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Departure {
+pub(crate) enum ScaleDown {
     /// The scale-down cannot start, for the given reason.
-    Refused(String),
-    Going {
+    Blocked(String),
+    InProgress {
         step: Option<Step>,
         message: String,
     },
 }
 
 /// Uncordons the brokers whose removal was cancelled.
-pub(crate) fn take_back(cluster: &ValidatedCluster, view: &ClusterView, current: Present) -> Option<Step> {
+pub(crate) fn uncordon_retained(
+    cluster: &ValidatedCluster,
+    view: &ClusterView,
+    current: CurrentNodes,
+) -> Option<Step> {
     let stays = current.leaving_from?..cluster.brokers;
     let cordoned = view.disks.iter().filter(|(id, disk)| disk.is_cordoned && stays.contains(&id.0));
     let brokers: Vec<_> = cordoned.map(|(id, _)| *id).collect();
@@ -48,7 +52,11 @@ pub(crate) fn take_back(cluster: &ValidatedCluster, view: &ClusterView, current:
 }
 
 /// Returns the registered brokers that must be removed.
-pub(crate) fn leaving(cluster: &ValidatedCluster, view: &ClusterView, current: Present) -> BTreeSet<NodeId> {
+pub(crate) fn leaving(
+    cluster: &ValidatedCluster,
+    view: &ClusterView,
+    current: CurrentNodes,
+) -> BTreeSet<NodeId> {
     let ours = cluster.brokers..current.pods.max(current.volumes);
     view.brokers.keys().filter(|id| ours.contains(&id.0)).copied().collect()
 }
@@ -57,19 +65,19 @@ pub(crate) fn leaving(cluster: &ValidatedCluster, view: &ClusterView, current: P
 pub(crate) fn plan(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    (pods, current): (&[PodView], Present),
-) -> Option<Departure> {
+    (pods, current): (&[PodView], CurrentNodes),
+) -> Option<ScaleDown> {
     let leaving = leaving(cluster, view, current);
     if leaving.is_empty() {
         return None;
     }
-    if let Some(message) = obstacle(cluster, view, &leaving) {
-        return Some(Departure::Refused(message));
+    if let Some(message) = blocker(cluster, view, &leaving) {
+        return Some(ScaleDown::Blocked(message));
     }
-    let in_sync = wanted_in_sync(cluster);
+    let in_sync = desired_min_in_sync(cluster);
     if view.min_in_sync.is_some_and(|count| count > in_sync) {
         let message = format!("lowering min.insync.replicas to {in_sync}");
-        return Some(Departure::Going { step: Some(Step::SetMinInSync(in_sync)), message });
+        return Some(ScaleDown::InProgress { step: Some(Step::SetMinInSync(in_sync)), message });
     }
     let (mut assignments, left) = moves(cluster, view, &leaving);
     let names = names(&leaving);
@@ -81,31 +89,42 @@ pub(crate) fn plan(
         let uncordoned = cordoned(false);
         if !uncordoned.is_empty() {
             let message = format!("cordoning brokers {names} so that they get no new partitions");
-            return Some(Departure::Going { step: Some(Step::Cordon { brokers: uncordoned, on: true }), message });
+            return Some(ScaleDown::InProgress {
+                step: Some(Step::Cordon { brokers: uncordoned, on: true }),
+                message,
+            });
         }
         let moving = view.partitions.iter().filter(|partition| partition.is_moving()).count();
         while assignments.len() > MOVING_MAX.saturating_sub(moving) {
             assignments.pop_last();
         }
         let step = (!assignments.is_empty()).then_some(Step::Move(assignments));
-        let size = view.room(&leaving).map_or(String::new(), |(size, _)| format!(" ({})", shown(size)));
+        let size = view
+            .required_and_free_bytes(&leaving)
+            .map_or(String::new(), |(size, _)| format!(" ({})", format_bytes(size)));
         let message = format!("{left} partitions{size} still have to move off brokers {names}");
-        return Some(Departure::Going { step, message });
+        return Some(ScaleDown::InProgress { step, message });
     }
     let votes = quorum::surplus_voters(cluster, view, current).next().is_some();
     if let Some(change) = quorum::next(cluster, view, (pods, current)).filter(|_| votes) {
-        return Some(Departure::Going { step: change.step, message: change.message });
+        return Some(ScaleDown::InProgress { step: change.step, message: change.message });
     }
     let still_cordoned = cordoned(true);
     if !still_cordoned.is_empty() {
         // Uncordon them, so that a broker that is later added with the same id can receive partitions.
         let message = format!("brokers {names} have no replicas any more");
-        return Some(Departure::Going { step: Some(Step::Cordon { brokers: still_cordoned, on: false }), message });
+        return Some(ScaleDown::InProgress {
+            step: Some(Step::Cordon { brokers: still_cordoned, on: false }),
+            message,
+        });
     }
     let has_pod = |id: &NodeId| pods.iter().any(|pod| pod.id == *id);
     let is_gone = |id: &&NodeId| !has_pod(id) && view.brokers.get(id).is_some_and(|broker| broker.fenced);
     let step = leaving.iter().find(is_gone).map(|id| Step::Unregister(*id));
-    Some(Departure::Going { step, message: format!("brokers {names} have no replicas any more and are stopping") })
+    Some(ScaleDown::InProgress {
+        step,
+        message: format!("brokers {names} have no replicas any more and are stopping"),
+    })
 }
 
 fn names(brokers: &BTreeSet<NodeId>) -> String {
@@ -114,14 +133,16 @@ fn names(brokers: &BTreeSet<NodeId>) -> String {
 
 /// Returns the reason why the scale-down cannot start: the remaining disks are too small, or topics have more replicas than the
 /// brokers that would remain.
-pub(crate) fn obstacle(
+pub(crate) fn blocker(
     cluster: &ValidatedCluster,
     view: &ClusterView,
     leaving: &BTreeSet<NodeId>,
 ) -> Option<String> {
-    if let Some((size, free)) = view.room(leaving).filter(|(size, free)| size > free) {
-        let (names, size, free) = (names(leaving), shown(size), shown(free));
-        return Some(format!("brokers {names} have {size} of records, but the other brokers have only {free} free"));
+    if let Some((size, free)) = view.required_and_free_bytes(leaving).filter(|(size, free)| size > free) {
+        let (names, size, free) = (names(leaving), format_bytes(size), format_bytes(free));
+        return Some(format!(
+            "brokers {names} have {size} of records, but the other brokers have only {free} free"
+        ));
     }
     let remaining_brokers = usize::try_from(cluster.brokers).unwrap_or(0);
     let has_too_many_replicas = |partition: &&PartitionView| {
@@ -129,14 +150,18 @@ pub(crate) fn obstacle(
         let is_user_topic = internal_replicas(cluster, partition).is_none();
         is_user_topic && target.len() > remaining_brokers && target.iter().any(|id| leaving.contains(id))
     };
-    let topics: BTreeSet<_> = view.partitions.iter().filter(has_too_many_replicas).map(|it| it.topic.as_str()).collect();
+    let topics: BTreeSet<_> =
+        view.partitions.iter().filter(has_too_many_replicas).map(|it| it.topic.as_str()).collect();
     let named: Vec<_> = topics.iter().take(NAMED_MAX).copied().collect();
     let more = match topics.len().saturating_sub(NAMED_MAX) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
     (!topics.is_empty()).then(|| {
-        format!("{}{more}: more replicas than the {remaining_brokers} brokers that would remain", named.join(", "))
+        format!(
+            "{}{more}: more replicas than the {remaining_brokers} brokers that would remain",
+            named.join(", ")
+        )
     })
 }
 

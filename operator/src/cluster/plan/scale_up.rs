@@ -9,14 +9,14 @@
 use milena_client::admin::NewVoter;
 use milena_protocol::{NodeId, Uuid};
 
-use super::nodes::Present;
+use super::nodes::CurrentNodes;
 use super::quorum;
 use super::roll::{PodView, Roll};
-use super::scale_down::{self, Departure};
+use super::scale_down::{self, ScaleDown};
 use crate::cluster::observe::kafka::{ClusterView, PartitionView};
-use crate::cluster::resources::config::wanted_in_sync;
+use crate::cluster::resources::config::desired_min_in_sync;
 use crate::cluster::validate::ValidatedCluster;
-use crate::replicas::{Assignments, MOVING_MAX, Spread, even_out};
+use crate::replicas::{Assignments, MOVING_MAX, Spread, rebalance};
 
 /// Replication factor of internal topics, if the cluster has that many brokers.
 const REPLICATION_FACTOR: i32 = 3;
@@ -29,32 +29,32 @@ const INTERNAL_TOPICS: [(&str, &str); 3] = [
 
 /// The next scaling step and the current progress.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Growth {
+pub(crate) struct ScalingPlan {
     /// The step to execute now.
     pub(crate) step: Option<Step>,
     /// The condition's reason and message while scaling is in progress.
     pub(crate) progress: Option<(&'static str, String)>,
     /// The reason why a scale-down cannot start.
-    pub(crate) refusal: Option<String>,
+    pub(crate) blocker: Option<String>,
     pub(crate) balance: Balance,
     /// Whether the step runs before or after a rolling restart.
-    pub(crate) turn: Turn,
+    pub(crate) order: RollOrder,
 }
 
 /// The order of a scaling step relative to a rolling restart, chosen so that clients are not disrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum RollOrder {
     /// Scale first: no other broker can take over from a restarting broker yet.
     First,
-    Whenever,
+    Any,
     /// Restart first: the cluster has less redundancy after this step.
     Last,
 }
 
-impl Growth {
+impl ScalingPlan {
     /// Describes the work that must finish before brokers restart, if any.
-    pub(crate) fn comes_first(&self) -> Option<&str> {
-        self.progress.as_ref().filter(|_| self.turn == Turn::First).map(|(_, message)| message.as_str())
+    pub(crate) fn blocks_roll(&self) -> Option<&str> {
+        self.progress.as_ref().filter(|_| self.order == RollOrder::First).map(|(_, message)| message.as_str())
     }
 
     /// Returns true if no scaling or rebalancing is in progress.
@@ -63,10 +63,10 @@ impl Growth {
     }
 
     /// Returns the step if it may run in the given state of the rolling restart. No step runs while pods are being evicted.
-    pub(crate) fn step_beside(&self, roll: &Roll) -> Option<&Step> {
+    pub(crate) fn step_during(&self, roll: &Roll) -> Option<&Step> {
         self.step.as_ref().filter(|_| match roll {
             Roll::Settled => true,
-            Roll::Waiting { .. } => self.turn != Turn::Last,
+            Roll::Waiting { .. } => self.order != RollOrder::Last,
             Roll::Stop { .. } => false,
         })
     }
@@ -102,29 +102,39 @@ pub(crate) enum Balance {
     Offered(usize),
 }
 
-pub(crate) fn plan(cluster: &ValidatedCluster, view: &ClusterView, current: (&[PodView], Present)) -> Growth {
+pub(crate) fn plan(
+    cluster: &ValidatedCluster,
+    view: &ClusterView,
+    current: (&[PodView], CurrentNodes),
+) -> ScalingPlan {
     match scale_down::plan(cluster, view, current) {
         None => {}
-        Some(Departure::Refused(message)) => {
-            return Growth {
+        Some(ScaleDown::Blocked(message)) => {
+            return ScalingPlan {
                 step: None,
                 progress: None,
-                refusal: Some(message),
+                blocker: Some(message),
                 balance: Balance::Even,
-                turn: Turn::Whenever,
+                order: RollOrder::Any,
             };
         }
-        Some(Departure::Going { step, message }) => {
+        Some(ScaleDown::InProgress { step, message }) => {
             let progress = Some(("Shrinking", message));
-            return Growth { step, progress, refusal: None, balance: Balance::Even, turn: Turn::Last };
+            return ScalingPlan {
+                step,
+                progress,
+                blocker: None,
+                balance: Balance::Even,
+                order: RollOrder::Last,
+            };
         }
     }
-    if let Some(step) = scale_down::take_back(cluster, view, current.1) {
+    if let Some(step) = scale_down::uncordon_retained(cluster, view, current.1) {
         let progress = Some(("Shrinking", "cancelling the removal of brokers".to_owned()));
         let balance = Balance::Even;
-        return Growth { step: Some(step), progress, refusal: None, balance, turn: Turn::Whenever };
+        return ScalingPlan { step: Some(step), progress, blocker: None, balance, order: RollOrder::Any };
     }
-    let moves = even_out(&view.brokers, &view.partitions);
+    let moves = rebalance(&view.brokers, &view.partitions);
     let moving = view.partitions.iter().filter(|partition| partition.is_moving()).count();
     let balance = match moves.len() {
         0 if moving == 0 => Balance::Even,
@@ -136,23 +146,29 @@ pub(crate) fn plan(cluster: &ValidatedCluster, view: &ClusterView, current: (&[P
     if let Some(change) = quorum::next(cluster, view, current) {
         let progress = Some((change.reason, change.message));
         let order =
-            if change.needs_roll || view.only_voter().is_none() { Turn::Whenever } else { Turn::First };
-        return Growth { step: change.step, progress, refusal: None, balance, turn: order };
+            if change.needs_roll || view.only_voter().is_none() { RollOrder::Any } else { RollOrder::First };
+        return ScalingPlan { step: change.step, progress, blocker: None, balance, order };
     }
     let (desired, left) = internal_topics(cluster, view);
     if left > 0 {
         let message = format!("{left} partitions of internal topics are getting more replicas");
         let progress = Some(("GrowingInternalTopics", message));
-        return Growth { step: step(desired, capacity), progress, refusal: None, balance, turn: Turn::First };
+        return ScalingPlan {
+            step: step(desired, capacity),
+            progress,
+            blocker: None,
+            balance,
+            order: RollOrder::First,
+        };
     }
-    let desired = wanted_in_sync(cluster);
+    let desired = desired_min_in_sync(cluster);
     let step = match view.min_in_sync {
         Some(count) if count != desired => Some(Step::SetMinInSync(desired)),
         _ if cluster.rebalance => step(moves, capacity),
         _ => None,
     };
     let step = step.or_else(|| unthrottle(cluster, view));
-    Growth { step, progress: None, refusal: None, balance, turn: Turn::Whenever }
+    ScalingPlan { step, progress: None, blocker: None, balance, order: RollOrder::Any }
 }
 
 /// Removes the throttle from topics that no longer move. Does nothing without `moveRate`, because users may throttle topics

@@ -43,13 +43,13 @@ impl Encryption {
         }
     }
 
-    fn of(annotations: Option<&BTreeMap<String, String>>) -> Self {
+    fn from_annotations(annotations: Option<&BTreeMap<String, String>>) -> Self {
         let name = annotations.and_then(|all| all.get(ENCRYPTION_ANNOTATION));
         Self::ALL.into_iter().find(|stage| name.is_some_and(|name| name == stage.name())).unwrap_or_default()
     }
 
-    pub(crate) fn of_pod(pod: &Pod) -> Self {
-        Self::of(Some(pod.annotations()))
+    pub(crate) fn from_pod(pod: &Pod) -> Self {
+        Self::from_annotations(Some(pod.annotations()))
     }
 
     /// Whether nodes have certificates.
@@ -59,7 +59,7 @@ impl Encryption {
 
     /// Returns true if nodes connect to each other with TLS. The operator does the same, because all nodes accept TLS in these
     /// stages.
-    pub(crate) fn is_spoken(self) -> bool {
+    pub(crate) fn connects_with_tls(self) -> bool {
         self >= Self::Spoken
     }
 
@@ -75,13 +75,17 @@ impl Encryption {
 }
 
 /// Returns the stage that the pods should have now. `pods` is `None` until Kubernetes has observed the newest StatefulSets.
-pub(crate) fn now(target: Encryption, observed: &ObservedCluster, pods: Option<&[PodView]>) -> Encryption {
+pub(crate) fn desired_stage(
+    target: Encryption,
+    observed: &ObservedCluster,
+    pods: Option<&[PodView]>,
+) -> Encryption {
     let set_stage = |set: &std::sync::Arc<k8s_openapi::api::apps::v1::StatefulSet>| {
         let template = set.spec.as_ref()?.template.metadata.as_ref();
-        Some(Encryption::of(template.and_then(|template| template.annotations.as_ref())))
+        Some(Encryption::from_annotations(template.and_then(|template| template.annotations.as_ref())))
     };
     let set_stages = observed.stateful_sets.values().filter_map(set_stage);
-    let pod_stages = observed.pods.values().map(|pod| Encryption::of_pod(pod));
+    let pod_stages = observed.pods.values().map(|pod| Encryption::from_pod(pod));
     // While a StatefulSet is being recreated, read the stage from its pods.
     let stages: Vec<_> = match observed.stateful_sets.is_empty() {
         false => set_stages.collect(),
@@ -154,7 +158,7 @@ mod tests {
         let steps = |target: Encryption, mut stage: Encryption| {
             let mut steps = Vec::new();
             while stage != target {
-                stage = now(target, &observed(stage, &[stage; 3]), Some(&ready(3)));
+                stage = desired_stage(target, &observed(stage, &[stage; 3]), Some(&ready(3)));
                 steps.push(stage);
                 assert!(steps.len() < 9);
             }
@@ -167,8 +171,9 @@ mod tests {
 
     #[test]
     fn a_stage_lasts_until_every_pod_has_it() {
-        let stage =
-            |pods: &[Encryption], views: Option<&[PodView]>| now(Required, &observed(Offered, pods), views);
+        let stage = |pods: &[Encryption], views: Option<&[PodView]>| {
+            desired_stage(Required, &observed(Offered, pods), views)
+        };
         assert_eq!(stage(&[Offered, Offered, Plain], Some(&ready(3))), Offered);
         assert_eq!(stage(&[Offered; 3], None), Offered, "the StatefulSet is new");
         let mut one_waits = ready(3);
@@ -177,19 +182,19 @@ mod tests {
         assert_eq!(stage(&[Offered; 3], Some(&ready(3))), Spoken);
         let mut fewer = observed(Offered, &[Offered; 3]);
         fewer.pods.pop_last();
-        assert_eq!(now(Required, &fewer, Some(&ready(2))), Offered, "a pod is missing");
+        assert_eq!(desired_stage(Required, &fewer, Some(&ready(2))), Offered, "a pod is missing");
     }
 
     #[test]
-    fn new_clusters_and_single_nodes_have_it_at_once() {
-        assert_eq!(now(Required, &ObservedCluster::default(), Some(&[])), Required);
-        assert_eq!(now(Required, &observed(Plain, &[Plain]), Some(&ready(1))), Required);
+    fn new_clusters_and_single_nodes_skip_the_intermediate_stages() {
+        assert_eq!(desired_stage(Required, &ObservedCluster::default(), Some(&[])), Required);
+        assert_eq!(desired_stage(Required, &observed(Plain, &[Plain]), Some(&ready(1))), Required);
     }
 
     #[test]
-    fn pods_say_it_while_their_stateful_set_is_made_anew() {
+    fn stage_is_read_from_pods_while_the_stateful_set_is_recreated() {
         let mut observed = observed(Spoken, &[Spoken; 3]);
         observed.stateful_sets.clear();
-        assert_eq!(now(Required, &observed, Some(&ready(3))), Spoken);
+        assert_eq!(desired_stage(Required, &observed, Some(&ready(3))), Spoken);
     }
 }

@@ -3,28 +3,24 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
-use kube::{Api, Client, ResourceExt};
+use kube::ResourceExt;
 use milena_protocol::NodeId;
-use serde_json::json;
 
 use super::roll::{Roll, rolling};
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::{Node, ObservedCluster};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
-use crate::report::told;
 
 /// Annotation on a PVC that the operator is replacing. Its pod may be stopped, which deletes the records on the volume.
-const REPLACED_ANNOTATION: &str = "kafka.milena.dev/replaced";
+pub(crate) const REPLACED_ANNOTATION: &str = "kafka.milena.dev/replaced";
 /// Maximum number of topics listed by name in a message.
 const NAMED_MAX: usize = 3;
 
 /// The state of a volume migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Refill {
+pub(crate) enum VolumeMigration {
     /// All volumes have the storage class of the spec.
     Done,
     /// The volumes of this node may be replaced now.
@@ -32,7 +28,7 @@ pub(crate) enum Refill {
     /// The migration must wait, for the given reason.
     Waiting(String),
     /// Replacing a volume would lose data.
-    Refused(String),
+    Blocked(String),
 }
 
 /// Returns true if the operator has deleted this PVC to replace it, so that its pod must stop.
@@ -41,11 +37,11 @@ pub(crate) fn is_replaced(pvc: &PersistentVolumeClaim) -> bool {
 }
 
 /// Returns true if the spec sets a storage class other than `class`. If the spec sets none, any class is accepted.
-fn differs(cluster: &ValidatedCluster, role: Role, class: Option<&str>) -> bool {
+pub(crate) fn differs(cluster: &ValidatedCluster, role: Role, class: Option<&str>) -> bool {
     cluster.storage_of(role).storage_class_name.as_deref().is_some_and(|desired| class != Some(desired))
 }
 
-fn class_of(pvc: &PersistentVolumeClaim) -> Option<&str> {
+pub(crate) fn class_of(pvc: &PersistentVolumeClaim) -> Option<&str> {
     pvc.spec.as_ref()?.storage_class_name.as_deref()
 }
 
@@ -55,36 +51,38 @@ pub(crate) fn plan(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     view: Option<&ClusterView>,
-) -> Refill {
+) -> VolumeMigration {
     let is_old = |(((role, id), _), pvc): &(&(Node, i32), &std::sync::Arc<PersistentVolumeClaim>)| {
         cluster.roles().any(|it| it == *role)
             && cluster.ids(*role).contains(id)
             && differs(cluster, *role, class_of(pvc))
     };
-    let mut old: Vec<_> = observed.claims.iter().filter(is_old).map(|((node, _), _)| *node).collect();
+    let mut old: Vec<_> = observed.pvcs.iter().filter(is_old).map(|((node, _), _)| *node).collect();
     old.dedup();
-    let Some((role, id)) = old.first().copied() else { return Refill::Done };
+    let Some((role, id)) = old.first().copied() else { return VolumeMigration::Done };
     let Some(view) = view else {
-        return Refill::Refused("a single node has no other replica to restore its records from".to_owned());
+        return VolumeMigration::Blocked(
+            "a single node has no other replica to restore its records from".to_owned(),
+        );
     };
     let ids: Vec<_> = old.iter().map(|(_, id)| id.to_string()).collect();
     let message = format!("nodes {} still need volumes of the new storage class", ids.join(", "));
     if let Some(reason) = only_copies(view, NodeId(id)) {
-        return Refill::Refused(reason);
+        return VolumeMigration::Blocked(reason);
     }
-    let blocker = view.unsettled().or_else(|| view.hold(&BTreeSet::from([NodeId(id)])));
+    let blocker = view.sync_problem().or_else(|| view.stop_blocker(&BTreeSet::from([NodeId(id)])));
     match blocker {
-        Some(blocker) => Refill::Waiting(format!("{message}: {blocker}")),
-        None => Refill::Next { role, id, message },
+        Some(blocker) => VolumeMigration::Waiting(format!("{message}: {blocker}")),
+        None => VolumeMigration::Next { role, id, message },
     }
 }
 
 /// Postpones stopping a pod whose volume is being replaced while that volume holds the only copy of some data. A topic may have
 /// been created, or a replica lost, since the PVC was deleted.
-pub(crate) fn hold(planned: Roll, observed: &ObservedCluster, view: Option<&ClusterView>) -> Roll {
+pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Option<&ClusterView>) -> Roll {
     let Roll::Stop { pods } = &planned else { return planned };
     let is_stopped = |node: &Node| observed.pods.get(node).is_some_and(|pod| pods.contains(&pod.name_any()));
-    let replaced = observed.claims.iter().filter(|(_, pvc)| is_replaced(pvc)).map(|((node, _), _)| node);
+    let replaced = observed.pvcs.iter().filter(|(_, pvc)| is_replaced(pvc)).map(|((node, _), _)| node);
     let reason = replaced.filter(|node| is_stopped(node)).find_map(|(_, id)| match view {
         Some(view) => only_copies(view, NodeId(*id)),
         None => Some(format!("cannot check whether node {id} has the only copy of any data")),
@@ -108,68 +106,10 @@ fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
     (!topics.is_empty()).then(|| format!("node {node} has the only replica of {}{more}", named.join(", ")))
 }
 
-/// Marks and deletes the PVCs of a node. Kubernetes keeps the volumes until the pod has stopped.
-pub(crate) async fn give_up(
-    client: &Client,
-    cluster: &ValidatedCluster,
-    observed: &ObservedCluster,
-    node: Node,
-) {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for pvc in observed.claims_of(node).filter(|pvc| pvc.metadata.deletion_timestamp.is_none()) {
-        let name = pvc.name_any();
-        let patch = json!({"metadata": {"uid": pvc.uid(), "annotations": {REPLACED_ANNOTATION: "true"}}});
-        let preconditions = Preconditions { uid: pvc.uid(), ..Preconditions::default() };
-        let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        let result = match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            Ok(_) => api.delete(&name, &params).await.map(drop),
-            Err(error) => Err(error),
-        };
-        match result {
-            Ok(()) => tracing::info!(cluster = %cluster.key, name, "deleted PVC to change its storage class"),
-            Err(error) => {
-                tracing::warn!(cluster = %cluster.key, name, error = told(&error), "cannot delete PVC; will retry");
-            }
-        }
-    }
-}
-
-/// Deletes the StatefulSets whose PVC template has the wrong storage class, and leaves their pods running. The next reconcile
-/// recreates the StatefulSets, which adopt the pods. Returns true if any StatefulSet needed this.
-pub(crate) async fn renew_sets(
-    client: &Client,
-    cluster: &ValidatedCluster,
-    observed: &ObservedCluster,
-) -> bool {
-    let api: Api<StatefulSet> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    let mut any_outdated = false;
-    for (role, set) in
-        observed.stateful_sets.iter().filter(|(role, _)| cluster.roles().any(|it| it == **role))
-    {
-        let class = observed.claim_templates(*role).next().map(class_of);
-        if class.is_none_or(|class| !differs(cluster, *role, class)) {
-            continue;
-        }
-        any_outdated = true;
-        let name = set.name_any();
-        let preconditions = Preconditions { uid: set.uid(), ..Preconditions::default() };
-        let params = DeleteParams {
-            preconditions: Some(preconditions),
-            propagation_policy: Some(PropagationPolicy::Orphan),
-            ..DeleteParams::default()
-        };
-        match api.delete(&name, &params).await {
-            Ok(_) => tracing::info!(cluster = %cluster.key, name, "deleted StatefulSet to recreate it; its pods keep running"),
-            Err(error) => {
-                tracing::warn!(cluster = %cluster.key, name, error = told(&error), "cannot delete StatefulSet to change its storage class")
-            }
-        }
-    }
-    any_outdated
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use std::sync::Arc;
 
     use super::*;
@@ -181,7 +121,7 @@ mod tests {
     fn cluster() -> ValidatedCluster {
         let spec = json!({"brokers": 3, "storage": {"size": "1Gi", "storageClassName": "fast"}});
         let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
-        validate(&cluster, "image", Layout::of_new(&[])).unwrap()
+        validate(&cluster, "image", Layout::for_new_cluster(&[])).unwrap()
     }
 
     fn observed(classes: [&str; 3]) -> ObservedCluster {
@@ -189,7 +129,7 @@ mod tests {
             let pvc = json!({"metadata": {"name": "x"}, "spec": {"storageClassName": class}});
             (((Role::Broker, id), 0), Arc::new(serde_json::from_value(pvc).unwrap()))
         };
-        ObservedCluster { claims: (0..).zip(classes).map(pvc).collect(), ..ObservedCluster::default() }
+        ObservedCluster { pvcs: (0..).zip(classes).map(pvc).collect(), ..ObservedCluster::default() }
     }
 
     fn view(replicas: &[i32]) -> ClusterView {
@@ -214,12 +154,12 @@ mod tests {
     fn volumes_of_another_class_are_replaced_one_by_one() {
         let full = view(&[0, 1, 2]);
         let next = |classes, view: &ClusterView| plan(&cluster(), &observed(classes), Some(view));
-        assert!(matches!(next(["old", "old", "old"], &full), Refill::Next { id: 0, .. }));
-        assert!(matches!(next(["fast", "old", "old"], &full), Refill::Next { id: 1, .. }));
-        assert_eq!(next(["fast", "fast", "fast"], &full), Refill::Done);
+        assert!(matches!(next(["old", "old", "old"], &full), VolumeMigration::Next { id: 0, .. }));
+        assert!(matches!(next(["fast", "old", "old"], &full), VolumeMigration::Next { id: 1, .. }));
+        assert_eq!(next(["fast", "fast", "fast"], &full), VolumeMigration::Done);
         let mut behind = full.clone();
         behind.partitions[0].isr.pop();
-        assert!(matches!(next(["fast", "old", "old"], &behind), Refill::Waiting(_)));
+        assert!(matches!(next(["fast", "old", "old"], &behind), VolumeMigration::Waiting(_)));
     }
 
     #[test]
@@ -234,18 +174,21 @@ mod tests {
         let mut observed = observed(["old"; 3]);
         observed.pods.insert(node, Arc::new(serde_json::from_value(pod).unwrap()));
         let stop = || Roll::Stop { pods: vec!["demo-broker-0".to_owned()] };
-        assert_eq!(hold(stop(), &observed, None), stop(), "its volume is not being replaced");
-        observed.claims.insert((node, 0), Arc::new(serde_json::from_value(pvc).unwrap()));
-        assert_eq!(hold(stop(), &observed, Some(&view(&[0, 1]))), stop());
+        assert_eq!(postpone_roll(stop(), &observed, None), stop(), "its volume is not being replaced");
+        observed.pvcs.insert((node, 0), Arc::new(serde_json::from_value(pvc).unwrap()));
+        assert_eq!(postpone_roll(stop(), &observed, Some(&view(&[0, 1]))), stop());
         for view in [Some(&view(&[0])), None] {
-            assert!(matches!(hold(stop(), &observed, view), Roll::Waiting { .. }), "{view:?}");
+            assert!(matches!(postpone_roll(stop(), &observed, view), Roll::Waiting { .. }), "{view:?}");
         }
     }
 
     #[test]
-    fn nothing_is_given_up_that_nobody_else_has() {
+    fn volume_with_the_only_copy_is_not_replaced() {
         let reason = "node 0 has the only replica of a".to_owned();
-        assert_eq!(plan(&cluster(), &observed(["old"; 3]), Some(&view(&[0]))), Refill::Refused(reason));
-        assert!(matches!(plan(&cluster(), &observed(["old"; 3]), None), Refill::Refused(_)));
+        assert_eq!(
+            plan(&cluster(), &observed(["old"; 3]), Some(&view(&[0]))),
+            VolumeMigration::Blocked(reason)
+        );
+        assert!(matches!(plan(&cluster(), &observed(["old"; 3]), None), VolumeMigration::Blocked(_)));
     }
 }

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use super::security;
-use super::stateful_set::CONFIG_FOLDER;
+use super::stateful_set::CONFIG_DIR;
 use crate::cluster::observe::kafka::MIN_IN_SYNC_KEY;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Listener;
@@ -40,7 +40,7 @@ pub(crate) fn listener_name(name: &str) -> String {
 pub(super) fn server_properties(cluster: &ValidatedCluster, role: Role) -> String {
     let mut keys = defaults(cluster.sized_for);
     keys.extend(cluster.config.iter().map(|(key, value)| (key.clone(), value.clone())));
-    keys.extend(owned(cluster, role));
+    keys.extend(managed_keys(cluster, role));
     let mut text = String::from("# Written by the Milena operator from the KafkaCluster resource.\n");
     for (key, value) in keys {
         let _ = writeln!(text, "{key}={}", escape(&value));
@@ -53,12 +53,12 @@ pub(super) fn server_properties(cluster: &ValidatedCluster, role: Role) -> Strin
 /// An empty volume is formatted with the quorum's initial voters, even if the quorum has grown since. Once several voters have
 /// formed the quorum, the list is empty. A node that starts without its data then follows the others, and can neither start a
 /// separate quorum nor vote with an empty log.
-pub(super) fn of_start(cluster: &ValidatedCluster, first_voters: &[i32]) -> String {
+pub(super) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32]) -> String {
     let port = cluster.layout.controller_port;
     let address = |(role, id)| format!("{}:{port}", cluster.controller_host(role, id));
     let quorum: Vec<_> = cluster.quorum_nodes().map(address).collect();
     let voters: Vec<_> =
-        first_voters.iter().map(|id| format!("{id}@{}", address((Role::of(*id), *id)))).collect();
+        first_voters.iter().map(|id| format!("{id}@{}", address((Role::from_node_id(*id), *id)))).collect();
     format!(
         "controller.quorum.bootstrap.servers={}\n{FIRST_VOTERS_KEY}={}\n",
         quorum.join(","),
@@ -80,7 +80,7 @@ pub(crate) fn is_combined(config_map: &Value) -> bool {
 }
 
 /// Returns the cluster's default `min.insync.replicas`.
-pub(crate) fn wanted_in_sync(cluster: &ValidatedCluster) -> i32 {
+pub(crate) fn desired_min_in_sync(cluster: &ValidatedCluster) -> i32 {
     let set = cluster.config.get(MIN_IN_SYNC_KEY).and_then(|value| value.trim().parse().ok());
     set.unwrap_or(MIN_IN_SYNC.min(cluster.sized_for - 1).max(1))
 }
@@ -109,7 +109,7 @@ fn defaults(brokers: i32) -> BTreeMap<String, String> {
 }
 
 /// Returns the keys that the operator manages, because they must match the other generated objects.
-fn owned(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
+fn managed_keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
     let mut listeners = Vec::new();
     if role == Role::Broker {
         listeners.push(format!("REPLICATION://:{REPLICATION_PORT}"));
@@ -134,8 +134,8 @@ fn owned(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .into();
-    if role == Role::Broker && cluster.listeners.iter().any(Listener::is_outer) {
-        keys.push(("advertised.listeners.file".to_owned(), format!("{CONFIG_FOLDER}/{ADDRESSES}")));
+    if role == Role::Broker && cluster.listeners.iter().any(Listener::is_external) {
+        keys.push(("advertised.listeners.file".to_owned(), format!("{CONFIG_DIR}/{ADDRESSES}")));
     }
     keys.extend(security::keys(cluster, role));
     if let Some(naming) = &cluster.topic_names {

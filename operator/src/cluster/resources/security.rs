@@ -14,15 +14,15 @@ use crate::crd::{AuthenticationType, Listener};
 use crate::names::{MANAGER, Role};
 
 /// Mount path of the node certificates.
-const FOLDER: &str = "/etc/milena-certificates";
+const CERTIFICATES_DIR: &str = "/etc/milena-certificates";
 /// The listeners that only nodes and the operator connect to.
-const INNER: [&str; 2] = ["REPLICATION", "CONTROLLER"];
+const INTERNAL_LISTENERS: [&str; 2] = ["REPLICATION", "CONTROLLER"];
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// Returns the value of `listener.security.protocol.map`.
 pub(super) fn protocols(cluster: &ValidatedCluster) -> String {
-    let inner = if cluster.encryption.is_spoken() { "SSL" } else { "PLAINTEXT" };
-    let mut protocols: Vec<_> = INNER.iter().map(|name| format!("{name}:{inner}")).collect();
+    let inner = if cluster.encryption.connects_with_tls() { "SSL" } else { "PLAINTEXT" };
+    let mut protocols: Vec<_> = INTERNAL_LISTENERS.iter().map(|name| format!("{name}:{inner}")).collect();
     protocols
         .extend(cluster.listeners.iter().map(|it| format!("{}:{}", listener_name(&it.name), protocol(it))));
     protocols.join(",")
@@ -42,8 +42,8 @@ fn authentication(listener: &Listener) -> Option<AuthenticationType> {
     listener.authentication.as_ref().map(|authentication| authentication.kind)
 }
 
-fn folder_of(listener: &Listener) -> String {
-    format!("{FOLDER}-{}", listener.name)
+fn listener_certificate_dir(listener: &Listener) -> String {
+    format!("{CERTIFICATES_DIR}-{}", listener.name)
 }
 
 /// Returns the security config keys other than the protocol map.
@@ -52,7 +52,7 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
     let mut set = |name: String, value: &str| keys.push((name, value.to_owned()));
     if cluster.has_certificates(role) {
         for store in ["keystore", "truststore"] {
-            set(format!("ssl.{store}.location"), FOLDER);
+            set(format!("ssl.{store}.location"), CERTIFICATES_DIR);
             set(format!("ssl.{store}.type"), "PEM");
         }
         // Certificate names change when brokers, load balancers or issuers change.
@@ -60,14 +60,14 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
         set("ssl.allow.san.changes".to_owned(), "true");
     }
     if cluster.encryption.has_certificates() {
-        for listener in INNER.map(str::to_lowercase) {
+        for listener in INTERNAL_LISTENERS.map(str::to_lowercase) {
             set(format!("listener.name.{listener}.ssl.client.auth"), "required");
             // Nodes connect by IP address, so host names cannot be verified. Their certificates identify them as nodes.
             set(format!("listener.name.{listener}.ssl.endpoint.identification.algorithm"), "");
         }
     }
     if matches!(cluster.encryption, Encryption::Offered | Encryption::Spoken) {
-        set("tls.optional.listeners".to_owned(), &INNER.join(","));
+        set("tls.optional.listeners".to_owned(), &INTERNAL_LISTENERS.join(","));
     }
     for listener in cluster.listeners.iter().filter(|_| role == Role::Broker) {
         let prefix = format!("listener.name.{}", listener.name);
@@ -79,7 +79,7 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
             None => {}
         }
         if provided::secret(&cluster.key, listener).is_some() {
-            set(format!("{prefix}.ssl.keystore.location"), &folder_of(listener));
+            set(format!("{prefix}.ssl.keystore.location"), &listener_certificate_dir(listener));
         }
     }
     if let Some(super_users) =
@@ -102,11 +102,11 @@ pub(super) const CLIENT: &str = "client.properties";
 pub(super) fn client(cluster: &ValidatedCluster) -> Option<String> {
     let lines = [
         "security.protocol=SSL".to_owned(),
-        format!("ssl.keystore.location={FOLDER}"),
-        format!("ssl.truststore.location={FOLDER}"),
+        format!("ssl.keystore.location={CERTIFICATES_DIR}"),
+        format!("ssl.truststore.location={CERTIFICATES_DIR}"),
         "ssl.endpoint.identification.algorithm=\n".to_owned(),
     ];
-    cluster.encryption.is_spoken().then(|| lines.join("\n"))
+    cluster.encryption.connects_with_tls().then(|| lines.join("\n"))
 }
 
 /// Returns the certificate volumes and their mounts.
@@ -117,22 +117,25 @@ pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Val
     };
     let mut volumes = Vec::new();
     if cluster.has_certificates(role) {
-        volumes.push(volume(VOLUME, cluster.key.pods(role), FOLDER));
+        volumes.push(volume(VOLUME, cluster.key.pods(role), CERTIFICATES_DIR));
     }
     for listener in cluster.listeners.iter().filter(|_| role == Role::Broker) {
         let secret = provided::secret(&cluster.key, listener);
         let name = format!("{VOLUME}-{}", listener.name);
-        volumes.extend(secret.map(|secret| volume(&name, secret, &folder_of(listener))));
+        volumes.extend(secret.map(|secret| volume(&name, secret, &listener_certificate_dir(listener))));
     }
     volumes
 }
 
 /// Builds the cert-manager Certificates, each with its name.
-pub(super) fn requests(cluster: &ValidatedCluster, addresses: &Addresses) -> Vec<(String, Value)> {
+pub(super) fn cert_manager_certificates(
+    cluster: &ValidatedCluster,
+    addresses: &Addresses,
+) -> Vec<(String, Value)> {
     let request = |listener: &Listener| {
         let issuer = listener.certificate.as_ref()?.issuer_ref.as_ref()?;
         let secret = provided::secret(&cluster.key, listener)?;
-        let names = names::of_listener(cluster, &listener.name, addresses);
+        let names = names::for_listener(cluster, &listener.name, addresses);
         // The names are empty until the load balancers have their addresses.
         let request = provided::request(&secret, issuer, &names);
         (!names.is_empty()).then(|| (cluster.key.listener(&listener.name), request))

@@ -56,7 +56,7 @@ pub(super) fn quorum(cluster: &ValidatedCluster, role: Role, id: i32) -> Value {
 }
 
 /// Builds the Service through which external clients reach one listener of a broker.
-pub(super) fn outer(cluster: &ValidatedCluster, id: i32, listener: &Listener) -> Value {
+pub(super) fn external(cluster: &ValidatedCluster, id: i32, listener: &Listener) -> Value {
     let options = &listener.service;
     let host = options.host_of(id).unwrap_or_default();
     let annotations = options.annotations.iter().map(|(key, value)| (key, value.replace("{host}", &host)));
@@ -80,7 +80,7 @@ pub(super) fn route(cluster: &ValidatedCluster, id: i32, listener: &Listener, ga
     let mut parent = json!({"name": gateway.name});
     set(&mut parent, "namespace", json!(gateway.namespace));
     set(&mut parent, "sectionName", json!(gateway.section_name));
-    let service = cluster.key.outer_service(id, &listener.name);
+    let service = cluster.key.external_service(id, &listener.name);
     json!({"spec": {
         "parentRefs": [parent],
         "hostnames": [listener.service.host_of(id)],

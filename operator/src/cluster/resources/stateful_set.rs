@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::config::{FILE, listener_name, mount_path};
-use super::{CONTAINER, Surroundings, console, security};
+use super::{BuildContext, CONTAINER, console, security};
 use crate::cluster::plan::tls_migration::ENCRYPTION_ANNOTATION;
 use crate::cluster::validate::ValidatedCluster;
 use crate::cluster::validate::layout::CONTROLLER_PORT_ANNOTATION;
@@ -25,7 +25,7 @@ const GRACE_SECONDS: i64 = 60;
 /// How long a stopping broker keeps serving requests. kube-proxy is notified of the pod's deletion no earlier than the broker.
 const LINGER_MS: u32 = 1000;
 /// Mount path of the configuration.
-pub(super) const CONFIG_FOLDER: &str = "/etc/milena";
+pub(super) const CONFIG_DIR: &str = "/etc/milena";
 /// Pod annotation with a hash of the configuration, so that a configuration change creates a new revision.
 const CONFIG_ANNOTATION: &str = "kafka.milena.dev/config";
 
@@ -35,7 +35,7 @@ const NODE_ID: &str = "$(KAFKA_NODE_ID)";
 pub(super) fn stateful_set(
     cluster: &ValidatedCluster,
     role: Role,
-    context: Surroundings<'_>,
+    context: BuildContext<'_>,
     config_hash: &str,
 ) -> Value {
     let when_deleted = if cluster.delete_claims { "Delete" } else { "Retain" };
@@ -56,7 +56,7 @@ pub(super) fn stateful_set(
         let port = cluster.layout.controller_port.to_string();
         set["metadata"] = json!({"annotations": {CONTROLLER_PORT_ANNOTATION: port}});
     } else {
-        let pvcs = (0..storage.volumes).map(|volume| claim(cluster, role, context, volume));
+        let pvcs = (0..storage.volumes).map(|volume| pvc_template(cluster, role, context, volume));
         set["spec"]["volumeClaimTemplates"] = pvcs.collect();
     }
     if role.first_id() > 0 {
@@ -77,7 +77,7 @@ fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Va
     json!({"labels": labels, "annotations": annotations})
 }
 
-fn pod(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) -> Value {
+fn pod(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
     let template = &cluster.template;
     let mut pod = json!({
         "serviceAccountName": cluster.key.brokers(),
@@ -86,7 +86,7 @@ fn pod(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) -> Val
         "terminationGracePeriodSeconds": template.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS),
         "securityContext": security_context(cluster),
         "containers": [container(cluster, role, context)],
-        "volumes": together(volumes(cluster, role), &template.volumes),
+        "volumes": concat(volumes(cluster, role), &template.volumes),
     });
     set(&mut pod, "priorityClassName", json!(template.priority_class_name));
     set(&mut pod, "imagePullSecrets", json!(cluster.image_pull_secrets));
@@ -131,13 +131,13 @@ fn spread(cluster: &ValidatedCluster, role: Role) -> Value {
     }])
 }
 
-fn container(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) -> Value {
+fn container(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
     let mut container = json!({
         "name": CONTAINER,
         "image": cluster.image,
         "imagePullPolicy": "IfNotPresent",
         "command": ["/usr/bin/milena-broker"],
-        "args": [format!("{CONFIG_FOLDER}/{FILE}")],
+        "args": [format!("{CONFIG_DIR}/{FILE}")],
         "env": environment(cluster, role, context),
         "ports": ports(cluster, role),
         "livenessProbe": probe("/livez", 10, 6),
@@ -147,7 +147,7 @@ fn container(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) 
             "readOnlyRootFilesystem": true,
             "capabilities": {"drop": ["ALL"]},
         },
-        "volumeMounts": together(mounts(cluster, role), &cluster.template.volume_mounts),
+        "volumeMounts": concat(mounts(cluster, role), &cluster.template.volume_mounts),
     });
     set(&mut container, "resources", resources(cluster, role));
     container
@@ -156,7 +156,7 @@ fn container(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) 
 fn mounts(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
     let data = |volume| json!({"name": volume_name(volume), "mountPath": mount_path(volume)});
     let mut mounts: Vec<_> = (0..cluster.storage_of(role).volumes).map(data).collect();
-    mounts.push(json!({"name": "config", "mountPath": CONFIG_FOLDER, "readOnly": true}));
+    mounts.push(json!({"name": "config", "mountPath": CONFIG_DIR, "readOnly": true}));
     mounts.extend(security::volumes(cluster, role).into_iter().map(|(_, mount)| mount));
     mounts
 }
@@ -186,7 +186,7 @@ fn resources(cluster: &ValidatedCluster, role: Role) -> Value {
 }
 
 /// Returns the environment variables, which hold the per-pod settings. Kubernetes substitutes the ordinal into the addresses.
-fn environment(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>) -> Value {
+fn environment(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
     let label = |name: &str| json!({"fieldRef": {"apiVersion": "v1", "fieldPath": format!("metadata.labels['{name}']")}});
     let value = |name: &str, value: String| json!({"name": name, "value": value});
     let mut variables = vec![
@@ -204,19 +204,19 @@ fn environment(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>
         let host = json!({"fieldRef": {"apiVersion": "v1", "fieldPath": "status.hostIP"}});
         variables.insert(2, json!({"name": "HOST_IP", "valueFrom": host}));
     }
-    if role == Role::Broker && (!cluster.layout.is_first || cluster.encryption.is_spoken()) {
+    if role == Role::Broker && (!cluster.layout.is_first || cluster.encryption.connects_with_tls()) {
         variables.push(value("MILENA_BROKERS", format!("localhost:{REPLICATION_PORT}")));
     }
-    if role == Role::Broker && cluster.encryption.is_spoken() {
-        variables.push(value("MILENA_CLIENT_CONFIG", format!("{CONFIG_FOLDER}/{}", security::CLIENT)));
+    if role == Role::Broker && cluster.encryption.connects_with_tls() {
+        variables.push(value("MILENA_CLIENT_CONFIG", format!("{CONFIG_DIR}/{}", security::CLIENT)));
     }
     variables.push(value("MILENA_HTTP_LISTEN", format!("0.0.0.0:{HTTP_PORT}")));
     variables.push(value("MILENA_LOG_FORMAT", "json".to_owned()));
-    together(variables, &cluster.template.env)
+    concat(variables, &cluster.template.env)
 }
 
 /// Appends the spec's items to the operator's. The API server rejects duplicate names.
-fn together<T: Serialize>(mut ours: Vec<Value>, theirs: &[T]) -> Value {
+fn concat<T: Serialize>(mut ours: Vec<Value>, theirs: &[T]) -> Value {
     ours.extend(theirs.iter().map(|item| json!(item)));
     Value::Array(ours)
 }
@@ -283,7 +283,7 @@ fn security_context(cluster: &ValidatedCluster) -> Value {
 
 /// Builds a PVC template. Its annotations record the cluster id and the initial quorum size for a cluster that adopts the PVC
 /// later.
-fn claim(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>, volume: i32) -> Value {
+fn pvc_template(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>, volume: i32) -> Value {
     let template = &context.templates[&role];
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],
@@ -298,7 +298,7 @@ fn claim(cluster: &ValidatedCluster, role: Role, context: Surroundings<'_>, volu
     if !is_first {
         annotations[CONTROLLER_PORT_ANNOTATION] = json!(cluster.layout.controller_port.to_string());
     }
-    let labels = if is_first { cluster.key.labels(role) } else { cluster.key.claim_labels(role) };
+    let labels = if is_first { cluster.key.labels(role) } else { cluster.key.pvc_labels(role) };
     json!({
         "metadata": {
             "name": volume_name(volume),

@@ -10,7 +10,7 @@ mod security;
 mod surface;
 
 fn cluster(spec: &str) -> ValidatedCluster {
-    cluster_of(spec, Layout::of_new(&[]))
+    cluster_of(spec, Layout::for_new_cluster(&[]))
 }
 
 fn cluster_of(spec: &str, layout: Layout) -> ValidatedCluster {
@@ -24,7 +24,7 @@ fn cluster_of(spec: &str, layout: Layout) -> ValidatedCluster {
 
 fn cluster_with(storage: &str) -> ValidatedCluster {
     let spec = serde_saphyr::from_str(&format!("{{brokers: 1, storage: {storage}}}")).unwrap();
-    validate(&KafkaCluster::new("demo", spec), "image:1", Layout::of_new(&[])).unwrap()
+    validate(&KafkaCluster::new("demo", spec), "image:1", Layout::for_new_cluster(&[])).unwrap()
 }
 
 fn built(spec: &str) -> Vec<Manifest> {
@@ -33,11 +33,11 @@ fn built(spec: &str) -> Vec<Manifest> {
 
 fn build_alone(cluster: &ValidatedCluster) -> Vec<Manifest> {
     let observed = ObservedCluster::default();
-    let context = Surroundings {
+    let context = BuildContext {
         cluster_id: "cluster-id",
         first_voters: &observed.first_voters(cluster, None),
         templates: &observed.templates(cluster),
-        addresses: &Addresses::of(cluster, &observed),
+        addresses: &Addresses::new(cluster, &observed),
         budget: Budget { brokers: 1, controllers: 1 },
         console_broker: 0,
         operator_namespace: "milena-system",
@@ -46,8 +46,8 @@ fn build_alone(cluster: &ValidatedCluster) -> Vec<Manifest> {
 }
 
 /// Returns the PVC templates of an existing broker StatefulSet.
-fn templates(size: &str) -> BTreeMap<Role, ClaimTemplate> {
-    let template = ClaimTemplate { size: size.to_owned(), class: None, initial_controllers: 1 };
+fn templates(size: &str) -> BTreeMap<Role, PvcTemplate> {
+    let template = PvcTemplate { size: size.to_owned(), class: None, initial_controllers: 1 };
     [(Role::Broker, template)].into()
 }
 
@@ -79,7 +79,7 @@ fn variable(manifests: &[Manifest], set: &str, name: &str) -> Option<Value> {
 }
 
 #[test]
-fn every_object_has_its_owner_and_what_pods_need_comes_before_them() {
+fn objects_have_an_owner_and_dependencies_come_before_the_pods() {
     let manifests = built("");
     let names: Vec<_> = manifests.iter().map(|manifest| (manifest.kind, manifest.name.as_str())).collect();
     assert_eq!(
@@ -138,7 +138,7 @@ fn the_configuration_names_the_cluster_and_the_spec_cannot_touch_that() {
 }
 
 #[test]
-fn what_cannot_be_changed_later_is_right() {
+fn immutable_fields_are_correct() {
     let set = find(&built(""), Kind::StatefulSet, "demo-broker");
     let spec = &set["spec"];
     assert_eq!(spec["podManagementPolicy"], "Parallel");
@@ -165,7 +165,7 @@ fn what_cannot_be_changed_later_is_right() {
 
 /// A changed pod template restarts every broker when the operator is upgraded, so it needs a changelog entry.
 #[test]
-fn a_single_broker_of_the_first_version_is_built_as_ever() {
+fn single_broker_with_the_first_layout_is_unchanged() {
     let built = build_alone(&cluster_of("", Layout::FIRST));
     let set = find(&built, Kind::StatefulSet, "demo-broker");
     assert_eq!(hash_of(&set["spec"].to_string()), "36d548a95aaac146");
@@ -173,7 +173,7 @@ fn a_single_broker_of_the_first_version_is_built_as_ever() {
 }
 
 #[test]
-fn three_brokers_are_told_of_each_other() {
+fn three_brokers_are_configured_as_one_quorum() {
     let built = built("brokers: 3");
     let voters = [0, 1, 2].map(|id| format!("demo-broker-{id}-quorum.ns.svc:9090"));
     let properties = properties(&built);
@@ -218,9 +218,9 @@ fn the_first_three_of_many_brokers_form_the_quorum_and_more_change_no_pod() {
 }
 
 #[test]
-fn what_the_quorum_began_with_stays_until_there_are_several_and_no_pod_hears_of_it() {
+fn initial_voters_are_cleared_without_restarting_pods() {
     let grown = cluster("brokers: 3");
-    let context = Surroundings {
+    let context = BuildContext {
         cluster_id: "cluster-id",
         first_voters: &[0],
         templates: &templates("1Gi"),
@@ -232,7 +232,7 @@ fn what_the_quorum_began_with_stays_until_there_are_several_and_no_pod_hears_of_
     let built = build(&grown, context);
     assert_eq!(first_voters(&built, "demo-broker").unwrap(), "0@demo-broker-0-quorum.ns.svc:9090");
     let set = find(&built, Kind::StatefulSet, "demo-broker");
-    let formed = build(&grown, Surroundings { first_voters: &[], ..context });
+    let formed = build(&grown, BuildContext { first_voters: &[], ..context });
     assert_eq!(first_voters(&formed, "demo-broker").unwrap(), "");
     assert_eq!(find(&formed, Kind::StatefulSet, "demo-broker"), set);
     let named = |built: &[Manifest]| config::first_voters(&find(built, Kind::ConfigMap, "demo-broker"));
@@ -244,14 +244,14 @@ fn what_the_quorum_began_with_stays_until_there_are_several_and_no_pod_hears_of_
 }
 
 #[test]
-fn a_budget_is_the_same_whether_the_spec_is_applied_or_refused() {
+fn budget_is_the_same_for_valid_and_rejected_specs() {
     let key = ClusterKey::new("ns", "demo");
     let alone = disruption_budget((&key, "uid"), Role::Broker, Budget { brokers: 1, controllers: 1 });
     assert!(built("brokers: 3").contains(&alone), "{alone:?}");
 }
 
 #[test]
-fn dedicated_controllers_are_pods_of_their_own() {
+fn dedicated_controllers_run_in_separate_pods() {
     let built = built("brokers: 3, controllers: {storage: {size: 2Gi, storageClassName: fast}}");
     let set = find(&built, Kind::StatefulSet, "demo-controller");
     let spec = &set["spec"];
@@ -288,7 +288,7 @@ fn a_changed_key_is_a_new_revision_of_the_pods_and_nothing_else_is() {
 }
 
 #[test]
-fn the_inner_listeners_are_for_peers_and_the_operator() {
+fn internal_listeners_are_open_only_to_peers_and_the_operator() {
     let policy = find(&built("listeners: [{name: a, port: 9092}]"), Kind::NetworkPolicy, "demo-broker");
     let ingress = policy["spec"]["ingress"].as_array().unwrap();
     let ports = |ingress_rule: &Value| {
@@ -340,7 +340,7 @@ fn a_network_policy_can_be_opened() {
 }
 
 #[test]
-fn pods_ask_for_the_memory_that_they_need() {
+fn pods_have_default_resource_requests() {
     let requests = |set: &str, spec: &str| {
         let set =
             find(&built(&format!("controllers: {{storage: {{size: 1Gi}}{spec}")), Kind::StatefulSet, set);
@@ -371,9 +371,9 @@ fn pods_take_what_the_spec_adds() {
 }
 
 #[test]
-fn a_template_of_claims_keeps_its_size() {
+fn pvc_template_keeps_its_size() {
     let cluster = cluster("");
-    let context = Surroundings {
+    let context = BuildContext {
         cluster_id: "cluster-id",
         first_voters: &[0],
         templates: &templates("512Mi"),
@@ -388,7 +388,7 @@ fn a_template_of_claims_keeps_its_size() {
 }
 
 #[test]
-fn clients_outside_reach_each_broker_by_its_name() {
+fn external_clients_reach_each_broker_by_its_host_name() {
     let spec = "brokers: 2, listeners: [{name: plain, port: 9092}, {name: outer, port: 9094, type: LoadBalancer, \
         service: {host: 'b-{id}.example.org', annotations: {dns: '{host}'}, sourceRanges: [10.0.0.0/8]}}]";
     let built = built(spec);
@@ -398,14 +398,14 @@ fn clients_outside_reach_each_broker_by_its_name() {
     assert_eq!(service["spec"]["loadBalancerSourceRanges"], json!(["10.0.0.0/8"]));
     assert!(properties(&built).contains("advertised.listeners.file=/etc/milena/addresses\n"));
     let cluster = cluster(spec);
-    let addresses = Addresses::of(&cluster, &ObservedCluster::default());
+    let addresses = Addresses::new(&cluster, &ObservedCluster::default());
     let servers: Vec<_> =
         bootstrap_servers(&cluster, &addresses).into_iter().map(|it| it.bootstrap_servers).collect();
     assert_eq!(servers, ["demo-bootstrap.ns.svc:9092", ""], "the external Services do not exist yet");
 }
 
 #[test]
-fn brokers_behind_ports_of_nodes_say_where_they_run() {
+fn node_port_listener_advertises_the_host_ip() {
     let built = built("listeners: [{name: outer, port: 9094, type: NodePort}]");
     let advertised = variable(&built, "demo-broker", "KAFKA_ADVERTISED_LISTENERS").unwrap();
     let advertised = advertised["value"].as_str().unwrap();
@@ -414,7 +414,7 @@ fn brokers_behind_ports_of_nodes_say_where_they_run() {
 }
 
 #[test]
-fn brokers_are_told_the_rule_for_names() {
+fn topic_name_pattern_is_in_the_broker_config() {
     let built = built("topicNames: {pattern: '[a-z]+', description: letters}");
     assert!(properties(&built).contains("topic.names=[a-z]+\ntopic.names.words=letters\n"));
 }

@@ -5,7 +5,7 @@ use k8s_openapi::jiff::Timestamp;
 use milena_protocol::NodeId;
 
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::plan::nodes::Present;
+use crate::cluster::plan::nodes::CurrentNodes;
 use crate::cluster::plan::scale_down;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Leaving;
@@ -15,11 +15,11 @@ use crate::crd::Leaving;
 pub(crate) fn status(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    current: Present,
+    current: CurrentNodes,
     (before, now): (Option<&Leaving>, Timestamp),
 ) -> Option<Leaving> {
     // After a cancelled scale-down, keep the status until the brokers are uncordoned.
-    if scale_down::take_back(cluster, view, current).is_some() {
+    if scale_down::uncordon_retained(cluster, view, current).is_some() {
         return before.cloned();
     }
     let leaving = scale_down::leaving(cluster, view, current);
@@ -27,7 +27,7 @@ pub(crate) fn status(
         return None;
     }
     // If a running scale-down becomes blocked, keep the status, because it records which brokers are cordoned.
-    if scale_down::obstacle(cluster, view, &leaving).is_some() {
+    if scale_down::blocker(cluster, view, &leaving).is_some() {
         return before.cloned();
     }
     let is_leaving = |id: &NodeId| leaving.contains(id);
@@ -36,7 +36,8 @@ pub(crate) fn status(
     if let Some(before) = before.filter(|it| it.from == cluster.brokers && it.partitions == partitions) {
         return Some(before.clone());
     }
-    let bytes = view.room(&leaving).map_or(0, |(size, _)| i64::try_from(size).unwrap_or(i64::MAX));
+    let bytes =
+        view.required_and_free_bytes(&leaving).map_or(0, |(size, _)| i64::try_from(size).unwrap_or(i64::MAX));
     let before = before.filter(|it| it.from == cluster.brokers && it.bytes_at_first >= bytes);
     let (since, bytes_at_first) =
         before.map_or((Time(now), bytes), |it| (it.since.clone(), it.bytes_at_first));
@@ -57,8 +58,8 @@ mod tests {
     use crate::cluster::validate::validate;
     use crate::crd::KafkaCluster;
 
-    const PRESENT: Present =
-        Present { pods: 2, volumes: 2, controllers: 0, combined: true, leaving_from: Some(1) };
+    const PRESENT: CurrentNodes =
+        CurrentNodes { pods: 2, volumes: 2, controllers: 0, combined: true, leaving_from: Some(1) };
 
     /// Returns a view in which broker 0 stays and broker 1 holds `partitions` partitions of 1 KiB each.
     fn view(partitions: i32) -> ClusterView {
@@ -84,7 +85,7 @@ mod tests {
         let cluster = |brokers: i32| {
             let spec = json!({"brokers": brokers, "storage": {"size": "1Gi"}});
             let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
-            validate(&cluster, "image", Layout::of_new(&[])).unwrap()
+            validate(&cluster, "image", Layout::for_new_cluster(&[])).unwrap()
         };
         let at = |second| Timestamp::from_second(second).unwrap();
         let first = status(&cluster(1), &view(8), PRESENT, (None, at(100))).unwrap();
@@ -105,7 +106,11 @@ mod tests {
             Some(half.clone()),
             "a blocked scale-down keeps its status"
         );
-        assert_eq!(status(&cluster(1), &wide, PRESENT, (None, at(175))), None, "the scale-down never started");
+        assert_eq!(
+            status(&cluster(1), &wide, PRESENT, (None, at(175))),
+            None,
+            "the scale-down never started"
+        );
         let mut open = view(2);
         open.disks.clear();
         assert_eq!(status(&cluster(2), &open, PRESENT, (None, at(190))), None);

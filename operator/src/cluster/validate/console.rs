@@ -1,6 +1,6 @@
 //! Decides whether a cluster has a console, and which listener the console uses for its users.
 
-use super::Refusal;
+use super::ValidationError;
 use crate::cluster::validate::layout::Layout;
 use crate::crd::{AuthenticationType, Console, Listener};
 use crate::names::CONSOLE_PORT;
@@ -11,15 +11,17 @@ pub(super) fn console(
     desired: Option<&Console>,
     listeners: &[Listener],
     layout: Layout,
-) -> Result<Option<Console>, Refusal> {
+) -> Result<Option<Console>, ValidationError> {
     match desired {
-        None => Ok(settled(Console::default(), listeners).ok().filter(|_| !layout.is_first)),
+        None => Ok(choose_listener(Console::default(), listeners).ok().filter(|_| !layout.is_first)),
         Some(Console { enabled: Some(false), .. }) => Ok(None),
-        Some(desired) => settled(desired.clone(), listeners).map(Some).map_err(Refusal::InvalidConsole),
+        Some(desired) => {
+            choose_listener(desired.clone(), listeners).map(Some).map_err(ValidationError::InvalidConsole)
+        }
     }
 }
 
-fn settled(console: Console, listeners: &[Listener]) -> Result<Console, String> {
+fn choose_listener(console: Console, listeners: &[Listener]) -> Result<Console, String> {
     if let Some(listener) = listeners.iter().find(|listener| listener.port == CONSOLE_PORT) {
         return Err(format!("it needs port {CONSOLE_PORT}, which is used by the listener {}", listener.name));
     }
@@ -28,7 +30,7 @@ fn settled(console: Console, listeners: &[Listener]) -> Result<Console, String> 
         authentication(listener) != Some(AuthenticationType::Tls)
             && console.listener.as_ref().is_none_or(|name| *name == listener.name)
     });
-    match usable.min_by_key(|listener| (authentication(listener).is_none(), listener.is_outer())) {
+    match usable.min_by_key(|listener| (authentication(listener).is_none(), listener.is_external())) {
         Some(listener) => Ok(Console { listener: Some(listener.name.clone()), ..console }),
         None => Err(format!(
             "there is no listener {}with scram-sha-512 or without authentication",
@@ -42,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_console_prefers_logins_and_cannot_use_certificates() {
+    fn console_prefers_scram_and_cannot_use_client_certificates() {
         let (open, scram) =
             ("{name: open, port: 9092}", "{name: scram, port: 9094, authentication: {type: scram-sha-512}}");
         let mutual = "{name: mutual, port: 9093, tls: true, authentication: {type: tls}}";
@@ -57,8 +59,9 @@ mod tests {
         ] {
             let spec: Option<Console> = serde_saphyr::from_str(desired).unwrap();
             let parsed: Vec<Listener> = serde_saphyr::from_str(&format!("[{listeners}]")).unwrap();
-            let found = console(spec.as_ref(), &parsed, Layout::of_new(&[]));
-            let found = found.as_ref().map(|it| it.as_ref()?.listener.as_deref()).map_err(Refusal::reason);
+            let found = console(spec.as_ref(), &parsed, Layout::for_new_cluster(&[]));
+            let found =
+                found.as_ref().map(|it| it.as_ref()?.listener.as_deref()).map_err(ValidationError::reason);
             assert_eq!(found, expected, "{desired} with {listeners}");
         }
     }

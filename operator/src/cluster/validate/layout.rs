@@ -31,14 +31,14 @@ impl Layout {
     pub(crate) const FIRST: Self = Self { controller_port: FIRST_CONTROLLER_PORT, is_first: true };
 
     /// Chooses the layout of a new cluster.
-    pub(crate) fn of_new(listeners: &[Listener]) -> Self {
+    pub(crate) fn for_new_cluster(listeners: &[Listener]) -> Self {
         let is_taken = listeners.iter().any(|listener| listener.port == CONTROLLER_PORT);
         let controller_port = if is_taken { FIRST_CONTROLLER_PORT } else { CONTROLLER_PORT };
         Self { controller_port, is_first: false }
     }
 
     /// Reads the layout of an existing cluster from its PVC annotations.
-    pub(crate) fn of_claims(annotations: &BTreeMap<String, String>) -> Self {
+    pub(crate) fn from_pvc_annotations(annotations: &BTreeMap<String, String>) -> Self {
         let port = annotations.get(CONTROLLER_PORT_ANNOTATION).and_then(|port| port.parse().ok());
         port.map_or(Self::FIRST, |controller_port| Self { controller_port, is_first: false })
     }
@@ -54,18 +54,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn controllers_leave_clients_their_port() {
+    fn controller_port_avoids_client_listener_ports() {
         let listener = |port| Listener { name: "a".to_owned(), port, ..Listener::default() };
-        assert_eq!(Layout::of_new(&[]).controller_port, 9090);
-        assert_eq!(Layout::of_new(&[listener(9092), listener(9093)]).controller_port, 9090);
-        assert_eq!(Layout::of_new(&[listener(9092), listener(9090)]).controller_port, 9093);
+        assert_eq!(Layout::for_new_cluster(&[]).controller_port, 9090);
+        assert_eq!(Layout::for_new_cluster(&[listener(9092), listener(9093)]).controller_port, 9090);
+        assert_eq!(Layout::for_new_cluster(&[listener(9092), listener(9090)]).controller_port, 9093);
     }
 
     #[test]
-    fn claims_say_how_their_cluster_was_made() {
-        let new = Layout::of_new(&[]);
+    fn layout_is_read_from_pvc_annotations() {
+        let new = Layout::for_new_cluster(&[]);
         let annotations = [(CONTROLLER_PORT_ANNOTATION.to_owned(), new.controller_port.to_string())].into();
-        assert_eq!(Layout::of_claims(&annotations), new);
-        assert_eq!(Layout::of_claims(&BTreeMap::new()), Layout::FIRST);
+        assert_eq!(Layout::from_pvc_annotations(&annotations), new);
+        assert_eq!(Layout::from_pvc_annotations(&BTreeMap::new()), Layout::FIRST);
     }
 }

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use super::Refusal;
+use super::ValidationError;
 use crate::cluster::plan::tls_migration::Encryption;
 use crate::cluster::validate::layout::Layout;
 use crate::crd::{KafkaClusterSpec, Listener};
 
 /// This key belongs to the authorizer, so it is not in the table of broker config keys.
-pub(super) const OPEN_WITHOUT_RULES: &str = "allow.everyone.if.no.acl.found";
+pub(super) const ALLOW_IF_NO_ACL_KEY: &str = "allow.everyone.if.no.acl.found";
 /// Prefixes of the keys that the operator sets, globally or per listener.
 const OWNED: [&str; 11] = [
     "authorizer.",
@@ -36,12 +36,12 @@ pub(super) fn is_owned(key: &str) -> bool {
 
 /// Returns the target TLS stage of the traffic between nodes. Authorization needs TLS, because it identifies nodes by their
 /// certificates.
-pub(super) fn encryption(spec: &KafkaClusterSpec, layout: Layout) -> Result<Encryption, Refusal> {
+pub(super) fn encryption(spec: &KafkaClusterSpec, layout: Layout) -> Result<Encryption, ValidationError> {
     let is_needed = spec.authorization.is_some();
     match spec.node_tls {
         Some(false) if is_needed => {
             let message = "it needs TLS between the nodes, but nodeTls is false";
-            Err(Refusal::InvalidAuthorization(message.to_owned()))
+            Err(ValidationError::InvalidAuthorization(message.to_owned()))
         }
         Some(false) => Ok(Encryption::Plain),
         None if layout.is_first && !is_needed => Ok(Encryption::Plain),
@@ -49,17 +49,19 @@ pub(super) fn encryption(spec: &KafkaClusterSpec, layout: Layout) -> Result<Encr
     }
 }
 
-pub(super) fn super_users(spec: &KafkaClusterSpec) -> Result<Option<Vec<String>>, Refusal> {
+pub(super) fn super_users(spec: &KafkaClusterSpec) -> Result<Option<Vec<String>>, ValidationError> {
     let Some(authorization) = &spec.authorization else { return Ok(None) };
     let is_invalid = |user: &&String| user.trim() != *user || user.contains([';', '\n', '\r']);
     match authorization.super_users.iter().find(is_invalid) {
-        Some(user) => Err(Refusal::InvalidAuthorization(format!("{user:?} is not a valid user name"))),
+        Some(user) => {
+            Err(ValidationError::InvalidAuthorization(format!("{user:?} is not a valid user name")))
+        }
         None => Ok(Some(authorization.super_users.clone())),
     }
 }
 
 /// Checks that a listener's alternative names are valid in a certificate.
-pub(super) fn check_listener(listener: &Listener) -> Result<(), Refusal> {
+pub(super) fn check_listener(listener: &Listener) -> Result<(), ValidationError> {
     let is_host = |name: &str| {
         let labels = name.strip_prefix("*.").unwrap_or(name).split('.');
         labels.into_iter().all(|label| {
@@ -70,7 +72,7 @@ pub(super) fn check_listener(listener: &Listener) -> Result<(), Refusal> {
         listener.alternative_names.iter().find(|name| !is_host(name) && name.parse::<IpAddr>().is_err());
     match wrong {
         Some(name) => {
-            Err(Refusal::InvalidListener(format!("{name:?} is neither a host name nor an address")))
+            Err(ValidationError::InvalidListener(format!("{name:?} is neither a host name nor an address")))
         }
         None => Ok(()),
     }

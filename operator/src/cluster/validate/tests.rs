@@ -2,9 +2,9 @@
 
 use super::*;
 
-fn check(spec: &str) -> Result<ValidatedCluster, Refusal> {
+fn check(spec: &str) -> Result<ValidatedCluster, ValidationError> {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
-    validate(&KafkaCluster::new("demo", spec), "default-image", Layout::of_new(&[]))
+    validate(&KafkaCluster::new("demo", spec), "default-image", Layout::for_new_cluster(&[]))
 }
 
 #[test]
@@ -17,7 +17,7 @@ fn the_smallest_cluster_has_an_image_and_a_listener() {
 }
 
 #[test]
-fn config_is_text_in_the_end() {
+fn config_values_are_converted_to_strings() {
     let cluster =
         check("brokers: 1, config: {log.retention.hours: 24, log.cleaner.enable: true, log.cleanup.policy: 'compact,delete', log.cleaner.io.buffer.load.factor: 0.5}")
             .unwrap();
@@ -26,7 +26,7 @@ fn config_is_text_in_the_end() {
 }
 
 #[test]
-fn what_slips_past_admission_is_refused_by_name() {
+fn invalid_specs_are_rejected_with_a_specific_reason() {
     for (spec, reason, expected) in [
         ("brokers: 0", "InvalidBrokers", "brokers: 0 is not between 1 and 1000"),
         ("brokers: 1001", "InvalidBrokers", "1001"),
@@ -82,7 +82,7 @@ fn what_slips_past_admission_is_refused_by_name() {
         let spec = spec.replace("brokers: 1, storage", "storage");
         let parsed = if spec.starts_with("storage") {
             let spec = serde_saphyr::from_str(&format!("{{brokers: 1, {spec}}}")).unwrap();
-            validate(&KafkaCluster::new("demo", spec), "image", Layout::of_new(&[]))
+            validate(&KafkaCluster::new("demo", spec), "image", Layout::for_new_cluster(&[]))
         } else {
             check(&spec)
         };
@@ -107,7 +107,7 @@ fn the_first_one_to_three_brokers_vote_or_the_dedicated_controllers() {
 }
 
 #[test]
-fn a_cluster_that_is_made_again_takes_up_all_volumes_or_none() {
+fn recreated_cluster_adopts_all_volumes_or_none() {
     let dedicated = "brokers: 3, controllers: {storage: {size: 1Gi}}";
     for (spec, brokers, controllers, mismatch) in [
         ("brokers: 3", 0, 0, None),
@@ -122,23 +122,27 @@ fn a_cluster_that_is_made_again_takes_up_all_volumes_or_none() {
         ("brokers: 3", 3, 3, Some((Role::Controller, 3, 0))),
     ] {
         let left = |role| if role == Role::Broker { brokers } else { controllers };
-        let error = mismatch.map(|(role, has, wants)| Refusal::EarlierVolumes {
+        let error = mismatch.map(|(role, has, wants)| ValidationError::EarlierVolumes {
             cluster: "demo".to_owned(),
             role,
             has,
             wants,
         });
-        assert_eq!(may_take_up(&check(spec).unwrap(), left).err(), error, "{spec} {brokers} {controllers}");
+        assert_eq!(
+            check_adoption(&check(spec).unwrap(), left).err(),
+            error,
+            "{spec} {brokers} {controllers}"
+        );
     }
 }
 
 #[test]
-fn names_that_no_service_can_have_are_refused() {
+fn too_long_service_names_are_rejected() {
     let check = |cluster: &str| {
         let spec = "{brokers: 100, storage: {size: 1Gi}, listeners: [{name: abcdefghijklmno, port: 9094, \
             type: LoadBalancer}]}";
         let cluster = KafkaCluster::new(cluster, serde_saphyr::from_str(spec).unwrap());
-        validate(&cluster, "image", Layout::of_new(&[]))
+        validate(&cluster, "image", Layout::for_new_cluster(&[]))
     };
     assert!(check("demo").is_ok());
     let error = check(&"x".repeat(40)).unwrap_err();
@@ -146,7 +150,7 @@ fn names_that_no_service_can_have_are_refused() {
 }
 
 #[test]
-fn what_secures_a_cluster_is_the_operators_or_right() {
+fn reserved_and_invalid_security_settings_are_rejected() {
     for (spec, reason, expected) in [
         (
             "brokers: 1, config: {listener.name.a.ssl.keystore.location: /k}",

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::cluster::observe::kafka::BrokerView;
 
-fn wanted(partitions: i32, config: &[(&str, &str)]) -> ValidatedTopic {
+fn desired_topic(partitions: i32, config: &[(&str, &str)]) -> ValidatedTopic {
     ValidatedTopic {
         name: "orders".to_owned(),
         partitions,
@@ -32,15 +32,15 @@ fn plan(
     desired: &ValidatedTopic,
     observed: Option<&ObservedTopic>,
     applied: &[String],
-) -> Result<Vec<Action>, Refusal> {
+) -> Result<Vec<Action>, Rejection> {
     super::plan(desired, observed, applied, None)
 }
 
 /// Plans a replication factor change in a cluster with several brokers.
-fn resized(brokers: i32, wants: i32, partitions: &[PartitionView]) -> Result<Vec<Action>, Refusal> {
+fn resized(brokers: i32, wants: i32, partitions: &[PartitionView]) -> Result<Vec<Action>, Rejection> {
     let brokers = (0..brokers).map(|id| (NodeId(id), BrokerView::default())).collect();
     let mut spread = Spread::new(&brokers, partitions);
-    let mut topic = wanted(i32::try_from(partitions.len()).unwrap(), &[]);
+    let mut topic = desired_topic(i32::try_from(partitions.len()).unwrap(), &[]);
     topic.replication_factor = Some(wants);
     let observed = ObservedTopic { partitions: partitions.to_vec(), ..ObservedTopic::default() };
     super::plan(&topic, Some(&observed), &[], Some(&mut spread))
@@ -66,19 +66,22 @@ fn a_topic_that_is_missing_is_created_with_everything() {
         replication_factor: Some(1),
         configs: pairs(&[("retention.ms", "1")]),
     };
-    assert_eq!(plan(&wanted(3, &[("retention.ms", "1")]), None, &[]), Ok(vec![Action::Create(new)]));
+    assert_eq!(plan(&desired_topic(3, &[("retention.ms", "1")]), None, &[]), Ok(vec![Action::Create(new)]));
 }
 
 #[test]
-fn a_topic_as_wanted_needs_nothing() {
-    assert_eq!(plan(&wanted(3, &[]), Some(&observed(3, &[("segment.bytes", "9")])), &[]), Ok(vec![]));
+fn matching_topic_needs_no_action() {
+    assert_eq!(plan(&desired_topic(3, &[]), Some(&observed(3, &[("segment.bytes", "9")])), &[]), Ok(vec![]));
 }
 
 #[test]
 fn partitions_grow_and_never_shrink() {
-    assert_eq!(plan(&wanted(5, &[]), Some(&observed(3, &[])), &[]), Ok(vec![Action::Grow(5)]));
-    let rejection = plan(&wanted(2, &[]), Some(&observed(3, &[])), &[]).unwrap_err();
-    assert_eq!(rejection, Refusal::PartitionDecrease { has: 3, wants: 2 });
+    assert_eq!(
+        plan(&desired_topic(5, &[]), Some(&observed(3, &[])), &[]),
+        Ok(vec![Action::AddPartitions(5)])
+    );
+    let rejection = plan(&desired_topic(2, &[]), Some(&observed(3, &[])), &[]).unwrap_err();
+    assert_eq!(rejection, Rejection::PartitionDecrease { has: 3, wants: 2 });
     assert_eq!(
         rejection.to_string(),
         "partitions can grow but never shrink: the topic has 3, the spec asks for 2"
@@ -87,11 +90,14 @@ fn partitions_grow_and_never_shrink() {
 
 #[test]
 fn a_replication_factor_that_differs_is_changed_only_when_the_spec_names_one() {
-    let mut topic = wanted(1, &[]);
+    let mut topic = desired_topic(1, &[]);
     let existing = ObservedTopic { partitions: vec![partition(0, &[0, 1])], ..observed(1, &[]) };
     assert_eq!(plan(&topic, Some(&existing), &[]), Ok(vec![]));
     topic.replication_factor = Some(3);
-    assert_eq!(plan(&topic, Some(&existing), &[]), Err(Refusal::ReplicationFactorChange { has: 2, wants: 3 }));
+    assert_eq!(
+        plan(&topic, Some(&existing), &[]),
+        Err(Rejection::ReplicationFactorChange { has: 2, wants: 3 })
+    );
 }
 
 #[test]
@@ -107,7 +113,7 @@ fn replicas_are_added_and_taken_away_partition_by_partition() {
 }
 
 #[test]
-fn what_moves_is_let_finish() {
+fn running_reassignment_is_not_changed() {
     let adding = vec![NodeId(1), NodeId(2)];
     let moving = PartitionView { adding, isr: vec![NodeId(0)], ..partition(0, &[0, 1, 2]) };
     assert_eq!(resized(3, 3, std::slice::from_ref(&moving)), Ok(vec![]));
@@ -120,21 +126,21 @@ fn what_moves_is_let_finish() {
 }
 
 #[test]
-fn brokers_that_take_no_part_yet_are_waited_for() {
+fn plan_waits_for_missing_brokers() {
     let rejection = resized(2, 3, &[partition(0, &[0])]).unwrap_err();
-    assert!(rejection.passes());
+    assert!(rejection.is_temporary());
     assert_eq!(rejection.to_string(), "replicationFactor: 3 needs as many brokers, 2 take part now");
     let brokers = [(NodeId(0), BrokerView::default())].into();
-    let mut new = wanted(1, &[]);
+    let mut new = desired_topic(1, &[]);
     new.initial_replication_factor = 3;
     let planned = super::plan(&new, None, &[], Some(&mut Spread::new(&brokers, [])));
-    assert_eq!(planned, Err(Refusal::BrokersAway { wants: 3, active: 1 }));
+    assert_eq!(planned, Err(Rejection::WaitingForBrokers { wants: 3, active: 1 }));
 }
 
 #[test]
-fn a_topic_is_created_while_a_broker_is_away() {
+fn topic_is_created_while_a_broker_is_fenced() {
     let broker = |id: i32| (NodeId(id), BrokerView { fenced: id == 2, rack: None });
-    let mut new = wanted(1, &[]);
+    let mut new = desired_topic(1, &[]);
     new.initial_replication_factor = 3;
     let mut spread = Spread::new(&(0..3).map(broker).collect(), []);
     let planned = super::plan(&new, None, &[], Some(&mut spread));
@@ -161,7 +167,7 @@ fn configuration_moves_only_the_keys_that_the_resource_sets_or_has_set() {
         (vec![("preallocate", "True")], vec![("preallocate", "true")], vec![]),
         (vec![("min.cleanable.dirty.ratio", "1")], vec![("min.cleanable.dirty.ratio", "1.0")], vec![]),
     ] {
-        let actions = plan(&wanted(1, &config), Some(&observed(1, &existing)), &applied).unwrap();
+        let actions = plan(&desired_topic(1, &config), Some(&observed(1, &existing)), &applied).unwrap();
         let expected: Vec<_> = if expected.is_empty() { vec![] } else { vec![configure(&expected)] };
         assert_eq!(
             actions,

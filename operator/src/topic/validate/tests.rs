@@ -34,8 +34,8 @@ fn changed(topic: &KafkaTopic, change: impl FnOnce(&mut KafkaTopic)) -> Arc<Kafk
     Arc::new(topic)
 }
 
-fn stands(topic: &Arc<KafkaTopic>) -> Standing {
-    standings(&key(), Some(&cluster()), std::slice::from_ref(topic)).remove(0)
+fn ownership_of(topic: &Arc<KafkaTopic>) -> Ownership {
+    resolve_ownership(&key(), Some(&cluster()), std::slice::from_ref(topic)).remove(0)
 }
 
 #[test]
@@ -50,35 +50,35 @@ fn a_resource_alone_owns_its_topic() {
             .into(),
     };
     let spec = "partitions: 3, config: {retention.ms: 5, preallocate: true, cleanup.policy: compact}";
-    assert_eq!(stands(&topic("orders", spec)), Standing::Owner(Ok(expected)));
+    assert_eq!(ownership_of(&topic("orders", spec)), Ownership::Owner(Ok(expected)));
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_but_still_owned() {
+fn invalid_spec_is_rejected_but_still_owns_its_topic() {
     let long = format!("partitions: 1, config: {{a: {}}}", "x".repeat(32_768));
     for (spec, rejection) in [
-        ("partitions: 1, replicationFactor: 3", Refusal::NotEnoughBrokers { wants: 3, brokers: 1 }),
-        ("partitions: 1, config: {a: [1]}", Refusal::InvalidConfig { key: "a".to_owned() }),
-        (&long, Refusal::InvalidConfig { key: "a".to_owned() }),
+        ("partitions: 1, replicationFactor: 3", Rejection::NotEnoughBrokers { wants: 3, brokers: 1 }),
+        ("partitions: 1, config: {a: [1]}", Rejection::InvalidConfig { key: "a".to_owned() }),
+        (&long, Rejection::InvalidConfig { key: "a".to_owned() }),
         (
             "partitions: 1, config: {leader.replication.throttled.replicas: '*'}",
-            Refusal::OperatorOwnedKey("leader.replication.throttled.replicas".to_owned()),
+            Rejection::OperatorOwnedKey("leader.replication.throttled.replicas".to_owned()),
         ),
     ] {
-        assert_eq!(stands(&topic("orders", spec)), Standing::Owner(Err(rejection)), "{spec}");
+        assert_eq!(ownership_of(&topic("orders", spec)), Ownership::Owner(Err(rejection)), "{spec}");
     }
 }
 
 #[test]
-fn names_that_slipped_past_admission_are_refused() {
+fn invalid_and_internal_topic_names_are_rejected() {
     for (name, rejection) in [
-        ("__consumer_offsets", Refusal::InternalTopic("__consumer_offsets".to_owned())),
-        ("__cluster_metadata", Refusal::InternalTopic("__cluster_metadata".to_owned())),
-        ("..", Refusal::InvalidName("..".to_owned())),
-        ("a b", Refusal::InvalidName("a b".to_owned())),
+        ("__consumer_offsets", Rejection::InternalTopic("__consumer_offsets".to_owned())),
+        ("__cluster_metadata", Rejection::InternalTopic("__cluster_metadata".to_owned())),
+        ("..", Rejection::InvalidName("..".to_owned())),
+        ("a b", Rejection::InvalidName("a b".to_owned())),
     ] {
-        let ownership = stands(&topic("orders", &format!("partitions: 1, topicName: '{name}'")));
-        assert_eq!(ownership, Standing::Stranger(rejection), "{name}");
+        let ownership = ownership_of(&topic("orders", &format!("partitions: 1, topicName: '{name}'")));
+        assert_eq!(ownership, Ownership::Denied(rejection), "{name}");
     }
 }
 
@@ -89,31 +89,34 @@ fn the_older_resource_owns_the_topic() {
     let younger = changed(&topic("a", spec), |topic| {
         topic.metadata.creation_timestamp = serde_json::from_value("2026-01-01T00:00:01Z".into()).unwrap();
     });
-    let ownerships = standings(&key(), Some(&cluster()), &[younger, older]);
-    let rejection = Refusal::TopicClaimed { topic: "shared".to_owned(), owner: "here/z".to_owned() };
-    assert_eq!(ownerships[0], Standing::Stranger(rejection));
-    assert!(matches!(ownerships[1], Standing::Owner(Ok(_))));
+    let ownerships = resolve_ownership(&key(), Some(&cluster()), &[younger, older]);
+    let rejection = Rejection::TopicClaimed { topic: "shared".to_owned(), owner: "here/z".to_owned() };
+    assert_eq!(ownerships[0], Ownership::Denied(rejection));
+    assert!(matches!(ownerships[1], Ownership::Owner(Ok(_))));
 }
 
 #[test]
-fn a_resource_that_goes_leaves_its_topic_to_one_that_stays() {
+fn terminating_resource_leaves_its_topic_to_another_resource() {
     let spec = "partitions: 1, topicName: shared";
     let terminating = changed(&topic("a", spec), |topic| {
         topic.metadata.deletion_timestamp = serde_json::from_value("2026-01-01T00:00:02Z".into()).unwrap();
     });
-    assert!(matches!(stands(&terminating), Standing::Owner(_)), "without another resource, it still owns and deletes the topic");
-    let ownerships = standings(&key(), Some(&cluster()), &[terminating, topic("b", spec)]);
-    assert!(matches!(ownerships[0], Standing::Stranger(Refusal::TopicClaimed { .. })));
-    assert!(matches!(ownerships[1], Standing::Owner(Ok(_))));
+    assert!(
+        matches!(ownership_of(&terminating), Ownership::Owner(_)),
+        "without another resource, it still owns and deletes the topic"
+    );
+    let ownerships = resolve_ownership(&key(), Some(&cluster()), &[terminating, topic("b", spec)]);
+    assert!(matches!(ownerships[0], Ownership::Denied(Rejection::TopicClaimed { .. })));
+    assert!(matches!(ownerships[1], Ownership::Owner(Ok(_))));
 }
 
 #[test]
-fn in_one_second_the_one_that_has_the_topic_owns_it_else_the_first_by_name() {
+fn tie_is_won_by_the_current_owner_and_then_by_name() {
     let spec = "partitions: 1, topicName: shared";
     let (first, second) = (topic("a", spec), topic("b", spec));
     let owner = |topics: &[Arc<KafkaTopic>]| {
-        let ownerships = standings(&key(), Some(&cluster()), topics);
-        let at = ownerships.iter().position(|ownership| matches!(ownership, Standing::Owner(_))).unwrap();
+        let ownerships = resolve_ownership(&key(), Some(&cluster()), topics);
+        let at = ownerships.iter().position(|ownership| matches!(ownership, Ownership::Owner(_))).unwrap();
         topics[at].name_any()
     };
     assert_eq!(owner(&[second.clone(), first.clone()]), "a");
@@ -125,24 +128,23 @@ fn in_one_second_the_one_that_has_the_topic_owns_it_else_the_first_by_name() {
 }
 
 #[test]
-fn a_resource_that_may_not_own_does_not_stand_in_the_way() {
+fn denied_resource_does_not_block_another_owner() {
     let spec = "partitions: 1, topicName: shared";
-    let denied =
-        changed(&topic("a", spec), |topic| topic.metadata.namespace = Some("elsewhere".to_owned()));
-    let ownerships = standings(&key(), Some(&cluster()), &[denied, topic("b", spec)]);
-    let rejection = Refusal::NamespaceNotAllowed { cluster: key(), namespace: "elsewhere".to_owned() };
-    assert_eq!(ownerships[0], Standing::Stranger(rejection));
-    assert!(matches!(ownerships[1], Standing::Owner(_)));
+    let denied = changed(&topic("a", spec), |topic| topic.metadata.namespace = Some("elsewhere".to_owned()));
+    let ownerships = resolve_ownership(&key(), Some(&cluster()), &[denied, topic("b", spec)]);
+    let rejection = Rejection::NamespaceNotAllowed { cluster: key(), namespace: "elsewhere".to_owned() };
+    assert_eq!(ownerships[0], Ownership::Denied(rejection));
+    assert!(matches!(ownerships[1], Ownership::Owner(_)));
     let guest =
         changed(&topic("c", "partitions: 1"), |topic| topic.metadata.namespace = Some("guests".to_owned()));
-    assert!(matches!(stands(&guest), Standing::Owner(_)));
+    assert!(matches!(ownership_of(&guest), Ownership::Owner(_)));
 }
 
 #[test]
 fn without_its_cluster_a_resource_owns_nothing() {
     let topics = [topic("orders", "partitions: 1")];
-    assert_eq!(standings(&key(), None, &topics), [Standing::Orphan]);
+    assert_eq!(resolve_ownership(&key(), None, &topics), [Ownership::Orphan]);
     let mut terminating = cluster();
     terminating.metadata.deletion_timestamp = serde_json::from_value("2026-01-01T00:00:01Z".into()).unwrap();
-    assert_eq!(standings(&key(), Some(&terminating), &topics), [Standing::Orphan]);
+    assert_eq!(resolve_ownership(&key(), Some(&terminating), &topics), [Ownership::Orphan]);
 }

@@ -28,20 +28,20 @@ fn whole_transaction_has_no_anomaly() {
 }
 
 #[test]
-fn commit_without_an_answer_may_count_or_not() {
+fn commit_without_a_response_may_succeed_or_fail() {
     assert_eq!(found(&[&WRITTEN, &COMMITTED[..1], &BOTH]), [""; 0]);
     assert_eq!(found(&[&WRITTEN, &COMMITTED[..1]]), [""; 0]);
 }
 
 #[test]
-fn transaction_that_nobody_commits_is_not_read() {
+fn uncommitted_transaction_must_not_be_read() {
     assert_eq!(found(&[&WRITTEN, &BOTH]), ["aborted read", "aborted read"]);
     let early = ["v 3010001 0 0 3000001 1 1 25"];
     assert_eq!(found(&[&WRITTEN, &early, &COMMITTED, &BOTH]), ["early read"]);
 }
 
 #[test]
-fn half_a_transaction_is_torn_and_none_of_it_is_lost() {
+fn partial_and_missing_transactions_are_anomalies() {
     assert_eq!(found(&[&WRITTEN, &COMMITTED, &BOTH[..1]]), ["torn transaction"]);
     assert_eq!(found(&[&WRITTEN, &COMMITTED]), ["lost transactional write"; 2]);
     let polled = ["v 3000001 0 0 3000001 1 1 40"];
@@ -49,7 +49,7 @@ fn half_a_transaction_is_torn_and_none_of_it_is_lost() {
 }
 
 #[test]
-fn record_stands_once_and_alone() {
+fn record_has_one_offset_and_offset_has_one_record() {
     let again = ["v 0 0 5 3000001 1 1 99"];
     assert_eq!(found(&[&WRITTEN, &COMMITTED, &BOTH, &again]), ["transactional duplicate"]);
     let other = ["v 1 0 0 3000001 1 2 99"];
@@ -79,7 +79,11 @@ fn reader_gets_everything_in_order() {
 fn transaction_of_a_session_that_is_over_is_a_zombie() {
     let successor = |at: i64| vec![Step::SessionBegan { writer: 3_000_101, at }];
     let zombie = steps(&[&WRITTEN, &COMMITTED, &BOTH]);
-    assert_eq!(kinds(&[zombie.clone(), successor(25)]), [""; 0], "the transaction began before the new session");
+    assert_eq!(
+        kinds(&[zombie.clone(), successor(25)]),
+        [""; 0],
+        "the transaction began before the new session"
+    );
     assert_eq!(kinds(&[zombie, successor(15)]), ["zombie write"; 2]);
 }
 
@@ -109,10 +113,10 @@ fn anomalies_of_version_1_are_set_apart() {
         WRITTEN.iter().chain(&BOTH).map(|line| line.replace("3000001", "4000001")).collect();
     let history = lines.iter().map(|line| Step::parse(line).expect("a valid line")).collect();
     let anomalies = judge(&[history]);
-    assert!(anomalies.len() == 2 && anomalies.iter().all(Anomaly::is_of_version_1), "{anomalies:?}");
+    assert!(anomalies.len() == 2 && anomalies.iter().all(Anomaly::is_from_version_1), "{anomalies:?}");
 }
 
 #[test]
-fn what_does_not_end_is_an_anomaly() {
+fn open_transaction_and_stalled_copier_are_anomalies() {
     assert_eq!(found(&[&["u 300 1", "z 300"]]), ["transaction that stays open", "stalled copier"]);
 }

@@ -11,7 +11,7 @@ use milena_protocol::records::{BATCH_HEADER_BYTES, batches};
 use milena_sim_runtime::Random;
 use milena_storage::{Disk, MemDisk, Open};
 
-use super::{folder, segments_of};
+use super::{partition_dir, segments_of};
 use crate::counters::count;
 use crate::features::{Feature, occur};
 
@@ -27,7 +27,7 @@ pub(crate) struct Damage {
 impl Damage {
     /// Damages a batch of partition 0 of `topic`, if the disk has one. Later segments are preferred, as recovery reads those.
     pub(crate) fn inflict(disk: &MemDisk, topic: &str, random: &mut Random) -> Option<Self> {
-        let dir = folder(disk, topic, 0);
+        let dir = partition_dir(disk, topic, 0);
         let high_watermark = stored_high_watermark(disk, dir.parent()?, topic)?;
         let mut candidates = Vec::new();
         for segment in segments_of(disk, &dir).into_iter().rev() {

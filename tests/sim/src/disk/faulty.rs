@@ -21,14 +21,14 @@ pub(crate) struct FaultyDisk {
 
 impl FaultyDisk {
     fn before(&self, call: Call, path: &Path) -> io::Result<()> {
-        self.injector.before(call, Target::of(path), path)
+        self.injector.before(call, Target::from_path(path), path)
     }
 }
 
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
         let is_new = open == Open::Create && self.disk.file_id(path).is_none();
-        let target = Target::of(path);
+        let target = Target::from_path(path);
         self.injector.before(if is_new { Call::Create } else { Call::Open }, target, path)?;
         let file = self.disk.open(path, open)?;
         if is_new && target.is_storage_topic && path.extension().is_some_and(|extension| extension == "log") {

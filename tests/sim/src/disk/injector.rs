@@ -3,8 +3,8 @@
 //! | fault | calls that fail | ends |
 //! |---|---|---|
 //! | single failure | one that can return the error; rare kinds of call are preferred | with that call |
-//! | full disk | writes and new directories, and on some disks new files | with [`Injector::mend`]; it survives a restart |
-//! | broken disk | all calls of one kind, with EIO | with [`Injector::mend`], or when the process exits |
+//! | full disk | writes and new directories, and on some disks new files | with [`Injector::clear_faults`]; it survives a restart |
+//! | broken disk | all calls of one kind, with EIO | with [`Injector::clear_faults`], or when the process exits |
 
 use std::collections::BTreeMap;
 use std::io;
@@ -66,7 +66,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn of(path: &Path) -> Self {
+    pub(super) fn from_path(path: &Path) -> Self {
         let path = path.to_str().unwrap_or_default();
         let name = match path.rsplit('/').next().unwrap_or_default().as_bytes() {
             name @ [.., second_last, last] => (*second_last, *last, name.len()),
@@ -178,7 +178,7 @@ impl Injector {
     }
 
     /// Ends all faults.
-    pub(crate) fn mend(&self) {
+    pub(crate) fn clear_faults(&self) {
         let mut state = self.state();
         (state.single, state.full, state.broken) = (None, None, None);
     }

@@ -32,7 +32,7 @@ impl Faults {
 
     fn fail_one_call(&mut self, at: usize) {
         let errno = match self.random.below(7) {
-            0 if checks::is_whole(&self.nodes.borrow()) => EIO,
+            0 if checks::is_healthy(&self.nodes.borrow()) => EIO,
             0..=3 => EMFILE,
             _ => ENOSPC,
         };
@@ -51,25 +51,25 @@ impl Faults {
         let choices = if self.node(at, |node| node.shape.has_second_disk) { 4 } else { 3 };
         let full = parts[self.random.below(choices) as usize];
         self.node(at, |node| node.injector.fill(full));
-        self.later(50, 4_000, Undo::Mend(at));
+        self.later(50, 4_000, Undo::RepairDisk(at));
     }
 
     /// Fails a disk with EIO. Its contents are then uncertain, as after a power loss, and its directory is offline until the next
     /// start.
     pub(super) fn fail_disk(&mut self, at: usize) {
-        if !checks::is_whole(&self.nodes.borrow()) {
+        if !checks::is_healthy(&self.nodes.borrow()) {
             return;
         }
         count("failing disks", 1);
         let call =
             *self.random.pick(&[Call::Write, Call::Sync, Call::Rename, Call::Open]).unwrap_or(&Call::Write);
         self.node(at, |node| node.injector.break_calls(call));
-        self.later(50, 3_000, Undo::Mend(at));
+        self.later(50, 3_000, Undo::RepairDisk(at));
         self.later(3_000, 6_000, Undo::RestartAfterEio(at));
     }
 
     pub(super) async fn restart_after_eio(&mut self, at: usize) {
-        self.node(at, |node| node.injector.mend());
+        self.node(at, |node| node.injector.clear_faults());
         if self.node(at, |node| node.injector.had_eio()) {
             self.bounce(at).await;
         }
@@ -81,7 +81,7 @@ impl Faults {
         let Some(topic) = self.random.pick(&self.workload.topics).map(|topic| topic.name.clone()) else {
             return;
         };
-        if !checks::is_whole(&self.nodes.borrow()) {
+        if !checks::is_healthy(&self.nodes.borrow()) {
             return;
         }
         let seed = self.random.draw();

@@ -19,8 +19,8 @@ use crate::disk::{DATA, SECOND, remove_logs};
 
 impl Faults {
     pub(super) async fn lose_disk(&mut self, at: usize) {
-        let is_free = self.nodes.borrow().iter().all(|node| node.kept.is_none());
-        if !is_free || !checks::is_whole(&self.nodes.borrow()) {
+        let is_free = self.nodes.borrow().iter().all(|node| node.saved_volume.is_none());
+        if !is_free || !checks::is_healthy(&self.nodes.borrow()) {
             return;
         }
         let shape = self.node(at, |node| node.shape.clone());
@@ -38,7 +38,7 @@ impl Faults {
                 true => count("snapshots of disks", 1),
                 false => saved = saved.copied(),
             }
-            self.node(at, |node| node.kept = Some((dir, saved)));
+            self.node(at, |node| node.saved_volume = Some((dir, saved)));
             return self.later(500, 5_000, Undo::Remount(at));
         }
         self.kill(at).await;
@@ -57,7 +57,7 @@ impl Faults {
             }
             _ => {
                 count("disks not mounted", 1);
-                node.kept = Some((SECOND, node.disk.volume(second)));
+                node.saved_volume = Some((SECOND, node.disk.volume(second)));
                 node.disk.mount(second, None);
             }
         });
@@ -69,13 +69,13 @@ impl Faults {
 
     /// Restores the saved disk of a node, once no data exists only on its current disk.
     pub(super) async fn remount(&mut self, at: usize) {
-        if !checks::is_whole(&self.nodes.borrow()) {
+        if !checks::is_healthy(&self.nodes.borrow()) {
             return self.later(500, 1_000, Undo::Remount(at));
         }
         count("disks that came back as they were", 1);
         self.kill(at).await;
         self.node(at, |node| {
-            if let Some((dir, saved)) = node.kept.take() {
+            if let Some((dir, saved)) = node.saved_volume.take() {
                 node.disk.mount(Path::new(dir), Some(&saved));
             }
         });

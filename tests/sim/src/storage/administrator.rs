@@ -99,7 +99,7 @@ impl Administrator {
         let leader = self.admin.broker(location.leader?).await.ok()?;
         let request = model.delete_requested(&topic.name, offset);
         leader.send(&DeleteRecordsRequest { topics, timeout_ms: 300 }).await.ok()?;
-        model.delete_answered(request);
+        model.delete_responded(request);
         Some(())
     }
 

@@ -23,7 +23,7 @@ impl RecordId {
         [(self.batch as u32).to_be_bytes(), (self.index as u32).to_be_bytes()].concat()
     }
 
-    fn of(record: &Record) -> Option<Self> {
+    fn from_record(record: &Record) -> Option<Self> {
         let mut bytes = record.headers.first()?.value.clone()?;
         Some(Self { batch: bytes.try_get_u32().ok()? as usize, index: bytes.try_get_u32().ok()? as usize })
     }
@@ -129,8 +129,10 @@ impl Fetched {
         for record in batch.records().ok()? {
             let record = record.ok()?;
             if record.offset.0 >= self.offset {
-                self.records
-                    .insert(record.offset.0, FetchedRecord { id: RecordId::of(&record)?, is_delivered });
+                self.records.insert(
+                    record.offset.0,
+                    FetchedRecord { id: RecordId::from_record(&record)?, is_delivered },
+                );
             }
         }
         Some(())

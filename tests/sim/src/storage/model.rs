@@ -123,7 +123,7 @@ impl Model {
         }
         count("records of storage topics acknowledged", records as u64);
         for (index, offset) in (0..records).zip(base_offset..) {
-            if let Err(error) = state.place(id, offset, RecordId { batch, index }) {
+            if let Err(error) = state.record_offset(id, offset, RecordId { batch, index }) {
                 self.history.violated(format!("{}: acknowledgement: {error}", state.logs[&id].topic.name));
             }
         }
@@ -205,7 +205,7 @@ impl State {
     }
 
     /// Records the offset of a record, and checks that it does not contradict earlier observations.
-    fn place(&mut self, id: TopicId, offset: i64, record: RecordId) -> Result<(), String> {
+    fn record_offset(&mut self, id: TopicId, offset: i64, record: RecordId) -> Result<(), String> {
         let log = &self.logs[&id];
         match log.known.get(&offset) {
             Some(known) if *known == record => return Ok(()),
@@ -240,7 +240,7 @@ impl State {
             return Err(format!("the batch at offset {offset} is corrupt"));
         }
         for (offset, record) in &fetched.records {
-            self.place(fetched.topic_id, *offset, record.id)?;
+            self.record_offset(fetched.topic_id, *offset, record.id)?;
             let transaction = self.batches[record.id.batch].transaction;
             let Some(transaction) = transaction.filter(|_| fetched.is_read_committed) else { continue };
             let outcome = &mut self.transactions[transaction];

@@ -34,19 +34,19 @@ pub(super) enum Reason {
 pub(super) struct DeleteRequest {
     topic: String,
     offset: i64,
-    answered: Option<Timestamp>,
+    responded_at: Option<Timestamp>,
 }
 
 impl Model {
     /// Records a DeleteRecords request before it is sent. Returns its index.
     pub(super) fn delete_requested(&self, topic: &str, offset: i64) -> usize {
         let requests = &mut self.state.borrow_mut().delete_requests;
-        requests.push(DeleteRequest { topic: topic.to_owned(), offset, answered: None });
+        requests.push(DeleteRequest { topic: topic.to_owned(), offset, responded_at: None });
         requests.len() - 1
     }
 
-    pub(super) fn delete_answered(&self, request: usize) {
-        self.state.borrow_mut().delete_requests[request].answered = Some(clock::now());
+    pub(super) fn delete_responded(&self, request: usize) {
+        self.state.borrow_mut().delete_requests[request].responded_at = Some(clock::now());
     }
 }
 
@@ -59,7 +59,7 @@ impl State {
         let is_excess =
             log.topic.retention_bytes.is_some_and(|limit| self.bytes_after_max(log, offset, record) >= limit);
         let is_requested = self.delete_requests.iter().any(|request| {
-            let is_in_time = request.answered.is_none_or(|responded_at| responded_at.0 >= sent_ms);
+            let is_in_time = request.responded_at.is_none_or(|responded_at| responded_at.0 >= sent_ms);
             request.topic == log.topic.name && request.offset > offset && is_in_time
         });
         let reasons = [(is_old, Reason::Age), (is_excess, Reason::Size), (is_requested, Reason::Request)];

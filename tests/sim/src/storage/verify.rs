@@ -52,7 +52,7 @@ pub(crate) async fn verify(client: Client, workload: Workload) {
 /// Returns the node that leads a topic's partition.
 pub(crate) fn leader_of<'a>(nodes: &'a [Node], topic: &Topic) -> Option<&'a Node> {
     let leads = |replica: &Replica| replica.is_leader && *replica.topic == *topic.name;
-    nodes.iter().find(|node| node.sight().is_some_and(|probe| probe.replicas().iter().any(leads)))
+    nodes.iter().find(|node| node.probe().is_some_and(|probe| probe.replicas().iter().any(leads)))
 }
 
 /// Writes to a topic whose leader has a full disk, until a write succeeds.
@@ -76,7 +76,7 @@ async fn write(client: &Client, model: &Model, topic: &Topic) -> bool {
 
 /// Checks that every replica belongs to a topic that exists.
 pub(crate) fn check_hosted(nodes: &[Node], history: &History) {
-    for (id, probe) in nodes.iter().filter_map(|node| Some((node.id, node.sight()?))) {
+    for (id, probe) in nodes.iter().filter_map(|node| Some((node.id, node.probe()?))) {
         let image = probe.image();
         for replica in probe.replicas().iter().filter(|replica| image.topic_by_id(replica.topic_id).is_none())
         {

@@ -6,21 +6,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_broker::inspect::{Replica, Sight};
+use milena_broker::inspect::{BrokerProbe, Replica};
 use milena_core::transaction::{State, Transaction, TransactionRecord};
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{Offset, PartitionIndex, ProducerEpoch, ProducerId};
 
-use super::ledger::{Ledger, settle};
+use super::ledger::{TransactionHistory, resolve_transactions};
 use crate::checks::log_of;
 use crate::counters::count;
-use crate::history::{History, Place};
+use crate::history::{History, PartitionName};
 use crate::node::Node;
 
 /// The topic in which coordinators store transaction state.
 const TOPIC: &str = "__transaction_state";
 /// Number of steps between two checks of the logs.
-const LOOK: u64 = 500;
+const CHECK_INTERVAL_STEPS: u64 = 500;
 
 /// Checks the transaction invariants while the simulation runs.
 #[derive(Debug, Default)]
@@ -32,18 +32,27 @@ pub(crate) struct Invariants {
 
 impl Invariants {
     /// Called after each step. Periodically checks the open transactions.
-    pub(crate) fn step(&mut self, nodes: &[Node], history: &History, partitions: &[Place]) {
+    pub(crate) fn step(&mut self, nodes: &[Node], history: &History, partitions: &[PartitionName]) {
         self.steps += 1;
-        if self.steps.is_multiple_of(LOOK) {
-            open(nodes, history, partitions);
+        if self.steps.is_multiple_of(CHECK_INTERVAL_STEPS) {
+            check_open_transactions(nodes, history, partitions);
         }
     }
 
     /// Called after each step for each node. Checks that the last stable offsets of its leader replicas did not decrease.
-    pub(crate) fn stable(&mut self, node: &Node, replicas: &[Replica], history: &History, partitions: &[Place]) {
+    pub(crate) fn stable(
+        &mut self,
+        node: &Node,
+        replicas: &[Replica],
+        history: &History,
+        partitions: &[PartitionName],
+    ) {
         for replica in replicas.iter().filter(|it| it.is_leader) {
             let (id, topic, index) = (node.id, &replica.topic, replica.index.0);
-            let Some(partition_key) = partitions.iter().position(|it| it.1 == index && it.0 == **topic) else { continue };
+            let Some(partition_key) = partitions.iter().position(|it| it.1 == index && it.0 == **topic)
+            else {
+                continue;
+            };
             let now = (replica.high_watermark, replica.last_stable_offset);
             let known = self.stable.entry(partition_key).or_insert(now);
             if now.0 < known.0 {
@@ -59,11 +68,11 @@ impl Invariants {
 }
 
 /// Returns the leader's log of a partition, or `None` if no replica leads in the latest epoch that any broker knows.
-fn led(nodes: &[Node], (topic, index): &Place) -> Option<Vec<RecordBatch>> {
-    let probes: Vec<_> = nodes.iter().filter_map(|node| Some((node, node.sight()?))).collect();
+fn leader_log(nodes: &[Node], (topic, index): &PartitionName) -> Option<Vec<RecordBatch>> {
+    let probes: Vec<_> = nodes.iter().filter_map(|node| Some((node, node.probe()?))).collect();
     let newest = probes.iter().map(|(_, probe)| probe.image()).max_by_key(|image| image.next_offset())?;
     let epoch = newest.partition(topic, PartitionIndex(*index))?.leader_epoch;
-    let leads = |probe: &Sight| {
+    let leads = |probe: &BrokerProbe| {
         let is_target = |it: &Replica| (&*it.topic, it.index.0) == (topic.as_str(), *index);
         probe.replicas().iter().any(|it| it.is_leader && it.leader_epoch == epoch && is_target(it))
     };
@@ -73,11 +82,11 @@ fn led(nodes: &[Node], (topic, index): &Place) -> Option<Vec<RecordBatch>> {
 
 /// Returns all records that the transaction coordinators wrote, in order.
 fn records(nodes: &[Node]) -> impl Iterator<Item = TransactionRecord> {
-    let topic = nodes.iter().filter_map(Node::sight).find_map(|probe| {
+    let topic = nodes.iter().filter_map(Node::probe).find_map(|probe| {
         let image = probe.image();
         image.topic(TOPIC).map(|topic| topic.partition_count())
     });
-    let logs = (0..topic.unwrap_or(0)).filter_map(|index| led(nodes, &(TOPIC.to_owned(), index)));
+    let logs = (0..topic.unwrap_or(0)).filter_map(|index| leader_log(nodes, &(TOPIC.to_owned(), index)));
     let batches = logs.flatten().filter(|batch| !batch.header().attributes.is_control());
     let records = batches.filter_map(|batch| Some(batch.records().ok()?.collect::<Vec<_>>())).flatten();
     records.filter_map(|record| {
@@ -86,8 +95,10 @@ fn records(nodes: &[Node]) -> impl Iterator<Item = TransactionRecord> {
     })
 }
 
-fn open(nodes: &[Node], history: &History, partitions: &[Place]) {
-    let open = partitions.iter().filter_map(|partition_key| Some((partition_key, settle(&led(nodes, partition_key)?).1)));
+fn check_open_transactions(nodes: &[Node], history: &History, partitions: &[PartitionName]) {
+    let open = partitions.iter().filter_map(|partition_key| {
+        Some((partition_key, resolve_transactions(&leader_log(nodes, partition_key)?).1))
+    });
     let open: Vec<_> = open.filter(|(_, open)| !open.is_empty()).collect();
     if open.is_empty() {
         return;
@@ -106,7 +117,8 @@ fn open(nodes: &[Node], history: &History, partitions: &[Place]) {
             let is_in = |transaction: &Transaction| {
                 let state = transaction.state;
                 let is_open = state == State::Ongoing || state.is_decided();
-                is_open && transaction.partitions.contains(&(partition_key.0.as_str().into(), partition_key.1))
+                is_open
+                    && transaction.partitions.contains(&(partition_key.0.as_str().into(), partition_key.1))
             };
             // Skip the check if the coordinator's log has no leader.
             if known.is_some_and(|transaction| !is_in(transaction)) {
@@ -119,10 +131,15 @@ fn open(nodes: &[Node], history: &History, partitions: &[Place]) {
 }
 
 /// Runs the final checks, after all writes have stopped and all faults are healed.
-pub(crate) fn at_end(nodes: &[Node], history: &History, partitions: &[Place], txn_log: &Ledger) {
+pub(crate) fn at_end(
+    nodes: &[Node],
+    history: &History,
+    partitions: &[PartitionName],
+    txn_log: &TransactionHistory,
+) {
     let mut logs = BTreeMap::new();
     for partition_key in partitions {
-        let (visible, open) = settle(&led(nodes, partition_key).unwrap_or_default());
+        let (visible, open) = resolve_transactions(&leader_log(nodes, partition_key).unwrap_or_default());
         if !open.is_empty() {
             history.violated(format!("{partition_key:?} has open transactions at the end: {open:?}"));
         }

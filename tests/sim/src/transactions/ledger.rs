@@ -8,13 +8,13 @@ use milena_protocol::records::{ControlRecordType, RecordBatch, control_record_ty
 use super::FIRST_LANE;
 use crate::counters::count;
 use crate::disk::{Value, values};
-use crate::history::{History, Place};
+use crate::history::{History, PartitionName};
 
 /// The outcome of a transaction, as known to its writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     /// The commit was not requested, or it was rejected.
-    Void,
+    NotCommitted,
     /// The commit was requested and may have succeeded.
     Unknown,
     Committed,
@@ -23,91 +23,96 @@ enum Outcome {
 #[derive(Debug)]
 struct Entry {
     id: u32,
-    records: BTreeMap<Value, Place>,
+    records: BTreeMap<Value, PartitionName>,
     /// The offset that the transaction commits for the writer's group.
     offset: Option<i64>,
     outcome: Outcome,
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct TransactionLogState {
     entries: Vec<Entry>,
-    of: BTreeMap<Value, usize>,
+    transaction_by_value: BTreeMap<Value, usize>,
     numbers: BTreeMap<u32, u32>,
     sessions: BTreeMap<u32, u64>,
-    read: BTreeMap<Place, BTreeMap<i64, Value>>,
+    read: BTreeMap<PartitionName, BTreeMap<i64, Value>>,
     /// The offset of each writer's group at the end.
     offsets: BTreeMap<u32, i64>,
 }
 
 /// The record of all transactions. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Ledger(Arc<Mutex<Book>>);
+pub(crate) struct TransactionHistory(Arc<Mutex<TransactionLogState>>);
 
 /// The records that a `read_committed` consumer sees, by offset.
 pub(super) type Visible = BTreeMap<i64, Value>;
 
-impl Ledger {
-    fn book(&self) -> MutexGuard<'_, Book> {
+impl TransactionHistory {
+    fn lock(&self) -> MutexGuard<'_, TransactionLogState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that a writer has taken over the transactional id. Returns the number of its session.
-    pub(super) fn has_begun(&self, id: u32) -> u64 {
-        let mut state = self.book();
+    pub(super) fn begin_session(&self, id: u32) -> u64 {
+        let mut state = self.lock();
         let session = state.sessions.entry(id).or_default();
         *session += 1;
         *session
     }
 
     pub(super) fn is_over(&self, id: u32, session: u64) -> bool {
-        self.book().sessions.get(&id) != Some(&session)
+        self.lock().sessions.get(&id) != Some(&session)
     }
 
     pub(super) fn begin(&self, id: u32) -> usize {
-        let mut state = self.book();
-        state.entries.push(Entry { id, records: BTreeMap::new(), offset: None, outcome: Outcome::Void });
+        let mut state = self.lock();
+        state.entries.push(Entry {
+            id,
+            records: BTreeMap::new(),
+            offset: None,
+            outcome: Outcome::NotCommitted,
+        });
         state.entries.len() - 1
     }
 
     /// Creates the next record of a transaction.
-    pub(super) fn write(&self, transaction: usize, partition_key: &Place) -> Value {
-        let mut state = self.book();
+    pub(super) fn write(&self, transaction: usize, partition_key: &PartitionName) -> Value {
+        let mut state = self.lock();
         let id = state.entries[transaction].id;
         let next = state.numbers.entry(id).or_default();
         *next += 1;
         let value = Value { lane: FIRST_LANE + id, number: *next };
-        state.of.insert(value, transaction);
+        state.transaction_by_value.insert(value, transaction);
         state.entries[transaction].records.insert(value, partition_key.clone());
         value
     }
 
     pub(super) fn commits_offset(&self, transaction: usize, offset: i64) {
-        self.book().entries[transaction].offset = Some(offset);
+        self.lock().entries[transaction].offset = Some(offset);
     }
 
-    pub(super) fn asks(&self, transaction: usize) {
-        self.book().entries[transaction].outcome = Outcome::Unknown;
+    pub(super) fn commit_requested(&self, transaction: usize) {
+        self.lock().entries[transaction].outcome = Outcome::Unknown;
     }
 
     pub(super) fn committed(&self, transaction: usize) {
-        self.book().entries[transaction].outcome = Outcome::Committed;
+        self.lock().entries[transaction].outcome = Outcome::Committed;
         count("transactions committed", 1);
     }
 
-    pub(super) fn refused(&self, transaction: usize) {
-        self.book().entries[transaction].outcome = Outcome::Void;
+    pub(super) fn rejected(&self, transaction: usize) {
+        self.lock().entries[transaction].outcome = Outcome::NotCommitted;
     }
 
     pub(super) fn ends_with(&self, id: u32, offset: i64) {
-        self.book().offsets.insert(id, offset);
+        self.lock().offsets.insert(id, offset);
     }
 
     /// Records and checks a record that a `read_committed` reader received.
-    pub(super) fn read(&self, history: &History, partition_key: &Place, offset: i64, value: Value) {
-        let mut state = self.book();
-        let outcome = state.of.get(&value).map(|index| state.entries[*index].outcome);
-        if matches!(outcome, None | Some(Outcome::Void)) {
+    pub(super) fn read(&self, history: &History, partition_key: &PartitionName, offset: i64, value: Value) {
+        let mut state = self.lock();
+        let outcome = state.transaction_by_value.get(&value).map(|index| state.entries[*index].outcome);
+        if matches!(outcome, None | Some(Outcome::NotCommitted)) {
             history.violated(format!(
                 "{value:?} was read from {partition_key:?} at {offset}, its transaction is {outcome:?}"
             ));
@@ -120,8 +125,8 @@ impl Ledger {
 
     /// Checks the final logs: each transaction and its offset commit is either completely present or absent, and readers saw
     /// exactly the committed records.
-    pub(super) fn check(&self, history: &History, logs: &BTreeMap<Place, Visible>) {
-        let state = self.book();
+    pub(super) fn check(&self, history: &History, logs: &BTreeMap<PartitionName, Visible>) {
+        let state = self.lock();
         let mut offsets: BTreeMap<u32, i64> = BTreeMap::new();
         let present: BTreeSet<Value> = logs.values().flat_map(BTreeMap::values).copied().collect();
         let total: usize = logs.values().map(BTreeMap::len).sum();
@@ -132,7 +137,7 @@ impl Ledger {
             let found = entry.records.keys().filter(|value| present.contains(value)).count();
             let is_complete = found == entry.records.len();
             let is_fine = match entry.outcome {
-                Outcome::Void => found == 0,
+                Outcome::NotCommitted => found == 0,
                 Outcome::Unknown => is_complete || found == 0,
                 Outcome::Committed => is_complete,
             };
@@ -147,7 +152,8 @@ impl Ledger {
             let Some((last, _)) = read.last_key_value() else { continue };
             let until: Vec<_> = logs[partition_key].range(..=last).collect();
             if !read.iter().eq(until) {
-                history.violated(format!("a reader of {partition_key:?} saw other records than are committed"));
+                history
+                    .violated(format!("a reader of {partition_key:?} saw other records than are committed"));
             }
         }
         for (id, offset) in &state.offsets {
@@ -162,7 +168,7 @@ impl Ledger {
 }
 
 /// Returns the visible records of a log, and the first offset of each producer's open transaction.
-pub(super) fn settle(log: &[RecordBatch]) -> (Visible, BTreeMap<i64, i64>) {
+pub(super) fn resolve_transactions(log: &[RecordBatch]) -> (Visible, BTreeMap<i64, i64>) {
     let (mut visible, mut open) = (Visible::new(), BTreeMap::<i64, (i64, Visible)>::new());
     for batch in log {
         let header = batch.header();

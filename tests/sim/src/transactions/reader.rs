@@ -10,19 +10,20 @@ use milena_protocol::records::batches;
 use milena_protocol::{ErrorCode, Records};
 use tokio::time::sleep;
 
-use super::Ledger;
+use super::TransactionHistory;
 use crate::clients::{Client, connection_to_leader};
 use crate::counters::count;
 use crate::disk::values;
-use crate::history::Place;
+use crate::history::PartitionName;
 
 const READ_COMMITTED: i8 = 1;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Reads the partitions from their start until the client is stopped.
-pub(crate) async fn read(client: Client, txn_log: Ledger, partitions: Vec<Place>) {
+pub(crate) async fn read(client: Client, txn_log: TransactionHistory, partitions: Vec<PartitionName>) {
     let admin = client.admin("committed");
-    let mut positions: BTreeMap<Place, i64> = partitions.into_iter().map(|partition_key| (partition_key, 0)).collect();
+    let mut positions: BTreeMap<PartitionName, i64> =
+        partitions.into_iter().map(|partition_key| (partition_key, 0)).collect();
     while !client.stop.is_cancelled() {
         for (partition_key, position) in &mut positions {
             let _ = poll(&client, (&admin, &txn_log), partition_key, position).await;
@@ -33,8 +34,8 @@ pub(crate) async fn read(client: Client, txn_log: Ledger, partitions: Vec<Place>
 
 async fn poll(
     client: &Client,
-    (admin, txn_log): (&Admin, &Ledger),
-    partition_key: &Place,
+    (admin, txn_log): (&Admin, &TransactionHistory),
+    partition_key: &PartitionName,
     position: &mut i64,
 ) -> Option<()> {
     let (topic, connection) = connection_to_leader(admin, partition_key).await?;
@@ -45,8 +46,11 @@ async fn poll(
         partition_max_bytes: 64 * 1024,
         ..Default::default()
     };
-    let topics =
-        vec![FetchTopic { topic: partition_key.0.as_str().into(), topic_id: topic.0, partitions: vec![partition] }];
+    let topics = vec![FetchTopic {
+        topic: partition_key.0.as_str().into(),
+        topic_id: topic.0,
+        partitions: vec![partition],
+    }];
     let request = FetchRequest {
         max_wait_ms: 100,
         min_bytes: 1,

@@ -24,16 +24,16 @@ use milena_sim_runtime::{Random, task};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::Ledger;
+use super::TransactionHistory;
 use crate::clients::{Client, connection_to_leader};
 use crate::counters::count;
-use crate::history::Place;
+use crate::history::PartitionName;
 use crate::node::OneThread;
 
 const TIMEOUT_MS: i32 = 4_000;
 const BATCHES_MAX: u64 = 4;
 /// How long a writer retries requests within a transaction before it aborts the transaction.
-const PATIENCE: Duration = Duration::from_secs(6);
+const RETRY_TIME: Duration = Duration::from_secs(6);
 const PAUSE: Duration = Duration::from_millis(60);
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -42,20 +42,20 @@ const SILENT_ONE_IN: u64 = 15;
 const SUCCEEDED_ONE_IN: u64 = 10;
 
 /// The result of a request.
-enum Told {
+enum RequestOutcome {
     Done,
     /// The request may be retried. `is_open` is true if it may already have taken effect.
-    Again {
+    Retry {
         is_open: bool,
     },
-    Refused,
+    Rejected,
 }
 
-impl Told {
-    fn of(code: ErrorCode) -> Self {
+impl RequestOutcome {
+    fn from_code(code: ErrorCode) -> Self {
         match code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Self::Done,
-            ErrorCode::ConcurrentTransactions => Self::Again { is_open: false },
+            ErrorCode::ConcurrentTransactions => Self::Retry { is_open: false },
             ErrorCode::CoordinatorLoadInProgress
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::NotCoordinator
@@ -65,8 +65,8 @@ impl Told {
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::KafkaStorageError
             | ErrorCode::NetworkException
-            | ErrorCode::RequestTimedOut => Self::Again { is_open: true },
-            _ => Self::Refused,
+            | ErrorCode::RequestTimedOut => Self::Retry { is_open: true },
+            _ => Self::Rejected,
         }
     }
 }
@@ -82,11 +82,11 @@ struct Session {
 /// The simulated client for one transactional id.
 pub(crate) struct Writer {
     client: Client,
-    ledger: Ledger,
+    txn_log: TransactionHistory,
     admin: Admin,
     random: Random,
     id: u32,
-    places: Vec<Place>,
+    partitions: Vec<PartitionName>,
     /// True if the writer uses version 2 of the transaction protocol.
     has_epochs: bool,
     committed: i64,
@@ -94,11 +94,16 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(client: Client, txn_log: Ledger, id: u32, partitions: Vec<Place>) -> Self {
+    pub(crate) fn new(
+        client: Client,
+        txn_log: TransactionHistory,
+        id: u32,
+        partitions: Vec<PartitionName>,
+    ) -> Self {
         let random = Random::new(client.seed ^ 0x7a ^ u64::from(id) << 48);
         let admin = client.admin("writer");
         let has_epochs = id.is_multiple_of(2);
-        Self { client, ledger: txn_log, admin, random, id, places: partitions, has_epochs, committed: 0, zombies: Vec::new() }
+        Self { client, txn_log, admin, random, id, partitions, has_epochs, committed: 0, zombies: Vec::new() }
     }
 
     fn name(&self) -> String {
@@ -119,7 +124,7 @@ impl Writer {
         self.begin().await;
         loop {
             if let Some(offset) = self.committed_offset().await {
-                return self.ledger.ends_with(self.id, offset);
+                return self.txn_log.ends_with(self.id, offset);
             }
             sleep(PAUSE).await;
         }
@@ -151,7 +156,7 @@ impl Writer {
                 count("sessions of writers", 1);
                 let producer = (response.producer_id, response.producer_epoch);
                 return Session {
-                    number: self.ledger.has_begun(self.id),
+                    number: self.txn_log.begin_session(self.id),
                     producer,
                     sequences: BTreeMap::new(),
                 };
@@ -162,7 +167,7 @@ impl Writer {
 
     /// Runs one transaction. Returns `None` if the session cannot continue.
     async fn transact(&mut self, session: &mut Session) -> Option<()> {
-        let transaction = self.ledger.begin(self.id);
+        let transaction = self.txn_log.begin(self.id);
         let is_written = self.write_all(session, transaction).await;
         if self.random.one_in(SILENT_ONE_IN) {
             count("transactions left open", 1);
@@ -172,7 +177,7 @@ impl Writer {
         let is_commit = is_written.is_some() && !self.random.one_in(4);
         if self.random.one_in(SUCCEEDED_ONE_IN) {
             count("writers with a successor", 1);
-            self.leave_behind(session.clone(), transaction, is_commit);
+            self.spawn_zombie(session.clone(), transaction, is_commit);
             return None;
         }
         self.end(session, transaction, is_commit).await?;
@@ -181,13 +186,14 @@ impl Writer {
     }
 
     /// Continues the current session as a zombie, in parallel with its successor.
-    fn leave_behind(&mut self, mut session: Session, transaction: usize, is_commit: bool) {
-        let mut zombie = Self::new(self.client.clone(), self.ledger.clone(), self.id, self.places.clone());
+    fn spawn_zombie(&mut self, mut session: Session, transaction: usize, is_commit: bool) {
+        let mut zombie =
+            Self::new(self.client.clone(), self.txn_log.clone(), self.id, self.partitions.clone());
         zombie.random = Random::new(self.random.draw());
         let life = async move {
             sleep(Duration::from_millis(zombie.random.below(1_500))).await;
             if zombie.end(&mut session, transaction, is_commit).await.is_some() {
-                let next = zombie.ledger.begin(zombie.id);
+                let next = zombie.txn_log.begin(zombie.id);
                 let is_written = zombie.write_all(&mut session, next).await;
                 zombie.end(&mut session, next, is_written.is_some()).await;
             }
@@ -198,9 +204,9 @@ impl Writer {
     }
 
     async fn write_all(&mut self, session: &mut Session, transaction: usize) -> Option<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RETRY_TIME;
         for _ in 0..self.random.between(1, BATCHES_MAX) {
-            let partition_key = self.random.pick(&self.places).cloned()?;
+            let partition_key = self.random.pick(&self.partitions).cloned()?;
             if !self.has_epochs {
                 self.add(session, &partition_key, until).await?;
             }
@@ -211,25 +217,28 @@ impl Writer {
             // The session number makes the offsets of a zombie and of its successor differ.
             let offset = self.committed * 1_000 + i64::try_from(session.number % 1_000).unwrap_or(0);
             self.commit_offset(session, offset, until).await?;
-            self.ledger.commits_offset(transaction, offset);
+            self.txn_log.commits_offset(transaction, offset);
         }
         Some(())
     }
 
     /// Retries a request until it succeeds, is rejected permanently, or `until` passes.
-    async fn insist(until: Instant, mut send: impl AsyncFnMut() -> Option<ErrorCode>) -> Option<()> {
+    async fn retry(until: Instant, mut send: impl AsyncFnMut() -> Option<ErrorCode>) -> Option<()> {
         while Instant::now() < until {
-            match send().await.map(Told::of) {
-                Some(Told::Done) => return Some(()),
-                Some(Told::Refused) => return None,
-                Some(Told::Again { .. }) | None => sleep(PAUSE).await,
+            match send().await.map(RequestOutcome::from_code) {
+                Some(RequestOutcome::Done) => return Some(()),
+                Some(RequestOutcome::Rejected) => return None,
+                Some(RequestOutcome::Retry { .. }) | None => sleep(PAUSE).await,
             }
         }
         None
     }
 
-    async fn add(&self, session: &Session, partition_key: &Place, until: Instant) -> Option<()> {
-        let topic = AddPartitionsToTxnTopic { name: partition_key.0.as_str().into(), partitions: vec![partition_key.1] };
+    async fn add(&self, session: &Session, partition_key: &PartitionName, until: Instant) -> Option<()> {
+        let topic = AddPartitionsToTxnTopic {
+            name: partition_key.0.as_str().into(),
+            partitions: vec![partition_key.1],
+        };
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.name().into(),
             v3_and_below_producer_id: session.producer.0,
@@ -237,7 +246,7 @@ impl Writer {
             v3_and_below_topics: vec![topic],
             ..Default::default()
         };
-        Self::insist(until, async || {
+        Self::retry(until, async || {
             let response = self.coordinator(TRANSACTION).await?.send_at(3, &request).await.ok()?;
             let topic = response.results_by_topic_v3_and_below.first()?;
             Some(topic.results_by_partition.first()?.partition_error_code.into())
@@ -249,7 +258,7 @@ impl Writer {
         &mut self,
         session: &mut Session,
         transaction: usize,
-        partition_key: &Place,
+        partition_key: &PartitionName,
         until: Instant,
     ) -> Option<()> {
         let next = session.sequences.entry(partition_key.1).or_default();
@@ -258,13 +267,14 @@ impl Writer {
             .producer(ProducerId(producer), ProducerEpoch(epoch), *next)
             .transactional();
         for _ in 0..self.random.between(1, 3) {
-            let value = self.ledger.write(transaction, partition_key).to_bytes(0);
+            let value = self.txn_log.write(transaction, partition_key).to_bytes(0);
             builder.push(NewRecord { timestamp: Timestamp(0), value: Some(&value), ..NewRecord::default() });
             *next += 1;
         }
         let records = Some(Records::Bytes(builder.build().bytes().clone()));
         let partition_data = vec![PartitionProduceData { index: partition_key.1, records }];
-        let topic = TopicProduceData { name: partition_key.0.as_str().into(), partition_data, ..Default::default() };
+        let topic =
+            TopicProduceData { name: partition_key.0.as_str().into(), partition_data, ..Default::default() };
         let request = ProduceRequest {
             transactional_id: Some(self.name().into()),
             acks: -1,
@@ -272,7 +282,7 @@ impl Writer {
             topic_data: vec![topic],
         };
         let version = if self.has_epochs { 12 } else { 11 };
-        Self::insist(until, async || {
+        Self::retry(until, async || {
             let (_, connection) = connection_to_leader(&self.admin, partition_key).await?;
             let response = connection.send_at(version, &request).await.ok()?;
             Some(response.responses.first()?.partition_responses.first()?.error_code.into())
@@ -289,12 +299,12 @@ impl Writer {
             group_id: self.name().into(),
         };
         if !self.has_epochs {
-            Self::insist(until, async || {
+            Self::retry(until, async || {
                 Some(self.coordinator(TRANSACTION).await?.send_at(3, &add).await.ok()?.error_code.into())
             })
             .await?;
         }
-        let (topic, index) = self.places.first()?;
+        let (topic, index) = self.partitions.first()?;
         let partition = TxnOffsetCommitRequestPartition {
             partition_index: *index,
             committed_offset: offset,
@@ -315,7 +325,7 @@ impl Writer {
             }],
         };
         let version = if self.has_epochs { 5 } else { 4 };
-        Self::insist(until, async || {
+        Self::retry(until, async || {
             let response = self.coordinator(GROUP).await?.send_at(version, &request).await.ok()?;
             Some(response.topics.first()?.partitions.first()?.error_code.into())
         })
@@ -331,12 +341,12 @@ impl Writer {
             committed: is_commit,
         };
         if is_commit {
-            self.ledger.asks(transaction);
+            self.txn_log.commit_requested(transaction);
         }
         let mut may_have_happened = false;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RETRY_TIME;
         while Instant::now() < until {
-            let was_over = self.ledger.is_over(self.id, session.number);
+            let was_over = self.txn_log.is_over(self.id, session.number);
             let response = match self.coordinator(TRANSACTION).await {
                 Some(coordinator) => coordinator.send_at(if self.has_epochs { 5 } else { 3 }, &request).await,
                 None => {
@@ -344,17 +354,18 @@ impl Writer {
                     continue;
                 }
             };
-            let outcome =
-                response.as_ref().map_or(Told::Again { is_open: true }, |it| Told::of(it.error_code.into()));
+            let outcome = response.as_ref().map_or(RequestOutcome::Retry { is_open: true }, |it| {
+                RequestOutcome::from_code(it.error_code.into())
+            });
             match outcome {
-                Told::Done => {
+                RequestOutcome::Done => {
                     if was_over && !may_have_happened {
                         self.client
                             .history
                             .violated(format!("{session:?} ends a transaction of {}", self.name()));
                     }
                     if is_commit {
-                        self.ledger.committed(transaction);
+                        self.txn_log.committed(transaction);
                     }
                     if let Some(response) = response.ok().filter(|_| self.has_epochs) {
                         session.producer = (response.producer_id, response.producer_epoch);
@@ -362,13 +373,13 @@ impl Writer {
                     }
                     return Some(());
                 }
-                Told::Refused => {
+                RequestOutcome::Rejected => {
                     if is_commit && !may_have_happened {
-                        self.ledger.refused(transaction);
+                        self.txn_log.rejected(transaction);
                     }
                     return None;
                 }
-                Told::Again { is_open } => may_have_happened |= is_open,
+                RequestOutcome::Retry { is_open } => may_have_happened |= is_open,
             }
             sleep(PAUSE).await;
         }
@@ -377,7 +388,7 @@ impl Writer {
 
     /// Returns the committed offset of the writer's group, or -1 if it has none. Returns `None` while a transaction is open.
     async fn committed_offset(&self) -> Option<i64> {
-        let (topic, index) = self.places.first()?;
+        let (topic, index) = self.partitions.first()?;
         let topics = vec![OffsetFetchRequestTopics {
             name: topic.as_str().into(),
             partition_indexes: vec![*index],

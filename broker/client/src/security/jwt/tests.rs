@@ -89,7 +89,7 @@ fn signatures_of_the_rfc_are_verified() {
 }
 
 #[test]
-fn tokens_are_held_to_every_rule() {
+fn every_claim_is_validated() {
     let (key, keys) = mk_key(json!({"kid": "k"}));
     let sign = |claims: &Value| {
         let header = Header { kid: Some("k".to_owned()), ..Header::new(Algorithm::ES256) };
@@ -157,17 +157,14 @@ fn keys_are_found_by_id_and_use() {
     let secret = EncodingKey::from_secret(b"secret").unwrap();
     let shared = Header { kid: Some("k".to_owned()), ..Header::new(Algorithm::HS256) };
     let shared = jsonwebtoken::encode(&shared, &mk_claims(&json!({})), &secret).unwrap();
-    assert!(
-        mk_rules().check(&shared, &keys).unwrap_err().reason.contains("no key"),
-        "HMAC keys are ignored"
-    );
+    assert!(mk_rules().check(&shared, &keys).unwrap_err().reason.contains("no key"), "HMAC keys are ignored");
     let long = mk_rules().check(&sign(Some(&"x".repeat(10_000)), &key), &keys).unwrap_err().reason;
     assert!(long.len() < 200, "{long}");
     assert!(keys.has_key_of("garbage"), "a malformed token must not trigger a key lookup");
 }
 
 #[test]
-fn what_holds_no_keys_is_refused() {
+fn documents_without_usable_keys_are_rejected() {
     let many = json!({"keys": vec![json!({}); KEYS_MAX + 1]}).to_string();
     for (document, expected) in [
         ("", "not a set of keys"),
@@ -182,7 +179,7 @@ fn what_holds_no_keys_is_refused() {
 }
 
 #[test]
-fn unsigned_tokens_say_that_they_are() {
+fn unsigned_tokens_must_have_alg_none() {
     let encode = |value: &Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
     let token =
         |header: Value, changes: Value| format!("{}.{}.", encode(&header), encode(&mk_claims(&changes)));

@@ -6,7 +6,7 @@ use crate::controller::{Heartbeat, RECORDS_PER_BATCH_MAX};
 use crate::metadata::PartitionImage;
 
 /// An error code and message.
-pub(super) type Refused = (ErrorCode, String);
+pub(super) type CodeAndMessage = (ErrorCode, String);
 
 /// A controller with node id 100 and a virtual clock.
 pub(super) struct Cluster {
@@ -22,15 +22,15 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn ask(&mut self, request: ControllerRequest) -> (Vec<MetadataRecord>, ControllerReply) {
-        self.quorum.ask_at(Timestamp(self.now), request)
+    pub(super) fn send(&mut self, request: ControllerRequest) -> (Vec<MetadataRecord>, ControllerReply) {
+        self.quorum.send_at(Timestamp(self.now), request)
     }
 
-    pub(super) fn register(&mut self, request: BrokerRegistrationRequest) -> Result<i64, Refused> {
+    pub(super) fn register(&mut self, request: BrokerRegistrationRequest) -> Result<i64, CodeAndMessage> {
         let before = self.image().clone();
         let request =
             ControllerRequest::BrokerRegistration(BrokerRegistration { request, tells_previous_epoch: true });
-        match self.ask(request).1 {
+        match self.send(request).1 {
             ControllerReply::Registration(Ok(epoch)) => Ok(epoch),
             ControllerReply::Registration(Err(rejection)) => {
                 assert_eq!(*self.image(), before);
@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// Registers a new incarnation of a broker that reports the epoch of the previous one.
-    fn replace(&mut self, id: i32, start: i64) -> Result<i64, Refused> {
+    fn replace(&mut self, id: i32, start: i64) -> Result<i64, CodeAndMessage> {
         let previous_broker_epoch = self.image().broker(NodeId(id)).map_or(-1, |broker| broker.epoch);
         self.register(BrokerRegistrationRequest { previous_broker_epoch, ..incarnation(id, start) })
     }
@@ -74,8 +74,10 @@ impl Cluster {
         &mut self,
         request: BrokerHeartbeatRequest,
     ) -> (Vec<MetadataRecord>, Result<Heartbeat, ErrorCode>) {
-        match self.ask(ControllerRequest::BrokerHeartbeat(request)) {
-            (records, ControllerReply::Heartbeat(reply)) => (records, reply.map_err(|rejection| rejection.code)),
+        match self.send(ControllerRequest::BrokerHeartbeat(request)) {
+            (records, ControllerReply::Heartbeat(reply)) => {
+                (records, reply.map_err(|rejection| rejection.code))
+            }
             (_, other) => panic!("{other:?}"),
         }
     }
@@ -128,7 +130,7 @@ fn registration_change(broker_id: i32, broker_epoch: i64) -> BrokerRegistrationC
 }
 
 #[test]
-fn registrations_are_refused_in_the_words_of_kafka() {
+fn invalid_registrations_are_rejected_with_kafka_messages() {
     use ErrorCode::{BrokerIdNotRegistered, InconsistentClusterId, InvalidRegistration, UnsupportedVersion};
     let mut cluster = Cluster::new(1);
     let mk = || incarnation(2, 5);
@@ -204,7 +206,7 @@ fn another_incarnation_waits_for_the_end_of_the_session() {
     assert_eq!(cluster.register(incarnation(1, 1_000)), Ok(epoch), "the same incarnation keeps its epoch");
     assert!(!cluster.image().broker(NodeId(1)).unwrap().fenced);
     let gone = ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(1), broker_epoch: epoch });
-    assert_eq!(cluster.ask(gone).1, ControllerReply::Done(Ok(())));
+    assert_eq!(cluster.send(gone).1, ControllerReply::Done(Ok(())));
     assert!(cluster.register(elsewhere(1, 7)).unwrap() > epoch, "the old process has exited");
 
     let mut cluster = Cluster::new(2);
@@ -226,7 +228,7 @@ fn another_incarnation_waits_for_the_end_of_the_session() {
 }
 
 #[test]
-fn broker_is_unfenced_when_it_has_seen_its_registration_and_leads_what_nobody_leads() {
+fn caught_up_broker_is_unfenced_and_leads_leaderless_partitions() {
     let mut cluster = Cluster::new(1);
     cluster.quorum.create(manual("t", &[(0, &[1])])).unwrap();
     let epoch = cluster.replace(1, 7).unwrap();
@@ -284,11 +286,11 @@ fn silent_broker_is_fenced_when_its_session_ends() {
     assert_eq!(cluster.wait_until(17_000), []);
     assert!(cluster.image().broker(NodeId(1)).unwrap().fenced);
     let gone = ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(1), broker_epoch: epoch });
-    assert_eq!(cluster.ask(gone), (vec![], ControllerReply::Done(Ok(()))), "it is fenced already");
+    assert_eq!(cluster.send(gone), (vec![], ControllerReply::Done(Ok(()))), "it is fenced already");
 }
 
 #[test]
-fn sessions_begin_anew_with_a_new_controller_and_after_a_pause_of_it() {
+fn sessions_restart_after_a_controller_change_or_pause() {
     let cluster = Cluster::new(2);
     let settings = cluster.quorum.0.settings.clone();
     let mut next = Controller::new(settings, cluster.image().clone(), Timestamp(50_000), 1);
@@ -340,7 +342,7 @@ fn last_replica_of_the_isr_keeps_its_place_and_its_broker_stays_until_it_is_fenc
 }
 
 #[test]
-fn broker_leaves_the_isr_of_what_is_in_an_offline_directory() {
+fn replicas_in_an_offline_directory_leave_the_isr() {
     let mut cluster = Cluster::new(2);
     let two = vec![directory(31), directory(32)];
     cluster.register(BrokerRegistrationRequest { log_dirs: two, ..incarnation(3, 1) }).unwrap();
@@ -380,13 +382,15 @@ fn broker_leaves_the_isr_of_what_is_in_an_offline_directory() {
 }
 
 #[test]
-fn unregistered_broker_is_forgotten() {
+fn unregistered_broker_is_removed() {
     let mut cluster = Cluster::new(2);
     cluster.quorum.create(manual("t", &[(0, &[1, 2])])).unwrap();
     let unregister = ControllerRequest::UnregisterBroker(UnregisterBroker { broker: NodeId(1) });
-    assert_eq!(cluster.ask(unregister.clone()).1, ControllerReply::Done(Ok(())));
+    assert_eq!(cluster.send(unregister.clone()).1, ControllerReply::Done(Ok(())));
     assert_eq!(cluster.state(0), (2, vec![2], vec![]));
-    let ControllerReply::Done(Err(rejection)) = cluster.ask(unregister).1 else { panic!("the broker is already unregistered") };
+    let ControllerReply::Done(Err(rejection)) = cluster.send(unregister).1 else {
+        panic!("the broker is already unregistered")
+    };
     assert_eq!(rejection.code, ErrorCode::BrokerIdNotRegistered);
 }
 
@@ -399,7 +403,7 @@ fn broker_that_leads_ten_thousand_partitions_is_fenced_in_one_transaction() {
     }
     let epoch = cluster.epoch(1);
     let gone = ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(1), broker_epoch: epoch });
-    let (records, _) = cluster.ask(gone);
+    let (records, _) = cluster.send(gone);
     assert_eq!(records.len(), 11_000 + 1 + 2);
     assert!(records.len() > RECORDS_PER_BATCH_MAX);
     assert!(matches!(records[0], MetadataRecord::BeginTransactionRecord(_)));
@@ -425,7 +429,7 @@ fn broker_that_leads_ten_thousand_partitions_is_fenced_in_one_transaction() {
 }
 
 #[test]
-fn broker_that_ended_without_its_epoch_is_eligible_no_more() {
+fn broker_leaves_the_elr_after_an_unclean_shutdown() {
     let table = [
         (true, (-1, vec![], vec![1]), (1, vec![1], vec![], 0)),
         (false, (-1, vec![], vec![]), (1, vec![1], vec![], 1)),
@@ -441,12 +445,12 @@ fn broker_that_ended_without_its_epoch_is_eligible_no_more() {
                 broker_epoch: cluster.epoch(id),
             })
         };
-        cluster.ask(gone(&cluster, 2));
+        cluster.send(gone(&cluster, 2));
         assert_eq!(cluster.state(0), (1, vec![1], vec![2]));
         let lost = BrokerRegistrationRequest { previous_broker_epoch: -1, ..incarnation(2, 8) };
         cluster.register(lost).unwrap();
         assert_eq!(cluster.state(0), (1, vec![1], vec![]), "broker 2 may have lost records");
-        cluster.ask(gone(&cluster, 1));
+        cluster.send(gone(&cluster, 1));
         let previous_broker_epoch = if is_clean { cluster.epoch(1) } else { -1 };
         cluster.register(BrokerRegistrationRequest { previous_broker_epoch, ..incarnation(1, 9) }).unwrap();
         assert_eq!(cluster.state(0), ended);
@@ -460,7 +464,7 @@ fn broker_that_ended_without_its_epoch_is_eligible_no_more() {
 }
 
 #[test]
-fn new_partitions_are_placed_on_brokers_that_stay_and_have_room() {
+fn placement_skips_cordoned_and_stopping_brokers() {
     let mut cluster = Cluster::new(4);
     let cordon =
         BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![directory(3)]), ..cluster.mk_heartbeat(3) };
@@ -483,7 +487,7 @@ fn new_partitions_are_placed_on_brokers_that_stay_and_have_room() {
     assert_eq!(few.0, ErrorCode::InvalidReplicationFactor);
     let gone =
         ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(2), broker_epoch: cluster.epoch(2) });
-    cluster.ask(gone);
+    cluster.send(gone);
     cluster.quorum.create(mk_topic("w", 1, 2)).unwrap();
     let (_, partition) = cluster.image().topic("w").unwrap().partitions().next().unwrap();
     assert_eq!(

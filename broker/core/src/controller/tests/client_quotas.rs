@@ -3,8 +3,8 @@
 use milena_protocol::messages::alter_client_quotas::{OpData, RequestEntityData, RequestEntryData};
 
 use super::*;
-use crate::controller::{AlterClientQuotas, Client, ForClient, Refusal};
-use crate::machine::Question;
+use crate::controller::{AlterClientQuotas, Client, ForClient, Rejection};
+use crate::machine::TypedRequest;
 
 type Names<'a> = &'a [(&'a str, Option<&'a str>)];
 type Values<'a> = &'a [(&'a str, Option<f64>)];
@@ -23,10 +23,10 @@ fn entry(names: Names<'_>, ops: Values<'_>) -> RequestEntryData {
 }
 
 impl Quorum {
-    fn alter_quotas(&mut self, entries: Vec<RequestEntryData>) -> (usize, Vec<Option<Refusal>>) {
+    fn alter_quotas(&mut self, entries: Vec<RequestEntryData>) -> (usize, Vec<Option<Rejection>>) {
         let change = AlterClientQuotas { entries, hosts: ["known".into()].into(), validate_only: false };
-        let (records, reply) = self.ask(change.into_request());
-        let results = AlterClientQuotas::answer(reply).unwrap();
+        let (records, reply) = self.send(change.into_request());
+        let results = AlterClientQuotas::from_reply(reply).unwrap();
         (records.len(), results.into_iter().map(|(_, result)| result.err()).collect())
     }
 
@@ -37,7 +37,7 @@ impl Quorum {
 }
 
 #[test]
-fn only_what_changes_becomes_a_record() {
+fn only_changed_values_produce_records() {
     let mut quorum = Quorum::new();
     let alice = [("user", Some("alice"))];
     let set =
@@ -53,7 +53,7 @@ fn only_what_changes_becomes_a_record() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused_and_changes_nothing() {
+fn invalid_quotas_are_rejected_and_change_nothing() {
     let user = Some("alice");
     let rate = ("producer_byte_rate", Some(10.0));
     let connections = ("connection_creation_rate", Some(10.0));
@@ -90,7 +90,7 @@ fn what_cannot_be_meant_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn client_that_changes_too_much_is_refused_or_waits() {
+fn client_over_the_mutation_quota_is_rejected_or_throttled() {
     let mut quorum = Quorum::new();
     let set = entry(&[("user", Some("alice"))], &[("controller_mutation_rate", Some(1.0))]);
     quorum.alter_quotas(vec![set]);
@@ -103,15 +103,23 @@ fn client_that_changes_too_much_is_refused_or_waits() {
         };
         let request = CreateTopics { topics: vec![topic], validate_only: false };
         let client = Client { user: user.into(), client_id: "".into(), is_strict };
-        let (_, reply) = quorum.ask_at(Timestamp(now), ForClient { client, question: request }.into_request());
-        let (mut results, wait_ms) = ForClient::<CreateTopics>::answer(reply).unwrap();
+        let (_, reply) = quorum.send_at(Timestamp(now), ForClient { client, request }.into_request());
+        let (mut results, wait_ms) = ForClient::<CreateTopics>::from_reply(reply).unwrap();
         (results.remove(0).1.err().map(|rejection| rejection.code), wait_ms)
     };
     let throttled = Some(ErrorCode::ThrottlingQuotaExceeded);
-    assert_eq!(create(0, "alice", true, "a"), (None, 0), "the burst is 11, but a started topic may exceed it");
+    assert_eq!(
+        create(0, "alice", true, "a"),
+        (None, 0),
+        "the burst is 11, but a started topic may exceed it"
+    );
     assert_eq!(create(0, "alice", true, "b"), (throttled, 1_000));
     assert_eq!(create(0, "bob", true, "b"), (None, 0));
     assert_eq!(create(1_000, "alice", true, "c"), (None, 0));
     assert_eq!(create(1_000, "alice", false, "d"), (None, 24_000), "an old client is served, and waits");
-    assert_eq!(create(1_000, "alice", false, "__consumer_offsets"), (None, 0), "internal topics are not charged");
+    assert_eq!(
+        create(1_000, "alice", false, "__consumer_offsets"),
+        (None, 0),
+        "internal topics are not charged"
+    );
 }

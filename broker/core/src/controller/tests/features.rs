@@ -7,7 +7,7 @@ use super::brokers::Cluster;
 use super::*;
 
 #[test]
-fn feature_levels_change_as_far_as_everybody_supports_them() {
+fn feature_level_changes_only_if_all_nodes_support_it() {
     let mut quorum = Quorum::new();
     let mut update = |updates: &[(&str, i16, i8)], validate_only| {
         let update = |(feature, level, kind): &(&str, i16, i8)| FeatureUpdateKey {
@@ -18,10 +18,10 @@ fn feature_levels_change_as_far_as_everybody_supports_them() {
         };
         let updates = updates.iter().map(update).collect();
         let (records, reply) =
-            quorum.ask(ControllerRequest::UpdateFeatures(UpdateFeatures { updates, validate_only }));
+            quorum.send(ControllerRequest::UpdateFeatures(UpdateFeatures { updates, validate_only }));
         let ControllerReply::Done(result) = reply else { panic!("{reply:?}") };
         let rejected =
-            |rejection: crate::controller::Refusal| (rejection.code, rejection.message.unwrap_or_default());
+            |rejection: crate::controller::Rejection| (rejection.code, rejection.message.unwrap_or_default());
         result.map(|()| records.len()).map_err(rejected)
     };
     let (metadata, kraft, group) = ("metadata.version", "kraft.version", "streams.version");
@@ -55,14 +55,18 @@ fn feature_levels_change_as_far_as_everybody_supports_them() {
         };
         ControllerRequest::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: false })
     };
-    assert!(matches!(quorum.ask(lower(1)).1, ControllerReply::Done(Err(_))));
-    assert_eq!(quorum.ask(lower(2)).1, ControllerReply::Done(Ok(())), "an unimplemented feature can be disabled");
+    assert!(matches!(quorum.send(lower(1)).1, ControllerReply::Done(Err(_))));
+    assert_eq!(
+        quorum.send(lower(2)).1,
+        ControllerReply::Done(Ok(())),
+        "an unimplemented feature can be disabled"
+    );
     assert_eq!(quorum.image().features().get(group), None);
     quorum.0.replay(&RegisterBrokerRecord { broker_id: 2, ..Default::default() }.into());
     let updates =
         vec![FeatureUpdateKey { feature: metadata.into(), max_version_level: 30, ..Default::default() }];
     let (_, reply) =
-        quorum.ask(ControllerRequest::UpdateFeatures(UpdateFeatures { updates, validate_only: false }));
+        quorum.send(ControllerRequest::UpdateFeatures(UpdateFeatures { updates, validate_only: false }));
     let ControllerReply::Done(Err(rejection)) = reply else { panic!("{reply:?}") };
     assert!(rejection.message.unwrap().ends_with("Broker 2 does not support this feature."));
 }
@@ -73,7 +77,7 @@ fn raise(feature: &str, max_version_level: i16, upgrade_type: i8) -> ControllerR
     ControllerRequest::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: false })
 }
 
-fn refusal(reply: ControllerReply) -> String {
+fn rejection_message(reply: ControllerReply) -> String {
     match reply {
         ControllerReply::Done(Err(rejection)) => rejection.message.unwrap_or_default(),
         other => panic!("{other:?}"),
@@ -85,22 +89,22 @@ fn every_controller_supports_a_level_before_it_is_finalized() {
     let elr = "eligible.leader.replicas.version";
     let mut cluster = Cluster::new(1);
     cluster.quorum.0.set_quorum([NodeId(100), NodeId(101)].into(), 1);
-    let unknown = refusal(cluster.ask(raise(elr, 1, 1)).1);
+    let unknown = rejection_message(cluster.send(raise(elr, 1, 1)).1);
     assert!(
         unknown.ends_with("controller 101 has not registered, and may not support this feature"),
         "{unknown}"
     );
     let mut record = RegisterControllerRecord { controller_id: 101, ..Default::default() };
-    cluster.ask(ControllerRequest::RegisterController(record.clone()));
-    let older = refusal(cluster.ask(raise(elr, 1, 1)).1);
+    cluster.send(ControllerRequest::RegisterController(record.clone()));
+    let older = rejection_message(cluster.send(raise(elr, 1, 1)).1);
     assert!(older.ends_with("Controller 101 does not support this feature."), "{older}");
     record.features.push(ControllerFeature {
         name: elr.into(),
         min_supported_version: 0,
         max_supported_version: 1,
     });
-    cluster.ask(ControllerRequest::RegisterController(record));
-    assert_eq!(cluster.ask(raise(elr, 1, 1)).1, ControllerReply::Done(Ok(())));
+    cluster.send(ControllerRequest::RegisterController(record));
+    assert_eq!(cluster.send(raise(elr, 1, 1)).1, ControllerReply::Done(Ok(())));
     assert_eq!(cluster.image().features().get(elr), Some(&1));
 }
 
@@ -111,7 +115,7 @@ fn eligible_leader_replicas_need_one_minimum_for_all_brokers() {
     let broker = ResourceType::Broker;
     cluster.quorum.0.settings.properties.set(key, "2").unwrap();
     cluster.quorum.alter(broker, "1", &[(key, 0, Some("3")), ("log.retention.ms", 0, Some("7"))]).unwrap();
-    let (records, reply) = cluster.ask(raise(elr, 1, 1));
+    let (records, reply) = cluster.send(raise(elr, 1, 1));
     let config = |name: &str, value: Option<&str>| ConfigRecord {
         resource_type: broker as i8,
         resource_name: name.into(),
@@ -124,13 +128,13 @@ fn eligible_leader_replicas_need_one_minimum_for_all_brokers() {
         FeatureLevelRecord { name: elr.into(), feature_level: 1 }.into(),
     ];
     assert_eq!((records.as_slice(), reply), (&expected[..], ControllerReply::Done(Ok(()))));
-    assert_eq!(cluster.ask(raise(elr, 1, 1)).0.len(), 1, "the configuration is already correct");
+    assert_eq!(cluster.send(raise(elr, 1, 1)).0.len(), 1, "the configuration is already correct");
     let levels = [FeatureLevelRecord { name: elr.into(), feature_level: 1 }.into()];
     assert_eq!(bootstrap_records(levels, 2)[2], config("", Some("2")).into(), "a new cluster sets it too");
 }
 
 #[test]
-fn change_of_the_minimum_makes_nobody_eligible_by_the_former_one() {
+fn changing_min_isr_clears_the_elr() {
     let mut cluster = Cluster::new(3);
     cluster.enable_elr();
     let topic =
@@ -138,7 +142,7 @@ fn change_of_the_minimum_makes_nobody_eligible_by_the_former_one() {
     cluster.quorum.create(topic).unwrap();
     let gone =
         ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(3), broker_epoch: cluster.epoch(3) });
-    cluster.ask(gone);
+    cluster.send(gone);
     assert_eq!(cluster.state(0), (1, vec![1, 2], vec![3]));
     cluster.quorum.alter(ResourceType::Topic, "t", &[("min.insync.replicas", 0, Some("2"))]).unwrap();
     assert_eq!((cluster.state(0), cluster.state(1)), ((1, vec![1, 2], vec![]), (1, vec![1, 2], vec![])));
@@ -146,7 +150,7 @@ fn change_of_the_minimum_makes_nobody_eligible_by_the_former_one() {
 
 /// Apache Kafka clears the ELR here, so the partition stays leaderless when the broker returns.
 #[test]
-fn replicas_that_alone_have_everything_stay_eligible_whatever_becomes_of_the_rule() {
+fn elr_of_an_empty_isr_survives_min_isr_and_feature_changes() {
     let alter = |kind: ResourceType, name: &'static str| {
         move |cluster: &mut Cluster| {
             cluster.quorum.alter(kind, name, &[("min.insync.replicas", 0, Some("2"))]).unwrap();
@@ -154,7 +158,7 @@ fn replicas_that_alone_have_everything_stay_eligible_whatever_becomes_of_the_rul
     };
     let changes: [&dyn Fn(&mut Cluster); 3] =
         [&alter(ResourceType::Topic, "t"), &alter(ResourceType::Broker, ""), &|cluster| {
-            let (_, reply) = cluster.ask(raise("eligible.leader.replicas.version", 0, 2));
+            let (_, reply) = cluster.send(raise("eligible.leader.replicas.version", 0, 2));
             assert_eq!(reply, ControllerReply::Done(Ok(())));
         }];
     for change in changes {
@@ -174,7 +178,7 @@ fn replicas_that_alone_have_everything_stay_eligible_whatever_becomes_of_the_rul
 }
 
 #[test]
-fn quorum_that_others_follow_writes_something_now_and_then() {
+fn controller_with_followers_writes_no_op_records() {
     let mut cluster = Cluster::new(0);
     cluster.quorum.0.set_alone(false);
     assert_eq!(cluster.quorum.0.next_deadline(), Some(Timestamp(500)));

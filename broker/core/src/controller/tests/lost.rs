@@ -17,7 +17,7 @@ impl Cluster {
     fn with_two_directories() -> Self {
         let mut cluster = Self::new(0);
         cluster.enable_elr();
-        (1..=3).for_each(|id| cluster.come_with(id, true, &[directory(id), second(id)]));
+        (1..=3).for_each(|id| cluster.start_with(id, true, &[directory(id), second(id)]));
         let topic = manual("t", &[(0, &[1, 2, 3]), (1, &[1, 2, 3])]);
         cluster.quorum.create(with_config(topic, "min.insync.replicas", Some("2"))).unwrap();
         for id in 1..=3 {
@@ -28,7 +28,7 @@ impl Cluster {
     }
 
     /// Registers a new incarnation of a broker with these directories and unfences it.
-    fn come_with(&mut self, id: i32, is_clean: bool, log_dirs: &[Uuid]) {
+    fn start_with(&mut self, id: i32, is_clean: bool, log_dirs: &[Uuid]) {
         self.register_with(id, is_clean, log_dirs);
         self.unfence(id);
     }
@@ -45,7 +45,7 @@ impl Cluster {
                 broker: NodeId(id),
                 broker_epoch: self.epoch(id),
             });
-            self.ask(gone);
+            self.send(gone);
         }
         self.register(request).unwrap();
     }
@@ -96,7 +96,7 @@ fn replica_that_is_reported_as_lost_leads_only_when_that_is_asked_for() {
 }
 
 #[test]
-fn partition_without_any_log_begins_anew_where_losses_are_allowed() {
+fn partition_without_any_log_restarts_empty_if_unclean_election_is_enabled() {
     let mut cluster = Cluster::with_two_directories();
     let allow = [("unclean.leader.election.enable", 0, Some("true"))];
     for id in 1..=3 {
@@ -114,13 +114,13 @@ fn partition_without_any_log_begins_anew_where_losses_are_allowed() {
 }
 
 #[test]
-fn partition_whose_disk_does_not_come_back_begins_anew_when_a_person_asks() {
+fn partition_with_a_missing_disk_restarts_empty_on_request() {
     let mut cluster = Cluster::new(0);
     cluster.enable_elr();
-    cluster.come_with(1, true, &[directory(1), second(1)]);
+    cluster.start_with(1, true, &[directory(1), second(1)]);
     cluster.quorum.create(manual("t", &[(0, &[1])])).unwrap();
     cluster.assign(1, second(1), None, 0).unwrap();
-    cluster.come_with(1, false, &[directory(1)]);
+    cluster.start_with(1, false, &[directory(1)]);
     assert_eq!(cluster.state(0), (-1, vec![], vec![]), "the disk may come back");
     assert_eq!(cluster.partition(0).directory(NodeId(1)), Some(second(1)));
     cluster.elect(1, 0).unwrap();
@@ -135,7 +135,7 @@ fn restart_controller(cluster: &mut Cluster) {
 }
 
 #[test]
-fn after_the_end_of_all_brokers_their_order_does_not_decide_who_is_in_sync() {
+fn isr_after_a_full_restart_does_not_depend_on_the_start_order() {
     for order in [[1, 2, 3], [2, 3, 1], [3, 1, 2], [2, 1, 3]] {
         let mut cluster = Cluster::with_two_directories();
         cluster.quorum.alter(ResourceType::Topic, "t", &[("min.insync.replicas", 0, Some("1"))]).unwrap();
@@ -143,7 +143,7 @@ fn after_the_end_of_all_brokers_their_order_does_not_decide_who_is_in_sync() {
         for id in order {
             // Broker 1 restarts without its second disk.
             let log_dirs = if id == 1 { vec![directory(1)] } else { vec![directory(id), second(id)] };
-            cluster.come_with(id, true, &log_dirs);
+            cluster.start_with(id, true, &log_dirs);
         }
         let (leader, isr, _) = cluster.state(1);
         assert!([2, 3].contains(&leader) && !isr.contains(&1), "{order:?}: {:?}", cluster.state(1));
@@ -151,7 +151,7 @@ fn after_the_end_of_all_brokers_their_order_does_not_decide_who_is_in_sync() {
 }
 
 #[test]
-fn broker_that_is_away_does_not_hold_up_a_leader_that_lives() {
+fn fenced_broker_does_not_block_a_live_leader() {
     let mut cluster = Cluster::with_two_directories();
     restart_controller(&mut cluster);
     cluster.register_with(2, true, &[directory(2), second(2)]);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::controller::change::{Change, Election};
-use crate::controller::view::{Rules, Turnover, View};
+use crate::controller::view::{BrokerTransition, ElectionPolicy, View};
 use crate::metadata::PartitionImage;
 
 const CASES: &str = include_str!("../../../../../tests/golden/vectors/partition_changes.txt");
@@ -58,16 +58,16 @@ fn change(case: &Fields<'_>) -> Option<PartitionChangeRecord> {
     let controller = cluster(case);
     let view = View { image: &controller.image, settings: &controller.settings };
     let before = partition(case);
-    let policy = Rules { min_isr: case["min"].parse().unwrap(), unclean: false };
+    let policy = ElectionPolicy { min_isr: case["min"].parse().unwrap(), unclean: false };
     let mut change = Change::new(view, (TopicId(Uuid::from_u128(1)), 0.into()), &before, policy);
     change.election = match case["election"] {
         "P" => Election::Preferred,
         "O" => Election::Online,
         _ => Election::Unclean,
     };
-    change.turnover = match case["lost"].parse().unwrap() {
-        -1 => Turnover::None,
-        lost => Turnover::Lost(NodeId(lost)),
+    change.transition = match case["lost"].parse().unwrap() {
+        -1 => BrokerTransition::None,
+        lost => BrokerTransition::Lost(NodeId(lost)),
     };
     change.isr = nodes(case["new_isr"]);
     change.replicas = nodes(case["new_replicas"]);

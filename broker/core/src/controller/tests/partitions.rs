@@ -10,7 +10,7 @@ use milena_protocol::messages::alter_partition_reassignments::{
 use milena_protocol::messages::assign_replicas_to_dirs::{self, AssignReplicasToDirsRequest};
 use milena_protocol::messages::elect_leaders::TopicPartitions;
 
-use super::brokers::{Cluster, Refused};
+use super::brokers::{Cluster, CodeAndMessage};
 use super::*;
 use crate::metadata::PartitionImage;
 
@@ -40,7 +40,7 @@ impl Cluster {
         let topic = RequestTopicData { topic_id: self.topic_id(), partitions: vec![requested] };
         let broker_epoch = self.epoch(broker_id);
         let request = AlterPartitionRequest { broker_id, broker_epoch, topics: vec![topic] };
-        match self.ask(ControllerRequest::AlterPartition(request)) {
+        match self.send(ControllerRequest::AlterPartition(request)) {
             (records, ControllerReply::PartitionsAltered(Ok(mut topics))) => {
                 (records, topics.remove(0).1.remove(0).1)
             }
@@ -53,7 +53,7 @@ impl Cluster {
         index: i32,
         replicas: Option<&[i32]>,
         allow_replication_factor_change: bool,
-    ) -> Result<Vec<MetadataRecord>, Refused> {
+    ) -> Result<Vec<MetadataRecord>, CodeAndMessage> {
         let partition =
             ReassignablePartition { partition_index: index, replicas: replicas.map(<[i32]>::to_vec) };
         let topic = ReassignableTopic { name: "t".into(), partitions: vec![partition] };
@@ -62,12 +62,16 @@ impl Cluster {
             topics: vec![topic],
             ..Default::default()
         };
-        self.one(ControllerRequest::AlterPartitionReassignments(request))
+        self.send_for_one_partition(ControllerRequest::AlterPartitionReassignments(request))
     }
 
-    pub(super) fn elect(&mut self, election_type: i8, index: i32) -> Result<Vec<MetadataRecord>, Refused> {
+    pub(super) fn elect(
+        &mut self,
+        election_type: i8,
+        index: i32,
+    ) -> Result<Vec<MetadataRecord>, CodeAndMessage> {
         let topics = Some(vec![TopicPartitions { topic: "t".into(), partitions: vec![index] }]);
-        self.one(ControllerRequest::ElectLeaders(ElectLeaders { election_type, topics }))
+        self.send_for_one_partition(ControllerRequest::ElectLeaders(ElectLeaders { election_type, topics }))
     }
 
     /// Reports the directory of a broker's replica. Returns the number of resulting records.
@@ -85,7 +89,7 @@ impl Cluster {
         let placed = assign_replicas_to_dirs::RequestDirectoryData { id: directory, topics: vec![topic] };
         let broker_epoch = self.epoch(broker_id);
         let request = AssignReplicasToDirsRequest { broker_id, broker_epoch, directories: vec![placed] };
-        match self.ask(ControllerRequest::AssignReplicasToDirs(request)) {
+        match self.send(ControllerRequest::AssignReplicasToDirs(request)) {
             (records, ControllerReply::ReplicasAssigned(Ok(mut directories))) => {
                 directories.remove(0).1.remove(0).1.remove(0).1.map(|()| records.len())
             }
@@ -93,8 +97,11 @@ impl Cluster {
         }
     }
 
-    fn one(&mut self, request: ControllerRequest) -> Result<Vec<MetadataRecord>, Refused> {
-        match self.ask(request) {
+    fn send_for_one_partition(
+        &mut self,
+        request: ControllerRequest,
+    ) -> Result<Vec<MetadataRecord>, CodeAndMessage> {
+        match self.send(request) {
             (records, ControllerReply::Partitions(Ok(mut topics))) => match topics.remove(0).1.remove(0).1 {
                 Ok(()) => Ok(records),
                 Err(rejection) => Err((rejection.code, rejection.message.unwrap_or_default())),
@@ -110,7 +117,7 @@ impl Cluster {
     pub(super) fn fence(&mut self, id: i32) {
         let gone =
             ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(id), broker_epoch: self.epoch(id) });
-        self.ask(gone);
+        self.send(gone);
     }
 
     fn replicas(&self, index: i32) -> (Vec<i32>, Vec<i32>, Vec<i32>) {
@@ -145,7 +152,7 @@ fn leader_shrinks_and_grows_its_isr() {
 }
 
 #[test]
-fn alterations_are_refused_for_what_they_are() {
+fn invalid_alter_partition_requests_get_the_right_error() {
     use ErrorCode::{
         FencedLeaderEpoch, IneligibleReplica, InvalidRequest, InvalidUpdateVersion, NotController,
         UnknownTopicOrPartition,
@@ -190,13 +197,13 @@ fn alterations_are_refused_for_what_they_are() {
         assert_eq!(*cluster.image(), before, "{name}");
     }
     let stale = AlterPartitionRequest { broker_id: 1, broker_epoch: -7, topics: vec![] };
-    let reply = cluster.ask(ControllerRequest::AlterPartition(stale)).1;
+    let reply = cluster.send(ControllerRequest::AlterPartition(stale)).1;
     let ControllerReply::PartitionsAltered(Err(rejection)) = reply else { panic!("{reply:?}") };
     assert_eq!(rejection.code, ErrorCode::StaleBrokerEpoch);
     let gone =
         RequestTopicData { topic_id: Uuid::from_u128(9), partitions: vec![cluster.mk_alteration(0, &[1]).1] };
     let request = AlterPartitionRequest { broker_id: 1, broker_epoch: cluster.epoch(1), topics: vec![gone] };
-    let reply = cluster.ask(ControllerRequest::AlterPartition(request)).1;
+    let reply = cluster.send(ControllerRequest::AlterPartition(request)).1;
     let ControllerReply::PartitionsAltered(Ok(topics)) = reply else { panic!("{reply:?}") };
     assert_eq!(topics[0].1[0].1, Err(ErrorCode::UnknownTopicId));
 }
@@ -216,7 +223,11 @@ fn replicas_move_and_the_leader_learns_that_it_is_replaced() {
         ..Default::default()
     };
     assert_eq!(records, [begun.into()]);
-    assert_eq!(cluster.reassign(0, Some(&[2, 3]), true), Ok(vec![]), "the reassignment is already in progress");
+    assert_eq!(
+        cluster.reassign(0, Some(&[2, 3]), true),
+        Ok(vec![]),
+        "the reassignment is already in progress"
+    );
     let (records, response) = cluster.alter(cluster.mk_alteration(0, &[1, 2, 3]));
     let ended = PartitionChangeRecord {
         partition_id: 0,
@@ -233,7 +244,7 @@ fn replicas_move_and_the_leader_learns_that_it_is_replaced() {
 }
 
 #[test]
-fn reassignments_that_need_nobody_new_end_at_once() {
+fn reassignments_without_new_replicas_complete_immediately() {
     let mut cluster = Cluster::new(3);
     cluster.create(&[(0, &[1, 2, 3])]);
     cluster.reassign(0, Some(&[3, 2, 1]), false).unwrap();
@@ -246,7 +257,7 @@ fn reassignments_that_need_nobody_new_end_at_once() {
 }
 
 #[test]
-fn smaller_set_of_replicas_waits_for_all_of_it() {
+fn lowering_the_replication_factor_waits_for_all_remaining_replicas() {
     let mut cluster = Cluster::new(3);
     cluster.create(&[(0, &[1, 2, 3])]);
     cluster.alter(cluster.mk_alteration(0, &[1, 2])).1.unwrap();
@@ -272,7 +283,7 @@ fn reassignment_is_replaced_by_another_and_cancelled() {
 }
 
 #[test]
-fn reassignments_are_refused_in_the_words_of_kafka() {
+fn invalid_reassignments_are_rejected_with_kafka_messages() {
     use ErrorCode::{InvalidReplicaAssignment, InvalidReplicationFactor, UnknownTopicOrPartition};
     let mut cluster = Cluster::new(2);
     let missing = "Unable to find a topic named t.".to_owned();
@@ -327,8 +338,9 @@ fn leaders_are_elected_as_asked() {
         ElectionNotNeeded, EligibleLeadersNotAvailable, InvalidRequest, PreferredLeaderNotAvailable,
         UnknownTopicOrPartition,
     };
-    let code =
-        |result: Result<Vec<MetadataRecord>, Refused>| result.map(|records| records.len()).map_err(|r| r.0);
+    let code = |result: Result<Vec<MetadataRecord>, CodeAndMessage>| {
+        result.map(|records| records.len()).map_err(|r| r.0)
+    };
     let mut cluster = Cluster::new(2);
     assert_eq!(code(cluster.elect(0, 0)), Err(UnknownTopicOrPartition));
     cluster.create(&[(0, &[1, 2])]);
@@ -349,17 +361,17 @@ fn leaders_are_elected_as_asked() {
     cluster.fence(2);
     assert_eq!(code(cluster.elect(1, 0)), Err(EligibleLeadersNotAvailable));
     let reply =
-        cluster.ask(ControllerRequest::ElectLeaders(ElectLeaders { election_type: 7, topics: None })).1;
+        cluster.send(ControllerRequest::ElectLeaders(ElectLeaders { election_type: 7, topics: None })).1;
     let ControllerReply::Partitions(Err(rejection)) = reply else { panic!("{reply:?}") };
     assert_eq!(rejection.code, InvalidRequest);
     let (_, reply) =
-        cluster.ask(ControllerRequest::ElectLeaders(ElectLeaders { election_type: 0, topics: None }));
+        cluster.send(ControllerRequest::ElectLeaders(ElectLeaders { election_type: 0, topics: None }));
     let ControllerReply::Partitions(Ok(topics)) = reply else { panic!("{reply:?}") };
     assert_eq!(topics[0].1.len(), 1, "one partition is not led by its preferred replica");
 }
 
 #[test]
-fn recovered_leader_says_so() {
+fn leader_reports_its_recovery() {
     let mut cluster = Cluster::new(2);
     cluster.create(&[(0, &[1, 2])]);
     cluster.alter(cluster.mk_alteration(0, &[1])).1.unwrap();
@@ -377,7 +389,7 @@ fn recovered_leader_says_so() {
 }
 
 #[test]
-fn preferred_leaders_lead_again_by_themselves() {
+fn preferred_leaders_are_elected_automatically() {
     let mut cluster = Cluster::new(2);
     cluster.create(&[(0, &[1, 2]), (1, &[1, 2])]);
     cluster.fence(1);
@@ -397,7 +409,7 @@ fn preferred_leaders_lead_again_by_themselves() {
 }
 
 #[test]
-fn somebody_leads_with_losses_where_that_is_allowed() {
+fn unclean_election_runs_periodically_if_enabled() {
     let mut cluster = Cluster::new(2);
     cluster.create(&[(0, &[1, 2])]);
     cluster.alter(cluster.mk_alteration(0, &[1])).1.unwrap();
@@ -413,7 +425,7 @@ fn somebody_leads_with_losses_where_that_is_allowed() {
 }
 
 #[test]
-fn eligible_replicas_are_kept_below_the_minimum_and_lead_when_nobody_else_can() {
+fn elr_fills_below_min_isr_and_provides_the_leader_if_the_isr_is_empty() {
     let mut cluster = Cluster::new(3);
     cluster.enable_elr();
     let topic = with_config(manual("t", &[(0, &[1, 2, 3])]), "min.insync.replicas", Some("2"));

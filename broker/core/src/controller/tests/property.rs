@@ -11,7 +11,7 @@ const BROKERS: i32 = 5;
 const PARTITIONS: i32 = 3;
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     Start { id: i32, is_clean: bool },
     Heartbeat { id: i32, want_fence: bool, want_shut_down: bool },
     Place { id: i32, index: i32, in_second: bool },
@@ -27,26 +27,26 @@ enum Act {
     FailOver,
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = Action> {
     let (id, index) = (1..=BROKERS, 0..PARTITIONS);
     let some = || prop::sample::subsequence((1..=BROKERS).collect::<Vec<_>>(), 1..=4).prop_shuffle();
     prop_oneof![
-        6 => (id.clone(), any::<bool>()).prop_map(|(id, is_clean)| Act::Start { id, is_clean }),
+        6 => (id.clone(), any::<bool>()).prop_map(|(id, is_clean)| Action::Start { id, is_clean }),
         8 => (id.clone(), prop::bool::weighted(0.1), prop::bool::weighted(0.2))
-            .prop_map(|(id, want_fence, want_shut_down)| Act::Heartbeat { id, want_fence, want_shut_down }),
+            .prop_map(|(id, want_fence, want_shut_down)| Action::Heartbeat { id, want_fence, want_shut_down }),
         4 => (id.clone(), index.clone(), any::<bool>())
-            .prop_map(|(id, index, in_second)| Act::Place { id, index, in_second }),
-        1 => id.clone().prop_map(|id| Act::DirectoryFails { id }),
-        3 => id.clone().prop_map(|id| Act::Gone { id }),
-        1 => id.prop_map(|id| Act::Unregister { id }),
+            .prop_map(|(id, index, in_second)| Action::Place { id, index, in_second }),
+        1 => id.clone().prop_map(|id| Action::DirectoryFails { id }),
+        3 => id.clone().prop_map(|id| Action::Gone { id }),
+        1 => id.prop_map(|id| Action::Unregister { id }),
         8 => (index.clone(), some(), prop::bool::weighted(0.1))
-            .prop_map(|(index, isr, is_recovering)| Act::Alter { index, isr, is_recovering }),
-        3 => (index.clone(), some()).prop_map(|(index, replicas)| Act::Reassign { index, replicas }),
-        1 => index.clone().prop_map(|index| Act::Cancel { index }),
-        2 => (index, 0..=1i8).prop_map(|(index, election_type)| Act::Elect { index, election_type }),
-        1 => any::<bool>().prop_map(|allow| Act::AllowUnclean { allow }),
-        4 => (1..12_000i64).prop_map(|ms| Act::Pass { ms }),
-        1 => Just(Act::FailOver),
+            .prop_map(|(index, isr, is_recovering)| Action::Alter { index, isr, is_recovering }),
+        3 => (index.clone(), some()).prop_map(|(index, replicas)| Action::Reassign { index, replicas }),
+        1 => index.clone().prop_map(|index| Action::Cancel { index }),
+        2 => (index, 0..=1i8).prop_map(|(index, election_type)| Action::Elect { index, election_type }),
+        1 => any::<bool>().prop_map(|allow| Action::AllowUnclean { allow }),
+        4 => (1..12_000i64).prop_map(|ms| Action::Pass { ms }),
+        1 => Just(Action::FailOver),
     ]
 }
 
@@ -57,9 +57,9 @@ fn two_directories(id: i32, start: i64) -> BrokerRegistrationRequest {
 }
 
 impl Cluster {
-    fn act(&mut self, act: &Act) {
+    fn act(&mut self, act: &Action) {
         match act {
-            Act::Start { id, is_clean } => {
+            Action::Start { id, is_clean } => {
                 let known = self.image().broker(NodeId(*id)).map(|broker| broker.epoch);
                 let previous_broker_epoch = known.filter(|_| *is_clean).unwrap_or(-1);
                 self.register(BrokerRegistrationRequest {
@@ -68,12 +68,12 @@ impl Cluster {
                 })
                 .ok();
             }
-            Act::Heartbeat { id, .. }
-            | Act::Place { id, .. }
-            | Act::DirectoryFails { id }
-            | Act::Gone { id }
+            Action::Heartbeat { id, .. }
+            | Action::Place { id, .. }
+            | Action::DirectoryFails { id }
+            | Action::Gone { id }
                 if self.image().broker(NodeId(*id)).is_none() => {}
-            Act::Heartbeat { id, want_fence, want_shut_down } => {
+            Action::Heartbeat { id, want_fence, want_shut_down } => {
                 let (want_fence, want_shut_down) = (*want_fence, *want_shut_down);
                 self.heartbeat(BrokerHeartbeatRequest {
                     want_fence,
@@ -83,40 +83,40 @@ impl Cluster {
                 .1
                 .unwrap();
             }
-            Act::Place { id, index, in_second } => {
+            Action::Place { id, index, in_second } => {
                 let place = if *in_second { *id + BROKERS } else { *id };
                 self.assign(*id, directory(place), None, *index).ok();
             }
-            Act::DirectoryFails { id } => {
+            Action::DirectoryFails { id } => {
                 let offline_log_dirs = vec![directory(*id)];
                 self.heartbeat(BrokerHeartbeatRequest { offline_log_dirs, ..self.mk_heartbeat(*id) })
                     .1
                     .unwrap();
             }
-            Act::Gone { id } => {
+            Action::Gone { id } => {
                 let broker_epoch = self.epoch(*id);
-                self.ask(ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(*id), broker_epoch }));
+                self.send(ControllerRequest::ProcessGone(ProcessGone { broker: NodeId(*id), broker_epoch }));
             }
-            Act::Unregister { id } => {
-                self.ask(ControllerRequest::UnregisterBroker(UnregisterBroker { broker: NodeId(*id) }));
+            Action::Unregister { id } => {
+                self.send(ControllerRequest::UnregisterBroker(UnregisterBroker { broker: NodeId(*id) }));
             }
-            Act::Alter { index, isr, is_recovering } => {
+            Action::Alter { index, isr, is_recovering } => {
                 let (leader, mut requested) = self.mk_alteration(*index, isr);
                 requested.leader_recovery_state = i8::from(*is_recovering);
                 if leader >= 0 {
                     self.alter((leader, requested)).1.ok();
                 }
             }
-            Act::Reassign { index, replicas } => drop(self.reassign(*index, Some(replicas), true)),
-            Act::Cancel { index } => drop(self.reassign(*index, None, true)),
-            Act::Elect { index, election_type } => drop(self.elect(*election_type, *index)),
-            Act::AllowUnclean { allow } => {
+            Action::Reassign { index, replicas } => drop(self.reassign(*index, Some(replicas), true)),
+            Action::Cancel { index } => drop(self.reassign(*index, None, true)),
+            Action::Elect { index, election_type } => drop(self.elect(*election_type, *index)),
+            Action::AllowUnclean { allow } => {
                 let value = if *allow { "true" } else { "false" };
                 let change = [("unclean.leader.election.enable", 0, Some(value))];
                 self.quorum.alter(ResourceType::Topic, "t", &change).unwrap();
             }
-            Act::Pass { ms } => drop(self.wait_until(self.now + ms)),
-            Act::FailOver => {
+            Action::Pass { ms } => drop(self.wait_until(self.now + ms)),
+            Action::FailOver => {
                 let settings = self.quorum.0.settings.clone();
                 let image = self.image().clone();
                 self.quorum = Quorum(Controller::new(settings, image, Timestamp(self.now), 1));
@@ -127,16 +127,19 @@ impl Cluster {
     fn check(&self, before: &[PartitionImage], has_elr: bool) {
         for (index, before) in (0..).zip(before) {
             let after = self.partition(index);
-            self.check_whole(after, has_elr);
+            self.check_consistency(after, has_elr);
             self.check_leader(after);
             let (earlier, later) = (before.partition_epoch, after.partition_epoch);
-            assert!(later > earlier || before == after, "every change must bump the epoch: {before:?} {after:?}");
+            assert!(
+                later > earlier || before == after,
+                "every change must bump the epoch: {before:?} {after:?}"
+            );
             let led = (before.leader, before.leader_epoch) == (after.leader, after.leader_epoch);
             assert!(led || after.leader_epoch > before.leader_epoch, "{before:?} {after:?}");
         }
     }
 
-    fn check_whole(&self, partition: &PartitionImage, has_elr: bool) {
+    fn check_consistency(&self, partition: &PartitionImage, has_elr: bool) {
         let is_set =
             |nodes: &[NodeId]| nodes.iter().collect::<std::collections::BTreeSet<_>>().len() == nodes.len();
         let eligible = &partition.eligible_leader_replicas;

@@ -6,18 +6,18 @@ use crate::controller::{CreateToken, ExpireToken, RenewToken};
 const DAY: i64 = 24 * 60 * 60 * 1000;
 
 impl Quorum {
-    fn lend(&mut self, lifetime_ms: i64, renewers: &[&str]) -> DelegationTokenRecord {
+    fn issue_token(&mut self, lifetime_ms: i64, renewers: &[&str]) -> DelegationTokenRecord {
         let renewers = renewers.iter().map(|it| (*it).into()).collect();
         let (owner, requester) = ("User:alice".into(), "User:bob".into());
         let request = CreateToken { owner, requester, renewers, lifetime_ms };
-        let (records, reply) = self.ask(ControllerRequest::CreateToken(request));
+        let (records, reply) = self.send(ControllerRequest::CreateToken(request));
         let ControllerReply::TokenCreated(Ok(token)) = reply else { panic!("{reply:?}") };
         assert_eq!(records, [token.clone().into()]);
         token
     }
 
     fn change(&mut self, now: i64, request: ControllerRequest) -> Result<i64, ErrorCode> {
-        let (records, reply) = self.ask_at(Timestamp(now), request);
+        let (records, reply) = self.send_at(Timestamp(now), request);
         let ControllerReply::TokenChanged(result) = reply else { panic!("{reply:?}") };
         assert_eq!(records.len(), usize::from(result.is_ok()));
         result.map_err(|rejection| rejection.code)
@@ -37,14 +37,14 @@ impl Quorum {
 #[test]
 fn tokens_live_as_long_as_they_are_renewed_and_no_longer() {
     let mut quorum = Quorum::new();
-    let token = quorum.lend(-1, &["User:carol"]);
+    let token = quorum.issue_token(-1, &["User:carol"]);
     assert_eq!((token.expiration_timestamp, token.max_timestamp), (DAY, 7 * DAY));
     let id = &*token.token_id;
     assert_eq!(quorum.renew(10, id, "User:carol", -1), Ok(DAY + 10));
     assert_eq!(quorum.renew(10, id, "User:alice", 1000), Ok(1010));
     assert_eq!(quorum.renew(1011, id, "User:alice", -1), Err(ErrorCode::DelegationTokenExpired));
     assert_eq!(quorum.expire(1011, id, "User:alice", 5), Err(ErrorCode::DelegationTokenExpired));
-    let short = quorum.lend(DAY / 2, &[]);
+    let short = quorum.issue_token(DAY / 2, &[]);
     let ends_at = DAY / 2;
     assert_eq!((short.expiration_timestamp, short.max_timestamp), (ends_at, ends_at));
     assert_eq!(quorum.renew(10, &short.token_id, "User:alice", i64::MAX), Ok(ends_at));
@@ -53,7 +53,7 @@ fn tokens_live_as_long_as_they_are_renewed_and_no_longer() {
 #[test]
 fn owners_and_renewers_alone_change_tokens() {
     let mut quorum = Quorum::new();
-    let token = quorum.lend(-1, &["User:carol"]);
+    let token = quorum.issue_token(-1, &["User:carol"]);
     let id = &*token.token_id;
     for stranger in ["User:bob", "User:dave", "User:alic"] {
         assert_eq!(quorum.renew(0, id, stranger, -1), Err(ErrorCode::DelegationTokenOwnerMismatch));
@@ -72,7 +72,7 @@ fn owners_and_renewers_alone_change_tokens() {
         renewers: many,
         lifetime_ms: -1,
     };
-    let (records, reply) = quorum.ask(ControllerRequest::CreateToken(request));
+    let (records, reply) = quorum.send(ControllerRequest::CreateToken(request));
     assert!(records.is_empty() && matches!(reply, ControllerReply::TokenCreated(Err(_))), "{reply:?}");
 }
 
@@ -80,7 +80,7 @@ fn owners_and_renewers_alone_change_tokens() {
 fn expired_tokens_are_removed_while_others_stay() {
     let mut quorum = Quorum::new();
     let deadline = quorum.0.next_deadline();
-    let (short, long) = (quorum.lend(1000, &[]), quorum.lend(-1, &[]));
+    let (short, long) = (quorum.issue_token(1000, &[]), quorum.issue_token(-1, &[]));
     assert!(quorum.0.next_deadline() < deadline, "an expiry check is scheduled");
     for now in [0, 2000, DAY / 24] {
         let outcome = quorum.0.on_deadline(Timestamp(now));

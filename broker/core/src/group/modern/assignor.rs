@@ -49,7 +49,7 @@ impl Assignor {
         let mut pools = pools(members, partitions);
         match self {
             Self::Uniform => uniform(members, &mut pools),
-            Self::Range => pools.iter_mut().for_each(Pool::cut_into_ranges),
+            Self::Range => pools.iter_mut().for_each(Pool::assign_ranges),
             Self::Simple => pools.iter_mut().for_each(Pool::share),
         }
         let mut targets = vec![Partitions::new(); members.len()];
@@ -78,13 +78,15 @@ fn pools(members: &[Subscriber], partitions: &Partitions) -> Vec<Pool> {
 }
 
 fn uniform(members: &[Subscriber], pools: &mut [Pool]) {
-    let owners =
-        members.iter().enumerate().flat_map(|(position, it)| it.target.iter().map(move |partition| (*partition, position)));
+    let owners = members
+        .iter()
+        .enumerate()
+        .flat_map(|(position, it)| it.target.iter().map(move |partition| (*partition, position)));
     let (owners, mut loads) = (owners.collect(), vec![0; members.len()]);
     pools.iter_mut().for_each(|pool| pool.keep(&owners, &mut loads));
-    pools.iter_mut().for_each(|pool| pool.deal(&mut loads));
+    pools.iter_mut().for_each(|pool| pool.assign_unowned(&mut loads));
     for _ in 0..ROUNDS_MAX {
-        if pools.iter_mut().map(|pool| pool.even_out(&mut loads)).sum::<usize>() == 0 {
+        if pools.iter_mut().map(|pool| pool.balance(&mut loads)).sum::<usize>() == 0 {
             break;
         }
     }
@@ -109,7 +111,7 @@ impl Pool {
     }
 
     /// Gives each partition without an owner to the member that has the fewest.
-    fn deal(&mut self, loads: &mut [usize]) {
+    fn assign_unowned(&mut self, loads: &mut [usize]) {
         let mut takers = self.by_load(loads);
         for partition in self.partitions.drain(..) {
             let Some((_, taker)) = takers.pop_first() else { return };
@@ -120,7 +122,7 @@ impl Pool {
     }
 
     /// Moves partitions from the members with the most to those with the fewest. Returns how many moved.
-    fn even_out(&mut self, loads: &mut [usize]) -> usize {
+    fn balance(&mut self, loads: &mut [usize]) -> usize {
         let (mut order, mut moved) = (self.by_load(loads), 0);
         while let (Some((most, giver)), Some(&(fewest, taker))) = (order.pop_last(), order.first())
             && most > fewest + 1
@@ -135,7 +137,7 @@ impl Pool {
         moved
     }
 
-    fn cut_into_ranges(&mut self) {
+    fn assign_ranges(&mut self) {
         let members = self.shares.len();
         for topic in self.partitions.chunk_by(|one, other| one.0 == other.0) {
             let mut rest = topic.iter();
@@ -162,12 +164,12 @@ mod tests {
     use milena_protocol::Uuid;
     use proptest::prelude::*;
 
-    use super::super::of_topic;
+    use super::super::topic_partitions;
     use super::*;
 
     fn topics(sizes: &[i32]) -> Partitions {
         let topic = |(id, size): (u128, &i32)| {
-            Vec::from_iter(of_topic(Uuid::from_u128(id), &Vec::from_iter(0..*size)))
+            Vec::from_iter(topic_partitions(Uuid::from_u128(id), &Vec::from_iter(0..*size)))
         };
         (0..).zip(sizes).flat_map(topic).collect()
     }
@@ -198,8 +200,12 @@ mod tests {
         assert!(targets[2].is_subset(&topics(&[4])));
         // No single move of a partition makes the numbers more even.
         for (member, target) in members.iter().zip(&targets) {
-            let mut partitions_of_fuller_members = targets.iter().filter(|other| other.len() > target.len() + 1).flatten();
-            assert!(partitions_of_fuller_members.all(|(topic, _)| !member.topics.contains(topic)), "{targets:?}");
+            let mut partitions_of_fuller_members =
+                targets.iter().filter(|other| other.len() > target.len() + 1).flatten();
+            assert!(
+                partitions_of_fuller_members.all(|(topic, _)| !member.topics.contains(topic)),
+                "{targets:?}"
+            );
         }
     }
 

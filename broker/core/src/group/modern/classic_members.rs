@@ -17,46 +17,48 @@ use milena_protocol::messages::group_records::consumer_group_member_metadata::{
 use milena_protocol::{Decoder, ErrorCode, Message, TopicId};
 
 use super::{
-    Draft, Member, MemberState, ModernGroup, ModernType, Partitions, Subscription, TopicPartition, by_topic,
-    of_topic,
+    Member, MemberState, ModernGroup, ModernType, Partitions, PendingChanges, Subscription, TopicPartition,
+    by_topic, topic_partitions,
 };
-use crate::group::Turn;
+use crate::group::StepContext;
 use crate::group::classic::CONSUMER;
 use crate::group::deadlines::Timer;
 use crate::group::member::{Member as ClassicMember, owned};
-use crate::group::request::{Caller, JoinGroup, JoinRefused, Joined, SyncGroup, Synced};
+use crate::group::request::{Caller, JoinGroup, JoinRejection, JoinResult, SyncGroup, SyncResult};
 use crate::group::settings::NAME_BYTES_MAX;
 use crate::group::table::Groups;
-use crate::machine::Ticket;
+use crate::machine::CallId;
 
 pub(in crate::group) fn join(
     groups: &mut Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     request: JoinGroup,
-) -> Result<Joined, JoinRefused> {
+) -> Result<JoinResult, JoinRejection> {
     let requested_id = request.member.clone();
-    let reject = |error| JoinRefused { error, member: requested_id.clone() };
+    let reject = |error| JoinRejection { error, member: requested_id.clone() };
     let id = if requested_id.is_empty() { base64(request.random).into() } else { owned(&requested_id) };
     let mut pending = open(groups, &request.group).map_err(reject)?;
     admit(&mut pending, context, &id, &request).map_err(reject)?;
     if requested_id.is_empty() && request.instance.is_none() && request.requires_known_member {
-        return Err(JoinRefused { error: ErrorCode::MemberIdRequired, member: id });
+        return Err(JoinRejection { error: ErrorCode::MemberIdRequired, member: id });
     }
-    let member = ClassicMember::joining(id.clone(), request, Ticket::default());
+    let member = ClassicMember::joining(id.clone(), request, CallId::default());
     let (subscription, owned_partitions) =
         subscription_of(context, &member).ok_or_else(|| reject(ErrorCode::InconsistentGroupProtocol))?;
     let has_other_topics = pending.subscribe(&id, subscription);
     pending.update_epoch(context);
-    pending.update_target(context, pending.group.pace(context));
+    pending.update_target(context, pending.group.timeouts(context));
     let generation = pending.reconcile(context, &id, Some(&owned_partitions), has_other_topics).epoch;
     let group = pending.group.id.clone();
-    context.deadlines.set(Timer::Session(group.clone(), id.clone()), context.after_ms(member.session_timeout_ms));
+    context
+        .deadlines
+        .set(Timer::Session(group.clone(), id.clone()), context.after_ms(member.session_timeout_ms));
     context.deadlines.set(Timer::Rebalance(group, id.clone()), context.after_ms(member.rebalance_timeout_ms));
     if member.is_static() {
         pending.downgrade(context);
     }
     pending.finish(groups, context);
-    Ok(Joined {
+    Ok(JoinResult {
         member: id,
         generation,
         protocol_type: Some(CONSUMER.into()),
@@ -67,7 +69,12 @@ pub(in crate::group) fn join(
     })
 }
 
-fn admit(pending: &mut Draft, context: &Turn<'_>, id: &ByteString, request: &JoinGroup) -> Result<(), ErrorCode> {
+fn admit(
+    pending: &mut PendingChanges,
+    context: &StepContext<'_>,
+    id: &ByteString,
+    request: &JoinGroup,
+) -> Result<(), ErrorCode> {
     if id.len() > NAME_BYTES_MAX {
         return Err(ErrorCode::UnknownMemberId);
     }
@@ -88,12 +95,12 @@ fn admit(pending: &mut Draft, context: &Turn<'_>, id: &ByteString, request: &Joi
 
 pub(in crate::group) fn sync(
     groups: &Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     request: SyncGroup,
-) -> Result<Synced, ErrorCode> {
+) -> Result<SyncResult, ErrorCode> {
     let SyncGroup { caller, protocol_type, protocol, .. } = request;
     let group = open(groups, &caller.group)?.group;
-    let member = heard(&group, context, &caller)?;
+    let member = validate_and_renew(&group, context, &caller)?;
     let own = member.classic().and_then(|classic| classic.supported_protocols.first());
     let own = own.filter(|own| {
         protocol.as_ref().is_none_or(|name| *name == own.name)
@@ -101,23 +108,23 @@ pub(in crate::group) fn sync(
     });
     let own = own.ok_or(ErrorCode::InconsistentGroupProtocol)?;
     if member.current.epoch < group.target_epoch && member.current.state != MemberState::Unrevoked {
-        return Err(must_join(&group, context, &caller.member, &member));
+        return Err(require_rejoin(&group, context, &caller.member, &member));
     }
     context.deadlines.cancel(&Timer::Rebalance(caller.group, caller.member));
     let assignment = assignment_bytes(context, member.current.assigned.keys().copied(), &own.metadata);
-    Ok(Synced { protocol_type, protocol, assignment })
+    Ok(SyncResult { protocol_type, protocol, assignment })
 }
 
 pub(in crate::group) fn heartbeat(
     groups: &mut Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     caller: &Caller,
 ) -> Result<(), ErrorCode> {
     let mut pending = open(groups, &caller.group)?;
-    let member = heard(&pending.group, context, caller)?;
+    let member = validate_and_renew(&pending.group, context, caller)?;
     // The group may have no other member whose heartbeat would do this.
     pending.update_epoch(context);
-    pending.update_target(context, pending.group.pace(context));
+    pending.update_target(context, pending.group.timeouts(context));
     let (group, current) = (&pending.group, &member.current);
     let is_available =
         |it: &TopicPartition| current.assigned.contains_key(it) || !group.holders.contains_key(it);
@@ -127,27 +134,39 @@ pub(in crate::group) fn heartbeat(
         MemberState::Unrevoked => true,
         MemberState::Unreleased => group.target(&caller.member).iter().all(is_available),
     };
-    let result = if has_work { Err(must_join(group, context, &caller.member, &member)) } else { Ok(()) };
+    let result = if has_work { Err(require_rejoin(group, context, &caller.member, &member)) } else { Ok(()) };
     pending.finish(groups, context);
     result
 }
 
-fn open(groups: &Groups, id: &ByteString) -> Result<Draft, ErrorCode> {
-    Draft::open(groups, id, ModernType::Consumer).map_err(|_| ErrorCode::UnknownMemberId)
+fn open(groups: &Groups, id: &ByteString) -> Result<PendingChanges, ErrorCode> {
+    PendingChanges::open(groups, id, ModernType::Consumer).map_err(|_| ErrorCode::UnknownMemberId)
 }
 
 /// Validates the calling member and renews its session.
-fn heard(group: &ModernGroup, context: &mut Turn<'_>, caller: &Caller) -> Result<Member, ErrorCode> {
-    let member = group.caller(&caller.member, caller.instance.as_ref()).map_err(|rejection| rejection.code)?;
+fn validate_and_renew(
+    group: &ModernGroup,
+    context: &mut StepContext<'_>,
+    caller: &Caller,
+) -> Result<Member, ErrorCode> {
+    let member =
+        group.caller(&caller.member, caller.instance.as_ref()).map_err(|rejection| rejection.code)?;
     let session_ms = member.classic().ok_or(ErrorCode::UnknownMemberId)?.session_timeout_ms;
     if caller.generation != member.current.epoch {
         return Err(ErrorCode::IllegalGeneration);
     }
-    context.deadlines.set(Timer::Session(group.id.clone(), owned(&caller.member)), context.after_ms(session_ms));
+    context
+        .deadlines
+        .set(Timer::Session(group.id.clone(), owned(&caller.member)), context.after_ms(session_ms));
     Ok(member.clone())
 }
 
-fn must_join(group: &ModernGroup, context: &mut Turn<'_>, id: &ByteString, member: &Member) -> ErrorCode {
+fn require_rejoin(
+    group: &ModernGroup,
+    context: &mut StepContext<'_>,
+    id: &ByteString,
+    member: &Member,
+) -> ErrorCode {
     let joined_by = context.after_ms(member.subscription.rebalance_timeout_ms);
     context.deadlines.start(Timer::Rebalance(group.id.clone(), owned(id)), joined_by);
     ErrorCode::RebalanceInProgress
@@ -161,9 +180,13 @@ impl ModernGroup {
 }
 
 /// Returns a classic member's subscription and the partitions that it reports as owned, or `None` if its metadata is malformed.
-pub(super) fn subscription_of(context: &Turn<'_>, member: &ClassicMember) -> Option<(Subscription, Partitions)> {
+pub(super) fn subscription_of(
+    context: &StepContext<'_>,
+    member: &ClassicMember,
+) -> Option<(Subscription, Partitions)> {
     let decoded: ConsumerProtocolSubscription = embedded(&member.protocols.first()?.metadata)?;
-    let owned_partitions = by_names(context, decoded.owned_partitions.iter().map(|it| (&it.topic, &it.partitions)));
+    let owned_partitions =
+        by_names(context, decoded.owned_partitions.iter().map(|it| (&it.topic, &it.partitions)));
     let protocols =
         member.protocols.iter().cloned().map(|it| ClassicProtocol { name: it.name, metadata: it.metadata });
     let subscription = Subscription {
@@ -195,18 +218,18 @@ pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
 }
 
 pub(super) fn by_names<'a>(
-    context: &Turn<'_>,
+    context: &StepContext<'_>,
     topics: impl Iterator<Item = (&'a ByteString, &'a Vec<i32>)>,
 ) -> Partitions {
     topics
-        .filter_map(|(name, indexes)| Some(of_topic(context.topics.image.topic(name)?.id.0, indexes)))
+        .filter_map(|(name, indexes)| Some(topic_partitions(context.topics.image.topic(name)?.id.0, indexes)))
         .flatten()
         .collect()
 }
 
 /// Encodes an assignment with the same version as the member's `metadata`.
 pub(super) fn assignment_bytes(
-    context: &Turn<'_>,
+    context: &StepContext<'_>,
     partitions: impl Iterator<Item = TopicPartition>,
     metadata: &[u8],
 ) -> Bytes {

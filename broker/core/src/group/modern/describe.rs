@@ -6,17 +6,17 @@ use milena_protocol::messages::consumer_group_describe::{
 };
 
 use super::request::DescribeModern;
-use super::{Draft, TopicPartition, by_topic};
-use crate::controller::Refusal;
-use crate::group::Turn;
+use super::{PendingChanges, TopicPartition, by_topic};
+use crate::controller::Rejection;
+use crate::group::StepContext;
 use crate::group::table::Groups;
 
 pub(in crate::group) fn describe(
     groups: &Groups,
-    context: &Turn<'_>,
+    context: &StepContext<'_>,
     DescribeModern(kind, id): DescribeModern,
-) -> Result<DescribedGroup, Refusal> {
-    let group = Draft::open(groups, &id, kind)?.group;
+) -> Result<DescribedGroup, Rejection> {
+    let group = PendingChanges::open(groups, &id, kind)?.group;
     let members = group.members.iter().map(|(id, member)| Member {
         member_id: id.clone(),
         instance_id: member.subscription.instance_id.clone(),
@@ -42,7 +42,7 @@ pub(in crate::group) fn describe(
 }
 
 /// Converts partitions to an assignment with topic names. Deleted topics are omitted.
-fn named(context: &Turn<'_>, partitions: impl Iterator<Item = TopicPartition>) -> Assignment {
+fn named(context: &StepContext<'_>, partitions: impl Iterator<Item = TopicPartition>) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
         let topic_name = context.topics.image.topic_by_id(TopicId(topic_id))?.name.clone();
         Some(TopicPartitions { topic_id, topic_name, partitions })

@@ -14,32 +14,35 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest as Request;
 
 use super::request::{MemberHeartbeat, Membership};
-use super::{Change, Current, Draft, MemberState, ModernType, Partitions, Subscription, migration, of_topic};
-use crate::controller::Refusal;
+use super::{
+    Change, CurrentAssignment, MemberState, ModernType, Partitions, PendingChanges, Subscription, migration,
+    topic_partitions,
+};
+use crate::controller::Rejection;
 use crate::group::deadlines::Timer;
 use crate::group::settings::{NAME_BYTES_MAX, WAITING_INTERVAL_MS};
 use crate::group::table::Groups;
-use crate::group::{GroupSettings, Turn};
+use crate::group::{GroupSettings, StepContext};
 
-const JOINS: i32 = 0;
-const LEAVES_FOR_A_WHILE: i32 = -2;
+const JOIN_EPOCH: i32 = 0;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 pub(in crate::group) fn heartbeat(
     groups: &mut Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     heartbeat: &MemberHeartbeat,
-) -> Result<Membership, Refusal> {
+) -> Result<Membership, Rejection> {
     let request = &heartbeat.request;
-    if let Some(error) = flaw(heartbeat.kind, request) {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, error));
+    if let Some(error) = validation_error(heartbeat.kind, request) {
+        return Err(Rejection::new(ErrorCode::InvalidRequest, error));
     }
     check_assignor(context.settings, request.server_assignor.as_deref())?;
     let mut pending = match request.member_epoch {
-        JOINS => migration::open_or_create(groups, context, &request.group_id, heartbeat.kind)?,
-        _ => Draft::open(groups, &request.group_id, heartbeat.kind)?,
+        JOIN_EPOCH => migration::open_or_create(groups, context, &request.group_id, heartbeat.kind)?,
+        _ => PendingChanges::open(groups, &request.group_id, heartbeat.kind)?,
     };
     let membership = match request.member_epoch {
-        JOINS.. => stay(&mut pending, context, heartbeat)?,
+        JOIN_EPOCH.. => join_or_renew(&mut pending, context, heartbeat)?,
         _ => leave(&mut pending, context, request)?,
     };
     migration::end_classic(groups, context, &request.group_id);
@@ -47,7 +50,7 @@ pub(in crate::group) fn heartbeat(
     Ok(membership)
 }
 
-fn flaw(kind: ModernType, request: &Request) -> Option<&'static str> {
+fn validation_error(kind: ModernType, request: &Request) -> Option<&'static str> {
     let is_blank = |text: &ByteString| text.trim().is_empty();
     let (epoch, names) = (request.member_epoch, request.subscribed_topic_names.as_ref());
     let is_share = kind == ModernType::Share;
@@ -59,46 +62,52 @@ fn flaw(kind: ModernType, request: &Request) -> Option<&'static str> {
         _ if request.instance_id.as_ref().is_some_and(is_blank) => "InstanceId can't be empty.",
         _ if request.rack_id.as_ref().is_some_and(is_blank) => "RackId can't be empty.",
         _ if keys.any(|key| key.len() > NAME_BYTES_MAX) => "An id or a regular expression is too long.",
-        JOINS if is_share && names.is_none_or(Vec::is_empty) => {
+        JOIN_EPOCH if is_share && names.is_none_or(Vec::is_empty) => {
             "SubscribedTopicNames must be set in first request."
         }
-        JOINS if is_share => return None,
-        JOINS if request.rebalance_timeout_ms == -1 => {
+        JOIN_EPOCH if is_share => return None,
+        JOIN_EPOCH if request.rebalance_timeout_ms == -1 => {
             "RebalanceTimeoutMs must be provided in first request."
         }
-        JOINS if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) => {
+        JOIN_EPOCH if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) => {
             "TopicPartitions must be empty when (re-)joining."
         }
-        JOINS if names.is_none() && request.subscribed_topic_regex.is_none() => {
+        JOIN_EPOCH if names.is_none() && request.subscribed_topic_regex.is_none() => {
             "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining."
         }
-        LEAVES_FOR_A_WHILE if request.instance_id.is_some() => return None,
-        LEAVES_FOR_A_WHILE if !is_share => "InstanceId can't be null.",
-        ..=LEAVES_FOR_A_WHILE => "MemberEpoch is invalid.",
+        STATIC_LEAVE_EPOCH if request.instance_id.is_some() => return None,
+        STATIC_LEAVE_EPOCH if !is_share => "InstanceId can't be null.",
+        ..=STATIC_LEAVE_EPOCH => "MemberEpoch is invalid.",
         _ => return None,
     })
 }
 
-fn check_assignor(settings: &GroupSettings, requested: Option<&str>) -> Result<(), Refusal> {
+fn check_assignor(settings: &GroupSettings, requested: Option<&str>) -> Result<(), Rejection> {
     let names = || settings.group_consumer_assignors.iter().map(|assignor| assignor.name());
-    let Some(requested) = requested.filter(|requested| !names().any(|name| name == *requested)) else { return Ok(()) };
+    let Some(requested) = requested.filter(|requested| !names().any(|name| name == *requested)) else {
+        return Ok(());
+    };
     let names = Vec::from_iter(names()).join(", ");
     let message = format!("ServerAssignor {requested} is not supported. Supported assignors: {names}.");
-    Err(Refusal::new(ErrorCode::UnsupportedAssignor, message))
+    Err(Rejection::new(ErrorCode::UnsupportedAssignor, message))
 }
 
-fn stay(pending: &mut Draft, context: &mut Turn<'_>, heartbeat: &MemberHeartbeat) -> Result<Membership, Refusal> {
+fn join_or_renew(
+    pending: &mut PendingChanges,
+    context: &mut StepContext<'_>,
+    heartbeat: &MemberHeartbeat,
+) -> Result<Membership, Rejection> {
     let (request, id) = (&heartbeat.request, &heartbeat.request.member_id);
-    let owned: Option<Partitions> = request
-        .topic_partitions
-        .as_ref()
-        .map(|topics| topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect());
+    let owned: Option<Partitions> = request.topic_partitions.as_ref().map(|topics| {
+        topics.iter().flat_map(|topic| topic_partitions(topic.topic_id, &topic.partitions)).collect()
+    });
     admit(pending, context, request, owned.as_ref())?;
     let before = pending.group.members.get(id).cloned().unwrap_or_default();
-    let subscription = updated(&before.subscription, heartbeat);
+    let subscription = updated_subscription(&before.subscription, heartbeat);
     let revoked_by = context.after_ms(subscription.rebalance_timeout_ms);
     let has_other_topics = pending.subscribe(id, subscription);
-    let (timeouts, initialization) = (pending.group.pace(context), pending.initialize_subscribed(context));
+    let (timeouts, initialization) =
+        (pending.group.timeouts(context), pending.initialize_subscribed(context));
     pending.update_epoch(context);
     pending.update_target(context, timeouts);
     let current = pending.reconcile(context, id, owned.as_ref(), has_other_topics);
@@ -106,7 +115,9 @@ fn stay(pending: &mut Draft, context: &mut Turn<'_>, heartbeat: &MemberHeartbeat
 
     let group = &pending.group;
     let id = group.members.get_key_value(id).map_or(id, |(stored_id, _)| stored_id);
-    context.deadlines.set(Timer::Session(group.id.clone(), id.clone()), context.after_ms(timeouts.session_timeout_ms));
+    context
+        .deadlines
+        .set(Timer::Session(group.id.clone(), id.clone()), context.after_ms(timeouts.session_timeout_ms));
     let timer = Timer::Rebalance(group.id.clone(), id.clone());
     match current.state {
         MemberState::Unrevoked if current == before.current => context.deadlines.start(timer, revoked_by),
@@ -115,7 +126,7 @@ fn stay(pending: &mut Draft, context: &mut Turn<'_>, heartbeat: &MemberHeartbeat
     }
     let is_waiting = current.state != MemberState::Stable
         || group.epoch > group.target_epoch
-        || pending.notes.attempt.is_some()
+        || pending.transient.attempt.is_some()
         || unresolved.is_some()
         || group.members[id].pattern().is_some_and(|pattern| !group.patterns.contains_key(pattern));
     let is_changed = request.member_epoch != before.current.epoch
@@ -140,15 +151,15 @@ fn is_full(MemberHeartbeat { kind, request, .. }: &MemberHeartbeat) -> bool {
 }
 
 fn admit(
-    pending: &mut Draft,
-    context: &Turn<'_>,
+    pending: &mut PendingChanges,
+    context: &StepContext<'_>,
     request: &Request,
     owned: Option<&Partitions>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let (id, instance, epoch) = (&request.member_id, request.instance_id.as_ref(), request.member_epoch);
     pending.check_room(context, id, instance)?;
-    if epoch == JOINS {
-        return instance.map_or(Ok(()), |instance| inherit(pending, id, instance));
+    if epoch == JOIN_EPOCH {
+        return instance.map_or(Ok(()), |instance| replace_static_member(pending, id, instance));
     }
     let current = &pending.group.caller(id, instance)?.current;
     let owns_no_more = pending.group.kind == ModernType::Share
@@ -162,24 +173,28 @@ fn admit(
          rejoin.",
         current.epoch
     );
-    Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+    Err(Rejection::new(ErrorCode::FencedMemberEpoch, message))
 }
 
-fn inherit(pending: &mut Draft, id: &ByteString, instance: &ByteString) -> Result<(), Refusal> {
+fn replace_static_member(
+    pending: &mut PendingChanges,
+    id: &ByteString,
+    instance: &ByteString,
+) -> Result<(), Rejection> {
     let Some(owner) = pending.group.instances.get(instance).cloned() else { return Ok(()) };
     let member = pending.group.member(&owner)?;
-    if member.current.epoch != LEAVES_FOR_A_WHILE && member.classic().is_none() && owner != *id {
+    if member.current.epoch != STATIC_LEAVE_EPOCH && member.classic().is_none() && owner != *id {
         let message = format!(
             "Static member {id} with instance id {instance} cannot join the group because the instance id is owned by {owner} \
              member."
         );
-        return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
+        return Err(Rejection::new(ErrorCode::UnreleasedInstanceId, message));
     }
     pending.replace(&owner, id);
     Ok(())
 }
 
-fn updated(before: &Subscription, heartbeat: &MemberHeartbeat) -> Subscription {
+fn updated_subscription(before: &Subscription, heartbeat: &MemberHeartbeat) -> Subscription {
     let request = &heartbeat.request;
     let newer =
         |value: &Option<ByteString>, before: &Option<ByteString>| value.as_ref().or(before.as_ref()).cloned();
@@ -200,12 +215,17 @@ fn updated(before: &Subscription, heartbeat: &MemberHeartbeat) -> Subscription {
     }
 }
 
-fn leave(pending: &mut Draft, context: &mut Turn<'_>, request: &Request) -> Result<Membership, Refusal> {
+fn leave(
+    pending: &mut PendingChanges,
+    context: &mut StepContext<'_>,
+    request: &Request,
+) -> Result<Membership, Rejection> {
     let (id, epoch) = (&request.member_id, request.member_epoch);
     let current = &pending.group.caller(id, request.instance_id.as_ref())?.current;
-    if epoch == LEAVES_FOR_A_WHILE {
-        let retained = Current::stable((current.previous_epoch, 0), current.assigned.keys().copied());
-        pending.write(Change::Current(id.clone(), Some(Arc::new(Current { epoch, ..retained }))));
+    if epoch == STATIC_LEAVE_EPOCH {
+        let retained =
+            CurrentAssignment::stable((current.previous_epoch, 0), current.assigned.keys().copied());
+        pending.write(Change::Current(id.clone(), Some(Arc::new(CurrentAssignment { epoch, ..retained }))));
     } else {
         pending.fence(context, std::slice::from_ref(id));
     }

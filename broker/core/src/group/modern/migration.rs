@@ -17,13 +17,13 @@ use milena_protocol::messages::group_records::{GroupMetadataKey, GroupMetadataVa
 use milena_protocol::{ErrorCode, Timestamp};
 
 use super::classic_members::{assignment_bytes, by_names, embedded, subscription_of};
-use super::{Change, Current, Draft, ModernGroup, ModernType, Partitions};
-use crate::controller::Refusal;
-use crate::group::Turn;
+use super::{Change, CurrentAssignment, ModernGroup, ModernType, Partitions, PendingChanges};
+use crate::controller::Rejection;
+use crate::group::StepContext;
 use crate::group::classic::{CONSUMER, ClassicGroup, State};
 use crate::group::deadlines::Timer;
 use crate::group::member::Member as ClassicMember;
-use crate::group::rebalance::refuse_join;
+use crate::group::rebalance::reject_join;
 use crate::group::record::GroupRecord;
 use crate::group::request::Reply;
 use crate::group::settings::GROUPS_MAX;
@@ -34,11 +34,11 @@ const MALFORMED: &str = "the embedded consumer protocol is malformed";
 /// Opens the group that a new member joins. Creates the group, or upgrades a classic group, if necessary.
 pub(super) fn open_or_create(
     groups: &Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     id: &ByteString,
     kind: ModernType,
-) -> Result<Draft, Refusal> {
-    let mut pending = Draft::new(ModernGroup::new(id, kind));
+) -> Result<PendingChanges, Rejection> {
+    let mut pending = PendingChanges::new(ModernGroup::new(id, kind));
     match groups.classic(id) {
         Some(classic) if kind == ModernType::Consumer => {
             pending.records = groups.make_room(id, context.now)?;
@@ -46,22 +46,22 @@ pub(super) fn open_or_create(
             pending.upgrade(context, classic).map_err(|reason| {
                 let message =
                     format!("Cannot upgrade classic group {id} to consumer group because {reason}.");
-                Refusal::new(ErrorCode::GroupIdNotFound, message)
+                Rejection::new(ErrorCode::GroupIdNotFound, message)
             })?;
             Ok(pending)
         }
-        _ if groups.contains(id) => Draft::open(groups, id, kind),
+        _ if groups.contains(id) => PendingChanges::open(groups, id, kind),
         _ if groups.len() >= GROUPS_MAX => Err(ErrorCode::GroupMaxSizeReached.into()),
         _ => Ok(pending),
     }
 }
 
 /// Fails the pending requests of a classic group that is being upgraded, so that its members rejoin.
-pub(super) fn end_classic(groups: &mut Groups, context: &mut Turn<'_>, id: &ByteString) {
+pub(super) fn end_classic(groups: &mut Groups, context: &mut StepContext<'_>, id: &ByteString) {
     let Some(classic) = groups.classic_mut(id) else { return };
     for member in classic.members.values_mut() {
         if let Some(call_id) = member.awaiting_join.take() {
-            refuse_join(context, call_id, ErrorCode::RebalanceInProgress, member.id.clone());
+            reject_join(context, call_id, ErrorCode::RebalanceInProgress, member.id.clone());
         }
         if let Some(call_id) = member.awaiting_sync.take() {
             context.reply(call_id, Reply::Sync(Err(ErrorCode::RebalanceInProgress)));
@@ -70,8 +70,8 @@ pub(super) fn end_classic(groups: &mut Groups, context: &mut Turn<'_>, id: &Byte
     context.deadlines.set(Timer::Converted(classic.id.clone()), context.now);
 }
 
-impl Draft {
-    fn upgrade(&mut self, context: &mut Turn<'_>, classic: &ClassicGroup) -> Result<(), &'static str> {
+impl PendingChanges {
+    fn upgrade(&mut self, context: &mut StepContext<'_>, classic: &ClassicGroup) -> Result<(), &'static str> {
         match () {
             () if classic.members.is_empty() => return Ok(()),
             () if !context.settings.may_upgrade => return Err("online upgrade is disabled"),
@@ -88,7 +88,7 @@ impl Draft {
             let (subscription, owned) = subscription_of(context, member).ok_or(MALFORMED)?;
             let mut held = assigned(context, member)?.unwrap_or(owned);
             held.retain(|partition| !self.group.holders.contains_key(partition));
-            let current = Current::stable((epoch, epoch), held.iter().copied());
+            let current = CurrentAssignment::stable((epoch, epoch), held.iter().copied());
             self.subscribe(id, subscription);
             self.write(Change::Target(id.clone(), Some(Arc::new(held))));
             self.write(Change::Current(id.clone(), Some(Arc::new(current))));
@@ -101,8 +101,9 @@ impl Draft {
     }
 
     /// Converts a group that has only classic members to a classic group. Returns false if the group is not converted.
-    pub(super) fn downgrade(&mut self, context: &mut Turn<'_>) -> bool {
-        let is_allowed = context.settings.may_downgrade && self.group.len() <= context.settings.group_max_size;
+    pub(super) fn downgrade(&mut self, context: &mut StepContext<'_>) -> bool {
+        let is_allowed =
+            context.settings.may_downgrade && self.group.len() <= context.settings.group_max_size;
         let Some(value) = is_allowed.then(|| self.as_classic(context)).flatten() else { return false };
         let group = self.group.id.clone();
         for id in self.group.members.keys() {
@@ -114,7 +115,7 @@ impl Draft {
         true
     }
 
-    fn as_classic(&self, context: &Turn<'_>) -> Option<GroupMetadataValue> {
+    fn as_classic(&self, context: &StepContext<'_>) -> Option<GroupMetadataValue> {
         let group = &self.group;
         let (first, protocols) =
             group.members.iter().next().and_then(|(id, it)| Some((id, it.classic()?)))?;
@@ -146,7 +147,7 @@ impl Draft {
 }
 
 /// Decodes a classic member's assignment. Returns `None` if the member has none because a rebalance is in progress.
-fn assigned(context: &Turn<'_>, member: &ClassicMember) -> Result<Option<Partitions>, &'static str> {
+fn assigned(context: &StepContext<'_>, member: &ClassicMember) -> Result<Option<Partitions>, &'static str> {
     if member.assignment.is_empty() {
         return Ok(None);
     }

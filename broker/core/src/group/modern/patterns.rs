@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::request::ResolvedPattern;
-use super::{Change, Draft, Matches, ModernType};
-use crate::group::Turn;
+use super::{Change, Matches, ModernType, PendingChanges};
+use crate::group::StepContext;
 use crate::group::table::Groups;
 
 /// The time that one request handler has to resolve an expression before the work is given to the next one.
@@ -15,9 +15,13 @@ const RESOLVING_MS: i64 = 1_000;
 /// The minimum time between two resolutions of the same expression, however many topics are created.
 const SEARCH_PAUSE_MS: i64 = 10_000;
 
-impl Draft {
+impl PendingChanges {
     /// Returns the member's regular expression if it is new or its matching topics may have changed.
-    pub(super) fn outdated_pattern(&mut self, context: &Turn<'_>, member: &ByteString) -> Option<ByteString> {
+    pub(super) fn outdated_pattern(
+        &mut self,
+        context: &StepContext<'_>,
+        member: &ByteString,
+    ) -> Option<ByteString> {
         let pattern = self.group.members.get(member)?.pattern()?;
         let is_outdated = self.group.patterns.get(pattern).is_none_or(|matches| {
             let life_ms = match matches.version < context.topics.names_version.0 {
@@ -26,18 +30,23 @@ impl Draft {
             };
             !(0..life_ms).contains(&context.now.0.saturating_sub(matches.timestamp))
         });
-        if !is_outdated || (1..=RESOLVING_MS).contains(&self.notes.resolving_until.ms_since(context.now)) {
+        if !is_outdated || (1..=RESOLVING_MS).contains(&self.transient.resolving_until.ms_since(context.now))
+        {
             return None;
         }
-        self.notes.resolving_until = context.now.plus_ms(RESOLVING_MS);
+        self.transient.resolving_until = context.now.plus_ms(RESOLVING_MS);
         Some(pattern.clone())
     }
 }
 
-pub(in crate::group) fn resolved(groups: &mut Groups, context: &mut Turn<'_>, resolved: ResolvedPattern) {
+pub(in crate::group) fn resolved(
+    groups: &mut Groups,
+    context: &mut StepContext<'_>,
+    resolved: ResolvedPattern,
+) {
     let ResolvedPattern { group, pattern, topics, version } = resolved;
-    let Ok(mut pending) = Draft::open(groups, &group, ModernType::Consumer) else { return };
-    pending.notes.resolving_until = context.now;
+    let Ok(mut pending) = PendingChanges::open(groups, &group, ModernType::Consumer) else { return };
+    pending.transient.resolving_until = context.now;
     if pending.group.members.values().any(|member| member.pattern() == Some(&pattern)) {
         pending.is_changed =
             pending.group.patterns.get(&pattern).map_or(&[][..], |before| &before.topics) != topics;

@@ -7,43 +7,45 @@ use milena_protocol::ErrorCode;
 
 use super::assignor::Subscriber;
 use super::record::detached;
-use super::{Assignor, Change, Current, ModernGroup, ModernType, Notes, Partitions, Subscription};
-use crate::controller::Refusal;
+use super::{
+    Assignor, Change, CurrentAssignment, ModernGroup, ModernType, Partitions, Subscription, TransientState,
+};
+use crate::controller::Rejection;
 use crate::group::record::GroupRecord;
-use crate::group::settings::{MEMBERS_MAX, Pace};
+use crate::group::settings::{GroupTimeouts, MEMBERS_MAX};
 use crate::group::table::Groups;
-use crate::group::{GroupSettings, Turn};
+use crate::group::{GroupSettings, StepContext};
 
 /// A group with pending changes and their records. Dropping it without calling `finish` changes nothing.
-pub(super) struct Draft {
+pub(super) struct PendingChanges {
     pub(super) group: ModernGroup,
-    pub(super) notes: Notes,
+    pub(super) transient: TransientState,
     pub(super) records: Vec<GroupRecord>,
     /// True if the group needs a new epoch even if its topics have not changed.
     pub(super) is_changed: bool,
 }
 
-impl Draft {
+impl PendingChanges {
     pub(super) fn new(group: ModernGroup) -> Self {
-        Self { group, notes: Notes::default(), records: Vec::new(), is_changed: false }
+        Self { group, transient: TransientState::default(), records: Vec::new(), is_changed: false }
     }
 
     /// Opens an existing group of type `kind`.
-    pub(super) fn open(groups: &Groups, id: &ByteString, kind: ModernType) -> Result<Self, Refusal> {
+    pub(super) fn open(groups: &Groups, id: &ByteString, kind: ModernType) -> Result<Self, Rejection> {
         let message = match groups.modern(id).filter(|group| group.kind == kind) {
             Some(group) => {
-                let transient = groups.notes.get(id).copied().unwrap_or_default();
-                return Ok(Self { notes: transient, ..Self::new(group.clone()) });
+                let transient = groups.transient.get(id).copied().unwrap_or_default();
+                return Ok(Self { transient, ..Self::new(group.clone()) });
             }
             None if groups.contains(id) => format!("Group {id} is not a {} group.", kind.name()),
             None => format!("Group {id} not found."),
         };
-        Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
+        Err(Rejection::new(ErrorCode::GroupIdNotFound, message))
     }
 
     /// Adds the records to the step's outcome and stores the in-memory state.
-    pub(super) fn finish(self, groups: &mut Groups, context: &mut Turn<'_>) {
-        groups.notes.insert(self.group.id, self.notes);
+    pub(super) fn finish(self, groups: &mut Groups, context: &mut StepContext<'_>) {
+        groups.transient.insert(self.group.id, self.transient);
         context.out.records.extend(self.records);
     }
 
@@ -54,10 +56,10 @@ impl Draft {
 
     pub(super) fn check_room(
         &self,
-        context: &Turn<'_>,
+        context: &StepContext<'_>,
         id: &ByteString,
         instance: Option<&ByteString>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let group = &self.group;
         let max = match group.kind {
             ModernType::Consumer => context.settings.group_consumer_max_size.min(MEMBERS_MAX),
@@ -70,7 +72,7 @@ impl Draft {
         }
         let message =
             format!("The {} group has reached its maximum capacity of {max} members.", group.kind.name());
-        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
+        Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
     /// Stores a member's subscription. Returns true if its topics or its regular expression changed.
@@ -106,19 +108,20 @@ impl Draft {
         };
         self.is_changed |= old != new && self.group.members.contains_key(new);
         self.remove(old);
-        let current = Current { epoch: 0, previous_epoch: 0, ..Current::clone(&member.current) };
+        let current =
+            CurrentAssignment { epoch: 0, previous_epoch: 0, ..CurrentAssignment::clone(&member.current) };
         self.write(Change::Subscription(new.clone(), Some(member.subscription)));
         self.write(Change::Target(new.clone(), Some(target)));
         self.write(Change::Current(new.clone(), Some(Arc::new(current))));
     }
 
     /// Returns true if neither the group nor the topics have changed since a step last found nothing to update.
-    pub(super) fn is_checked(&self, context: &Turn<'_>) -> bool {
-        !self.is_changed && self.notes.checked == Some((context.topics.version, self.group.epoch))
+    pub(super) fn is_checked(&self, context: &StepContext<'_>) -> bool {
+        !self.is_changed && self.transient.checked == Some((context.topics.version, self.group.epoch))
     }
 
     /// Bumps the group epoch if members, subscriptions or topics have changed.
-    pub(super) fn update_epoch(&mut self, context: &mut Turn<'_>) {
+    pub(super) fn update_epoch(&mut self, context: &mut StepContext<'_>) {
         if self.is_checked(context) {
             return;
         }
@@ -134,15 +137,15 @@ impl Draft {
         if std::mem::take(&mut self.is_changed) || hash != self.group.metadata_hash {
             self.write(Change::Epoch(Some((self.group.epoch.saturating_add(1), hash))));
         } else if self.records.is_empty() && self.group.uninitialized(context).is_empty() {
-            self.notes.checked = Some((context.topics.version, self.group.epoch));
+            self.transient.checked = Some((context.topics.version, self.group.epoch));
         }
     }
 
     /// Computes the target assignment for a new group epoch, at most once per assignment interval.
-    pub(super) fn update_target(&mut self, context: &Turn<'_>, timeouts: Pace) {
+    pub(super) fn update_target(&mut self, context: &StepContext<'_>, timeouts: GroupTimeouts) {
         let group = self.group.clone();
-        let is_recent =
-            (0..i64::from(timeouts.assignment_interval_ms)).contains(&context.now.ms_since(group.assigned_at));
+        let is_recent = (0..i64::from(timeouts.assignment_interval_ms))
+            .contains(&context.now.ms_since(group.assigned_at));
         if group.epoch <= group.target_epoch || is_recent {
             return;
         }
@@ -166,11 +169,11 @@ impl Draft {
     /// Moves a member one step towards its target assignment and returns its new current assignment.
     pub(super) fn reconcile(
         &mut self,
-        context: &Turn<'_>,
+        context: &StepContext<'_>,
         id: &ByteString,
         owned: Option<&Partitions>,
         has_other_topics: bool,
-    ) -> Arc<Current> {
+    ) -> Arc<CurrentAssignment> {
         let Some(member) = self.group.members.get(id) else { return Arc::default() };
         if !has_other_topics && member.current.has_reached(self.group.target_epoch) {
             return member.current.clone();
@@ -192,17 +195,18 @@ impl ModernGroup {
         }
         let requested_names =
             || self.members.values().filter_map(|member| member.subscription.server_assignor.as_deref());
-        let votes = |assignor: &Assignor| requested_names().filter(|requested| *requested == assignor.name()).count();
+        let votes =
+            |assignor: &Assignor| requested_names().filter(|requested| *requested == assignor.name()).count();
         settings.group_consumer_assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 
     /// Returns the partitions of all subscribed topics.
-    pub(super) fn partitions(&self, context: &Turn<'_>) -> Partitions {
+    pub(super) fn partitions(&self, context: &StepContext<'_>) -> Partitions {
         let topics = self.topics().into_iter().filter_map(|name| context.topics.image.topic(name));
         topics.flat_map(|topic| topic.partitions().map(|(index, _)| (topic.id, index))).collect()
     }
 
-    pub(super) fn pace(&self, context: &Turn<'_>) -> Pace {
-        context.settings.pace(&context.topics.image, &self.id, self.kind)
+    pub(super) fn timeouts(&self, context: &StepContext<'_>) -> GroupTimeouts {
+        context.settings.timeouts(&context.topics.image, &self.id, self.kind)
     }
 }

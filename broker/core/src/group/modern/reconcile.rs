@@ -17,7 +17,7 @@ use milena_protocol::TopicId;
 use super::{ModernGroup, ModernType, Partitions, TopicPartition};
 
 /// Partitions, each with the member epoch at which it was assigned (KIP-1251).
-pub(super) type Held = BTreeMap<TopicPartition, i32>;
+pub(super) type PartitionEpochs = BTreeMap<TopicPartition, i32>;
 
 /// The reconciliation state of a member. The values are the codes stored in the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,27 +29,27 @@ pub(super) enum MemberState {
 
 /// The current assignment of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Current {
+pub(super) struct CurrentAssignment {
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
     pub(super) state: MemberState,
-    pub(super) assigned: Held,
-    pub(super) revoking: Held,
+    pub(super) assigned: PartitionEpochs,
+    pub(super) revoking: PartitionEpochs,
 }
 
-impl Default for Current {
+impl Default for CurrentAssignment {
     fn default() -> Self {
         Self::stable((-1, 0), [])
     }
 }
 
-impl Current {
+impl CurrentAssignment {
     pub(super) fn stable(
         (previous_epoch, epoch): (i32, i32),
         partitions: impl IntoIterator<Item = TopicPartition>,
     ) -> Self {
         let assigned = partitions.into_iter().map(|partition| (partition, epoch)).collect();
-        Self { epoch, previous_epoch, state: MemberState::Stable, assigned, revoking: Held::new() }
+        Self { epoch, previous_epoch, state: MemberState::Stable, assigned, revoking: PartitionEpochs::new() }
     }
 
     pub(super) fn has_reached(&self, epoch: i32) -> bool {
@@ -61,7 +61,7 @@ impl Current {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
 
-    fn split(&self, stays: impl Fn(&TopicPartition) -> bool) -> (Held, Held) {
+    fn split(&self, stays: impl Fn(&TopicPartition) -> bool) -> (PartitionEpochs, PartitionEpochs) {
         self.assigned.clone().into_iter().partition(|(partition, _)| stays(partition))
     }
 }
@@ -71,25 +71,26 @@ impl ModernGroup {
     /// as owned. If it is `None`, the member is assumed to still own all of them.
     pub(super) fn next_assignment(
         &self,
-        (id, current): (&ByteString, &Current),
+        (id, current): (&ByteString, &CurrentAssignment),
         topics: &BTreeSet<TopicId>,
         owned: Option<&Partitions>,
-    ) -> Current {
+    ) -> CurrentAssignment {
         let target: Partitions =
             self.target(id).iter().filter(|(topic, _)| topics.contains(topic)).copied().collect();
         if self.kind == ModernType::Share {
-            return Current::stable((current.epoch, self.target_epoch), target);
+            return CurrentAssignment::stable((current.epoch, self.target_epoch), target);
         }
-        let owns_any = |held: &Held| held.keys().any(|it| owned.is_none_or(|owned| owned.contains(it)));
+        let owns_any =
+            |held: &PartitionEpochs| held.keys().any(|it| owned.is_none_or(|owned| owned.contains(it)));
         if owns_any(&current.revoking) {
             let (assigned, mut revoking) = current.split(|(topic, _)| topics.contains(topic));
             revoking.extend(&current.revoking);
-            return Current { assigned, revoking, ..*current };
+            return CurrentAssignment { assigned, revoking, ..*current };
         }
         let (mut assigned, revoking) = current.split(|partition| target.contains(partition));
         let previous_epoch = current.epoch;
         if owns_any(&revoking) {
-            return Current {
+            return CurrentAssignment {
                 epoch: current.epoch,
                 previous_epoch,
                 state: MemberState::Unrevoked,
@@ -101,6 +102,12 @@ impl ModernGroup {
             |it: &&TopicPartition| !self.holders.contains_key(*it) || current.revoking.contains_key(*it);
         assigned.extend(target.iter().filter(is_free).map(|partition| (*partition, self.target_epoch)));
         let state = if assigned.len() < target.len() { MemberState::Unreleased } else { MemberState::Stable };
-        Current { epoch: self.target_epoch, previous_epoch, state, assigned, revoking: Held::new() }
+        CurrentAssignment {
+            epoch: self.target_epoch,
+            previous_epoch,
+            state,
+            assigned,
+            revoking: PartitionEpochs::new(),
+        }
     }
 }

@@ -29,10 +29,10 @@ use milena_protocol::messages::group_records::{
 };
 use milena_protocol::{DecodeError, Decoder, Message, Record as _, Timestamp};
 
-use super::reconcile::Held;
+use super::reconcile::PartitionEpochs;
 use super::{
-    Current, Matches, Member, MemberState, ModernType, Partitions, SharedTopics, Subscription, by_topic,
-    of_topic,
+    CurrentAssignment, Matches, Member, MemberState, ModernType, Partitions, SharedTopics, Subscription,
+    by_topic, topic_partitions,
 };
 
 /// A record of a consumer group or a share group.
@@ -53,7 +53,7 @@ pub(super) enum Change {
     /// The epoch of the target assignment, and the time at which it was computed.
     TargetEpoch(Option<(i32, Timestamp)>),
     Target(ByteString, Option<Arc<Partitions>>),
-    Current(ByteString, Option<Arc<Current>>),
+    Current(ByteString, Option<Arc<CurrentAssignment>>),
     Shared(Option<Arc<SharedTopics>>),
     Pattern(ByteString, Option<Arc<Matches>>),
 }
@@ -137,14 +137,14 @@ impl ModernRecord {
             11 => Change::Epoch(read(value)?.map(|it: ShareGroupMetadataValue| (it.epoch, it.metadata_hash))),
             4 => Change::OldMetadata(value.map(Bytes::copy_from_slice)),
             5 => Change::Subscription(id, read(value)?.map(Arc::new)),
-            10 => Change::Subscription(id, read(value)?.map(of_share_member).map(Arc::new)),
+            10 => Change::Subscription(id, read(value)?.map(from_share_member).map(Arc::new)),
             6 | 12 => Change::TargetEpoch(
                 read(value)?.map(|it: TargetEpoch| (it.assignment_epoch, Timestamp(it.assignment_timestamp))),
             ),
-            7 | 13 => Change::Target(id, read(value)?.as_ref().map(of_target).map(Arc::new)),
-            8 => Change::Current(id, read(value)?.as_ref().map(of_consumer_current).map(Arc::new)),
-            14 => Change::Current(id, read(value)?.as_ref().map(of_share_current).map(Arc::new)),
-            15 => Change::Shared(read(value)?.as_ref().map(SharedTopics::of_record).map(Arc::new)),
+            7 | 13 => Change::Target(id, read(value)?.as_ref().map(from_target).map(Arc::new)),
+            8 => Change::Current(id, read(value)?.as_ref().map(from_consumer_current).map(Arc::new)),
+            14 => Change::Current(id, read(value)?.as_ref().map(from_share_current).map(Arc::new)),
+            15 => Change::Shared(read(value)?.as_ref().map(SharedTopics::from_record).map(Arc::new)),
             _ => Change::Pattern(id, read(value)?.map(Arc::new)),
         };
         let kind = if (10..=15).contains(&kind) { ModernType::Share } else { ModernType::Consumer };
@@ -171,20 +171,24 @@ fn share_member(member: &Subscription) -> ShareGroupMemberMetadataValue {
     ShareGroupMemberMetadataValue { rack_id, client_id, client_host, subscribed_topic_names }
 }
 
-fn of_share_member(member: ShareGroupMemberMetadataValue) -> Subscription {
+fn from_share_member(member: ShareGroupMemberMetadataValue) -> Subscription {
     let ShareGroupMemberMetadataValue { rack_id, client_id, client_host, subscribed_topic_names } = member;
     let rest = Arc::unwrap_or_clone(Member::default().subscription);
     Subscription { rack_id, client_id, client_host, subscribed_topic_names, ..rest }
 }
 
-fn of_target(target: &Target) -> Partitions {
-    target.topic_partitions.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect()
+fn from_target(target: &Target) -> Partitions {
+    target
+        .topic_partitions
+        .iter()
+        .flat_map(|topic| topic_partitions(topic.topic_id, &topic.partitions))
+        .collect()
 }
 
-fn consumer_current(current: &Current) -> ConsumerCurrent {
-    let topics = |held: &Held| {
+fn consumer_current(current: &CurrentAssignment) -> ConsumerCurrent {
+    let topics = |held: &PartitionEpochs| {
         let topics = by_topic(held.keys().copied()).map(|(topic_id, partitions)| {
-            let epochs = of_topic(topic_id, &partitions).map(|partition| held[&partition]).collect();
+            let epochs = topic_partitions(topic_id, &partitions).map(|partition| held[&partition]).collect();
             consumer::TopicPartitions { topic_id, partitions, assignment_epochs: Some(epochs) }
         });
         topics.collect()
@@ -199,16 +203,16 @@ fn consumer_current(current: &Current) -> ConsumerCurrent {
 }
 
 /// Decodes a current assignment. Kafka before 4.3 wrote no per-partition epochs, so they default to the member epoch.
-fn of_consumer_current(value: &ConsumerCurrent) -> Current {
+fn from_consumer_current(value: &ConsumerCurrent) -> CurrentAssignment {
     let held = |topics: &[consumer::TopicPartitions]| {
         let partitions = topics.iter().flat_map(|topic| {
             let epochs = topic.assignment_epochs.iter().flatten().copied();
-            of_topic(topic.topic_id, &topic.partitions)
+            topic_partitions(topic.topic_id, &topic.partitions)
                 .zip(epochs.chain(std::iter::repeat(value.member_epoch.max(0))))
         });
         partitions.collect()
     };
-    Current {
+    CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: match value.state {
@@ -221,7 +225,7 @@ fn of_consumer_current(value: &ConsumerCurrent) -> Current {
     }
 }
 
-fn share_current(current: &Current) -> ShareCurrent {
+fn share_current(current: &CurrentAssignment) -> ShareCurrent {
     let topics = by_topic(current.held())
         .map(|(topic_id, partitions)| share::TopicPartitions { topic_id, partitions });
     ShareCurrent {
@@ -232,8 +236,10 @@ fn share_current(current: &Current) -> ShareCurrent {
     }
 }
 
-fn of_share_current(value: &ShareCurrent) -> Current {
-    let partitions =
-        value.assigned_partitions.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
-    Current::stable((value.previous_member_epoch, value.member_epoch), partitions)
+fn from_share_current(value: &ShareCurrent) -> CurrentAssignment {
+    let partitions = value
+        .assigned_partitions
+        .iter()
+        .flat_map(|topic| topic_partitions(topic.topic_id, &topic.partitions));
+    CurrentAssignment::stable((value.previous_member_epoch, value.member_epoch), partitions)
 }

@@ -3,22 +3,24 @@
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, Timestamp};
 
-use super::{Draft, MemberState, ModernGroup, ModernType};
-use crate::group::Turn;
+use super::{MemberState, ModernGroup, ModernType, PendingChanges};
+use crate::group::StepContext;
 use crate::group::deadlines::Timer;
 use crate::group::member::owned;
-use crate::group::request::{LeaveGroup, Left};
+use crate::group::request::{LeaveGroup, LeaveResult};
 use crate::group::settings::EMPTY_GENERATION_RETRY_MS;
 use crate::group::table::Groups;
 
-impl Draft {
+impl PendingChanges {
     /// Removes members. Also sets a short session timer for each, which retries the removal if the log rejects the records.
-    pub(super) fn fence(&mut self, context: &mut Turn<'_>, members: &[ByteString]) {
+    pub(super) fn fence(&mut self, context: &mut StepContext<'_>, members: &[ByteString]) {
         for id in members {
             self.remove(id);
             let group = self.group.id.clone();
             context.deadlines.cancel(&Timer::Rebalance(group.clone(), id.clone()));
-            context.deadlines.set(Timer::Session(group, owned(id)), context.now.plus_ms(EMPTY_GENERATION_RETRY_MS));
+            context
+                .deadlines
+                .set(Timer::Session(group, owned(id)), context.now.plus_ms(EMPTY_GENERATION_RETRY_MS));
         }
         self.is_changed = true;
         if !self.downgrade(context) {
@@ -28,23 +30,24 @@ impl Draft {
 
     /// Returns the milliseconds until the earliest session expiry, if that is within `interval_ms`. The expiry is cached, so few
     /// calls scan all members.
-    pub(super) fn expiry_within(&mut self, context: &Turn<'_>, interval_ms: i32) -> Option<i32> {
-        let near = |end: Timestamp| i32::try_from(end.ms_since(context.now)).ok().filter(|ms| *ms < interval_ms);
-        let (end, was_near) = self.notes.first_expiry;
+    pub(super) fn expiry_within(&mut self, context: &StepContext<'_>, interval_ms: i32) -> Option<i32> {
+        let near =
+            |end: Timestamp| i32::try_from(end.ms_since(context.now)).ok().filter(|ms| *ms < interval_ms);
+        let (end, was_near) = self.transient.first_expiry;
         if end <= context.now || near(end).is_some() && !was_near {
             let sessions =
                 self.group.members.keys().map(|id| Timer::Session(self.group.id.clone(), id.clone()));
             let end = sessions.filter_map(|session| context.deadlines.at(&session)).min()?;
-            self.notes.first_expiry = (end, near(end).is_some());
+            self.transient.first_expiry = (end, near(end).is_some());
         }
-        near(self.notes.first_expiry.0)
+        near(self.transient.first_expiry.0)
     }
 }
 
 impl ModernGroup {
     /// Starts the timers of all members.
-    pub(in crate::group) fn watch(&self, context: &mut Turn<'_>) {
-        let timeouts = self.pace(context);
+    pub(in crate::group) fn start_timers(&self, context: &mut StepContext<'_>) {
+        let timeouts = self.timeouts(context);
         for (id, member) in &self.members {
             let session_ms =
                 member.classic().map_or(timeouts.session_timeout_ms, |classic| classic.session_timeout_ms);
@@ -60,12 +63,12 @@ impl ModernGroup {
 /// Handles a member's session timeout.
 pub(in crate::group) fn session_ended(
     groups: &mut Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     group: &ByteString,
     id: ByteString,
 ) {
     let kind = groups.modern(group).filter(|group| group.members.contains_key(&id)).map(|group| group.kind);
-    if let Some(Ok(mut pending)) = kind.map(|kind| Draft::open(groups, group, kind)) {
+    if let Some(Ok(mut pending)) = kind.map(|kind| PendingChanges::open(groups, group, kind)) {
         pending.fence(context, &[id]);
         pending.finish(groups, context);
     }
@@ -74,7 +77,7 @@ pub(in crate::group) fn session_ended(
 /// Handles a member's rebalance timeout: the deadline to revoke partitions or, for a classic member, to join and sync.
 pub(in crate::group) fn rebalance_ended(
     groups: &mut Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     group: &ByteString,
     id: ByteString,
 ) {
@@ -86,15 +89,21 @@ pub(in crate::group) fn rebalance_ended(
 
 /// Handles LeaveGroup from classic members and administrators. An administrator may identify a static member by its instance id
 /// alone.
-pub(in crate::group) fn leave(groups: &mut Groups, context: &mut Turn<'_>, request: LeaveGroup) -> Vec<Left> {
-    let Ok(mut pending) = Draft::open(groups, &request.group, ModernType::Consumer) else { return Vec::new() };
+pub(in crate::group) fn leave(
+    groups: &mut Groups,
+    context: &mut StepContext<'_>,
+    request: LeaveGroup,
+) -> Vec<LeaveResult> {
+    let Ok(mut pending) = PendingChanges::open(groups, &request.group, ModernType::Consumer) else {
+        return Vec::new();
+    };
     let (mut leaving, mut left) = (Vec::new(), Vec::new());
     for (member, instance) in request.members {
         let named =
             instance.as_ref().filter(|_| member.is_empty()).and_then(|it| pending.group.instances.get(it));
         let id = named.unwrap_or(&member);
         let found = pending.group.caller(id, instance.as_ref()).map(|_| leaving.push(id.clone()));
-        left.push(Left {
+        left.push(LeaveResult {
             member,
             instance,
             error: found.err().map_or(ErrorCode::None, |rejection| rejection.code),

@@ -20,10 +20,11 @@ use milena_protocol::{ErrorCode, Offset, TopicId};
 
 use super::request::{AlterStarts, Initialization, SharedPartitions, SharedStep};
 use super::{
-    Change, Draft, ModernGroup, ModernType, Partitions, TopicPartition, by_topic, migration, of_topic,
+    Change, ModernGroup, ModernType, Partitions, PendingChanges, TopicPartition, by_topic, migration,
+    topic_partitions,
 };
-use crate::controller::Refusal;
-use crate::group::Turn;
+use crate::controller::Rejection;
+use crate::group::StepContext;
 use crate::group::settings::NAME_BYTES_MAX;
 use crate::group::table::Groups;
 
@@ -41,9 +42,9 @@ pub(super) struct SharedTopics {
 }
 
 impl SharedTopics {
-    pub(super) fn of_record(value: &Value) -> Self {
+    pub(super) fn from_record(value: &Value) -> Self {
         let partitions = |topics: &[TopicPartitionsInfo]| {
-            topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect()
+            topics.iter().flat_map(|topic| topic_partitions(topic.topic_id, &topic.partitions)).collect()
         };
         let deleting = value.deleting_topics.iter().map(|it| (TopicId(it.topic_id), it.topic_name.clone()));
         let others = value.initializing_topics.iter().chain(&value.initialized_topics);
@@ -83,7 +84,7 @@ impl SharedTopics {
 
 impl ModernGroup {
     /// Returns the subscribed partitions that cannot be assigned yet because they are not initialized.
-    pub(super) fn uninitialized(&self, context: &Turn<'_>) -> Partitions {
+    pub(super) fn uninitialized(&self, context: &StepContext<'_>) -> Partitions {
         match self.kind {
             ModernType::Consumer => Partitions::new(),
             ModernType::Share => &self.partitions(context) - &self.shared.initialized,
@@ -95,16 +96,16 @@ impl ModernGroup {
         !self.shared.names.is_empty()
     }
 
-    fn check_empty(&self) -> Result<(), Refusal> {
+    fn check_empty(&self) -> Result<(), Rejection> {
         if self.is_empty() {
             Ok(())
         } else {
-            Err(Refusal::new(ErrorCode::NonEmptyGroup, "The group is not empty."))
+            Err(Rejection::new(ErrorCode::NonEmptyGroup, "The group is not empty."))
         }
     }
 }
 
-impl Draft {
+impl PendingChanges {
     fn change_shared(&mut self, change: impl FnOnce(&mut SharedTopics)) {
         let mut shared = SharedTopics::clone(&self.group.shared);
         change(&mut shared);
@@ -115,21 +116,26 @@ impl Draft {
     }
 
     /// Starts initializing the subscribed partitions that have no state, unless an attempt is already running.
-    pub(super) fn initialize_subscribed(&mut self, context: &mut Turn<'_>) -> Option<Initialization> {
+    pub(super) fn initialize_subscribed(&mut self, context: &mut StepContext<'_>) -> Option<Initialization> {
         let retry_interval_ms = context.settings.group_share_initialize_retry_interval_ms;
-        if (1..=retry_interval_ms).contains(&self.notes.next_attempt_at.ms_since(context.now)) {
+        if (1..=retry_interval_ms).contains(&self.transient.next_attempt_at.ms_since(context.now)) {
             return None;
         }
-        self.notes.attempt = None;
-        let missing =
-            (!self.is_checked(context)).then(|| self.group.uninitialized(context)).filter(|it| !it.is_empty())?;
+        self.transient.attempt = None;
+        let missing = (!self.is_checked(context))
+            .then(|| self.group.uninitialized(context))
+            .filter(|it| !it.is_empty())?;
         let known = self.group.shared.initialized_topics();
         let start =
             |it: TopicPartition| (it, if known.contains(&it.0) { Offset::ZERO } else { Offset::NONE });
         Some(self.initialize(context, missing.into_iter().map(start).collect()))
     }
 
-    fn initialize(&mut self, context: &mut Turn<'_>, starts: Vec<(TopicPartition, Offset)>) -> Initialization {
+    fn initialize(
+        &mut self,
+        context: &mut StepContext<'_>,
+        starts: Vec<(TopicPartition, Offset)>,
+    ) -> Initialization {
         self.change_shared(|shared| {
             for (partition @ (topic, _), _) in &starts {
                 let name = context.topics.image.topic_by_id(*topic).map(|topic| topic.name.clone());
@@ -140,20 +146,29 @@ impl Draft {
         });
         self.is_changed = true;
         self.update_epoch(context);
-        self.notes.attempt = Some(self.group.epoch);
-        self.notes.next_attempt_at = context.now.plus_ms(context.settings.group_share_initialize_retry_interval_ms);
+        self.transient.attempt = Some(self.group.epoch);
+        self.transient.next_attempt_at =
+            context.now.plus_ms(context.settings.group_share_initialize_retry_interval_ms);
         Initialization { state_epoch: self.group.epoch, starts }
     }
 
     /// Ends the attempt with `state_epoch`. Only the latest attempt is accepted, because a request of a later attempt could still
     /// reset a partition that members are reading.
-    fn end_attempt(&mut self, context: &Turn<'_>, state_epoch: i32, pause_ms: i64) -> Result<(), Refusal> {
-        self.notes.attempt.take_if(|last| *last == state_epoch).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        self.notes.next_attempt_at = context.now.plus_ms(pause_ms);
+    fn end_attempt(
+        &mut self,
+        context: &StepContext<'_>,
+        state_epoch: i32,
+        pause_ms: i64,
+    ) -> Result<(), Rejection> {
+        self.transient
+            .attempt
+            .take_if(|last| *last == state_epoch)
+            .ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        self.transient.next_attempt_at = context.now.plus_ms(pause_ms);
         Ok(())
     }
 
-    fn forget(&mut self, topics: &BTreeSet<TopicId>) {
+    fn remove_topics(&mut self, topics: &BTreeSet<TopicId>) {
         self.change_shared(|shared| {
             shared.remove(topics);
             shared.names.retain(|topic, _| !topics.contains(topic));
@@ -161,11 +176,16 @@ impl Draft {
     }
 
     /// Returns the partitions whose state must be deleted. Share coordinators remove the state of deleted topics on their own.
-    fn begin_deletion(&mut self, context: &Turn<'_>, requested: Option<BTreeSet<TopicId>>) -> Partitions {
+    fn begin_deletion(
+        &mut self,
+        context: &StepContext<'_>,
+        requested: Option<BTreeSet<TopicId>>,
+    ) -> Partitions {
         let known = self.group.shared.names.keys().copied();
-        let topics = known.filter(|topic| requested.as_ref().is_none_or(|requested| requested.contains(topic)));
+        let topics =
+            known.filter(|topic| requested.as_ref().is_none_or(|requested| requested.contains(topic)));
         let (topics, gone) = topics.partition(|topic| context.topics.image.topic_by_id(*topic).is_some());
-        self.forget(&gone);
+        self.remove_topics(&gone);
         self.change_shared(|shared| {
             shared.remove(&topics);
             shared.deleting.extend(&topics);
@@ -174,7 +194,7 @@ impl Draft {
     }
 }
 
-fn partitions_of(context: &Turn<'_>, topics: &BTreeSet<TopicId>) -> Partitions {
+fn partitions_of(context: &StepContext<'_>, topics: &BTreeSet<TopicId>) -> Partitions {
     let topics = topics.iter().filter_map(|id| context.topics.image.topic_by_id(*id));
     topics.flat_map(|topic| topic.partitions().map(|(index, _)| (topic.id, index))).collect()
 }
@@ -183,9 +203,9 @@ fn partitions_of(context: &Turn<'_>, topics: &BTreeSet<TopicId>) -> Partitions {
 /// would later be treated as newly added partitions.
 pub(in crate::group) fn alter(
     groups: &mut Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     AlterStarts(id, starts): AlterStarts,
-) -> Result<Initialization, Refusal> {
+) -> Result<Initialization, Rejection> {
     if id.is_empty() || id.len() > NAME_BYTES_MAX {
         return Err(ErrorCode::InvalidGroupId.into());
     }
@@ -202,10 +222,10 @@ pub(in crate::group) fn alter(
 
 pub(in crate::group) fn step(
     groups: &mut Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     SharedPartitions(id, step): SharedPartitions,
-) -> Result<Partitions, Refusal> {
-    let mut pending = Draft::open(groups, &id, ModernType::Share)?;
+) -> Result<Partitions, Rejection> {
+    let mut pending = PendingChanges::open(groups, &id, ModernType::Share)?;
     let mut affected = Partitions::new();
     match step {
         SharedStep::List => return Ok(pending.group.shared.initialized.clone()),
@@ -217,12 +237,14 @@ pub(in crate::group) fn step(
                 shared.initialized.extend(&affected);
             });
         }
-        SharedStep::NotInitialized(state_epoch) => pending.end_attempt(context, state_epoch, ATTEMPT_PAUSE_MS)?,
+        SharedStep::NotInitialized(state_epoch) => {
+            pending.end_attempt(context, state_epoch, ATTEMPT_PAUSE_MS)?
+        }
         SharedStep::Delete(topics) => {
             pending.group.check_empty()?;
             affected = pending.begin_deletion(context, topics.map(BTreeSet::from_iter));
         }
-        SharedStep::Deleted(topics) => pending.forget(&topics.into_iter().collect()),
+        SharedStep::Deleted(topics) => pending.remove_topics(&topics.into_iter().collect()),
     }
     pending.update_epoch(context);
     pending.finish(groups, context);
@@ -232,13 +254,13 @@ pub(in crate::group) fn step(
 /// Removes deleted topics from all share groups.
 pub(in crate::group) fn topics_deleted(
     groups: &Groups,
-    context: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     topics: &[(ByteString, TopicId)],
 ) {
     let topics = topics.iter().map(|(_, id)| *id).collect();
     for group in groups.moderns().filter(|group| group.has_share_state()) {
-        let mut pending = Draft::new(group.clone());
-        pending.forget(&topics);
+        let mut pending = PendingChanges::new(group.clone());
+        pending.remove_topics(&topics);
         context.out.records.extend(pending.records);
     }
 }

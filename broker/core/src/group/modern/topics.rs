@@ -21,7 +21,7 @@ pub(in crate::group) struct Topics {
 }
 
 impl Topics {
-    pub(in crate::group) fn follow(&mut self, image: Arc<MetadataImage>) {
+    pub(in crate::group) fn set_image(&mut self, image: Arc<MetadataImage>) {
         if !image.shares_partitions_with(&self.image) {
             self.version = image.next_offset();
             self.hashes.clear();

@@ -15,14 +15,18 @@ fn range(members: &[JoinedMember], partitions: u32) -> Vec<(ByteString, Bytes)> 
 }
 
 /// Forms a group of `names` on one topic and returns each member's assignment.
-fn shares(fixture: &mut World, names: &[&str], partitions: u32) -> BTreeMap<ByteString, Bytes> {
+fn shares(fixture: &mut Fixture, names: &[&str], partitions: u32) -> BTreeMap<ByteString, Bytes> {
     let joins: Vec<_> = names.iter().map(|name| fixture.join_new(name)).collect();
     fixture.pass_ms(DELAY_MS * 2);
     let joined: Vec<_> = joins.into_iter().map(|(_, call_id)| fixture.joined(call_id)).collect();
     collect_shares(fixture, joined, partitions)
 }
 
-fn collect_shares(fixture: &mut World, joined: Vec<Joined>, partitions: u32) -> BTreeMap<ByteString, Bytes> {
+fn collect_shares(
+    fixture: &mut Fixture,
+    joined: Vec<JoinResult>,
+    partitions: u32,
+) -> BTreeMap<ByteString, Bytes> {
     let mut waiting = Vec::new();
     for joined in joined {
         let assignments =
@@ -41,17 +45,17 @@ fn sizes(shares: &BTreeMap<ByteString, Bytes>) -> Vec<usize> {
 
 #[test]
 fn with_as_many_partitions_as_members_each_has_one() {
-    assert_eq!(sizes(&shares(&mut World::new(), &["a", "b", "c"], 3)), [1, 1, 1]);
+    assert_eq!(sizes(&shares(&mut Fixture::new(), &["a", "b", "c"], 3)), [1, 1, 1]);
 }
 
 #[test]
 fn with_more_partitions_than_members_every_partition_is_owned() {
-    assert_eq!(sizes(&shares(&mut World::new(), &["a", "b", "c"], 10)), [3, 3, 4]);
+    assert_eq!(sizes(&shares(&mut Fixture::new(), &["a", "b", "c"], 10)), [3, 3, 4]);
 }
 
 #[test]
 fn with_fewer_partitions_than_members_the_idle_one_takes_over() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let owned = shares(&mut fixture, &["a", "b", "c"], 2);
     assert_eq!(sizes(&owned), [0, 1, 1]);
     let (gone, _) = owned.iter().find(|(_, share)| !share.is_empty()).unwrap();
@@ -63,8 +67,8 @@ fn with_fewer_partitions_than_members_the_idle_one_takes_over() {
 }
 
 #[test]
-fn leaders_sync_writes_the_generation_and_answers_everybody_parked() {
-    let mut fixture = World::new();
+fn leaders_sync_writes_the_generation_and_completes_all_pending_syncs() {
+    let mut fixture = Fixture::new();
     let joins = [fixture.join_new("a"), fixture.join_new("b")];
     fixture.pass_ms(DELAY_MS * 2);
     let [a, b] = joins.map(|(_, call_id)| fixture.joined(call_id));
@@ -79,15 +83,15 @@ fn leaders_sync_writes_the_generation_and_answers_everybody_parked() {
         protocol: None,
         assignments: vec![(follower.member.clone(), share.clone())],
     };
-    let outcome = fixture.coordinator.handle(fixture.now, Ticket(77), Request::Sync(sync));
+    let outcome = fixture.coordinator.handle(fixture.now, CallId(77), Request::Sync(sync));
     let synced = |assignment: Bytes| {
-        Reply::Sync(Ok(Synced {
+        Reply::Sync(Ok(SyncResult {
             protocol_type: Some("consumer".into()),
             protocol: Some("range".into()),
             assignment,
         }))
     };
-    let mut replies = vec![(Ticket(77), synced(Bytes::new())), (pending, synced(share))];
+    let mut replies = vec![(CallId(77), synced(Bytes::new())), (pending, synced(share))];
     replies.sort_by_key(|(call_id, _)| *call_id);
     let mut actual = outcome.replies.clone();
     actual.sort_by_key(|(call_id, _)| *call_id);
@@ -97,24 +101,26 @@ fn leaders_sync_writes_the_generation_and_answers_everybody_parked() {
     };
     assert_eq!((written.generation, written.members.len()), (1, 2));
     assert_eq!(fixture.state(), "CompletingRebalance", "the record has not been replayed");
-    fixture.take_in(outcome);
+    fixture.apply(outcome);
     assert_eq!(fixture.state(), "Stable");
 }
 
 #[test]
-fn sync_of_a_stable_group_answers_with_the_assignment_in_force() {
-    let mut fixture = World::new();
+fn sync_of_a_stable_group_returns_the_current_assignment() {
+    let mut fixture = Fixture::new();
     let a = fixture.stable(&["a"]).remove(0);
     let again = fixture.sync(&a, 1, Vec::new());
-    assert_eq!(fixture.synced(again), share_of(&a));
+    assert_eq!(fixture.synced(again), assignment_for(&a));
 }
 
 #[test]
 fn sync_is_checked() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let unknown = ByteString::from_static("nobody");
-    let sync_error = |fixture: &mut World, request| {
-        let Reply::Sync(Err(error)) = fixture.ask(Request::Sync(request)) else { panic!("expected an error") };
+    let sync_error = |fixture: &mut Fixture, request| {
+        let Reply::Sync(Err(error)) = fixture.call(Request::Sync(request)) else {
+            panic!("expected an error")
+        };
         error
     };
     let sync =
@@ -133,7 +139,7 @@ fn sync_is_checked() {
 
 #[test]
 fn new_member_while_completing_sends_those_that_wait_for_the_leader_back_to_join() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let joins = [fixture.join_new("a"), fixture.join_new("b")];
     fixture.pass_ms(DELAY_MS * 2);
     let [a, b] = joins.map(|(_, call_id)| fixture.joined(call_id));
@@ -145,15 +151,15 @@ fn new_member_while_completing_sends_those_that_wait_for_the_leader_back_to_join
 }
 
 #[test]
-fn assignment_that_the_log_refused_can_be_brought_again() {
-    let mut fixture = World::new();
+fn assignment_that_the_log_rejected_can_be_sent_again() {
+    let mut fixture = Fixture::new();
     let (a, call_id) = fixture.join_new("a");
     fixture.pass_ms(DELAY_MS);
     fixture.joined(call_id);
-    fixture.refuses_appends = true;
-    fixture.sync(&a, 1, vec![(a.clone(), share_of(&a))]);
+    fixture.rejects_appends = true;
+    fixture.sync(&a, 1, vec![(a.clone(), assignment_for(&a))]);
     assert_eq!(fixture.state(), "CompletingRebalance");
-    fixture.refuses_appends = false;
+    fixture.rejects_appends = false;
     let again = fixture.rejoin("a", &a);
     assert_eq!(fixture.joined(again).generation, 1);
     fixture.settle(std::slice::from_ref(&a), &a);
@@ -161,7 +167,7 @@ fn assignment_that_the_log_refused_can_be_brought_again() {
 
 #[test]
 fn stable_group_survives_a_change_of_coordinator() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let members = fixture.stable(&["a", "b"]);
     let before = fixture.group().clone();
     fixture.fail_over();
@@ -170,13 +176,13 @@ fn stable_group_survives_a_change_of_coordinator() {
     for member in &members {
         assert_eq!(fixture.heartbeat(member, 1), Ok(()));
         let again = fixture.sync(member, 1, Vec::new());
-        assert_eq!(fixture.synced(again), share_of(member));
+        assert_eq!(fixture.synced(again), assignment_for(member));
     }
 }
 
 #[test]
-fn later_generation_in_the_log_replaces_what_members_told_before() {
-    let mut fixture = World::new();
+fn later_generation_in_the_log_replaces_earlier_member_metadata() {
+    let mut fixture = Fixture::new();
     let a = fixture.stable(&["a"]).remove(0);
     let protocols = vec![Protocol { name: "roundrobin".into(), metadata: subscription("other") }];
     let call_id = fixture.send(Request::Join(JoinGroup { member: a.clone(), protocols, ..join("a") }));
@@ -187,7 +193,7 @@ fn later_generation_in_the_log_replaces_what_members_told_before() {
         protocol: None,
         assignments: Vec::new(),
     };
-    fixture.ask(Request::Sync(sync));
+    fixture.call(Request::Sync(sync));
     let before = fixture.group().members.clone();
     fixture.fail_over();
     assert_eq!(fixture.group().members, before);

@@ -21,7 +21,7 @@ fn client(id: &str) -> Client {
     Client { id: id.into(), ..Client::default() }
 }
 
-impl World {
+impl Fixture {
     fn with_partitions(count: i32) -> Self {
         let mut fixture = Self::new();
         fixture.set_partitions(count);
@@ -40,7 +40,11 @@ impl World {
     }
 
     /// Sends a heartbeat and applies the response to the client. Returns `None` if the append was rejected.
-    fn beat(&mut self, kind: ModernType, client: &mut Client) -> Option<Result<Membership, ErrorCode>> {
+    fn member_heartbeat(
+        &mut self,
+        kind: ModernType,
+        client: &mut Client,
+    ) -> Option<Result<Membership, ErrorCode>> {
         let owned = by_topic(client.owned.clone())
             .map(|(topic_id, partitions)| RequestTopicPartitions { topic_id, partitions });
         let request = ConsumerGroupHeartbeatRequest {
@@ -62,21 +66,21 @@ impl World {
 
     fn consume(&mut self, client: &mut Client) -> Result<Membership, ErrorCode> {
         self.pass_ms(1_000);
-        self.beat(ModernType::Consumer, client).unwrap()
+        self.member_heartbeat(ModernType::Consumer, client).unwrap()
     }
 
     fn share(&mut self, client: &mut Client) -> Option<Initialization> {
         self.pass_ms(1_000);
-        self.beat(ModernType::Share, client).unwrap().unwrap().initialization
+        self.member_heartbeat(ModernType::Share, client).unwrap().unwrap().initialization
     }
 
     fn initialized(&mut self, work: Initialization) -> bool {
         let step = SharedPartitions(GROUP.into(), SharedStep::Initialized(work));
-        matches!(self.ask(Request::Shared(step)), Reply::Shared(Ok(_)))
+        matches!(self.call(Request::Shared(step)), Reply::Shared(Ok(_)))
     }
 
     fn member_ids(&mut self) -> Vec<ByteString> {
-        match self.ask(Request::DescribeModern(DescribeModern(ModernType::Consumer, GROUP.into()))) {
+        match self.call(Request::DescribeModern(DescribeModern(ModernType::Consumer, GROUP.into()))) {
             Reply::DescribeModern(Ok(group)) => {
                 group.members.into_iter().map(|member| member.member_id).collect()
             }
@@ -98,8 +102,8 @@ impl World {
 }
 
 #[test]
-fn member_that_does_not_revoke_is_fenced_and_its_heir_asks_often() {
-    let (mut fixture, mut first, mut second) = (World::with_partitions(2), client("a"), client("b"));
+fn member_that_does_not_revoke_is_fenced_and_the_next_owner_heartbeats_often() {
+    let (mut fixture, mut first, mut second) = (Fixture::with_partitions(2), client("a"), client("b"));
     assert_eq!(fixture.consume(&mut first).unwrap().interval_ms, 5_000);
     for _ in 0..=REBALANCE_MS / 2_000 {
         assert_eq!(fixture.consume(&mut second).unwrap().interval_ms, settings::WAITING_INTERVAL_MS);
@@ -111,16 +115,21 @@ fn member_that_does_not_revoke_is_fenced_and_its_heir_asks_often() {
 }
 
 #[test]
-fn heir_of_a_silent_member_sends_a_heartbeat_when_its_session_has_ended() {
-    let (mut fixture, mut silent, mut next_owner) = (World::with_partitions(2), client("a"), client("b"));
+fn next_owner_heartbeats_right_after_a_silent_members_session_expires() {
+    let (mut fixture, mut silent, mut next_owner) = (Fixture::with_partitions(2), client("a"), client("b"));
     fixture.consume(&mut silent).unwrap();
     fixture.consume(&mut next_owner).unwrap();
-    assert_eq!(fixture.consume(&mut silent).unwrap().interval_ms, settings::WAITING_INTERVAL_MS, "the member is revoking");
+    assert_eq!(
+        fixture.consume(&mut silent).unwrap().interval_ms,
+        settings::WAITING_INTERVAL_MS,
+        "the member is revoking"
+    );
     fixture.consume(&mut silent).unwrap();
     let (mut interval_ms, mut intervals) = (4_000, Vec::new());
     while next_owner.owned.len() < 2 && intervals.len() < 20 {
         fixture.pass_ms(interval_ms.into());
-        interval_ms = fixture.beat(ModernType::Consumer, &mut next_owner).unwrap().unwrap().interval_ms;
+        interval_ms =
+            fixture.member_heartbeat(ModernType::Consumer, &mut next_owner).unwrap().unwrap().interval_ms;
         intervals.push(interval_ms);
     }
     assert_eq!(intervals, [&[5_000; 8][..], &[1_000 + settings::WAITING_INTERVAL_MS, 5_000]].concat());
@@ -128,14 +137,14 @@ fn heir_of_a_silent_member_sends_a_heartbeat_when_its_session_has_ended() {
 
 #[test]
 fn offsets_of_a_consumer_group_expire_when_no_member_subscribes() {
-    let mut fixture = World::with(GroupSettings {
+    let mut fixture = Fixture::with(GroupSettings {
         offsets_retention_ms: 1,
         offsets_retention_check_interval_ms: 1_000,
         ..GroupSettings::default()
     });
     let mut member = client("a");
     fixture.consume(&mut member).unwrap();
-    fixture.ask(commit(caller(&member.id, member.epoch), 5));
+    fixture.call(commit(caller(&member.id, member.epoch), 5));
     fixture.pass_ms(44_000);
     assert_eq!(fetch(&mut fixture).len(), 1);
     fixture.pass_ms(3_000);
@@ -146,7 +155,7 @@ fn offsets_of_a_consumer_group_expire_when_no_member_subscribes() {
 
 #[test]
 fn downgraded_group_rebalances_under_the_next_coordinator_too() {
-    let (mut fixture, mut member) = (World::with_partitions(2), client("a"));
+    let (mut fixture, mut member) = (Fixture::with_partitions(2), client("a"));
     fixture.consume(&mut member).unwrap();
     let (classic, call_id) = fixture.join_new("b");
     fixture.joined(call_id);
@@ -160,7 +169,7 @@ fn downgraded_group_rebalances_under_the_next_coordinator_too() {
 
 #[test]
 fn share_partitions_are_assigned_after_the_last_attempt_and_new_ones_start_at_zero() {
-    let (mut fixture, mut member) = (World::with_partitions(1), client("a"));
+    let (mut fixture, mut member) = (Fixture::with_partitions(1), client("a"));
     let first = fixture.share(&mut member).unwrap();
     assert_eq!(fixture.share(&mut member), None, "an attempt runs");
     fixture.fail_over();
@@ -179,15 +188,15 @@ fn share_partitions_are_assigned_after_the_last_attempt_and_new_ones_start_at_ze
 proptest! {
     #[test]
     fn partition_has_one_owner_and_the_log_rebuilds_the_group(steps in prop::collection::vec((0..4usize, 0..20u8), 1..80)) {
-        let (mut fixture, mut partitions) = (World::with_partitions(5), 5);
+        let (mut fixture, mut partitions) = (Fixture::with_partitions(5), 5);
         let mut clients = ["a", "b", "c", "d"].map(client);
         for (who, step) in steps {
             fixture.pass_ms(if step == 0 { 30_000 } else { 400 });
             let members = fixture.member_ids();
             clients.iter_mut().filter(|it| !members.contains(&it.id)).for_each(|fenced| fenced.owned.clear());
-            fixture.refuses_appends = step == 1;
+            fixture.rejects_appends = step == 1;
             match step {
-                2 | 3 => drop(fixture.beat(ModernType::Consumer, &mut clients[who].clone())),
+                2 | 3 => drop(fixture.member_heartbeat(ModernType::Consumer, &mut clients[who].clone())),
                 4 => clients[who] = Client { epoch: -1, ..client(&clients[who].id) },
                 5 => {
                     partitions += 1;
@@ -201,12 +210,12 @@ proptest! {
                     fixture.fail_over();
                     prop_assert_eq!(fixture.coordinator.groups.modern(GROUP).cloned(), before);
                 }
-                _ => drop(fixture.beat(ModernType::Consumer, &mut clients[who])),
+                _ => drop(fixture.member_heartbeat(ModernType::Consumer, &mut clients[who])),
             }
             let owned = Vec::from_iter(clients.iter().flat_map(|client| client.owned.iter().copied()));
             prop_assert_eq!(Partitions::from_iter(owned.clone()).len(), owned.len(), "{:?}", clients);
         }
-        fixture.refuses_appends = false;
+        fixture.rejects_appends = false;
         for turn in 0..8 * clients.len() {
             fixture.consume(&mut clients[turn % 4]).ok();
         }

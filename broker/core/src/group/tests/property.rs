@@ -9,7 +9,7 @@ use super::*;
 const CLIENTS: usize = 4;
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     Join { client: usize, is_static: bool, prefers_second: bool },
     Sync { client: usize },
     Heartbeat { client: usize },
@@ -17,21 +17,21 @@ enum Act {
     Leave { client: usize },
     Pass { ms: i64 },
     FailOver,
-    RefuseAppends { refuse: bool },
+    RejectAppends { reject: bool },
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = Action> {
     let client = 0..CLIENTS;
     prop_oneof![
         4 => (client.clone(), any::<bool>(), any::<bool>())
-            .prop_map(|(client, is_static, prefers_second)| Act::Join { client, is_static, prefers_second }),
-        4 => client.clone().prop_map(|client| Act::Sync { client }),
-        2 => client.clone().prop_map(|client| Act::Heartbeat { client }),
-        2 => client.clone().prop_map(|client| Act::Commit { client }),
-        1 => client.prop_map(|client| Act::Leave { client }),
-        4 => (1..20_000i64).prop_map(|ms| Act::Pass { ms }),
-        1 => Just(Act::FailOver),
-        1 => any::<bool>().prop_map(|refuse| Act::RefuseAppends { refuse }),
+            .prop_map(|(client, is_static, prefers_second)| Action::Join { client, is_static, prefers_second }),
+        4 => client.clone().prop_map(|client| Action::Sync { client }),
+        2 => client.clone().prop_map(|client| Action::Heartbeat { client }),
+        2 => client.clone().prop_map(|client| Action::Commit { client }),
+        1 => client.prop_map(|client| Action::Leave { client }),
+        4 => (1..20_000i64).prop_map(|ms| Action::Pass { ms }),
+        1 => Just(Action::FailOver),
+        1 => any::<bool>().prop_map(|reject| Action::RejectAppends { reject }),
     ]
 }
 
@@ -43,7 +43,7 @@ struct Clients {
     instances: [Option<ByteString>; CLIENTS],
     /// The generation and member ids that each client last received as leader.
     led: [Option<(i32, Vec<ByteString>)>; CLIENTS],
-    parked: BTreeMap<Ticket, usize>,
+    pending: BTreeMap<CallId, usize>,
     random: u128,
 }
 
@@ -53,9 +53,9 @@ impl Clients {
         Caller { instance: self.instances[client].clone(), ..caller }
     }
 
-    fn request(&mut self, act: &Act) -> Option<(usize, Request)> {
+    fn request(&mut self, act: &Action) -> Option<(usize, Request)> {
         Some(match *act {
-            Act::Join { client, is_static, prefers_second } => {
+            Action::Join { client, is_static, prefers_second } => {
                 if self.members[client].is_empty() {
                     self.instances[client] = is_static.then(|| format!("instance-{client}").into());
                 }
@@ -73,30 +73,31 @@ impl Clients {
                 };
                 (client, Request::Join(request))
             }
-            Act::Sync { client } => {
+            Action::Sync { client } => {
                 let generation = self.generations[client];
                 let led = self.led[client].as_ref().filter(|(led, _)| *led == generation);
                 let assignments = led.into_iter().flat_map(|(_, members)| members);
-                let assignments = assignments.map(|member| (member.clone(), share_of(member))).collect();
+                let assignments =
+                    assignments.map(|member| (member.clone(), assignment_for(member))).collect();
                 let caller = self.caller(client);
                 (
                     client,
                     Request::Sync(SyncGroup { caller, protocol_type: None, protocol: None, assignments }),
                 )
             }
-            Act::Heartbeat { client } => (client, Request::Heartbeat(self.caller(client))),
-            Act::Commit { client } => {
+            Action::Heartbeat { client } => (client, Request::Heartbeat(self.caller(client))),
+            Action::Commit { client } => {
                 (client, commit(self.caller(client), i64::from(self.generations[client])))
             }
-            Act::Leave { client } => {
+            Action::Leave { client } => {
                 let members = vec![(self.members[client].clone(), self.instances[client].clone())];
                 (client, Request::Leave(LeaveGroup { group: GROUP.into(), members }))
             }
-            Act::Pass { .. } | Act::FailOver | Act::RefuseAppends { .. } => return None,
+            Action::Pass { .. } | Action::FailOver | Action::RejectAppends { .. } => return None,
         })
     }
 
-    fn learn(&mut self, client: usize, reply: Reply) {
+    fn on_reply(&mut self, client: usize, reply: Reply) {
         match reply {
             Reply::Join(Ok(joined)) => {
                 assert!(joined.generation >= 1);
@@ -111,7 +112,7 @@ impl Clients {
             Reply::Join(Err(rejection)) if rejection.error == ErrorCode::MemberIdRequired => {
                 self.members[client] = rejection.member;
             }
-            Reply::Join(Err(JoinRefused {
+            Reply::Join(Err(JoinRejection {
                 error: ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId,
                 ..
             })) => {
@@ -122,7 +123,7 @@ impl Clients {
             }
             Reply::Sync(Ok(synced)) => {
                 assert_ne!(self.members[client], "", "only members are assigned anything");
-                let own = share_of(&self.members[client]);
+                let own = assignment_for(&self.members[client]);
                 // A static member that rejoined keeps the assignment of its previous id.
                 let is_static = self.instances[client].is_some();
                 assert!(synced.assignment.is_empty() || synced.assignment == own || is_static);
@@ -132,28 +133,28 @@ impl Clients {
     }
 }
 
-fn run(acts: &[Act]) -> World {
-    let mut fixture = World::new();
+fn run(acts: &[Action]) -> Fixture {
+    let mut fixture = Fixture::new();
     let mut clients = Clients::default();
     let mut generation = 0;
     for act in acts {
         match act {
-            Act::Pass { ms } => fixture.pass_ms(*ms),
-            Act::FailOver => {
+            Action::Pass { ms } => fixture.pass_ms(*ms),
+            Action::FailOver => {
                 fixture.fail_over();
-                clients.parked.clear();
+                clients.pending.clear();
                 generation = 0;
             }
-            Act::RefuseAppends { refuse } => fixture.refuses_appends = *refuse,
+            Action::RejectAppends { reject } => fixture.rejects_appends = *reject,
             _ => {
                 let (client, request) = clients.request(act).expect("every other act is a request");
                 let call_id = fixture.send(request);
-                clients.parked.insert(call_id, client);
+                clients.pending.insert(call_id, client);
             }
         }
         for (call_id, reply) in std::mem::take(&mut fixture.inbox) {
-            let client = clients.parked.remove(&call_id).expect("every call gets one reply");
-            clients.learn(client, reply);
+            let client = clients.pending.remove(&call_id).expect("every call gets one reply");
+            clients.on_reply(client, reply);
         }
         if let Some(group) = fixture.coordinator.groups.classic(GROUP) {
             check(group, &fixture.coordinator.deadlines);
@@ -175,7 +176,10 @@ fn check(group: &ClassicGroup, deadlines: &Deadlines) {
             assert_eq!(group.static_member(instance), Some(id), "an instance id maps to one member");
         }
         let is_watched = deadlines.at(&Timer::Session(group.id.clone(), id.clone())).is_some();
-        assert!(is_watched || member.is_parked(), "every member has a session timer or a pending request");
+        assert!(
+            is_watched || member.is_awaiting_response(),
+            "every member has a session timer or a pending request"
+        );
         if member.awaiting_join.is_some() {
             assert_eq!(group.state, State::PreparingRebalance);
         }
@@ -219,9 +223,9 @@ proptest! {
     }
 
     #[test]
-    fn everybody_is_gone_after_silence(acts in prop::collection::vec(act(), 1..80)) {
+    fn all_members_expire_without_heartbeats(acts in prop::collection::vec(act(), 1..80)) {
         let mut fixture = run(&acts);
-        fixture.refuses_appends = false;
+        fixture.rejects_appends = false;
         fixture.pass_ms(20 * 60 * 1000);
         let state = fixture.state();
         prop_assert!(state == "Empty" || state == "Dead", "{}", state);

@@ -11,7 +11,7 @@ fn named(random: u128, instance: &'static str) -> JoinGroup {
 }
 
 /// Creates a stable group of static members with these instance ids. Returns their member ids.
-fn stable(fixture: &mut World, instances: &[&'static str]) -> Vec<ByteString> {
+fn stable(fixture: &mut Fixture, instances: &[&'static str]) -> Vec<ByteString> {
     let call_ids: Vec<_> =
         instances.iter().map(|instance| fixture.send(Request::Join(static_join(instance)))).collect();
     fixture.pass_ms(DELAY_MS * 2);
@@ -27,53 +27,53 @@ fn with_instance(member: &ByteString, instance: &'static str, generation: i32) -
 
 #[test]
 fn static_member_needs_no_round_trip_for_its_id() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let member = stable(&mut fixture, &["i1"]).remove(0);
     assert_eq!(member, format!("i1-{}", Uuid::nil()));
 }
 
 #[test]
 fn returning_static_member_keeps_its_assignment_without_a_rebalance() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let members = stable(&mut fixture, &["i1", "i2"]);
     let call_id = fixture.send(Request::Join(named(9, "i1")));
     let joined = fixture.joined(call_id);
     assert_eq!((joined.generation, fixture.state()), (1, "Stable"));
     assert_ne!(joined.member, members[0]);
     let again = fixture.sync(&joined.member, 1, Vec::new());
-    assert_eq!(fixture.synced(again), share_of(&members[0]));
+    assert_eq!(fixture.synced(again), assignment_for(&members[0]));
 
-    let old = fixture.ask(Request::Heartbeat(with_instance(&members[0], "i1", 1)));
+    let old = fixture.call(Request::Heartbeat(with_instance(&members[0], "i1", 1)));
     assert_eq!(old, Reply::Heartbeat(Err(ErrorCode::FencedInstanceId)));
-    let new = fixture.ask(Request::Heartbeat(with_instance(&joined.member, "i1", 1)));
+    let new = fixture.call(Request::Heartbeat(with_instance(&joined.member, "i1", 1)));
     assert_eq!(new, Reply::Heartbeat(Ok(())));
 }
 
 #[test]
 fn return_of_a_static_member_is_known_to_the_next_coordinator() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     stable(&mut fixture, &["i1", "i2"]);
     let call_id = fixture.send(Request::Join(named(9, "i1")));
     let member = fixture.joined(call_id).member;
     fixture.fail_over();
-    let alive = fixture.ask(Request::Heartbeat(with_instance(&member, "i1", 1)));
+    let alive = fixture.call(Request::Heartbeat(with_instance(&member, "i1", 1)));
     assert_eq!(alive, Reply::Heartbeat(Ok(())));
 }
 
 #[test]
-fn return_that_the_log_refused_leaves_the_old_member_in_place() {
-    let mut fixture = World::new();
+fn replacement_that_the_log_rejected_leaves_the_old_member_in_place() {
+    let mut fixture = Fixture::new();
     let members = stable(&mut fixture, &["i1"]);
-    fixture.refuses_appends = true;
+    fixture.rejects_appends = true;
     fixture.send(Request::Join(named(9, "i1")));
-    fixture.refuses_appends = false;
-    let alive = fixture.ask(Request::Heartbeat(with_instance(&members[0], "i1", 1)));
+    fixture.rejects_appends = false;
+    let alive = fixture.call(Request::Heartbeat(with_instance(&members[0], "i1", 1)));
     assert_eq!(alive, Reply::Heartbeat(Ok(())));
 }
 
 #[test]
 fn returning_static_leader_is_told_to_skip_the_assignment() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let members = stable(&mut fixture, &["i1"]);
     let call_id = fixture.send(Request::Join(named(9, "i1")));
     let joined = fixture.joined(call_id);
@@ -89,7 +89,7 @@ fn returning_static_leader_is_told_to_skip_the_assignment() {
 
 #[test]
 fn returning_static_member_with_another_preference_sets_off_a_rebalance() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     stable(&mut fixture, &["i1"]);
     let protocols = vec![protocol("roundrobin")];
     fixture.send(Request::Join(JoinGroup { protocols, ..named(9, "i1") }));
@@ -98,8 +98,8 @@ fn returning_static_member_with_another_preference_sets_off_a_rebalance() {
 }
 
 #[test]
-fn parked_static_member_is_fenced_by_its_double() {
-    let mut fixture = World::new();
+fn pending_static_member_is_fenced_by_a_duplicate_instance() {
+    let mut fixture = Fixture::new();
     let first = fixture.send(Request::Join(static_join("i1")));
     let second = fixture.send(Request::Join(named(9, "i1")));
     let Some(Reply::Join(Err(rejection))) = fixture.poll(first) else { panic!("the first is fenced") };
@@ -110,13 +110,13 @@ fn parked_static_member_is_fenced_by_its_double() {
 
 #[test]
 fn unknown_instance_and_wrong_instance_are_told_apart() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let members = stable(&mut fixture, &["i1", "i2"]);
-    let unknown = fixture.ask(Request::Heartbeat(with_instance(&members[0], "i9", 1)));
+    let unknown = fixture.call(Request::Heartbeat(with_instance(&members[0], "i9", 1)));
     assert_eq!(unknown, Reply::Heartbeat(Err(ErrorCode::UnknownMemberId)));
-    let wrong = fixture.ask(Request::Heartbeat(with_instance(&members[0], "i2", 1)));
+    let wrong = fixture.call(Request::Heartbeat(with_instance(&members[0], "i2", 1)));
     assert_eq!(wrong, Reply::Heartbeat(Err(ErrorCode::FencedInstanceId)));
-    let Reply::Commit(Err(error)) = fixture.ask(commit(with_instance(&members[0], "i2", 1), 5)) else {
+    let Reply::Commit(Err(error)) = fixture.call(commit(with_instance(&members[0], "i2", 1), 5)) else {
         panic!("expected an error");
     };
     assert_eq!(error, ErrorCode::FencedInstanceId);
@@ -124,10 +124,10 @@ fn unknown_instance_and_wrong_instance_are_told_apart() {
 
 #[test]
 fn administrator_removes_a_static_member_by_its_instance() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     stable(&mut fixture, &["i1", "i2"]);
     let members = vec![(ByteString::new(), Some("i1".into())), (ByteString::new(), Some("i9".into()))];
-    let Reply::Leave(left) = fixture.ask(Request::Leave(LeaveGroup { group: GROUP.into(), members })) else {
+    let Reply::Leave(left) = fixture.call(Request::Leave(LeaveGroup { group: GROUP.into(), members })) else {
         panic!("expected a result per member");
     };
     let errors: Vec<_> = left.iter().map(|left| left.error).collect();
@@ -137,7 +137,7 @@ fn administrator_removes_a_static_member_by_its_instance() {
 
 #[test]
 fn silent_static_member_outlives_a_rebalance_but_not_its_session() {
-    let mut fixture = World::new();
+    let mut fixture = Fixture::new();
     let members = stable(&mut fixture, &["i1", "i2"]);
     let leader = fixture.group().leader.clone().unwrap();
     let (other, instance) = if members[0] == leader { (&members[1], "i2") } else { (&members[0], "i1") };

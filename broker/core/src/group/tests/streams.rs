@@ -26,58 +26,58 @@ fn member_keys() -> Vec<Bytes> {
 }
 
 /// Loads a log that another broker wrote: one offset of the group, followed by records with these keys.
-fn loaded(keys: impl IntoIterator<Item = Bytes>) -> World {
-    let mut fixture = World::new();
-    fixture.ask(commit(caller(&ByteString::new(), -1), 5));
+fn loaded(keys: impl IntoIterator<Item = Bytes>) -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.call(commit(caller(&ByteString::new(), -1), 5));
     fixture.log.extend(keys.into_iter().map(|key| (key, Some(Bytes::from_static(b"\0\0opaque")))));
     fixture.fail_over();
     fixture
 }
 
-fn listed(fixture: &mut World) -> Vec<(&'static str, &'static str)> {
-    let Reply::List(listed) = fixture.ask(Request::List(ListFilter::default())) else { panic!("listed") };
+fn listed(fixture: &mut Fixture) -> Vec<(&'static str, &'static str)> {
+    let Reply::List(listed) = fixture.call(Request::List(ListFilter::default())) else { panic!("listed") };
     listed.iter().map(|group| (group.group_type, group.state)).collect()
 }
 
-fn refused(fixture: &mut World) -> ErrorCode {
-    match fixture.ask(Request::Join(join("a"))) {
+fn join_error(fixture: &mut Fixture) -> ErrorCode {
+    match fixture.call(Request::Join(join("a"))) {
         Reply::Join(Err(rejection)) => rejection.error,
         other => panic!("admitted: {other:?}"),
     }
 }
 
-fn committed(fixture: &mut World, generation: i32) -> Result<(), ErrorCode> {
-    match fixture.ask(commit(caller(&ByteString::new(), generation), 6)) {
+fn committed(fixture: &mut Fixture, generation: i32) -> Result<(), ErrorCode> {
+    match fixture.call(commit(caller(&ByteString::new(), generation), 6)) {
         Reply::Commit(result) => result.map(drop),
         other => panic!("no commit: {other:?}"),
     }
 }
 
-fn deleted(fixture: &mut World) -> ErrorCode {
-    match fixture.ask(Request::Delete(vec![GROUP.into()])) {
+fn deleted(fixture: &mut Fixture) -> ErrorCode {
+    match fixture.call(Request::Delete(vec![GROUP.into()])) {
         Reply::Delete(mut results) => results.remove(0).1,
         other => panic!("not deleted: {other:?}"),
     }
 }
 
-fn offset(fixture: &mut World) -> Option<Offset> {
+fn offset(fixture: &mut Fixture) -> Option<Offset> {
     fetch(fixture).first().map(|topic| topic.partitions[0].offset)
 }
 
 /// Returns the keys of the last `count` records and asserts that they are tombstones.
-fn tombstones(fixture: &World, count: usize) -> Vec<Bytes> {
+fn tombstones(fixture: &Fixture, count: usize) -> Vec<Bytes> {
     let last = &fixture.log[fixture.log.len() - count..];
     assert!(last.iter().all(|(_, value)| value.is_none()));
     last.iter().map(|(key, _)| key.clone()).collect()
 }
 
 #[test]
-fn group_of_a_type_that_is_not_built_is_kept_with_its_offsets() {
+fn streams_group_is_preserved_with_its_offsets() {
     let mut fixture = loaded(streams_keys());
     let before = fixture.log.len();
     assert_eq!(listed(&mut fixture), [("streams", "Empty")]);
-    let described = fixture.ask(Request::Describe(vec![GROUP.into()]));
-    assert_eq!(described, Reply::Describe(vec![(GROUP.into(), Described::OfAnotherType)]));
+    let described = fixture.call(Request::Describe(vec![GROUP.into()]));
+    assert_eq!(described, Reply::Describe(vec![(GROUP.into(), DescribeResult::NotClassic)]));
     assert_eq!(offset(&mut fixture), Some(Offset(5)));
     assert_eq!(fixture.heartbeat(&"m".into(), 1), Err(ErrorCode::UnknownMemberId));
     assert_eq!(fixture.leave(&"m".into()), ErrorCode::UnknownMemberId);
@@ -90,7 +90,7 @@ fn classic_member_takes_the_place_of_an_empty_group_of_another_type() {
     let mut keys = streams_keys();
     let mut fixture = loaded(keys.clone());
     let before = fixture.log.len();
-    assert_eq!(refused(&mut fixture), ErrorCode::MemberIdRequired);
+    assert_eq!(join_error(&mut fixture), ErrorCode::MemberIdRequired);
     let written: Vec<_> = fixture.log[before..].iter().map(|(key, _)| key.clone()).collect();
     keys.reverse();
     assert_eq!(written[..keys.len()], keys, "the tombstones precede the classic group");
@@ -107,13 +107,13 @@ fn members_of_another_type_keep_classic_members_out_for_as_long_as_they_may_be_a
     let mut fixture = loaded(streams_keys().into_iter().chain(member_keys()));
     let before = fixture.log.len();
     assert_eq!(listed(&mut fixture), [("streams", "Stable")]);
-    assert_eq!(refused(&mut fixture), ErrorCode::InconsistentGroupProtocol);
+    assert_eq!(join_error(&mut fixture), ErrorCode::InconsistentGroupProtocol);
     assert_eq!(committed(&mut fixture, -1), Err(ErrorCode::UnknownMemberId));
     assert_eq!(deleted(&mut fixture), ErrorCode::NonEmptyGroup);
     assert_eq!(fixture.log.len(), before);
-    fixture.pass_ms(settings::FOREIGN_SESSION_MS_MAX);
+    fixture.pass_ms(settings::STREAMS_SESSION_MS_MAX);
     assert_eq!(listed(&mut fixture), [("streams", "Empty")]);
-    assert_eq!(refused(&mut fixture), ErrorCode::MemberIdRequired);
+    assert_eq!(join_error(&mut fixture), ErrorCode::MemberIdRequired);
     assert_eq!(listed(&mut fixture), [("classic", "Empty")]);
 }
 

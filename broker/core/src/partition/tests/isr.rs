@@ -4,7 +4,7 @@ use milena_protocol::records::{BatchHeader, ControlRecordType};
 
 use super::*;
 
-const TWO: ReplicaRules = ReplicaRules { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX };
+const TWO: ReplicaSettings = ReplicaSettings { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX };
 
 /// Returns leader 1 of replicas 1, 2 and 3 with the given ISR. All ISR members have ten records.
 fn mk_leader_of_three(isr: &[i32]) -> Replica {
@@ -23,9 +23,9 @@ fn mk_proposal(isr: &[(i32, i64)]) -> IsrProposal {
     IsrProposal { leader_epoch: LeaderEpoch(0), partition_epoch: 0, isr }
 }
 
-fn mk_answer(partition_epoch: i32, isr: &[i32]) -> IsrAnswer {
+fn mk_response(partition_epoch: i32, isr: &[i32]) -> IsrResponse {
     let isr = isr.iter().copied().map(NodeId).collect();
-    IsrAnswer { leader_epoch: LeaderEpoch(0), partition_epoch, isr }
+    IsrResponse { leader_epoch: LeaderEpoch(0), partition_epoch, isr }
 }
 
 fn isr(replica: &Replica) -> Vec<i32> {
@@ -42,8 +42,12 @@ fn follower_joins_when_it_has_what_is_committed() {
     assert_eq!(proposal, mk_proposal(&[(1, -1), (2, 2), (3, 3)]));
     assert_eq!(fetch(&mut replica, 3, 11), None, "one change at a time");
     fetch(&mut replica, 2, 15);
-    assert_eq!(replica.high_watermark(), Offset(11), "the new follower counts before the controller responds");
-    assert!(!replica.on_isr_answer(&proposal, Ok(mk_answer(1, &[1, 2, 3])), NOW));
+    assert_eq!(
+        replica.high_watermark(),
+        Offset(11),
+        "the new follower counts before the controller responds"
+    );
+    assert!(!replica.on_isr_response(&proposal, Ok(mk_response(1, &[1, 2, 3])), NOW));
     assert_eq!((isr(&replica), replica.high_watermark()), (vec![1, 2, 3], Offset(11)));
 }
 
@@ -58,21 +62,24 @@ fn follower_joins_no_earlier_than_the_epoch_began() {
 }
 
 #[test]
-fn who_is_fenced_stopping_or_another_process_does_not_join() {
+fn fenced_stopping_or_stale_follower_does_not_join() {
     let live = |epoch, is_stopping| Some(LiveBroker { epoch, is_stopping });
     let cases =
         [(None, 2, false), (live(2, true), 2, false), (live(2, false), 2, true), (live(1, false), 2, false)];
     for (live, broker_epoch, joins) in cases {
         let mut replica = mk_leader_of_three(&[1]);
-        replica.see_brokers(&|_| live, NOW);
+        replica.update_live_brokers(&|_| live, NOW);
         let request = FollowerFetch { broker_epoch, ..mk_fetch(&replica, 2, 10) };
-        assert_eq!(replica.fetched(&request, NOW).unwrap().is_some(), joins, "{live:?}");
+        assert_eq!(replica.on_follower_fetch(&request, NOW).unwrap().is_some(), joins, "{live:?}");
     }
     let mut replica = mk_leader_of_three(&[1]);
     let silent = FollowerFetch { broker_epoch: -1, ..mk_fetch(&replica, 2, 10) };
-    assert!(replica.fetched(&silent, NOW).unwrap().is_some(), "fetches before version 15 have no broker epoch");
+    assert!(
+        replica.on_follower_fetch(&silent, NOW).unwrap().is_some(),
+        "fetches before version 15 have no broker epoch"
+    );
     let mut replica = mk_leader_of_three(&[1]);
-    replica.see_brokers(&|_| live(3, false), NOW);
+    replica.update_live_brokers(&|_| live(3, false), NOW);
     assert_eq!(fetch_at(&mut replica, 2, 10, 0), Err(ErrorCode::NotLeaderOrFollower), "an older process");
 }
 
@@ -87,7 +94,7 @@ fn silent_follower_leaves_and_counts_until_that_is_agreed() {
     assert_eq!(proposal, mk_proposal(&[(1, -1), (2, 2)]));
     assert_eq!(replica.shrink(later), None, "one change at a time");
     assert_eq!(replica.high_watermark(), Offset(10));
-    assert!(!replica.on_isr_answer(&proposal, Ok(mk_answer(1, &[1, 2])), later));
+    assert!(!replica.on_isr_response(&proposal, Ok(mk_response(1, &[1, 2])), later));
     assert_eq!((isr(&replica), replica.high_watermark()), (vec![1, 2], Offset(15)));
 }
 
@@ -104,7 +111,11 @@ fn follower_that_is_always_one_append_behind_stays() {
         append(&mut replica, &mk_batch(0, 10 * i32::try_from(step).unwrap(), 10)).unwrap();
         let at_ms = step * (LAG_MS_MAX - 1_000);
         fetch_at(&mut replica, 2, step * 10, at_ms).unwrap();
-        assert_eq!(replica.shrink(NOW.plus_ms(at_ms)), None, "the follower reached the log end of its previous fetch");
+        assert_eq!(
+            replica.shrink(NOW.plus_ms(at_ms)),
+            None,
+            "the follower reached the log end of its previous fetch"
+        );
     }
     fetch_at(&mut replica, 2, 95, 10 * LAG_MS_MAX).unwrap();
     assert!(replica.shrink(NOW.plus_ms(10 * LAG_MS_MAX)).is_some());
@@ -113,10 +124,10 @@ fn follower_that_is_always_one_append_behind_stays() {
 #[test]
 fn high_watermark_stands_still_below_min_isr() {
     let mut replica = mk_leader_of_three(&[1, 2]);
-    replica.set_rules(TWO, NOW);
+    replica.set_settings(TWO, NOW);
     lead(&mut replica, Leadership { isr: vec![NODE], partition_epoch: 1, ..mk_leadership(0, &[1, 2, 3]) });
     let batch = mk_batch(0, 10, 5);
-    let unsafe_origin = AppendOrigin::Client { acks_all: false, transaction: TERMS };
+    let unsafe_origin = AppendOrigin::Client { acks_all: false, transaction: UNVERIFIED };
     assert_eq!(
         replica.plan_append(batch.header(), unsafe_origin),
         Ok(AppendPlan::Append { base_offset: Offset(10), leader_epoch: LeaderEpoch(0) })
@@ -126,20 +137,21 @@ fn high_watermark_stands_still_below_min_isr() {
     let proposal = fetch(&mut replica, 2, 15).unwrap();
     assert_eq!(replica.high_watermark(), Offset(10), "a pending expansion does not count towards min ISR");
     assert!(replica.has_enough_in_sync());
-    replica.on_isr_answer(&proposal, Ok(mk_answer(2, &[1, 2])), NOW);
+    replica.on_isr_response(&proposal, Ok(mk_response(2, &[1, 2])), NOW);
     assert_eq!(replica.high_watermark(), Offset(15));
 }
 
 #[test]
-fn answers_settle_repeat_or_leave_it_to_the_image() {
+fn errors_cancel_retry_or_wait_for_the_image() {
     use ErrorCode as E;
     let undone = [E::IneligibleReplica, E::OperationNotAttempted];
-    let awaiting_image = [E::UnknownTopicId, E::FencedLeaderEpoch, E::InvalidUpdateVersion, E::NewLeaderElected];
+    let awaiting_image =
+        [E::UnknownTopicId, E::FencedLeaderEpoch, E::InvalidUpdateVersion, E::NewLeaderElected];
     let again = [E::RequestTimedOut, E::NotController, E::StaleBrokerEpoch];
     let after = |code| {
         let mut replica = mk_leader_of_three(&[1]);
         let proposal = fetch(&mut replica, 2, 10).unwrap();
-        let is_again = replica.on_isr_answer(&proposal, Err(code), NOW);
+        let is_again = replica.on_isr_response(&proposal, Err(code), NOW);
         (is_again, replica.pending.is_some())
     };
     assert!(undone.into_iter().all(|code| after(code) == (false, false)));
@@ -148,21 +160,21 @@ fn answers_settle_repeat_or_leave_it_to_the_image() {
 }
 
 #[test]
-fn answer_that_the_image_overtook_changes_nothing() {
+fn response_older_than_the_image_changes_nothing() {
     let mut replica = mk_leader_of_three(&[1]);
     let proposal = fetch(&mut replica, 2, 10).unwrap();
     lead(&mut replica, Leadership { isr: vec![NODE], ..mk_leadership(0, &[1, 2, 3]) });
     assert!(replica.pending.is_some(), "an unchanged image keeps the proposal pending");
     lead(&mut replica, Leadership { isr: vec![NODE], partition_epoch: 1, ..mk_leadership(0, &[1, 2, 3]) });
-    assert!(!replica.on_isr_answer(&proposal, Ok(mk_answer(1, &[1, 2])), NOW));
+    assert!(!replica.on_isr_response(&proposal, Ok(mk_response(1, &[1, 2])), NOW));
     assert_eq!(isr(&replica), [1]);
 }
 
 #[test]
-fn image_that_an_answer_overtook_changes_nothing() {
+fn image_older_than_the_response_changes_nothing() {
     let mut replica = mk_leader_of_three(&[1]);
     let proposal = fetch(&mut replica, 2, 10).unwrap();
-    replica.on_isr_answer(&proposal, Ok(mk_answer(3, &[1, 2])), NOW);
+    replica.on_isr_response(&proposal, Ok(mk_response(3, &[1, 2])), NOW);
     lead(&mut replica, Leadership { isr: vec![NODE], partition_epoch: 2, ..mk_leadership(0, &[1, 2, 3]) });
     assert_eq!(isr(&replica), [1, 2]);
     assert!(!replica.follow(LeaderEpoch(0), 2));
@@ -176,9 +188,9 @@ fn follower_takes_over_no_more_than_it_has() {
     assert!(!replica.follow(LeaderEpoch(2), 8), "the same leader");
     assert_eq!(replica.check_follower(LeaderEpoch(2)), Ok(()));
     assert_eq!(replica.check_follower(LeaderEpoch(1)), Err(ErrorCode::NotLeaderOrFollower));
-    replica.learn_high_watermark(Offset(12));
+    replica.update_high_watermark(Offset(12));
     assert_eq!(replica.high_watermark(), Offset(10));
-    replica.learn_high_watermark(Offset(3));
+    replica.update_high_watermark(Offset(3));
     assert_eq!(replica.high_watermark(), Offset(10), "it never moves back");
     replica.truncated(Offset(6));
     assert_eq!((replica.log_end(), replica.high_watermark()), (Offset(6), Offset(6)));
@@ -189,7 +201,7 @@ fn follower_takes_over_no_more_than_it_has() {
 }
 
 #[test]
-fn transactions_that_ended_before_a_cut_stay_decided() {
+fn transactions_that_ended_before_a_truncation_stay_decided() {
     let mut replica = mk_replica(0);
     replica.follow(LeaderEpoch(1), 1);
     let mut record = BatchBuilder::default().producer(ProducerId(7), ProducerEpoch(0), 0).transactional();
@@ -202,7 +214,7 @@ fn transactions_that_ended_before_a_cut_stay_decided() {
         |replica: &mut Replica| log.iter().for_each(|header| replica.apply(header, header.base_offset, NOW));
     replay(&mut replica);
     replica.apply(mk_batch(0, 0, 1).header(), Offset(2), NOW);
-    replica.learn_high_watermark(Offset(2));
+    replica.update_high_watermark(Offset(2));
     assert_eq!(replica.last_stable_offset(), Offset(2));
     replica.truncated(Offset(2));
     replay(&mut replica);
@@ -214,18 +226,18 @@ fn deleted_records_are_gone_when_every_live_follower_says_so() {
     let mut replica = mk_leader_of_three(&[1, 2, 3]);
     let from = |replica: &mut Replica, node, log_start| {
         let request = FollowerFetch { log_start: Offset(log_start), ..mk_fetch(replica, node, 10) };
-        replica.fetched(&request, NOW).unwrap();
+        replica.on_follower_fetch(&request, NOW).unwrap();
     };
     from(&mut replica, 2, 5);
     assert_eq!(replica.followers_start(), Some(Offset(0)));
     from(&mut replica, 3, 4);
     assert_eq!(replica.followers_start(), Some(Offset(4)));
-    replica.see_brokers(&|node| alive(node).filter(|_| node == NodeId(2)), NOW);
+    replica.update_live_brokers(&|node| alive(node).filter(|_| node == NodeId(2)), NOW);
     assert_eq!(replica.followers_start(), Some(Offset(5)));
 }
 
 #[test]
-fn fetch_that_was_read_in_another_epoch_says_nothing() {
+fn fetch_that_was_read_in_another_epoch_is_rejected() {
     let mut replica = mk_leader_of_three(&[1, 2]);
     append(&mut replica, &mk_batch(0, 10, 5)).unwrap();
     let read = mk_fetch(&replica, 2, 15);
@@ -233,7 +245,7 @@ fn fetch_that_was_read_in_another_epoch_says_nothing() {
     replica.truncated(Offset(10));
     lead(&mut replica, Leadership { isr: vec![NODE, NodeId(2)], ..mk_leadership(2, &[1, 2, 3]) });
     append(&mut replica, &mk_batch(0, 10, 5)).unwrap();
-    assert_eq!(replica.fetched(&read, NOW), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(replica.on_follower_fetch(&read, NOW), Err(ErrorCode::NotLeaderOrFollower));
     assert_eq!(replica.high_watermark(), Offset(10));
 }
 
@@ -250,7 +262,11 @@ fn leader_that_missed_an_epoch_trusts_no_position_from_before() {
     let next = lead_without_three(&mut replica.clone(), 1);
     assert_eq!(next, (Offset(15), Some(LeaderEpoch(0))), "no other leader in between");
     let missed = lead_without_three(&mut replica, 2);
-    assert_eq!(missed, (Offset(10), Some(LeaderEpoch(2))), "broker 3 led in between, so broker 2 may have truncated");
+    assert_eq!(
+        missed,
+        (Offset(10), Some(LeaderEpoch(2))),
+        "broker 3 led in between, so broker 2 may have truncated"
+    );
     fetch(&mut replica, 2, 15);
     assert_eq!(replica.high_watermark(), Offset(15));
 }

@@ -5,12 +5,12 @@ use proptest::prelude::*;
 use super::*;
 
 const PRODUCERS: i64 = 2;
-const SILENCE_MS_MAX: i64 = 1_000;
+const IDLE_MS_MAX: i64 = 1_000;
 /// The first sequence of each producer, chosen so that sequences wrap around.
 const BEGIN: i32 = i32::MAX - 9;
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     /// The producer's next batch, with its sequence shifted by `skip`.
     Next {
         producer: i64,
@@ -18,7 +18,7 @@ enum Act {
         skip: i32,
     },
     /// A retry of the batch that was sent `back` batches ago, with `more` additional records.
-    Again {
+    Retry {
         producer: i64,
         back: usize,
         more: usize,
@@ -38,24 +38,24 @@ enum Act {
     },
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = Action> {
     let producer = 0..PRODUCERS;
     let skip = prop_oneof![6 => Just(0), 1 => -2..3];
     prop_oneof![
         8 => (producer.clone(), 1..5_usize, skip)
-            .prop_map(|(producer, count, skip)| Act::Next { producer, count, skip }),
+            .prop_map(|(producer, count, skip)| Action::Next { producer, count, skip }),
         4 => (producer.clone(), 0..8_usize, prop_oneof![4 => Just(0), 1 => Just(1)])
-            .prop_map(|(producer, back, more)| Act::Again { producer, back, more }),
+            .prop_map(|(producer, back, more)| Action::Retry { producer, back, more }),
         1 => (producer, -1..3_i16, prop_oneof![3 => Just(0), 1 => Just(4)])
-            .prop_map(|(producer, by, base_sequence)| Act::Epoch { producer, by, base_sequence }),
-        1 => (0..8_usize).prop_map(|tail| Act::Restart { tail }),
-        1 => (1..SILENCE_MS_MAX).prop_map(|ms| Act::Pass { ms }),
+            .prop_map(|(producer, by, base_sequence)| Action::Epoch { producer, by, base_sequence }),
+        1 => (0..8_usize).prop_map(|tail| Action::Restart { tail }),
+        1 => (1..IDLE_MS_MAX).prop_map(|ms| Action::Pass { ms }),
     ]
 }
 
 /// A batch in the log.
 #[derive(Debug, Clone)]
-struct Written {
+struct LoggedBatch {
     producer: i64,
     epoch: i16,
     sequence: i32,
@@ -67,7 +67,7 @@ struct Written {
     is_forgotten: bool,
 }
 
-impl Written {
+impl LoggedBatch {
     fn after(&self, skip: i32) -> i32 {
         let sum = i64::from(self.sequence) + self.count as i64 + i64::from(skip);
         i32::try_from(sum.rem_euclid(1 << 31)).unwrap()
@@ -75,11 +75,11 @@ impl Written {
 }
 
 #[derive(Default)]
-struct Model(Vec<Written>);
+struct Model(Vec<LoggedBatch>);
 
 impl Model {
     /// Returns the cached batches of the producer, oldest first.
-    fn known(&self, producer: i64) -> Vec<&Written> {
+    fn known(&self, producer: i64) -> Vec<&LoggedBatch> {
         self.0.iter().filter(|logged| logged.producer == producer && !logged.is_forgotten).collect()
     }
 
@@ -92,7 +92,7 @@ impl Model {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
         let in_epoch = known.iter().rev().take_while(|logged| logged.epoch == epoch);
-        let same = |logged: &&&Written| {
+        let same = |logged: &&&LoggedBatch| {
             logged.sequence == sequence && logged.count == usize::try_from(batch.count).unwrap()
         };
         if let Some(first) = in_epoch.take(5).filter(same).last() {
@@ -114,7 +114,7 @@ impl Model {
         }
         for producer in 0..PRODUCERS {
             let before = &mut self.0[..forgotten.len()];
-            let is_known = |logged: &&mut Written| logged.producer == producer && !logged.is_forgotten;
+            let is_known = |logged: &&mut LoggedBatch| logged.producer == producer && !logged.is_forgotten;
             before.iter_mut().filter(is_known).rev().skip(1).for_each(|logged| logged.is_forgotten = true);
         }
     }
@@ -122,7 +122,7 @@ impl Model {
     fn expire(&mut self, now: Timestamp) {
         for producer in 0..PRODUCERS {
             let last = self.known(producer).last().map(|last| last.at);
-            if last.is_some_and(|at| now.ms_since(at) >= SILENCE_MS_MAX) {
+            if last.is_some_and(|at| now.ms_since(at) >= IDLE_MS_MAX) {
                 self.0
                     .iter_mut()
                     .filter(|logged| logged.producer == producer)
@@ -138,27 +138,27 @@ fn mk_batch_of(producer: i64, epoch: i16, sequence: i32, count: usize) -> Record
     builder.build()
 }
 
-fn batch_of(act: &Act, model: &Model) -> Option<RecordBatch> {
+fn batch_of(act: &Action, model: &Model) -> Option<RecordBatch> {
     let last = |producer| model.0.iter().rev().find(|logged| logged.producer == producer).cloned();
     Some(match *act {
-        Act::Next { producer, count, skip } => match last(producer) {
+        Action::Next { producer, count, skip } => match last(producer) {
             Some(last) => mk_batch_of(producer, last.epoch, last.after(skip), count),
             None => mk_batch_of(producer, 0, BEGIN, count),
         },
-        Act::Again { producer, back, more } => {
+        Action::Retry { producer, back, more } => {
             let again = model.0.iter().rev().filter(|logged| logged.producer == producer).nth(back)?;
             mk_batch_of(producer, again.epoch, again.sequence, again.count + more)
         }
-        Act::Epoch { producer, by, base_sequence } => {
+        Action::Epoch { producer, by, base_sequence } => {
             let epoch = (last(producer)?.epoch + by).max(0);
             mk_batch_of(producer, epoch, base_sequence, 1)
         }
-        Act::Restart { .. } | Act::Pass { .. } => return None,
+        Action::Restart { .. } | Action::Pass { .. } => return None,
     })
 }
 
 /// Rebuilds a replica from a snapshot and the batches after it. Replaying a batch counts as activity of its producer.
-fn restarted(replica: &Replica, snapshot: &Producers, tail: &[Written]) -> Replica {
+fn restarted(replica: &Replica, snapshot: &Producers, tail: &[LoggedBatch]) -> Replica {
     let mut rebuilt = mk_replica(tail.first().map_or(replica.log_end().0, |first| first.offset));
     snapshot.iter().for_each(|producer| rebuilt.restore(producer));
     for logged in tail {
@@ -173,25 +173,25 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
-    fn producers_are_answered_as_the_rules_say(acts in prop::collection::vec(act(), 1..80)) {
+    fn sequence_checks_match_the_model(acts in prop::collection::vec(act(), 1..80)) {
         let (mut replica, mut model, mut now) = (mk_leader(&[1]), Model::default(), NOW);
         // The snapshot state before each batch.
         let mut snapshots = vec![];
         for act in &acts {
             match *act {
-                Act::Restart { tail } => {
+                Action::Restart { tail } => {
                     let tail = tail.min(model.0.len());
                     let cut = model.0.len() - tail;
                     let today = || (replica.producers().clone(), model.forgotten());
                     let (snapshot, forgotten) = snapshots.get(cut).cloned().unwrap_or_else(today);
                     replica = restarted(&replica, &snapshot, &model.0[cut..]);
-                    replica.expire_producers(now, SILENCE_MS_MAX);
+                    replica.expire_producers(now, IDLE_MS_MAX);
                     model.restart(&forgotten);
                     model.expire(now);
                 }
-                Act::Pass { ms } => {
+                Action::Pass { ms } => {
                     now = now.plus_ms(ms);
-                    replica.expire_producers(now, SILENCE_MS_MAX);
+                    replica.expire_producers(now, IDLE_MS_MAX);
                     model.expire(now);
                 }
                 _ => {
@@ -210,7 +210,7 @@ proptest! {
                     prop_assert_eq!(result, expected, "{:?}", act);
                     if let Ok((offset, false)) = result {
                         snapshots.push(before);
-                        model.0.push(Written {
+                        model.0.push(LoggedBatch {
                             producer: header.producer_id.0,
                             epoch: header.producer_epoch.0,
                             sequence: header.base_sequence,

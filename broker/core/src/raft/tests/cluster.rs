@@ -6,10 +6,10 @@ use bytes::Bytes;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 use super::log::{Entry, MemoryLog, decode, encode};
-use crate::machine::Ticket;
+use crate::machine::CallId;
 use crate::raft::{
-    Address, ElectionState, Endpoint, FetchContent, Input, LogView, Lost, Output, PeerAnswer, PeerRequest,
-    Raft, ReplicaKey, RequestId, Settings, SnapshotChunk, Voter, VoterHistory, VoterSet,
+    Address, ElectionState, Endpoint, FetchContent, Input, LogView, Output, PeerRequest, PeerResponse, Raft,
+    ReplicaKey, RequestFailure, RequestId, Settings, SnapshotChunk, Voter, VoterHistory, VoterSet,
 };
 
 pub(super) fn key(id: i32) -> ReplicaKey {
@@ -54,15 +54,15 @@ pub(super) struct Node {
     bootstrap: VoterSet,
     pub(super) is_up: bool,
     /// Counts the starts and crashes of the process. Responses to an earlier incarnation are dropped.
-    life: u64,
+    incarnation: u64,
     pub(super) has_new_log: bool,
-    waiting: BTreeMap<Ticket, (i32, u64, RequestId)>,
+    waiting: BTreeMap<CallId, (i32, u64, RequestId)>,
 }
 
 #[derive(Debug)]
 enum Event {
-    Request { to: i32, from: i32, life: u64, id: RequestId, request: PeerRequest },
-    Answer { to: i32, life: u64, id: RequestId, answer: Result<PeerAnswer, Lost> },
+    Request { to: i32, from: i32, incarnation: u64, id: RequestId, request: PeerRequest },
+    Response { to: i32, incarnation: u64, id: RequestId, response: Result<PeerResponse, RequestFailure> },
 }
 
 /// Counts of the events that occurred.
@@ -76,7 +76,7 @@ pub(super) struct Counters {
     pub(super) crashes: u64,
     pub(super) lost: u64,
     pub(super) changes: u64,
-    pub(super) refused: u64,
+    pub(super) failed_connections: u64,
     pub(super) wiped: u64,
 }
 
@@ -85,7 +85,7 @@ pub(super) struct Cluster {
     pub(super) nodes: BTreeMap<i32, Node>,
     network: BTreeMap<(Timestamp, u64), Event>,
     sequence: u64,
-    tickets: u64,
+    last_call_id: u64,
     random: u64,
     /// The `(from, to)` links on which all messages are dropped.
     cut: BTreeSet<(i32, i32)>,
@@ -104,7 +104,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             network: BTreeMap::new(),
             sequence: 0,
-            tickets: 0,
+            last_call_id: 0,
             random: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
             cut: BTreeSet::new(),
             leaders: BTreeMap::new(),
@@ -124,7 +124,7 @@ impl Cluster {
                 persisted,
                 bootstrap,
                 is_up: false,
-                life: 0,
+                incarnation: 0,
                 has_new_log: true,
                 waiting: BTreeMap::new(),
             };
@@ -150,18 +150,21 @@ impl Cluster {
         let settings = Settings { has_new_log: node.has_new_log, ..settings(id) };
         node.raft = Raft::new(settings, node.persisted, node.log.end(), voters, seed);
         node.is_up = true;
-        node.life += 1;
+        node.incarnation += 1;
         self.step(id, Input::Start);
     }
 
     pub(super) fn crash(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).unwrap();
         node.is_up = false;
-        node.life += 1;
+        node.incarnation += 1;
         let waiting = std::mem::take(&mut node.waiting);
         self.counters.crashes += 1;
         for (from, incarnation, request) in waiting.into_values() {
-            self.deliver(5, Event::Answer { to: from, life: incarnation, id: request, answer: Err(Lost::Closed) });
+            self.deliver(
+                5,
+                Event::Response { to: from, incarnation, id: request, response: Err(RequestFailure::Closed) },
+            );
         }
     }
 
@@ -217,10 +220,10 @@ impl Cluster {
         self.step(id, Input::Flushed(end));
     }
 
-    pub(super) fn ask(&mut self, id: i32, request: PeerRequest) {
-        self.tickets += 1;
-        let call_id = Ticket(self.tickets);
-        self.step(id, Input::Request { ticket: call_id, request });
+    pub(super) fn send_request(&mut self, id: i32, request: PeerRequest) {
+        self.last_call_id += 1;
+        let call_id = CallId(self.last_call_id);
+        self.step(id, Input::Request { call_id, request });
     }
 
     pub(super) fn step(&mut self, id: i32, input: Input) {
@@ -245,9 +248,10 @@ impl Cluster {
             Output::Send { id: request_id, to, request } => {
                 self.send(id, i32::from(to.port), request_id, request)
             }
-            Output::Answer { ticket: call_id, answer: response } => {
+            Output::Respond { call_id, response } => {
                 let response = self.fill(id, response);
-                if let Some((from, incarnation, request)) = self.nodes.get_mut(&id).unwrap().waiting.remove(&call_id)
+                if let Some((from, incarnation, request)) =
+                    self.nodes.get_mut(&id).unwrap().waiting.remove(&call_id)
                 {
                     self.reply(id, (from, incarnation, request), response);
                 }
@@ -288,48 +292,61 @@ impl Cluster {
     }
 
     fn send(&mut self, from: i32, to: i32, id: RequestId, request: PeerRequest) {
-        let incarnation = self.nodes[&from].life;
+        let incarnation = self.nodes[&from].incarnation;
         let is_lost = self.random(100) < self.lost_percent || self.cut.contains(&(from, to));
         if is_lost {
             self.counters.lost += 1;
-            return self.deliver(2000, Event::Answer { to: from, life: incarnation, id, answer: Err(Lost::TimedOut) });
+            return self.deliver(
+                2000,
+                Event::Response { to: from, incarnation, id, response: Err(RequestFailure::TimedOut) },
+            );
         }
         if !self.nodes.get(&to).is_some_and(|node| node.is_up) {
-            self.counters.refused += 1;
-            return self.deliver(1, Event::Answer { to: from, life: incarnation, id, answer: Err(Lost::Closed) });
+            self.counters.failed_connections += 1;
+            return self.deliver(
+                1,
+                Event::Response { to: from, incarnation, id, response: Err(RequestFailure::Closed) },
+            );
         }
         let delay = 1 + i64::try_from(self.random(20)).unwrap();
-        self.deliver(delay, Event::Request { to, from, life: incarnation, id, request });
+        self.deliver(delay, Event::Request { to, from, incarnation, id, request });
     }
 
-    fn reply(&mut self, from: i32, (to, incarnation, id): (i32, u64, RequestId), response: PeerAnswer) {
+    fn reply(&mut self, from: i32, (to, incarnation, id): (i32, u64, RequestId), response: PeerResponse) {
         let is_lost = self.random(100) < self.lost_percent || self.cut.contains(&(from, to));
         if is_lost {
             self.counters.lost += 1;
-            return self.deliver(2000, Event::Answer { to, life: incarnation, id, answer: Err(Lost::TimedOut) });
+            return self.deliver(
+                2000,
+                Event::Response { to, incarnation, id, response: Err(RequestFailure::TimedOut) },
+            );
         }
         let delay = 1 + i64::try_from(self.random(20)).unwrap();
-        self.deliver(delay, Event::Answer { to, life: incarnation, id, answer: Ok(response) });
+        self.deliver(delay, Event::Response { to, incarnation, id, response: Ok(response) });
     }
 
     /// Fills in the records or snapshot bytes of a leader's response, as the server would.
-    fn fill(&self, id: i32, response: PeerAnswer) -> PeerAnswer {
+    fn fill(&self, id: i32, response: PeerResponse) -> PeerResponse {
         let log = &self.nodes[&id].log;
         match response {
-            PeerAnswer::Fetch { answer: response, high_watermark, content: FetchContent::ReadFrom(from) } => {
+            PeerResponse::Fetch {
+                status: response,
+                high_watermark,
+                content: FetchContent::ReadFrom(from),
+            } => {
                 let from = usize::try_from(from.0).unwrap().min(log.entries.len());
                 let content = FetchContent::Records(encode(&log.entries[from..]));
-                PeerAnswer::Fetch { answer: response, high_watermark, content }
+                PeerResponse::Fetch { status: response, high_watermark, content }
             }
-            PeerAnswer::Snapshot(response, Some(mut chunk)) => {
+            PeerResponse::Snapshot(response, Some(mut chunk)) => {
                 if log.latest_snapshot() != Some(chunk.id) {
-                    return PeerAnswer::Snapshot(response, None);
+                    return PeerResponse::Snapshot(response, None);
                 }
                 let all = encode(&log.entries[..log.start]);
                 let position = usize::try_from(chunk.position).unwrap();
                 chunk.size = all.len() as u64;
                 chunk.bytes = all.slice(position..all.len().min(position + 64));
-                PeerAnswer::Snapshot(response, Some(chunk))
+                PeerResponse::Snapshot(response, Some(chunk))
             }
             response => response,
         }
@@ -423,18 +440,21 @@ impl Cluster {
 
     fn receive(&mut self, event: Event) {
         match event {
-            Event::Request { to, from, life: incarnation, id, request } => {
+            Event::Request { to, from, incarnation, id, request } => {
                 if !self.nodes[&to].is_up {
-                    return self.deliver(1, Event::Answer { to: from, life: incarnation, id, answer: Err(Lost::Closed) });
+                    return self.deliver(
+                        1,
+                        Event::Response { to: from, incarnation, id, response: Err(RequestFailure::Closed) },
+                    );
                 }
-                self.tickets += 1;
-                let call_id = Ticket(self.tickets);
+                self.last_call_id += 1;
+                let call_id = CallId(self.last_call_id);
                 self.nodes.get_mut(&to).unwrap().waiting.insert(call_id, (from, incarnation, id));
-                self.step(to, Input::Request { ticket: call_id, request });
+                self.step(to, Input::Request { call_id, request });
             }
-            Event::Answer { to, life: incarnation, id, answer: response } => {
-                if self.nodes[&to].life == incarnation {
-                    self.step(to, Input::Answered { id, answer: response });
+            Event::Response { to, incarnation, id, response } => {
+                if self.nodes[&to].incarnation == incarnation {
+                    self.step(to, Input::Response { id, response });
                 }
             }
         }

@@ -24,7 +24,7 @@ pub(super) struct MemoryLog {
 }
 
 impl MemoryLog {
-    pub(super) fn of_epochs(epochs: &[i32]) -> Self {
+    pub(super) fn from_epochs(epochs: &[i32]) -> Self {
         let entry = |epoch: &i32| Entry { epoch: LeaderEpoch(*epoch), value: 0, voters: None };
         Self { entries: epochs.iter().map(entry).collect(), ..Self::default() }
     }

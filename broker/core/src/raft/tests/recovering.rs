@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns three stopped voters. Voter 2 lacks the last committed record, and voter 3 has lost its disk.
-fn mk_forgetful() -> Cluster {
+fn mk_cluster_with_lost_disk() -> Cluster {
     let mut cluster = Cluster::new(&[1, 2, 3], &[], 9);
     [1, 3].into_iter().for_each(|id| cluster.start(id));
     assert!(cluster.run_until(5_000, |cluster| cluster.leader().is_some()));
@@ -22,7 +22,7 @@ fn mk_forgetful() -> Cluster {
 
 #[test]
 fn voter_without_its_log_waits_for_one_that_has_all() {
-    let mut cluster = mk_forgetful();
+    let mut cluster = mk_cluster_with_lost_disk();
     [2, 3].into_iter().for_each(|id| cluster.start(id));
     assert!(!cluster.run_until(60_000, |cluster| cluster.leader().is_some()), "2 lacks a record");
     cluster.start(1);
@@ -35,7 +35,7 @@ fn voter_without_its_log_waits_for_one_that_has_all() {
 
 #[test]
 fn voter_that_does_not_know_that_its_log_is_new_loses_records() {
-    let mut cluster = mk_forgetful();
+    let mut cluster = mk_cluster_with_lost_disk();
     cluster.nodes.get_mut(&3).unwrap().has_new_log = false;
     [2, 3].into_iter().for_each(|id| cluster.start(id));
     assert!(cluster.run_until(10_000, |cluster| cluster.leader() == Some(2)));
@@ -43,7 +43,7 @@ fn voter_that_does_not_know_that_its_log_is_new_loses_records() {
 
 #[test]
 fn last_log_of_a_quorum_is_kept() {
-    let mut cluster = mk_forgetful();
+    let mut cluster = mk_cluster_with_lost_disk();
     cluster.wipe(2);
     (1..=3).for_each(|id| cluster.start(id));
     assert!(cluster.run_until(30_000, |cluster| cluster.leader() == Some(1)));

@@ -11,13 +11,13 @@ use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name}
 /// Decompressed bytes held at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
 /// A context above this size is not cached.
-const KEPT_CONTEXT_BYTES_MAX: usize = 512 * 1024;
+const CACHED_CONTEXT_BYTES_MAX: usize = 512 * 1024;
 
 thread_local! {
-    static KEPT: Cell<Option<Box<Working>>> = const { Cell::new(None) };
+    static KEPT: Cell<Option<Box<Workspace>>> = const { Cell::new(None) };
 }
 
-struct Working {
+struct Workspace {
     context: DCtx<'static>,
     buffer: Vec<u8>,
 }
@@ -25,7 +25,7 @@ struct Working {
 /// A reader over the decompressed block.
 pub(super) struct ZstdReader {
     /// Present until the reader is dropped.
-    working: Option<Box<Working>>,
+    workspace: Option<Box<Workspace>>,
     block: Bytes,
     /// Compressed bytes read so far.
     taken: usize,
@@ -43,15 +43,15 @@ impl ZstdReader {
             Some(workspace) => workspace,
             None => {
                 let context = DCtx::try_create().ok_or(io::ErrorKind::OutOfMemory)?;
-                Box::new(Working { context, buffer: vec![0; BUFFER_BYTES] })
+                Box::new(Workspace { context, buffer: vec![0; BUFFER_BYTES] })
             }
         };
-        Ok(Self { working: Some(workspace), block, taken: 0, filled: 0, consumed: 0, is_open: true })
+        Ok(Self { workspace: Some(workspace), block, taken: 0, filled: 0, consumed: 0, is_open: true })
     }
 
     /// Refills the empty buffer with the next decompressed bytes.
     fn refill(&mut self) -> io::Result<()> {
-        let Some(workspace) = &mut self.working else { return Ok(()) };
+        let Some(workspace) = &mut self.workspace else { return Ok(()) };
         (self.filled, self.consumed) = (0, 0);
         if self.taken == 0 && (1..=BUFFER_BYTES).contains(&self.block.len()) {
             // If this fails, the block is either too large for the buffer or corrupt. Streaming distinguishes the two.
@@ -59,12 +59,12 @@ impl ZstdReader {
                 (self.filled, self.taken, self.is_open) = (filled, self.block.len(), false);
                 return Ok(());
             }
-            workspace.context.reset(ResetDirective::SessionOnly).map_err(broken)?;
+            workspace.context.reset(ResetDirective::SessionOnly).map_err(zstd_error)?;
         }
         while self.filled == 0 && (self.taken < self.block.len() || self.is_open) {
             let mut output = OutBuffer::around(&mut workspace.buffer[..]);
             let mut input = InBuffer::around(&self.block[self.taken..]);
-            let hint = workspace.context.decompress_stream(&mut output, &mut input).map_err(broken)?;
+            let hint = workspace.context.decompress_stream(&mut output, &mut input).map_err(zstd_error)?;
             let (filled, taken) = (output.pos(), input.pos());
             if filled == 0 && taken == 0 && hint != 0 {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "incomplete frame"));
@@ -77,7 +77,7 @@ impl ZstdReader {
     }
 }
 
-fn broken(code: usize) -> io::Error {
+fn zstd_error(code: usize) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, get_error_name(code))
 }
 
@@ -86,7 +86,7 @@ impl BufRead for ZstdReader {
         if self.consumed == self.filled {
             self.refill()?;
         }
-        let buffer = self.working.as_ref().map_or(&[][..], |workspace| &workspace.buffer[..]);
+        let buffer = self.workspace.as_ref().map_or(&[][..], |workspace| &workspace.buffer[..]);
         Ok(&buffer[self.consumed..self.filled])
     }
 
@@ -105,9 +105,9 @@ impl Read for ZstdReader {
 
 impl Drop for ZstdReader {
     fn drop(&mut self) {
-        let Some(mut workspace) = self.working.take() else { return };
+        let Some(mut workspace) = self.workspace.take() else { return };
         let is_clean = workspace.context.reset(ResetDirective::SessionOnly).is_ok();
-        if is_clean && workspace.context.sizeof() <= KEPT_CONTEXT_BYTES_MAX {
+        if is_clean && workspace.context.sizeof() <= CACHED_CONTEXT_BYTES_MAX {
             // This fails if the thread is exiting and its thread-locals are already destroyed.
             let _ = KEPT.try_with(|cached| cached.set(Some(workspace)));
         }

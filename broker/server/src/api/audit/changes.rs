@@ -3,11 +3,11 @@
 use std::any::Any;
 
 use bytestring::ByteString;
-use milena_core::acl::RuleText;
+use milena_core::acl::AclText;
 use milena_core::metadata::ResourceType;
 use milena_protocol::messages::{alter_configs, incremental_alter_configs, *};
 
-use super::{Line, names};
+use super::{Line, error_names};
 use crate::logging::AuditLog;
 use crate::request::RequestContext;
 
@@ -20,41 +20,41 @@ const RESOURCE_CHARS_MAX: usize = 1000;
 const CLUSTER: &str = "Cluster:kafka-cluster";
 
 /// The audit data of a request that changes the cluster, kept until the response is ready.
-pub(crate) struct Changes {
+pub(crate) struct PendingAudit {
     log: AuditLog,
     context: RequestContext,
     request: &'static str,
     resources: Vec<String>,
 }
 
-impl Changes {
+impl PendingAudit {
     /// Writes the audit line with the request and the errors in its response.
-    pub(crate) fn answered(self, errors: impl Iterator<Item = i16>) {
+    pub(crate) fn complete(self, errors: impl Iterator<Item = i16>) {
         let principal = self.context.principal.to_string();
         let line = Line::new("change", &principal, &self.context);
-        let errors = Some(names(errors));
+        let errors = Some(error_names(errors));
         Line { request: self.request, resources: &self.resources, errors, ..line }.write_to(&self.log);
     }
 }
 
 impl AuditLog {
     /// Starts to audit a client request. Returns `None` if the request needs no audit line.
-    pub(crate) fn changes(
+    pub(crate) fn begin_change(
         &self,
         context: &RequestContext,
         name: &'static str,
         request: &dyn Any,
-    ) -> Option<Changes> {
-        if !self.is_on() || !context.session.is_of_client() {
+    ) -> Option<PendingAudit> {
+        if !self.is_enabled() || !context.session.is_direct() {
             return None;
         }
-        let resources = cut(resources(request)?);
-        Some(Changes { log: self.clone(), context: context.clone(), request: name, resources })
+        let resources = truncate_resources(resources(request)?);
+        Some(PendingAudit { log: self.clone(), context: context.clone(), request: name, resources })
     }
 }
 
 /// Limits the number of resources and the length of each name, so that they fit in one line.
-fn cut(mut resources: Vec<String>) -> Vec<String> {
+fn truncate_resources(mut resources: Vec<String>) -> Vec<String> {
     let rest = resources.len().saturating_sub(RESOURCES_MAX);
     resources.truncate(RESOURCES_MAX);
     for resource in &mut resources {
@@ -80,7 +80,7 @@ macro_rules! changing {
         }
 
         #[cfg(test)]
-        pub(super) const CHANGING: &[i16] = &[$(<$request as milena_protocol::Request>::KEY),*];
+        pub(super) const AUDITED_API_KEYS: &[i16] = &[$(<$request as milena_protocol::Request>::KEY),*];
     };
 }
 
@@ -103,16 +103,16 @@ changing! {
     DeleteShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
     OffsetDeleteRequest: |it| vec![format!("Group:{}", it.group_id)];
     alter_configs::AlterConfigsRequest: |it| {
-        it.resources.iter().map(|of| {
-            config((of.resource_type, &of.resource_name), of.configs.iter().map(|config| &config.name))
+        it.resources.iter().map(|entry| {
+            config((entry.resource_type, &entry.resource_name), entry.configs.iter().map(|config| &config.name))
         }).collect()
     };
     incremental_alter_configs::IncrementalAlterConfigsRequest: |it| {
-        it.resources.iter().map(|of| {
-            config((of.resource_type, &of.resource_name), of.configs.iter().map(|config| &config.name))
+        it.resources.iter().map(|entry| {
+            config((entry.resource_type, &entry.resource_name), entry.configs.iter().map(|config| &config.name))
         }).collect()
     };
-    CreateAclsRequest: |it| it.creations.iter().map(|rule| RuleText {
+    CreateAclsRequest: |it| it.creations.iter().map(|rule| AclText {
         permission: rule.permission_type,
         principal: &rule.principal,
         host: &rule.host,
@@ -121,7 +121,7 @@ changing! {
         pattern: rule.resource_pattern_type,
         name: &rule.resource_name,
     }.to_string()).collect();
-    DeleteAclsRequest: |it| it.filters.iter().map(|filter| RuleText {
+    DeleteAclsRequest: |it| it.filters.iter().map(|filter| AclText {
         permission: filter.permission_type,
         principal: filter.principal_filter.as_deref().unwrap_or("anybody"),
         host: filter.host_filter.as_deref().unwrap_or("anywhere"),
@@ -199,15 +199,15 @@ mod tests {
         for api in dispatch::advertised() {
             let is_verb = VERBS.iter().any(|verb| api.name.starts_with(verb)) && !ROUTINE.contains(&api.name);
             let is_inter_node = ["UpdateRaftVoter", "DeleteShareGroupState"].contains(&api.name);
-            assert_eq!(CHANGING.contains(&api.key), is_verb && !is_inter_node, "{}", api.name);
+            assert_eq!(AUDITED_API_KEYS.contains(&api.key), is_verb && !is_inter_node, "{}", api.name);
         }
     }
 
     #[test]
-    fn long_lists_and_names_are_cut() {
+    fn long_lists_and_names_are_truncated() {
         let topics = (0..RESOURCES_MAX + 3).map(|_| "é".repeat(RESOURCE_CHARS_MAX).into());
         let request = DeleteTopicsRequest { topic_names: topics.collect(), ..Default::default() };
-        let truncated = cut(resources(&request).unwrap());
+        let truncated = truncate_resources(resources(&request).unwrap());
         assert_eq!((truncated.len(), truncated.last().unwrap().as_str()), (RESOURCES_MAX + 1, "3 more"));
         assert_eq!(truncated[0].chars().count(), RESOURCE_CHARS_MAX);
     }

@@ -11,14 +11,14 @@ use milena_protocol::messages::delete_acls::DeleteAclsFilterResult;
 use milena_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
 use milena_protocol::messages::{self, *};
 
-use super::{Access, CLUSTER_REFUSED, Guard, Guarded, message};
+use super::{Access, CLUSTER_DENIED, Guard, GuardOutcome, message};
 
 /// Implements `Guard` for requests that need no permission.
 macro_rules! open {
     ($($request:ident),*) => {
         $(impl Guard for messages::$request {
-            fn guard(&mut self, _: &Access) -> Guarded<Self::Response> {
-                Guarded::Go(None)
+            fn guard(&mut self, _: &Access) -> GuardOutcome<Self::Response> {
+                GuardOutcome::Proceed(None)
             }
         })*
     };
@@ -26,33 +26,33 @@ macro_rules! open {
 
 /// Implements `Guard` for requests that need one operation on the cluster and are rejected with a top-level error code. Some
 /// responses also have an error message.
-macro_rules! whole {
+macro_rules! whole_request {
     ($($operation:ident $($message:ident)?: $($request:ident),*;)*) => {
-        $(whole! { @each $operation [$($message)?] $($request)* })*
+        $(whole_request! { @each $operation [$($message)?] $($request)* })*
     };
     (@each $operation:ident $message:tt $($request:ident)*) => {
         $(impl Guard for messages::$request {
-            fn guard(&mut self, access: &Access) -> Guarded<Self::Response> {
-                match access.may_cluster(Operation::$operation) {
-                    true => Guarded::Go(None),
-                    false => Guarded::Refused(whole!(@answer $message $request)),
+            fn guard(&mut self, access: &Access) -> GuardOutcome<Self::Response> {
+                match access.authorize_cluster(Operation::$operation) {
+                    true => GuardOutcome::Proceed(None),
+                    false => GuardOutcome::Rejected(whole_request!(@response $message $request)),
                 }
             }
         })*
     };
-    (@answer [error_message] $request:ident) => {{
-        type Answer = <messages::$request as milena_protocol::Request>::Response;
-        Answer { error_code: CLUSTER_REFUSED, error_message: message(CLUSTER_REFUSED), ..Default::default() }
+    (@response [error_message] $request:ident) => {{
+        type Response = <messages::$request as milena_protocol::Request>::Response;
+        Response { error_code: CLUSTER_DENIED, error_message: message(CLUSTER_DENIED), ..Default::default() }
     }};
-    (@answer [] $request:ident) => {{
-        type Answer = <messages::$request as milena_protocol::Request>::Response;
-        Answer { error_code: CLUSTER_REFUSED, ..Default::default() }
+    (@response [] $request:ident) => {{
+        type Response = <messages::$request as milena_protocol::Request>::Response;
+        Response { error_code: CLUSTER_DENIED, ..Default::default() }
     }};
 }
 
 open! { ApiVersionsRequest, SaslHandshakeRequest, SaslAuthenticateRequest, RenewDelegationTokenRequest, ExpireDelegationTokenRequest }
 
-whole! {
+whole_request! {
     Describe error_message: DescribeAclsRequest, DescribeUserScramCredentialsRequest, DescribeQuorumRequest,
         ListPartitionReassignmentsRequest;
     DescribeConfigs: ListConfigResourcesRequest;
@@ -64,20 +64,20 @@ whole! {
 }
 
 impl Guard for DescribeClusterRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DescribeClusterResponse> {
-        if access.is_at_controller && !access.may_cluster(Operation::Alter) {
-            return Guarded::Refused(DescribeClusterResponse {
-                error_code: CLUSTER_REFUSED,
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeClusterResponse> {
+        if access.is_at_controller && !access.authorize_cluster(Operation::Alter) {
+            return GuardOutcome::Rejected(DescribeClusterResponse {
+                error_code: CLUSTER_DENIED,
                 ..Default::default()
             });
         }
         let (is_requested, access) = (self.include_cluster_authorized_operations, access.clone());
-        Guarded::then(move |response: &mut DescribeClusterResponse| {
+        GuardOutcome::then(move |response: &mut DescribeClusterResponse| {
             if is_requested {
                 let all = response.cluster_authorized_operations;
                 response.cluster_authorized_operations =
-                    match access.sees(Operation::Describe, Kind::Cluster, &CLUSTER) {
-                        true => access.allowed(all, Kind::Cluster, &CLUSTER),
+                    match access.is_allowed(Operation::Describe, Kind::Cluster, &CLUSTER) {
+                        true => access.allowed_operations(all, Kind::Cluster, &CLUSTER),
                         false => 0,
                     };
             }
@@ -86,15 +86,15 @@ impl Guard for DescribeClusterRequest {
 }
 
 impl Guard for DescribeLogDirsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DescribeLogDirsResponse> {
-        if access.may_cluster(Operation::Describe) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeLogDirsResponse> {
+        if access.authorize_cluster(Operation::Describe) {
+            return GuardOutcome::Proceed(None);
         }
         // Versions before 3 have no top-level error code.
-        let result = DescribeLogDirsResult { error_code: CLUSTER_REFUSED, ..Default::default() };
+        let result = DescribeLogDirsResult { error_code: CLUSTER_DENIED, ..Default::default() };
         let results = if access.version < 3 { vec![result] } else { Vec::new() };
-        Guarded::Refused(DescribeLogDirsResponse {
-            error_code: CLUSTER_REFUSED,
+        GuardOutcome::Rejected(DescribeLogDirsResponse {
+            error_code: CLUSTER_DENIED,
             results,
             ..Default::default()
         })
@@ -102,9 +102,9 @@ impl Guard for DescribeLogDirsRequest {
 }
 
 impl Guard for AlterReplicaLogDirsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<AlterReplicaLogDirsResponse> {
-        if access.may_cluster(Operation::Alter) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<AlterReplicaLogDirsResponse> {
+        if access.authorize_cluster(Operation::Alter) {
+            return GuardOutcome::Proceed(None);
         }
         let topics = self.dirs.iter().flat_map(|dir| &dir.topics);
         let results = topics.map(|topic| AlterReplicaLogDirTopicResult {
@@ -114,31 +114,34 @@ impl Guard for AlterReplicaLogDirsRequest {
                 .iter()
                 .map(|index| AlterReplicaLogDirPartitionResult {
                     partition_index: *index,
-                    error_code: CLUSTER_REFUSED,
+                    error_code: CLUSTER_DENIED,
                 })
                 .collect(),
         });
-        Guarded::Refused(AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() })
+        GuardOutcome::Rejected(AlterReplicaLogDirsResponse {
+            results: results.collect(),
+            ..Default::default()
+        })
     }
 }
 
 /// Version 0 has no top-level error code.
 impl Guard for ElectLeadersRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<ElectLeadersResponse> {
-        if access.may_cluster(Operation::Alter) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<ElectLeadersResponse> {
+        if access.authorize_cluster(Operation::Alter) {
+            return GuardOutcome::Proceed(None);
         }
         let reject = |index: &i32| elect_leaders::PartitionResult {
             partition_id: *index,
-            error_code: CLUSTER_REFUSED,
-            error_message: message(CLUSTER_REFUSED),
+            error_code: CLUSTER_DENIED,
+            error_message: message(CLUSTER_DENIED),
         };
         let results = self.topic_partitions.iter().flatten().map(|it| elect_leaders::ReplicaElectionResult {
             topic: it.topic.clone(),
             partition_result: it.partitions.iter().map(reject).collect(),
         });
-        Guarded::Refused(ElectLeadersResponse {
-            error_code: CLUSTER_REFUSED,
+        GuardOutcome::Rejected(ElectLeadersResponse {
+            error_code: CLUSTER_DENIED,
             replica_election_results: results.collect(),
             ..Default::default()
         })
@@ -146,40 +149,40 @@ impl Guard for ElectLeadersRequest {
 }
 
 impl Guard for CreateAclsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<CreateAclsResponse> {
-        if access.may_cluster(Operation::Alter) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<CreateAclsResponse> {
+        if access.authorize_cluster(Operation::Alter) {
+            return GuardOutcome::Proceed(None);
         }
         let result =
-            |_| AclCreationResult { error_code: CLUSTER_REFUSED, error_message: message(CLUSTER_REFUSED) };
+            |_| AclCreationResult { error_code: CLUSTER_DENIED, error_message: message(CLUSTER_DENIED) };
         let results = self.creations.iter().map(result).collect();
-        Guarded::Refused(CreateAclsResponse { results, ..Default::default() })
+        GuardOutcome::Rejected(CreateAclsResponse { results, ..Default::default() })
     }
 }
 
 impl Guard for DeleteAclsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DeleteAclsResponse> {
-        if access.may_cluster(Operation::Alter) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DeleteAclsResponse> {
+        if access.authorize_cluster(Operation::Alter) {
+            return GuardOutcome::Proceed(None);
         }
         let result = |_| DeleteAclsFilterResult {
-            error_code: CLUSTER_REFUSED,
-            error_message: message(CLUSTER_REFUSED),
+            error_code: CLUSTER_DENIED,
+            error_message: message(CLUSTER_DENIED),
             ..Default::default()
         };
         let filter_results = self.filters.iter().map(result).collect();
-        Guarded::Refused(DeleteAclsResponse { filter_results, ..Default::default() })
+        GuardOutcome::Rejected(DeleteAclsResponse { filter_results, ..Default::default() })
     }
 }
 
 impl Guard for DescribeClientQuotasRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DescribeClientQuotasResponse> {
-        if access.may_cluster(Operation::DescribeConfigs) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeClientQuotasResponse> {
+        if access.authorize_cluster(Operation::DescribeConfigs) {
+            return GuardOutcome::Proceed(None);
         }
-        Guarded::Refused(DescribeClientQuotasResponse {
-            error_code: CLUSTER_REFUSED,
-            error_message: message(CLUSTER_REFUSED),
+        GuardOutcome::Rejected(DescribeClientQuotasResponse {
+            error_code: CLUSTER_DENIED,
+            error_message: message(CLUSTER_DENIED),
             entries: None,
             ..Default::default()
         })
@@ -187,38 +190,35 @@ impl Guard for DescribeClientQuotasRequest {
 }
 
 impl Guard for AlterClientQuotasRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<AlterClientQuotasResponse> {
-        if access.may_cluster(Operation::AlterConfigs) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<AlterClientQuotasResponse> {
+        if access.authorize_cluster(Operation::AlterConfigs) {
+            return GuardOutcome::Proceed(None);
         }
         let entries = std::mem::take(&mut self.entries).into_iter().map(|entry| ResponseEntryData {
-            error_code: CLUSTER_REFUSED,
-            error_message: message(CLUSTER_REFUSED),
+            error_code: CLUSTER_DENIED,
+            error_message: message(CLUSTER_DENIED),
             entity: entry
                 .entity
                 .into_iter()
                 .map(|it| ResponseEntityData { entity_type: it.entity_type, entity_name: it.entity_name })
                 .collect(),
         });
-        Guarded::Refused(AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() })
+        GuardOutcome::Rejected(AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() })
     }
 }
 
 impl Guard for AlterUserScramCredentialsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<AlterUserScramCredentialsResponse> {
-        if access.may_cluster(Operation::Alter) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<AlterUserScramCredentialsResponse> {
+        if access.authorize_cluster(Operation::Alter) {
+            return GuardOutcome::Proceed(None);
         }
         let mut users: Vec<_> = self.deletions.iter().map(|it| it.name.clone()).collect();
         users.extend(self.upsertions.iter().map(|it| it.name.clone()));
         users.sort();
         users.dedup();
-        let result = |user| AlterUserScramCredentialsResult {
-            user,
-            error_code: CLUSTER_REFUSED,
-            ..Default::default()
-        };
+        let result =
+            |user| AlterUserScramCredentialsResult { user, error_code: CLUSTER_DENIED, ..Default::default() };
         let results = users.into_iter().map(result).collect();
-        Guarded::Refused(AlterUserScramCredentialsResponse { results, ..Default::default() })
+        GuardOutcome::Rejected(AlterUserScramCredentialsResponse { results, ..Default::default() })
     }
 }

@@ -6,23 +6,25 @@ use milena_core::acl::Operation;
 use milena_core::metadata::ResourceType;
 use milena_protocol::messages::{alter_configs, describe_configs, incremental_alter_configs};
 
-use super::{Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, message, refused};
+use super::{
+    Access, CLUSTER_DENIED, GROUP_DENIED, Guard, GuardOutcome, TOPIC_DENIED, message, remove_denied,
+};
 
 /// Returns the authorization error code if the operation on the resource is denied.
-fn refusal(access: &Access, operation: Operation, (kind, name): (i8, &ByteString)) -> Option<i16> {
+fn denial_code(access: &Access, operation: Operation, (kind, name): (i8, &ByteString)) -> Option<i16> {
     let (is_allowed, code) = match ResourceType::from_code(kind) {
-        Some(ResourceType::Topic) => (access.may_topic(operation, name), TOPIC_REFUSED),
-        Some(ResourceType::Group) => (access.may_group(operation, name), GROUP_REFUSED),
-        _ => (access.may_cluster(operation), CLUSTER_REFUSED),
+        Some(ResourceType::Topic) => (access.authorize_topic(operation, name), TOPIC_DENIED),
+        Some(ResourceType::Group) => (access.authorize_group(operation, name), GROUP_DENIED),
+        _ => (access.authorize_cluster(operation), CLUSTER_DENIED),
     };
     (!is_allowed).then_some(code)
 }
 
 impl Guard for describe_configs::DescribeConfigsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<describe_configs::DescribeConfigsResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<describe_configs::DescribeConfigsResponse> {
         let mut results = Vec::new();
-        refused(&mut self.resources, |it| {
-            let code = refusal(access, Operation::DescribeConfigs, (it.resource_type, &it.resource_name));
+        remove_denied(&mut self.resources, |it| {
+            let code = denial_code(access, Operation::DescribeConfigs, (it.resource_type, &it.resource_name));
             results.extend(code.map(|error_code| describe_configs::DescribeConfigsResult {
                 error_code,
                 error_message: message(error_code),
@@ -32,7 +34,7 @@ impl Guard for describe_configs::DescribeConfigsRequest {
             }));
             code.is_none()
         });
-        Guarded::then(|response: &mut describe_configs::DescribeConfigsResponse| {
+        GuardOutcome::then(|response: &mut describe_configs::DescribeConfigsResponse| {
             response.results.extend(results)
         })
     }
@@ -41,10 +43,10 @@ impl Guard for describe_configs::DescribeConfigsRequest {
 macro_rules! alter {
     ($($module:ident::$request:ident -> $response:ident;)*) => {
         $(impl Guard for $module::$request {
-            fn guard(&mut self, access: &Access) -> Guarded<$module::$response> {
+            fn guard(&mut self, access: &Access) -> GuardOutcome<$module::$response> {
                 let mut responses = Vec::new();
-                refused(&mut self.resources, |it| {
-                    let code = refusal(access, Operation::AlterConfigs, (it.resource_type, &it.resource_name));
+                remove_denied(&mut self.resources, |it| {
+                    let code = denial_code(access, Operation::AlterConfigs, (it.resource_type, &it.resource_name));
                     responses.extend(code.map(|error_code| $module::AlterConfigsResourceResponse {
                         error_code,
                         error_message: message(error_code),
@@ -53,7 +55,7 @@ macro_rules! alter {
                     }));
                     code.is_none()
                 });
-                Guarded::then(|response: &mut $module::$response| response.responses.extend(responses))
+                GuardOutcome::then(|response: &mut $module::$response| response.responses.extend(responses))
             }
         })*
     };

@@ -16,19 +16,19 @@ use milena_protocol::messages::offset_fetch::{
 use milena_protocol::messages::*;
 
 use super::{
-    Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, TRANSACTION_REFUSED, message,
-    refused, rejected,
+    Access, CLUSTER_DENIED, GROUP_DENIED, Guard, GuardOutcome, TOPIC_DENIED, TRANSACTION_DENIED, message,
+    remove_denied, remove_rejected,
 };
 
 /// Implements `Guard` for requests of group members, which need the Read permission on the group.
-macro_rules! of_members {
+macro_rules! member_apis {
     ($($request:ident -> $response:ident { $($field:ident: $value:expr),* };)*) => {
         $(impl Guard for $request {
-            fn guard(&mut self, access: &Access) -> Guarded<$response> {
-                match access.may_group(Operation::Read, &self.group_id) {
-                    true => Guarded::Go(None),
-                    false => Guarded::Refused($response {
-                        error_code: GROUP_REFUSED,
+            fn guard(&mut self, access: &Access) -> GuardOutcome<$response> {
+                match access.authorize_group(Operation::Read, &self.group_id) {
+                    true => GuardOutcome::Proceed(None),
+                    false => GuardOutcome::Rejected($response {
+                        error_code: GROUP_DENIED,
                         $($field: $value,)*
                         ..Default::default()
                     }),
@@ -38,7 +38,7 @@ macro_rules! of_members {
     };
 }
 
-of_members! {
+member_apis! {
     JoinGroupRequest -> JoinGroupResponse { generation_id: -1, protocol_name: None };
     SyncGroupRequest -> SyncGroupResponse {};
     HeartbeatRequest -> HeartbeatResponse {};
@@ -46,25 +46,25 @@ of_members! {
 }
 
 impl Guard for FindCoordinatorRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<FindCoordinatorResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<FindCoordinatorResponse> {
         /// Values of the `key_type` field.
         const TRANSACTION: i8 = 1;
         const SHARE: i8 = 2;
         let key_type = self.key_type;
         let is_allowed = |key: &ByteString| match key_type {
-            TRANSACTION => access.may_transaction(Operation::Describe, key),
-            SHARE => access.may_cluster(Operation::ClusterAction),
-            _ => access.may_group(Operation::Describe, key),
+            TRANSACTION => access.authorize_transaction(Operation::Describe, key),
+            SHARE => access.authorize_cluster(Operation::ClusterAction),
+            _ => access.authorize_group(Operation::Describe, key),
         };
         let error_code = match key_type {
-            TRANSACTION => TRANSACTION_REFUSED,
-            SHARE => CLUSTER_REFUSED,
-            _ => GROUP_REFUSED,
+            TRANSACTION => TRANSACTION_DENIED,
+            SHARE => CLUSTER_DENIED,
+            _ => GROUP_DENIED,
         };
         if access.version < 4 {
             return match is_allowed(&self.key) {
-                true => Guarded::Go(None),
-                false => Guarded::Refused(FindCoordinatorResponse {
+                true => GuardOutcome::Proceed(None),
+                false => GuardOutcome::Rejected(FindCoordinatorResponse {
                     error_code,
                     error_message: message(error_code),
                     node_id: -1,
@@ -73,7 +73,7 @@ impl Guard for FindCoordinatorRequest {
                 }),
             };
         }
-        let denied = refused(&mut self.coordinator_keys, is_allowed);
+        let denied = remove_denied(&mut self.coordinator_keys, is_allowed);
         let coordinators = denied.into_iter().map(move |key| Coordinator {
             key,
             error_code,
@@ -82,24 +82,25 @@ impl Guard for FindCoordinatorRequest {
             port: -1,
             ..Default::default()
         });
-        Guarded::then(move |response: &mut FindCoordinatorResponse| {
+        GuardOutcome::then(move |response: &mut FindCoordinatorResponse| {
             response.coordinators.extend(coordinators)
         })
     }
 }
 
 impl Guard for DescribeGroupsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DescribeGroupsResponse> {
-        let denied = refused(&mut self.groups, |group| access.may_group(Operation::Describe, group));
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeGroupsResponse> {
+        let denied =
+            remove_denied(&mut self.groups, |group| access.authorize_group(Operation::Describe, group));
         let (is_requested, access) = (self.include_authorized_operations, access.clone());
-        Guarded::then(move |response: &mut DescribeGroupsResponse| {
+        GuardOutcome::then(move |response: &mut DescribeGroupsResponse| {
             for group in response.groups.iter_mut().filter(|_| is_requested) {
                 group.authorized_operations =
-                    access.allowed(group.authorized_operations, Kind::Group, &group.group_id);
+                    access.allowed_operations(group.authorized_operations, Kind::Group, &group.group_id);
             }
             let described = |group_id| DescribedGroup {
-                error_code: GROUP_REFUSED,
-                error_message: message(GROUP_REFUSED),
+                error_code: GROUP_DENIED,
+                error_message: message(GROUP_DENIED),
                 group_id,
                 ..Default::default()
             };
@@ -109,60 +110,68 @@ impl Guard for DescribeGroupsRequest {
 }
 
 impl Guard for DeleteGroupsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DeleteGroupsResponse> {
-        let denied = refused(&mut self.groups_names, |group| access.may_group(Operation::Delete, group));
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DeleteGroupsResponse> {
+        let denied =
+            remove_denied(&mut self.groups_names, |group| access.authorize_group(Operation::Delete, group));
         let results =
-            denied.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code: GROUP_REFUSED });
-        Guarded::then(|response: &mut DeleteGroupsResponse| response.results.extend(results))
+            denied.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code: GROUP_DENIED });
+        GuardOutcome::then(|response: &mut DeleteGroupsResponse| response.results.extend(results))
     }
 }
 
 impl Guard for ListGroupsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<ListGroupsResponse> {
-        if access.sees(Operation::Describe, Kind::Cluster, &CLUSTER) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<ListGroupsResponse> {
+        if access.is_allowed(Operation::Describe, Kind::Cluster, &CLUSTER) {
+            return GuardOutcome::Proceed(None);
         }
         let access = access.clone();
-        Guarded::then(move |response: &mut ListGroupsResponse| {
-            response.groups.retain(|group| access.sees(Operation::Describe, Kind::Group, &group.group_id));
+        GuardOutcome::then(move |response: &mut ListGroupsResponse| {
+            response
+                .groups
+                .retain(|group| access.is_allowed(Operation::Describe, Kind::Group, &group.group_id));
         })
     }
 }
 
 impl Guard for OffsetCommitRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<OffsetCommitResponse> {
-        let to_response = |topic: offset_commit::OffsetCommitRequestTopic, error_code| OffsetCommitResponseTopic {
-            name: topic.name,
-            topic_id: topic.topic_id,
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|it| OffsetCommitResponsePartition { partition_index: it.partition_index, error_code })
-                .collect(),
-        };
-        if !access.may_group(Operation::Read, &self.group_id) {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<OffsetCommitResponse> {
+        let to_response =
+            |topic: offset_commit::OffsetCommitRequestTopic, error_code| OffsetCommitResponseTopic {
+                name: topic.name,
+                topic_id: topic.topic_id,
+                partitions: topic
+                    .partitions
+                    .iter()
+                    .map(|it| OffsetCommitResponsePartition {
+                        partition_index: it.partition_index,
+                        error_code,
+                    })
+                    .collect(),
+            };
+        if !access.authorize_group(Operation::Read, &self.group_id) {
             let topics = std::mem::take(&mut self.topics).into_iter();
-            let topics = topics.map(|topic| to_response(topic, GROUP_REFUSED)).collect();
-            return Guarded::Refused(OffsetCommitResponse { topics, ..Default::default() });
+            let topics = topics.map(|topic| to_response(topic, GROUP_DENIED)).collect();
+            return GuardOutcome::Rejected(OffsetCommitResponse { topics, ..Default::default() });
         }
-        let denied = rejected(&mut self.topics, |topic| {
+        let denied = remove_rejected(&mut self.topics, |topic| {
             access.check_topic(Operation::Read, &topic.name, topic.topic_id)
         });
-        Guarded::then(move |response: &mut OffsetCommitResponse| {
+        GuardOutcome::then(move |response: &mut OffsetCommitResponse| {
             response.topics.extend(denied.into_iter().map(|(topic, code)| to_response(topic, code)));
         })
     }
 }
 
 impl Guard for OffsetDeleteRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<OffsetDeleteResponse> {
-        if !access.may_group(Operation::Delete, &self.group_id) {
-            return Guarded::Refused(OffsetDeleteResponse {
-                error_code: GROUP_REFUSED,
+    fn guard(&mut self, access: &Access) -> GuardOutcome<OffsetDeleteResponse> {
+        if !access.authorize_group(Operation::Delete, &self.group_id) {
+            return GuardOutcome::Rejected(OffsetDeleteResponse {
+                error_code: GROUP_DENIED,
                 ..Default::default()
             });
         }
-        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
+        let denied =
+            remove_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
         let topics = denied.into_iter().map(|topic| OffsetDeleteResponseTopic {
             name: topic.name,
             partitions: topic
@@ -170,11 +179,11 @@ impl Guard for OffsetDeleteRequest {
                 .iter()
                 .map(|it| OffsetDeleteResponsePartition {
                     partition_index: it.partition_index,
-                    error_code: TOPIC_REFUSED,
+                    error_code: TOPIC_DENIED,
                 })
                 .collect(),
         });
-        Guarded::then(|response: &mut OffsetDeleteResponse| {
+        GuardOutcome::then(|response: &mut OffsetDeleteResponse| {
             if response.error_code == 0 {
                 response.topics.extend(topics);
             }
@@ -183,12 +192,12 @@ impl Guard for OffsetDeleteRequest {
 }
 
 impl Guard for OffsetFetchRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<OffsetFetchResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<OffsetFetchResponse> {
         if access.version < 8 { one_group(self, access) } else { many_groups(self, access) }
     }
 }
 
-fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<OffsetFetchResponse> {
+fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> GuardOutcome<OffsetFetchResponse> {
     let reject = |error_code| {
         move |partition_index: &i32| OffsetFetchResponsePartition {
             partition_index: *partition_index,
@@ -198,46 +207,48 @@ fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Offse
             error_code,
         }
     };
-    if !access.may_group(Operation::Describe, &request.group_id) {
+    if !access.authorize_group(Operation::Describe, &request.group_id) {
         // Versions before 2 have no top-level error code.
         let topics = request.topics.take().into_iter().flatten().filter(|_| access.version < 2);
         let topics = topics.map(|topic| OffsetFetchResponseTopic {
             name: topic.name,
-            partitions: topic.partition_indexes.iter().map(reject(GROUP_REFUSED)).collect(),
+            partitions: topic.partition_indexes.iter().map(reject(GROUP_DENIED)).collect(),
         });
         let topics = topics.collect();
-        return Guarded::Refused(OffsetFetchResponse {
+        return GuardOutcome::Rejected(OffsetFetchResponse {
             topics,
-            error_code: GROUP_REFUSED,
+            error_code: GROUP_DENIED,
             ..Default::default()
         });
     }
     let Some(topics) = &mut request.topics else {
         let access = access.clone();
-        return Guarded::then(move |response: &mut OffsetFetchResponse| {
-            response.topics.retain(|topic| access.sees(Operation::Describe, Kind::Topic, &topic.name));
+        return GuardOutcome::then(move |response: &mut OffsetFetchResponse| {
+            response.topics.retain(|topic| access.is_allowed(Operation::Describe, Kind::Topic, &topic.name));
         });
     };
-    let denied = refused(topics, |topic| access.may_topic(Operation::Describe, &topic.name));
-    Guarded::then(move |response: &mut OffsetFetchResponse| {
+    let denied = remove_denied(topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
+    GuardOutcome::then(move |response: &mut OffsetFetchResponse| {
         response.topics.extend(denied.into_iter().map(|topic| OffsetFetchResponseTopic {
             name: topic.name,
-            partitions: topic.partition_indexes.iter().map(reject(TOPIC_REFUSED)).collect(),
+            partitions: topic.partition_indexes.iter().map(reject(TOPIC_DENIED)).collect(),
         }));
     })
 }
 
-fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<OffsetFetchResponse> {
+fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> GuardOutcome<OffsetFetchResponse> {
     // The handler responds only to the first entry of each group.
     let mut group_ids = BTreeSet::new();
     request.groups.retain(|group| group_ids.insert(group.group_id.clone()));
     let mut denied_topics_by_group = BTreeMap::new();
-    let denied_groups =
-        refused(&mut request.groups, |group| access.may_group(Operation::Describe, &group.group_id));
+    let denied_groups = remove_denied(&mut request.groups, |group| {
+        access.authorize_group(Operation::Describe, &group.group_id)
+    });
     for group in &mut request.groups {
         let Some(topics) = &mut group.topics else { continue };
-        let topics =
-            rejected(topics, |topic| access.check_topic(Operation::Describe, &topic.name, topic.topic_id));
+        let topics = remove_rejected(topics, |topic| {
+            access.check_topic(Operation::Describe, &topic.name, topic.topic_id)
+        });
         let topics = topics.into_iter().map(|(topic, error_code)| OffsetFetchResponseTopics {
             name: topic.name,
             topic_id: topic.topic_id,
@@ -256,7 +267,7 @@ fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Off
         denied_topics_by_group.insert(group.group_id.clone(), topics.collect::<Vec<_>>());
     }
     let access = access.clone();
-    Guarded::then(move |response: &mut OffsetFetchResponse| {
+    GuardOutcome::then(move |response: &mut OffsetFetchResponse| {
         for group in &mut response.groups {
             // The handler sets the name in every version, except for an unknown id.
             group.topics.retain(|topic| topic.name.is_empty() || access.lists_topic(&topic.name));
@@ -264,7 +275,7 @@ fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> Guarded<Off
         }
         response.groups.extend(denied_groups.into_iter().map(|group| OffsetFetchResponseGroup {
             group_id: group.group_id,
-            error_code: GROUP_REFUSED,
+            error_code: GROUP_DENIED,
             ..Default::default()
         }));
     })

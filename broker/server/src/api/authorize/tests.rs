@@ -5,7 +5,7 @@ use milena_protocol::messages::*;
 
 use super::*;
 use crate::config::Listener;
-use crate::request::{Origin, Turn};
+use crate::request::{Origin, PipelinePosition};
 
 const UNKNOWN: Uuid = Uuid::from_u128(7);
 
@@ -23,14 +23,14 @@ fn access(is_open: bool) -> Access {
     let address = IpAddr::from([127, 0, 0, 1]);
     let origin = Origin::new((address, 0).into(), Arc::new(listener));
     Access {
-        settings: Some(Arc::new(AccessSettings { is_open_without_rules: is_open, ..Default::default() })),
+        settings: Some(Arc::new(AccessSettings { allow_if_no_acl: is_open, ..Default::default() })),
         image: Arc::default(),
         principal: "User:alice".into(),
         address,
         version: 10,
         is_at_controller: false,
         audit: AuditLog::default(),
-        context: RequestContext::new(&origin, (10, ByteString::new()), Turn::default()),
+        context: RequestContext::new(&origin, (10, ByteString::new()), PipelinePosition::default()),
         request: "Test",
     }
 }
@@ -38,9 +38,9 @@ fn access(is_open: bool) -> Access {
 /// Runs the guard and returns the final response. `empty` is used in place of the handler's response.
 fn respond<R: Guard>(request: &mut R, access: &Access, mut empty: R::Response) -> R::Response {
     match request.guard(access) {
-        Guarded::Refused(response) => return response,
-        Guarded::Go(Some(finish)) => finish(&mut empty),
-        Guarded::Go(None) | Guarded::Last(_) => {}
+        GuardOutcome::Rejected(response) => return response,
+        GuardOutcome::Proceed(Some(finish)) => finish(&mut empty),
+        GuardOutcome::Proceed(None) | GuardOutcome::ProceedAndClose(_) => {}
     }
     empty
 }

@@ -6,7 +6,7 @@ use milena_core::principal::Principal;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::*;
 
-use super::{Access, Guard, Guarded};
+use super::{Access, Guard, GuardOutcome};
 
 /// Returns the owner of the requested token.
 pub(crate) fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> Principal {
@@ -20,7 +20,7 @@ pub(crate) fn owner(request: &CreateDelegationTokenRequest, requester: &Principa
 }
 
 /// Returns the response for a token that was not created.
-pub(crate) fn refused(
+pub(crate) fn error_response(
     owner: &Principal,
     requester: &Principal,
     code: ErrorCode,
@@ -39,22 +39,26 @@ pub(crate) fn refused(
 }
 
 impl Guard for CreateDelegationTokenRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<CreateDelegationTokenResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<CreateDelegationTokenResponse> {
         let requester = &access.context.principal;
         let owner = owner(self, requester);
-        let is_allowed = || access.may(Operation::CreateTokens, Kind::User, &owner.to_string().into());
+        let is_allowed = || access.authorize(Operation::CreateTokens, Kind::User, &owner.to_string().into());
         // The handler returns a different error for connections that may not use tokens.
-        if !access.context.may_have_tokens() || owner.is_same_user(requester) || is_allowed() {
-            return Guarded::Go(None);
+        if !access.context.may_use_tokens() || owner.is_same_user(requester) || is_allowed() {
+            return GuardOutcome::Proceed(None);
         }
-        Guarded::Refused(refused(&owner, requester, ErrorCode::DelegationTokenAuthorizationFailed))
+        GuardOutcome::Rejected(error_response(
+            &owner,
+            requester,
+            ErrorCode::DelegationTokenAuthorizationFailed,
+        ))
     }
 }
 
 impl Guard for DescribeDelegationTokenRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DescribeDelegationTokenResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeDelegationTokenResponse> {
         let access = access.clone();
-        Guarded::then(move |response: &mut DescribeDelegationTokenResponse| {
+        GuardOutcome::then(move |response: &mut DescribeDelegationTokenResponse| {
             response.tokens.retain(|token| {
                 let is_own = |kind: &ByteString, name: &ByteString| {
                     (kind, name) == (&access.context.principal.kind, &access.context.principal.name)
@@ -63,8 +67,8 @@ impl Guard for DescribeDelegationTokenRequest {
                 is_own(&token.principal_type, &token.principal_name)
                     || is_own(&token.token_requester_principal_type, &token.token_requester_principal_name)
                     || token.renewers.iter().any(|it| is_own(&it.principal_type, &it.principal_name))
-                    || access.sees(Operation::Describe, Kind::DelegationToken, &token.token_id)
-                    || access.sees(Operation::DescribeTokens, Kind::User, &owner)
+                    || access.is_allowed(Operation::Describe, Kind::DelegationToken, &token.token_id)
+                    || access.is_allowed(Operation::DescribeTokens, Kind::User, &owner)
             });
         })
     }

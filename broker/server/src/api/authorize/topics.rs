@@ -12,24 +12,28 @@ use milena_protocol::messages::produce::{PartitionProduceResponse, TopicProduceD
 use milena_protocol::messages::*;
 use milena_protocol::{ErrorCode, Records, TopicId, Uuid};
 
-use super::{Access, CLUSTER_REFUSED, Guard, Guarded, TOPIC_REFUSED, message, refused, rejected};
+use super::{
+    Access, CLUSTER_DENIED, Guard, GuardOutcome, TOPIC_DENIED, message, remove_denied, remove_rejected,
+};
 
 /// The value of an authorized operations field that the client did not request.
 const OMITTED: i32 = i32::MIN;
 
 impl Guard for ProduceRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<ProduceResponse> {
-        let may_transact =
-            self.transactional_id.as_ref().is_none_or(|id| access.may_transaction(Operation::Write, id));
-        let denied = rejected(&mut self.topic_data, |topic: &TopicProduceData| match may_transact {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<ProduceResponse> {
+        let may_transact = self
+            .transactional_id
+            .as_ref()
+            .is_none_or(|id| access.authorize_transaction(Operation::Write, id));
+        let denied = remove_rejected(&mut self.topic_data, |topic: &TopicProduceData| match may_transact {
             true => access.check_topic(Operation::Write, &topic.name, topic.topic_id),
             false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
         });
         if denied.is_empty() {
-            return Guarded::Go(None);
+            return GuardOutcome::Proceed(None);
         }
         if self.acks == 0 {
-            return Guarded::Last("a Produce request with acks=0 was denied".to_owned());
+            return GuardOutcome::ProceedAndClose("a Produce request with acks=0 was denied".to_owned());
         }
         let responses = denied.into_iter().map(|(topic, error_code)| TopicProduceResponse {
             name: topic.name,
@@ -47,28 +51,31 @@ impl Guard for ProduceRequest {
                 .collect(),
         });
         if self.topic_data.is_empty() {
-            return Guarded::Refused(ProduceResponse {
+            return GuardOutcome::Rejected(ProduceResponse {
                 responses: responses.collect(),
                 ..Default::default()
             });
         }
-        Guarded::then(|response: &mut ProduceResponse| response.responses.extend(responses))
+        GuardOutcome::then(|response: &mut ProduceResponse| response.responses.extend(responses))
     }
 }
 
 /// The handler checks a consumer's Read permission for each partition, because a fetch session lists a partition only once.
 impl Guard for FetchRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<FetchResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<FetchResponse> {
         let replica = if access.version < 15 { self.replica_id } else { self.replica_state.replica_id };
-        if (replica < 0 && !access.is_at_controller) || access.may_cluster(Operation::ClusterAction) {
-            return Guarded::Go(None);
+        if (replica < 0 && !access.is_at_controller) || access.authorize_cluster(Operation::ClusterAction) {
+            return GuardOutcome::Proceed(None);
         }
         if access.is_at_controller {
-            return Guarded::Refused(FetchResponse { error_code: CLUSTER_REFUSED, ..Default::default() });
+            return GuardOutcome::Rejected(FetchResponse {
+                error_code: CLUSTER_DENIED,
+                ..Default::default()
+            });
         }
         let reject = |requested: &fetch::FetchPartition| fetch::PartitionData {
             partition_index: requested.partition,
-            error_code: TOPIC_REFUSED,
+            error_code: TOPIC_DENIED,
             high_watermark: -1,
             aborted_transactions: Some(Vec::new()),
             records: Some(Records::EMPTY),
@@ -79,17 +86,18 @@ impl Guard for FetchRequest {
             topic_id: topic.topic_id,
             partitions: topic.partitions.iter().map(reject).collect(),
         });
-        Guarded::Refused(FetchResponse { responses: responses.collect(), ..Default::default() })
+        GuardOutcome::Rejected(FetchResponse { responses: responses.collect(), ..Default::default() })
     }
 
-    fn is_of_node(&self) -> bool {
+    fn is_from_node(&self) -> bool {
         self.replica_id.max(self.replica_state.replica_id) >= 0
     }
 }
 
 impl Guard for ListOffsetsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<ListOffsetsResponse> {
-        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Describe, &topic.name));
+    fn guard(&mut self, access: &Access) -> GuardOutcome<ListOffsetsResponse> {
+        let denied =
+            remove_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
         let topics = denied.into_iter().map(|topic| ListOffsetsTopicResponse {
             name: topic.name,
             partitions: topic
@@ -97,43 +105,46 @@ impl Guard for ListOffsetsRequest {
                 .iter()
                 .map(|partition| ListOffsetsPartitionResponse {
                     partition_index: partition.partition_index,
-                    error_code: TOPIC_REFUSED,
+                    error_code: TOPIC_DENIED,
                     timestamp: -1,
                     offset: -1,
                     ..Default::default()
                 })
                 .collect(),
         });
-        Guarded::then(|response: &mut ListOffsetsResponse| response.topics.extend(topics))
+        GuardOutcome::then(|response: &mut ListOffsetsResponse| response.topics.extend(topics))
     }
 }
 
 impl Guard for OffsetForLeaderEpochRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<OffsetForLeaderEpochResponse> {
-        if access.sees(Operation::ClusterAction, Kind::Cluster, &CLUSTER) {
-            return Guarded::Go(None);
+    fn guard(&mut self, access: &Access) -> GuardOutcome<OffsetForLeaderEpochResponse> {
+        if access.is_allowed(Operation::ClusterAction, Kind::Cluster, &CLUSTER) {
+            return GuardOutcome::Proceed(None);
         }
-        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Describe, &topic.topic));
+        let denied = remove_denied(&mut self.topics, |topic| {
+            access.authorize_topic(Operation::Describe, &topic.topic)
+        });
         let topics = denied.into_iter().map(|topic| OffsetForLeaderTopicResult {
             topic: topic.topic,
             partitions: topic
                 .partitions
                 .iter()
                 .map(|partition| EpochEndOffset {
-                    error_code: TOPIC_REFUSED,
+                    error_code: TOPIC_DENIED,
                     partition: partition.partition,
                     leader_epoch: -1,
                     end_offset: -1,
                 })
                 .collect(),
         });
-        Guarded::then(|response: &mut OffsetForLeaderEpochResponse| response.topics.extend(topics))
+        GuardOutcome::then(|response: &mut OffsetForLeaderEpochResponse| response.topics.extend(topics))
     }
 }
 
 impl Guard for DescribeProducersRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DescribeProducersResponse> {
-        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeProducersResponse> {
+        let denied =
+            remove_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
         let topics = denied.into_iter().map(|topic| describe_producers::TopicResponse {
             name: topic.name,
             partitions: topic
@@ -141,19 +152,20 @@ impl Guard for DescribeProducersRequest {
                 .iter()
                 .map(|index| describe_producers::PartitionResponse {
                     partition_index: *index,
-                    error_code: TOPIC_REFUSED,
-                    error_message: message(TOPIC_REFUSED),
+                    error_code: TOPIC_DENIED,
+                    error_message: message(TOPIC_DENIED),
                     ..Default::default()
                 })
                 .collect(),
         });
-        Guarded::then(|response: &mut DescribeProducersResponse| response.topics.extend(topics))
+        GuardOutcome::then(|response: &mut DescribeProducersResponse| response.topics.extend(topics))
     }
 }
 
 impl Guard for DeleteRecordsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DeleteRecordsResponse> {
-        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Delete, &topic.name));
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DeleteRecordsResponse> {
+        let denied =
+            remove_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Delete, &topic.name));
         let topics = denied.into_iter().map(|topic| DeleteRecordsTopicResult {
             name: topic.name,
             partitions: topic
@@ -162,40 +174,41 @@ impl Guard for DeleteRecordsRequest {
                 .map(|partition| DeleteRecordsPartitionResult {
                     partition_index: partition.partition_index,
                     low_watermark: -1,
-                    error_code: TOPIC_REFUSED,
+                    error_code: TOPIC_DENIED,
                 })
                 .collect(),
         });
-        Guarded::then(|response: &mut DeleteRecordsResponse| response.topics.extend(topics))
+        GuardOutcome::then(|response: &mut DeleteRecordsResponse| response.topics.extend(topics))
     }
 }
 
 impl Access {
     /// Returns true if the operation is allowed on the cluster or on this topic.
-    pub(crate) fn may_here_or_everywhere(&self, operation: Operation, name: &ByteString) -> bool {
-        self.sees(operation, Kind::Cluster, &CLUSTER) || self.may_topic(operation, name)
+    pub(crate) fn authorize_cluster_or_topic(&self, operation: Operation, name: &ByteString) -> bool {
+        self.is_allowed(operation, Kind::Cluster, &CLUSTER) || self.authorize_topic(operation, name)
     }
 }
 
 impl Guard for CreateTopicsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<CreateTopicsResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<CreateTopicsResponse> {
         let is_allowed = |topic: &create_topics::CreatableTopic| {
-            access.may_here_or_everywhere(Operation::Create, &topic.name)
+            access.authorize_cluster_or_topic(Operation::Create, &topic.name)
         };
-        let denied = refused(&mut self.topics, is_allowed);
+        let denied = remove_denied(&mut self.topics, is_allowed);
         let access = access.clone();
-        Guarded::then(move |response: &mut CreateTopicsResponse| {
+        GuardOutcome::then(move |response: &mut CreateTopicsResponse| {
             for topic in &mut response.topics {
-                if topic.error_code == 0 && !access.sees(Operation::DescribeConfigs, Kind::Topic, &topic.name)
+                if topic.error_code == 0
+                    && !access.is_allowed(Operation::DescribeConfigs, Kind::Topic, &topic.name)
                 {
-                    topic.topic_config_error_code = TOPIC_REFUSED;
+                    topic.topic_config_error_code = TOPIC_DENIED;
                     (topic.num_partitions, topic.replication_factor, topic.configs) =
                         (-1, -1, Some(Vec::new()));
                 }
             }
             response.topics.extend(denied.into_iter().map(|topic| CreatableTopicResult {
                 name: topic.name,
-                error_code: TOPIC_REFUSED,
+                error_code: TOPIC_DENIED,
                 error_message: Some("Authorization failed.".into()),
                 ..Default::default()
             }));
@@ -204,61 +217,63 @@ impl Guard for CreateTopicsRequest {
 }
 
 impl Guard for CreatePartitionsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<CreatePartitionsResponse> {
-        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Alter, &topic.name));
+    fn guard(&mut self, access: &Access) -> GuardOutcome<CreatePartitionsResponse> {
+        let denied =
+            remove_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Alter, &topic.name));
         let results = denied.into_iter().map(|topic| CreatePartitionsTopicResult {
             name: topic.name,
-            error_code: TOPIC_REFUSED,
-            error_message: message(TOPIC_REFUSED),
+            error_code: TOPIC_DENIED,
+            error_message: message(TOPIC_DENIED),
         });
-        Guarded::then(|response: &mut CreatePartitionsResponse| response.results.extend(results))
+        GuardOutcome::then(|response: &mut CreatePartitionsResponse| response.results.extend(results))
     }
 }
 
 impl Guard for DeleteTopicsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DeleteTopicsResponse> {
-        let named =
-            refused(&mut self.topic_names, |name| access.may_here_or_everywhere(Operation::Delete, name));
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DeleteTopicsResponse> {
+        let named = remove_denied(&mut self.topic_names, |name| {
+            access.authorize_cluster_or_topic(Operation::Delete, name)
+        });
         let mut responses: Vec<_> =
-            named.into_iter().map(|name| refusal(Some(name), Uuid::nil(), TOPIC_REFUSED)).collect();
-        let may_delete_all = access.sees(Operation::Delete, Kind::Cluster, &CLUSTER);
+            named.into_iter().map(|name| error_result(Some(name), Uuid::nil(), TOPIC_DENIED)).collect();
+        let may_delete_all = access.is_allowed(Operation::Delete, Kind::Cluster, &CLUSTER);
         let check = |topic: &delete_topics::DeleteTopicState| match may_delete_all {
             true => Ok(()),
             false => {
                 access.check_topic(Operation::Delete, &topic.name.clone().unwrap_or_default(), topic.topic_id)
             }
         };
-        for (topic, error_code) in rejected(&mut self.topics, check) {
+        for (topic, error_code) in remove_rejected(&mut self.topics, check) {
             // Do not reveal the topic name to a client that may not describe the topic.
             let known = access.image.topic_by_id(TopicId(topic.topic_id)).map(|topic| topic.name.clone());
-            let visible_name = known.filter(|name| access.sees(Operation::Describe, Kind::Topic, name));
-            responses.push(refusal(topic.name.or(visible_name), topic.topic_id, error_code));
+            let visible_name = known.filter(|name| access.is_allowed(Operation::Describe, Kind::Topic, name));
+            responses.push(error_result(topic.name.or(visible_name), topic.topic_id, error_code));
         }
-        Guarded::then(|response: &mut DeleteTopicsResponse| response.responses.extend(responses))
+        GuardOutcome::then(|response: &mut DeleteTopicsResponse| response.responses.extend(responses))
     }
 }
 
-fn refusal(name: Option<ByteString>, topic_id: Uuid, error_code: i16) -> DeletableTopicResult {
-    let error_message = message(TOPIC_REFUSED).filter(|_| error_code == TOPIC_REFUSED);
+fn error_result(name: Option<ByteString>, topic_id: Uuid, error_code: i16) -> DeletableTopicResult {
+    let error_message = message(TOPIC_DENIED).filter(|_| error_code == TOPIC_DENIED);
     DeletableTopicResult { name, topic_id, error_code, error_message }
 }
 
 /// The handler checks the topics, because the checks depend on the metadata image that it reads. The guard only reduces the
 /// authorized operations.
 impl Guard for MetadataRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<MetadataResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<MetadataResponse> {
         let access = access.clone();
-        Guarded::then(move |response: &mut MetadataResponse| {
+        GuardOutcome::then(move |response: &mut MetadataResponse| {
             for topic in &mut response.topics {
                 let name = topic.name.clone().unwrap_or_default();
                 topic.topic_authorized_operations =
-                    access.allowed_of(topic.topic_authorized_operations, &name);
+                    access.allowed_topic_operations(topic.topic_authorized_operations, &name);
             }
             if response.cluster_authorized_operations != OMITTED {
                 let all = response.cluster_authorized_operations;
-                let may_describe = access.sees(Operation::Describe, Kind::Cluster, &CLUSTER);
+                let may_describe = access.is_allowed(Operation::Describe, Kind::Cluster, &CLUSTER);
                 response.cluster_authorized_operations =
-                    if may_describe { access.allowed(all, Kind::Cluster, &CLUSTER) } else { 0 };
+                    if may_describe { access.allowed_operations(all, Kind::Cluster, &CLUSTER) } else { 0 };
             }
         })
     }
@@ -267,23 +282,23 @@ impl Guard for MetadataRequest {
 impl Access {
     /// Returns true if the client may see this topic in a list of all topics.
     pub(crate) fn lists_topic(&self, name: &ByteString) -> bool {
-        self.sees(Operation::Describe, Kind::Topic, name)
+        self.is_allowed(Operation::Describe, Kind::Topic, name)
     }
 
-    fn allowed_of(&self, operations: i32, topic: &ByteString) -> i32 {
-        if operations == OMITTED { OMITTED } else { self.allowed(operations, Kind::Topic, topic) }
+    fn allowed_topic_operations(&self, operations: i32, topic: &ByteString) -> i32 {
+        if operations == OMITTED { OMITTED } else { self.allowed_operations(operations, Kind::Topic, topic) }
     }
 }
 
 /// The handler checks the topics, because pages and cursors may only count those that the client may describe.
 impl Guard for DescribeTopicPartitionsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DescribeTopicPartitionsResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeTopicPartitionsResponse> {
         let access = access.clone();
-        Guarded::then(move |response: &mut DescribeTopicPartitionsResponse| {
+        GuardOutcome::then(move |response: &mut DescribeTopicPartitionsResponse| {
             for topic in &mut response.topics {
                 let name = topic.name.clone().unwrap_or_default();
                 topic.topic_authorized_operations =
-                    access.allowed_of(topic.topic_authorized_operations, &name);
+                    access.allowed_topic_operations(topic.topic_authorized_operations, &name);
             }
         })
     }

@@ -16,22 +16,23 @@ use milena_protocol::messages::write_txn_markers::{
 use milena_protocol::messages::*;
 
 use super::{
-    Access, CLUSTER_REFUSED, GROUP_REFUSED, Guard, Guarded, TOPIC_REFUSED, TRANSACTION_REFUSED, refused,
+    Access, CLUSTER_DENIED, GROUP_DENIED, Guard, GuardOutcome, TOPIC_DENIED, TRANSACTION_DENIED,
+    remove_denied,
 };
 
 impl Guard for InitProducerIdRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<InitProducerIdResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<InitProducerIdResponse> {
         let error_code = match &self.transactional_id {
-            Some(id) if !access.may_transaction(Operation::Write, id) => TRANSACTION_REFUSED,
+            Some(id) if !access.authorize_transaction(Operation::Write, id) => TRANSACTION_DENIED,
             // The Write permission on any topic also allows idempotent writes.
-            None if !access.may_any_topic(Operation::Write)
-                && !access.may_cluster(Operation::IdempotentWrite) =>
+            None if !access.is_allowed_on_any_topic(Operation::Write)
+                && !access.authorize_cluster(Operation::IdempotentWrite) =>
             {
-                CLUSTER_REFUSED
+                CLUSTER_DENIED
             }
-            _ => return Guarded::Go(None),
+            _ => return GuardOutcome::Proceed(None),
         };
-        Guarded::Refused(InitProducerIdResponse {
+        GuardOutcome::Rejected(InitProducerIdResponse {
             error_code,
             producer_id: -1,
             producer_epoch: -1,
@@ -41,29 +42,29 @@ impl Guard for InitProducerIdRequest {
 }
 
 impl Guard for AddPartitionsToTxnRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<AddPartitionsToTxnResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<AddPartitionsToTxnResponse> {
         if access.version >= 4 {
-            return match access.may_cluster(Operation::ClusterAction) {
-                true => Guarded::Go(None),
-                false => Guarded::Refused(AddPartitionsToTxnResponse {
-                    error_code: CLUSTER_REFUSED,
+            return match access.authorize_cluster(Operation::ClusterAction) {
+                true => GuardOutcome::Proceed(None),
+                false => GuardOutcome::Rejected(AddPartitionsToTxnResponse {
+                    error_code: CLUSTER_DENIED,
                     ..Default::default()
                 }),
             };
         }
-        let is_allowed = access.may_transaction(Operation::Write, &self.v3_and_below_transactional_id);
+        let is_allowed = access.authorize_transaction(Operation::Write, &self.v3_and_below_transactional_id);
         let topics = &mut self.v3_and_below_topics;
         let may_topic = |topic: &AddPartitionsToTxnTopic| {
-            !topic_name::is_internal(&topic.name) && access.may_topic(Operation::Write, &topic.name)
+            !topic_name::is_internal(&topic.name) && access.authorize_topic(Operation::Write, &topic.name)
         };
-        let denied = if is_allowed { refused(topics, may_topic) } else { std::mem::take(topics) };
+        let denied = if is_allowed { remove_denied(topics, may_topic) } else { std::mem::take(topics) };
         if denied.is_empty() {
-            return Guarded::Go(None);
+            return GuardOutcome::Proceed(None);
         }
         // Either all partitions are added or none is.
         let remaining =
             std::mem::take(topics).into_iter().map(|topic| (topic, ErrorCode::OperationNotAttempted.code()));
-        let code = if is_allowed { TOPIC_REFUSED } else { TRANSACTION_REFUSED };
+        let code = if is_allowed { TOPIC_DENIED } else { TRANSACTION_DENIED };
         let all = denied.into_iter().map(|topic| (topic, code)).chain(remaining);
         let results = all.map(|(topic, code)| AddPartitionsToTxnTopicResult {
             name: topic.name,
@@ -77,40 +78,44 @@ impl Guard for AddPartitionsToTxnRequest {
                 .collect(),
         });
         let results_by_topic_v3_and_below = results.collect();
-        Guarded::Refused(AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() })
+        GuardOutcome::Rejected(AddPartitionsToTxnResponse {
+            results_by_topic_v3_and_below,
+            ..Default::default()
+        })
     }
 
-    fn is_of_node(&self) -> bool {
+    fn is_from_node(&self) -> bool {
         !self.transactions.is_empty()
     }
 }
 
 impl Guard for AddOffsetsToTxnRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<AddOffsetsToTxnResponse> {
-        let error_code = if !access.may_transaction(Operation::Write, &self.transactional_id) {
-            TRANSACTION_REFUSED
-        } else if !access.may_group(Operation::Read, &self.group_id) {
-            GROUP_REFUSED
+    fn guard(&mut self, access: &Access) -> GuardOutcome<AddOffsetsToTxnResponse> {
+        let error_code = if !access.authorize_transaction(Operation::Write, &self.transactional_id) {
+            TRANSACTION_DENIED
+        } else if !access.authorize_group(Operation::Read, &self.group_id) {
+            GROUP_DENIED
         } else {
-            return Guarded::Go(None);
+            return GuardOutcome::Proceed(None);
         };
-        Guarded::Refused(AddOffsetsToTxnResponse { error_code, ..Default::default() })
+        GuardOutcome::Rejected(AddOffsetsToTxnResponse { error_code, ..Default::default() })
     }
 }
 
 impl Guard for EndTxnRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<EndTxnResponse> {
-        match access.may_transaction(Operation::Write, &self.transactional_id) {
-            true => Guarded::Go(None),
-            false => {
-                Guarded::Refused(EndTxnResponse { error_code: TRANSACTION_REFUSED, ..Default::default() })
-            }
+    fn guard(&mut self, access: &Access) -> GuardOutcome<EndTxnResponse> {
+        match access.authorize_transaction(Operation::Write, &self.transactional_id) {
+            true => GuardOutcome::Proceed(None),
+            false => GuardOutcome::Rejected(EndTxnResponse {
+                error_code: TRANSACTION_DENIED,
+                ..Default::default()
+            }),
         }
     }
 }
 
 impl Guard for TxnOffsetCommitRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<TxnOffsetCommitResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<TxnOffsetCommitResponse> {
         let to_response = |topic: TxnOffsetCommitRequestTopic, error_code| TxnOffsetCommitResponseTopic {
             name: topic.name,
             partitions: topic
@@ -122,29 +127,30 @@ impl Guard for TxnOffsetCommitRequest {
                 })
                 .collect(),
         };
-        let code = if !access.may_transaction(Operation::Write, &self.transactional_id) {
-            Some(TRANSACTION_REFUSED)
+        let code = if !access.authorize_transaction(Operation::Write, &self.transactional_id) {
+            Some(TRANSACTION_DENIED)
         } else {
-            (!access.may_group(Operation::Read, &self.group_id)).then_some(GROUP_REFUSED)
+            (!access.authorize_group(Operation::Read, &self.group_id)).then_some(GROUP_DENIED)
         };
         if let Some(code) = code {
             let topics =
                 std::mem::take(&mut self.topics).into_iter().map(|topic| to_response(topic, code)).collect();
-            return Guarded::Refused(TxnOffsetCommitResponse { topics, ..Default::default() });
+            return GuardOutcome::Rejected(TxnOffsetCommitResponse { topics, ..Default::default() });
         }
-        let denied = refused(&mut self.topics, |topic| access.may_topic(Operation::Read, &topic.name));
-        Guarded::then(move |response: &mut TxnOffsetCommitResponse| {
-            response.topics.extend(denied.into_iter().map(|topic| to_response(topic, TOPIC_REFUSED)));
+        let denied =
+            remove_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
+        GuardOutcome::then(move |response: &mut TxnOffsetCommitResponse| {
+            response.topics.extend(denied.into_iter().map(|topic| to_response(topic, TOPIC_DENIED)));
         })
     }
 }
 
 impl Guard for WriteTxnMarkersRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<WriteTxnMarkersResponse> {
-        if access.sees(Operation::Alter, Kind::Cluster, &milena_core::acl::CLUSTER)
-            || access.may_cluster(Operation::ClusterAction)
+    fn guard(&mut self, access: &Access) -> GuardOutcome<WriteTxnMarkersResponse> {
+        if access.is_allowed(Operation::Alter, Kind::Cluster, &milena_core::acl::CLUSTER)
+            || access.authorize_cluster(Operation::ClusterAction)
         {
-            return Guarded::Go(None);
+            return GuardOutcome::Proceed(None);
         }
         let topic = |topic: &write_txn_markers::WritableTxnMarkerTopic| WritableTxnMarkerTopicResult {
             name: topic.name.clone(),
@@ -153,7 +159,7 @@ impl Guard for WriteTxnMarkersRequest {
                 .iter()
                 .map(|index| WritableTxnMarkerPartitionResult {
                     partition_index: *index,
-                    error_code: CLUSTER_REFUSED,
+                    error_code: CLUSTER_DENIED,
                 })
                 .collect(),
         };
@@ -161,36 +167,41 @@ impl Guard for WriteTxnMarkersRequest {
             producer_id: marker.producer_id,
             topics: marker.topics.iter().map(topic).collect(),
         });
-        Guarded::Refused(WriteTxnMarkersResponse { markers: markers.collect() })
+        GuardOutcome::Rejected(WriteTxnMarkersResponse { markers: markers.collect() })
     }
 
-    fn is_of_node(&self) -> bool {
+    fn is_from_node(&self) -> bool {
         true
     }
 }
 
 impl Guard for DescribeTransactionsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<DescribeTransactionsResponse> {
-        let denied =
-            refused(&mut self.transactional_ids, |id| access.may_transaction(Operation::Describe, id));
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeTransactionsResponse> {
+        let denied = remove_denied(&mut self.transactional_ids, |id| {
+            access.authorize_transaction(Operation::Describe, id)
+        });
         let access = access.clone();
-        Guarded::then(move |response: &mut DescribeTransactionsResponse| {
+        GuardOutcome::then(move |response: &mut DescribeTransactionsResponse| {
             for state in &mut response.transaction_states {
-                state.topics.retain(|topic| access.sees(Operation::Describe, Kind::Topic, &topic.topic));
+                state
+                    .topics
+                    .retain(|topic| access.is_allowed(Operation::Describe, Kind::Topic, &topic.topic));
             }
-            response.transaction_states.extend(denied.into_iter().map(|transactional_id| {
-                TransactionState { error_code: TRANSACTION_REFUSED, transactional_id, ..Default::default() }
+            response.transaction_states.extend(denied.into_iter().map(|transactional_id| TransactionState {
+                error_code: TRANSACTION_DENIED,
+                transactional_id,
+                ..Default::default()
             }));
         })
     }
 }
 
 impl Guard for ListTransactionsRequest {
-    fn guard(&mut self, access: &Access) -> Guarded<ListTransactionsResponse> {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<ListTransactionsResponse> {
         let access = access.clone();
-        Guarded::then(move |response: &mut ListTransactionsResponse| {
+        GuardOutcome::then(move |response: &mut ListTransactionsResponse| {
             response.transaction_states.retain(|state| {
-                access.sees(Operation::Describe, Kind::TransactionalId, &state.transactional_id)
+                access.is_allowed(Operation::Describe, Kind::TransactionalId, &state.transactional_id)
             });
         })
     }

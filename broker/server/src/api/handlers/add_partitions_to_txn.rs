@@ -27,7 +27,7 @@ use crate::transactions;
 /// The first version that is used between brokers.
 const BROKERS_VERSION: i16 = 4;
 /// Maximum number of transactions of one request that are processed concurrently.
-const AT_ONCE: usize = 64;
+const CONCURRENCY_MAX: usize = 64;
 
 type Codes = BTreeMap<TopicPartition, ErrorCode>;
 
@@ -37,9 +37,9 @@ pub(crate) async fn handle(
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
     if context.version >= BROKERS_VERSION {
-        let results =
-            stream::iter(request.transactions).map(|transaction| answer(broker, context, transaction));
-        let results_by_transaction = results.buffered(AT_ONCE).collect().await;
+        let results = stream::iter(request.transactions)
+            .map(|transaction| handle_transaction(broker, context, transaction));
+        let results_by_transaction = results.buffered(CONCURRENCY_MAX).collect().await;
         return AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() };
     }
     let transaction = AddPartitionsToTxnTransaction {
@@ -49,11 +49,11 @@ pub(crate) async fn handle(
         verify_only: false,
         topics: request.v3_and_below_topics,
     };
-    let results_by_topic_v3_and_below = answer(broker, context, transaction).await.topic_results;
+    let results_by_topic_v3_and_below = handle_transaction(broker, context, transaction).await.topic_results;
     AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() }
 }
 
-async fn answer(
+async fn handle_transaction(
     broker: &Arc<Broker>,
     context: &RequestContext,
     transaction: AddPartitionsToTxnTransaction,
@@ -63,9 +63,9 @@ async fn answer(
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.clone(), *partition)));
     let partitions: BTreeSet<TopicPartition> = requested.collect();
-    let codes = match refused(broker, context, &partitions) {
+    let codes = match validation_errors(broker, context, &partitions) {
         Some(codes) => codes,
-        None => ask(broker, context, &transaction, partitions).await,
+        None => add_or_verify(broker, context, &transaction, partitions).await,
     };
     AddPartitionsToTxnResult {
         transactional_id: transaction.transactional_id,
@@ -74,7 +74,7 @@ async fn answer(
 }
 
 /// Returns an error code for every partition if at least one partition is invalid.
-fn refused(
+fn validation_errors(
     broker: &Broker,
     context: &RequestContext,
     partitions: &BTreeSet<TopicPartition>,
@@ -94,7 +94,7 @@ fn refused(
     (!all_valid).then_some(codes)
 }
 
-async fn ask(
+async fn add_or_verify(
     broker: &Arc<Broker>,
     context: &RequestContext,
     transaction: &AddPartitionsToTxnTransaction,
@@ -110,7 +110,10 @@ async fn ask(
         version: if context.version >= BROKERS_VERSION { VERSION_WITH_EPOCHS } else { 0 },
     };
     let code = if transaction.verify_only {
-        match transactions::ask(broker, &transaction.transactional_id, Verify(request)).await.flatten() {
+        match transactions::call_coordinator(broker, &transaction.transactional_id, Verify(request))
+            .await
+            .flatten()
+        {
             Ok(codes) => return codes.into_iter().collect(),
             Err(code) => code,
         }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::raft::{PeerAnswer, PeerRequest, ReplicaKey, Voter};
+use milena_core::raft::{PeerRequest, PeerResponse, ReplicaKey, Voter};
 use milena_protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 use milena_protocol::{ErrorCode, NodeId};
 
@@ -31,7 +31,8 @@ pub(crate) async fn handle(
         ack_when_committed: request.ack_when_committed,
         timeout_ms: i64::from(request.timeout_ms),
     };
-    let (error_code, error_message) = change_voters(broker, request.cluster_id.as_deref(), peer_request).await;
+    let (error_code, error_message) =
+        change_voters(broker, request.cluster_id.as_deref(), peer_request).await;
     AddRaftVoterResponse { error_code, error_message, ..Default::default() }
 }
 
@@ -42,10 +43,13 @@ pub(super) async fn change_voters(
     change: PeerRequest,
 ) -> (i16, Option<ByteString>) {
     if !broker.is_this_cluster(cluster_id) {
-        return (ErrorCode::InconsistentClusterId.code(), Some(broker.other_cluster(cluster_id).into()));
+        return (
+            ErrorCode::InconsistentClusterId.code(),
+            Some(broker.cluster_id_mismatch_message(cluster_id).into()),
+        );
     }
-    match broker.quorum.ask_replica(change).await {
-        Some(PeerAnswer::Membership { error, message }) => (error.code(), message.map(Into::into)),
+    match broker.quorum.handle_peer_request(change).await {
+        Some(PeerResponse::Membership { error, message }) => (error.code(), message.map(Into::into)),
         _ => (ErrorCode::BrokerNotAvailable.code(), None),
     }
 }

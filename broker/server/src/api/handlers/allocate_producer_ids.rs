@@ -28,6 +28,8 @@ pub(crate) async fn handle(
             producer_id_len: i32::try_from(PRODUCER_ID_BLOCK).unwrap_or(i32::MAX),
             ..Default::default()
         },
-        Err(rejection) => AllocateProducerIdsResponse { error_code: rejection.code.code(), ..Default::default() },
+        Err(rejection) => {
+            AllocateProducerIdsResponse { error_code: rejection.code.code(), ..Default::default() }
+        }
     }
 }

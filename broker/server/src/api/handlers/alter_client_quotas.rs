@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
-use milena_core::controller::{AlterClientQuotas, Refusal};
+use milena_core::controller::{AlterClientQuotas, Rejection};
 use milena_core::metadata::QuotaEntity;
 use milena_core::quota::limits::IP;
 use milena_protocol::messages::alter_client_quotas::{
@@ -27,7 +27,7 @@ use crate::request::RequestContext;
 use crate::runtime::net;
 
 /// Total time limit for resolving all host names of a request.
-const LOOKUP_MAX: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -36,10 +36,14 @@ pub(crate) async fn handle(
 ) -> AlterClientQuotasResponse {
     let AlterClientQuotasRequest { entries, validate_only } = request;
     let requested = entries.iter().map(|entry| {
-        entry.entity.iter().map(|requested| (requested.entity_type.clone(), requested.entity_name.clone())).collect()
+        entry
+            .entity
+            .iter()
+            .map(|requested| (requested.entity_type.clone(), requested.entity_name.clone()))
+            .collect()
     });
     let entities: Vec<QuotaEntity> = requested.collect();
-    let change = AlterClientQuotas { hosts: hosts(&entries).await, entries, validate_only };
+    let change = AlterClientQuotas { hosts: resolvable_hosts(&entries).await, entries, validate_only };
     let results = broker.quorum.submit(change).await;
     let results = results.unwrap_or_else(|rejection| {
         entities.into_iter().map(|entity| (entity, Err(rejection.clone()))).collect()
@@ -48,11 +52,12 @@ pub(crate) async fn handle(
 }
 
 /// Returns the host names among the IP entities that resolve to an address.
-async fn hosts(entries: &[RequestEntryData]) -> BTreeSet<ByteString> {
-    let requested = entries.iter().flat_map(|entry| &entry.entity).filter(|requested| &*requested.entity_type == IP);
+async fn resolvable_hosts(entries: &[RequestEntryData]) -> BTreeSet<ByteString> {
+    let requested =
+        entries.iter().flat_map(|entry| &entry.entity).filter(|requested| &*requested.entity_type == IP);
     let requested = requested.filter_map(|requested| requested.entity_name.as_ref());
     let names = requested.filter(|name| !name.is_empty() && name.parse::<IpAddr>().is_err());
-    let (mut resolvable, deadline) = (BTreeSet::new(), Instant::now() + LOOKUP_MAX);
+    let (mut resolvable, deadline) = (BTreeSet::new(), Instant::now() + LOOKUP_TIMEOUT);
     for name in names.collect::<BTreeSet<_>>() {
         let found = timeout_at(deadline, net::lookup_host((&**name, 0))).await;
         let is_found = found.is_ok_and(|found| found.is_ok_and(|mut addresses| addresses.next().is_some()));
@@ -61,13 +66,13 @@ async fn hosts(entries: &[RequestEntryData]) -> BTreeSet<ByteString> {
     resolvable
 }
 
-fn result((entity, outcome): (QuotaEntity, Result<(), Refusal>)) -> ResponseEntryData {
+fn result((entity, outcome): (QuotaEntity, Result<(), Rejection>)) -> ResponseEntryData {
     let rejection = outcome.err();
     let names =
         entity.into_iter().map(|(entity_type, entity_name)| ResponseEntityData { entity_type, entity_name });
     ResponseEntryData {
         error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
-        error_message: rejection.map(Refusal::text),
+        error_message: rejection.map(Rejection::text),
         entity: names.collect(),
     }
 }

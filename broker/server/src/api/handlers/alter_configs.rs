@@ -12,12 +12,12 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::controller::{AlterConfigs, Refusal};
+use milena_core::controller::{AlterConfigs, Rejection};
 use milena_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::incremental_alter_configs::refusal;
+use super::incremental_alter_configs::precheck;
 use crate::api::forward::forward;
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
     for resource in std::mem::take(&mut request.resources) {
         let set = resource.configs.iter();
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
-        match refusal(broker, context, (resource.resource_type, &resource.resource_name), set) {
+        match precheck(broker, context, (resource.resource_type, &resource.resource_name), set) {
             None => resources.push(resource),
             Some(rejection) => {
                 responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));
@@ -57,11 +57,11 @@ pub(crate) async fn handle(
 fn response(
     resource_type: i8,
     resource_name: ByteString,
-    rejection: Option<Refusal>,
+    rejection: Option<Rejection>,
 ) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
         error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
-        error_message: rejection.map(Refusal::text),
+        error_message: rejection.map(Rejection::text),
         resource_type,
         resource_name,
     }

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use milena_core::controller::OfTopicId;
+use milena_core::controller::TopicIdResults;
 use milena_core::metadata::PartitionImage;
 use milena_protocol::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerState, ResponsePartitionData, ResponseTopicData,
@@ -35,7 +35,7 @@ pub(crate) async fn handle(
     }
 }
 
-fn topic((id, partitions): OfTopicId<PartitionImage, ErrorCode>) -> ResponseTopicData {
+fn topic((id, partitions): TopicIdResults<PartitionImage, ErrorCode>) -> ResponseTopicData {
     ResponseTopicData { topic_id: id.0, partitions: partitions.into_iter().map(partition).collect() }
 }
 

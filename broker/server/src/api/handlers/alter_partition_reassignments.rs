@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::controller::Refusal;
+use milena_core::controller::Rejection;
 use milena_protocol::PartitionIndex;
 use milena_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartitionResponse,
@@ -51,7 +51,7 @@ pub(crate) async fn handle(
     }
 }
 
-fn partition((index, result): (PartitionIndex, Result<(), Refusal>)) -> ReassignablePartitionResponse {
+fn partition((index, result): (PartitionIndex, Result<(), Rejection>)) -> ReassignablePartitionResponse {
     let rejection = result.err();
     ReassignablePartitionResponse {
         partition_index: index.0,

@@ -18,18 +18,20 @@ use milena_protocol::messages::alter_replica_log_dirs::{
 use milena_protocol::{ErrorCode, PartitionIndex};
 
 use crate::broker::Broker;
-use crate::request::Answer;
+use crate::request::HandlerResult;
 use crate::request::RequestContext;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: AlterReplicaLogDirsRequest,
-) -> Answer<AlterReplicaLogDirsResponse> {
+) -> HandlerResult<AlterReplicaLogDirsResponse> {
     let broker = broker.clone();
     let altered = crate::runtime::task::spawn_blocking(move || alter(&broker, request)).await;
-    let Ok(results) = altered else { return Answer::Close("AlterReplicaLogDirs task failed".to_owned()) };
-    Answer::Send(AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() })
+    let Ok(results) = altered else {
+        return HandlerResult::Close("AlterReplicaLogDirs task failed".to_owned());
+    };
+    HandlerResult::Send(AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() })
 }
 
 fn alter(broker: &Broker, request: AlterReplicaLogDirsRequest) -> Vec<AlterReplicaLogDirTopicResult> {

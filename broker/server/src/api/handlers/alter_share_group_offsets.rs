@@ -12,7 +12,7 @@ use milena_protocol::messages::alter_share_group_offsets::{
 };
 use milena_protocol::{ErrorCode, Offset, PartitionIndex};
 
-use crate::api::handlers::modern_groups::{UNKNOWN_PARTITION, ask, initialize, refused};
+use crate::api::handlers::modern_groups::{UNKNOWN_PARTITION, call_coordinator, initialize, rejected};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
@@ -22,7 +22,8 @@ pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, requ
     for requested in request.topics {
         let topic = image.topic(&requested.topic_name);
         let partitions = requested.partitions.iter().map(|requested| {
-            let (partition_index, index) = (requested.partition_index, PartitionIndex(requested.partition_index));
+            let (partition_index, index) =
+                (requested.partition_index, PartitionIndex(requested.partition_index));
             let Some(topic) = topic.filter(|topic| topic.partition(index).is_some()) else {
                 let error_code = ErrorCode::UnknownTopicOrPartition.code();
                 return Partition {
@@ -35,14 +36,19 @@ pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, requ
             Partition { partition_index, ..Partition::default() }
         });
         let topic_id = topic.map(|topic| topic.id.0).unwrap_or_default();
-        responses.push(Topic { topic_id, partitions: partitions.collect(), topic_name: requested.topic_name });
+        responses.push(Topic {
+            topic_id,
+            partitions: partitions.collect(),
+            topic_name: requested.topic_name,
+        });
     }
     let altered = async {
-        let work = ask(broker, ModernType::Share, &group, AlterStarts(group.clone(), starts)).await?;
+        let work =
+            call_coordinator(broker, ModernType::Share, &group, AlterStarts(group.clone(), starts)).await?;
         initialize(broker, &group, work).await
     };
     match altered.await {
         Ok(()) => Response { responses, ..Response::default() },
-        Err(rejection) => refused!(Response, rejection),
+        Err(rejection) => rejected!(Response, rejection),
     }
 }

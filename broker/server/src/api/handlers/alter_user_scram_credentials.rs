@@ -31,7 +31,7 @@ pub(crate) async fn handle(
         removals: removals.collect(),
         credentials: request.upsertions.into_iter().map(record).collect(),
     };
-    let result = |user, outcome: Result<(), milena_core::controller::Refusal>| match outcome {
+    let result = |user, outcome: Result<(), milena_core::controller::Rejection>| match outcome {
         Ok(()) => AlterUserScramCredentialsResult { user, ..Default::default() },
         Err(rejection) => AlterUserScramCredentialsResult {
             user,

@@ -40,7 +40,7 @@ pub(crate) async fn handle(
     ApiVersionsResponse {
         api_keys: dispatch::advertised()
             .into_iter()
-            .filter(|api| api.reach.includes(&context.listener))
+            .filter(|api| api.scope.includes(&context.listener))
             .map(|api| ApiVersion {
                 api_key: api.key,
                 min_version: *api.versions.start(),

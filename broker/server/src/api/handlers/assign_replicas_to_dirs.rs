@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use milena_core::controller::OfTopicId;
+use milena_core::controller::TopicIdResults;
 use milena_protocol::messages::assign_replicas_to_dirs::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ResponseDirectoryData, ResponsePartitionData,
     ResponseTopicData,
@@ -37,7 +37,7 @@ pub(crate) async fn handle(
     }
 }
 
-fn topic((id, partitions): OfTopicId<(), ErrorCode>) -> ResponseTopicData {
+fn topic((id, partitions): TopicIdResults<(), ErrorCode>) -> ResponseTopicData {
     let partition = |(index, result): (PartitionIndex, Result<(), ErrorCode>)| ResponsePartitionData {
         partition_index: index.0,
         error_code: result.err().map_or(0, ErrorCode::code),

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use milena_core::raft::{PeerAnswer, PeerRequest};
+use milena_core::raft::{PeerRequest, PeerResponse};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::begin_quorum_epoch::{BeginQuorumEpochRequest, BeginQuorumEpochResponse};
 
@@ -28,8 +28,8 @@ pub(crate) async fn handle(
         return failed(ErrorCode::InvalidRequest);
     };
     let peer_request = PeerRequest::BeginEpoch { leader, epoch, voter, endpoints };
-    match broker.quorum.ask_replica(peer_request).await {
-        Some(PeerAnswer::Plain(response)) => {
+    match broker.quorum.handle_peer_request(peer_request).await {
+        Some(PeerResponse::Plain(response)) => {
             wire::begin_response(&response, &broker.config.controller_listener_name())
         }
         _ => failed(ErrorCode::BrokerNotAvailable),

@@ -13,7 +13,7 @@ use milena_protocol::NodeId;
 use milena_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 use crate::broker::Broker;
-use crate::request::Registered;
+use crate::request::RegistrationId;
 use crate::request::RequestContext;
 
 pub(crate) async fn handle(
@@ -21,11 +21,11 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: BrokerHeartbeatRequest,
 ) -> BrokerHeartbeatResponse {
-    let registered = Registered { broker: NodeId(request.broker_id), epoch: request.broker_epoch };
+    let registered = RegistrationId { broker: NodeId(request.broker_id), epoch: request.broker_epoch };
     match broker.quorum.submit_for_peer(request).await.flatten() {
         Ok(heartbeat) => {
             // If this connection closes, the broker process may have exited.
-            context.heard.of(registered);
+            context.heartbeat_source.record(registered);
             BrokerHeartbeatResponse {
                 is_caught_up: heartbeat.is_caught_up,
                 is_fenced: heartbeat.is_fenced,

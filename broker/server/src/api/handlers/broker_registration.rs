@@ -28,6 +28,8 @@ pub(crate) async fn handle(
     let registration = BrokerRegistration { request, tells_previous_epoch: has_previous_epoch };
     match broker.quorum.submit_for_peer(registration).await.flatten() {
         Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
-        Err(rejection) => BrokerRegistrationResponse { error_code: rejection.code.code(), ..Default::default() },
+        Err(rejection) => {
+            BrokerRegistrationResponse { error_code: rejection.code.code(), ..Default::default() }
+        }
     }
 }

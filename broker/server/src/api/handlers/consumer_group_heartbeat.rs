@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_core::acl::{Kind, Operation};
-use milena_core::controller::Refusal;
+use milena_core::controller::Rejection;
 use milena_core::group::{ModernType, ResolvedPattern, by_topic, compile_pattern};
 use milena_protocol::ids::base64;
 use milena_protocol::messages::consumer_group_heartbeat::{
@@ -18,20 +18,20 @@ use milena_protocol::messages::consumer_group_heartbeat::{
 use milena_protocol::{ErrorCode, Uuid};
 
 use crate::api::authorize::Access;
-use crate::api::handlers::modern_groups::{self, refused};
+use crate::api::handlers::modern_groups::{self, rejected};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 use crate::runtime::task::spawn_blocking;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
-    heartbeat(broker, context, request).await.unwrap_or_else(|rejection| refused!(Response, rejection))
+    heartbeat(broker, context, request).await.unwrap_or_else(|rejection| rejected!(Response, rejection))
 }
 
 async fn heartbeat(
     broker: &Broker,
     context: &RequestContext,
     mut request: Request,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     if context.version == 0 && request.member_epoch == 0 && request.member_id.is_empty() {
         request.member_id = base64(Uuid::new_v4()).into();
     }
@@ -39,7 +39,7 @@ async fn heartbeat(
         compile_pattern(pattern).map_err(|reason| {
             let message =
                 format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {reason}.");
-            Refusal::new(ErrorCode::InvalidRegularExpression, message)
+            Rejection::new(ErrorCode::InvalidRegularExpression, message)
         })?;
     }
     let (group, member) = (request.group_id.clone(), request.member_id.clone());
@@ -62,12 +62,14 @@ async fn heartbeat(
 /// Finds the topics that match `pattern` and stores them in the group. After a failure, the coordinator requests this again on a
 /// later heartbeat.
 async fn resolve(broker: &Broker, context: &RequestContext, group: ByteString, pattern: ByteString) {
-    let (image, access) = (broker.image(), Access::of(broker, context, "ConsumerGroupHeartbeat"));
+    let (image, access) = (broker.image(), Access::for_request(broker, context, "ConsumerGroupHeartbeat"));
     let resolved = spawn_blocking(move || {
         let expression = compile_pattern(&pattern);
         let is_match = |name: &ByteString| {
             expression.as_ref().is_ok_and(|expression| expression.is_match(name))
-                && access.as_ref().is_none_or(|access| access.sees(Operation::Describe, Kind::Topic, name))
+                && access
+                    .as_ref()
+                    .is_none_or(|access| access.is_allowed(Operation::Describe, Kind::Topic, name))
         };
         let topics = image.topics().map(|topic| topic.name.clone()).filter(is_match).collect();
         ResolvedPattern { group, pattern, topics, version: image.next_offset() }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use milena_core::controller::{CreateRules, Refusal};
+use milena_core::controller::{CreateAcls, Rejection};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_acls::AclCreationResult;
 use milena_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
@@ -20,10 +20,10 @@ pub(crate) async fn handle(
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     let count = request.creations.len();
-    let disabled = || Refusal::new(ErrorCode::SecurityDisabled, &*NO_AUTHORIZER);
+    let disabled = || Rejection::new(ErrorCode::SecurityDisabled, &*NO_AUTHORIZER);
     let created = match &broker.config.access {
         None => Err(disabled()),
-        Some(_) => broker.quorum.submit(CreateRules { rules: request.creations }).await,
+        Some(_) => broker.quorum.submit(CreateAcls { rules: request.creations }).await,
     };
     let results = created.unwrap_or_else(|rejection| vec![Err(rejection); count]);
     let results = results.into_iter().map(|result| match result {

@@ -16,7 +16,7 @@ use milena_core::principal::USER;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 
-use crate::api::authorize::tokens::{owner, refused};
+use crate::api::authorize::tokens::{error_response, owner};
 use crate::api::forward::forward;
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -27,8 +27,8 @@ pub(crate) async fn handle(
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
     let owner = owner(&request, &context.principal);
-    let reject = |code| refused(&owner, &context.principal, code);
-    if !context.may_have_tokens() {
+    let reject = |code| error_response(&owner, &context.principal, code);
+    if !context.may_use_tokens() {
         return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let mut kinds = request.renewers.iter().map(|renewer| &renewer.principal_type);
@@ -54,7 +54,7 @@ pub(crate) async fn handle(
             issue_timestamp_ms: token.issue_timestamp,
             expiry_timestamp_ms: token.expiration_timestamp,
             max_timestamp_ms: token.max_timestamp,
-            hmac: secrets.of(&token.token_id),
+            hmac: secrets.secret_for(&token.token_id),
             token_id: token.token_id,
             ..reject(ErrorCode::None)
         },

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::controller::{CreatePartitions, ForClient, Refusal};
+use milena_core::controller::{CreatePartitions, ForClient, Rejection};
 use milena_protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
@@ -29,14 +29,15 @@ pub(crate) async fn handle(
     let CreatePartitionsRequest { topics, validate_only, timeout_ms, .. } = request;
     let names: Vec<ByteString> = topics.iter().map(|topic| topic.name.clone()).collect();
     let command = CreatePartitions { topics, validate_only };
-    let command = ForClient { client: context.payer(STRICT_VERSION), question: command };
+    let command = ForClient { client: context.quota_client(STRICT_VERSION), request: command };
     let created = broker.quorum.submit_within(command, timeout_ms).await;
-    let (results, throttle_time_ms) = created
-        .unwrap_or_else(|rejection| (names.into_iter().map(|name| (name, Err(rejection.clone()))).collect(), 0));
+    let (results, throttle_time_ms) = created.unwrap_or_else(|rejection| {
+        (names.into_iter().map(|name| (name, Err(rejection.clone()))).collect(), 0)
+    });
     CreatePartitionsResponse { throttle_time_ms, results: results.into_iter().map(result).collect() }
 }
 
-fn result((name, result): (ByteString, Result<(), Refusal>)) -> CreatePartitionsTopicResult {
+fn result((name, result): (ByteString, Result<(), Rejection>)) -> CreatePartitionsTopicResult {
     let rejection = result.err();
     CreatePartitionsTopicResult {
         name,

@@ -17,7 +17,7 @@ use bytestring::ByteString;
 use milena_core::config::broker::server;
 use milena_core::config::effective::Values;
 use milena_core::config::topic;
-use milena_core::controller::{CreateTopics, CreatedTopic, ForClient, Refusal};
+use milena_core::controller::{CreateTopics, CreatedTopic, ForClient, Rejection};
 use milena_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -25,7 +25,7 @@ use milena_protocol::{ErrorCode, Request as _};
 
 use crate::api::auto_create;
 use crate::api::dispatch;
-use crate::api::forward::{ask_as_node, forward};
+use crate::api::forward::{forward, send_as_node};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
@@ -41,12 +41,15 @@ pub(crate) async fn handle(
     let requested: HashMap<ByteString, CreatableTopic> =
         topics.iter().map(|topic| (topic.name.clone(), topic.clone())).collect();
     let names: Vec<ByteString> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let command =
-        ForClient { client: context.payer(STRICT_VERSION), question: CreateTopics { topics, validate_only } };
+    let command = ForClient {
+        client: context.quota_client(STRICT_VERSION),
+        request: CreateTopics { topics, validate_only },
+    };
     let created = broker.quorum.submit_within(command, timeout_ms).await;
-    let (results, throttle_time_ms) = created
-        .unwrap_or_else(|rejection| (names.into_iter().map(|name| (name, Err(rejection.clone()))).collect(), 0));
-    let respond = |(name, result): (ByteString, Result<CreatedTopic, Refusal>)| match result {
+    let (results, throttle_time_ms) = created.unwrap_or_else(|rejection| {
+        (names.into_iter().map(|name| (name, Err(rejection.clone()))).collect(), 0)
+    });
+    let respond = |(name, result): (ByteString, Result<CreatedTopic, Rejection>)| match result {
         Ok(created) => CreatableTopicResult {
             topic_id: created.id.0,
             num_partitions: created.partitions,
@@ -73,8 +76,8 @@ pub(crate) async fn auto_create(
     names: Vec<ByteString>,
 ) -> Vec<(ByteString, ErrorCode)> {
     let properties = &broker.config.properties;
-    let topics = names.into_iter().map(|name| auto_create::automatic(properties, name)).collect();
-    let results = ask(broker, context, topics, Creator::Client).await;
+    let topics = names.into_iter().map(|name| auto_create::topic_definition(properties, name)).collect();
+    let results = create_on_controller(broker, context, topics, Creator::Client).await;
     let failed = results.into_iter().map(|result| {
         let code = ErrorCode::from(result.error_code);
         (result.name, code, result.error_message)
@@ -100,7 +103,7 @@ pub(crate) enum Creator {
 }
 
 /// Creates `topics` on the active controller for the client of `context`. Waits until they are in this broker's metadata image.
-pub(crate) async fn ask(
+pub(crate) async fn create_on_controller(
     broker: &Arc<Broker>,
     context: &RequestContext,
     topics: Vec<CreatableTopic>,
@@ -111,7 +114,7 @@ pub(crate) async fn ask(
     let context = RequestContext { version: dispatch::newest(CreateTopicsRequest::KEY), ..context.clone() };
     let forwarded = match creator {
         Creator::Client => forward(broker, &context, &request).await,
-        Creator::Node => ask_as_node(broker, &request).await,
+        Creator::Node => send_as_node(broker, &request).await,
     };
     let response = match forwarded {
         Some(response) => response,
@@ -136,7 +139,7 @@ fn configs(broker: &Broker, created: &CreatableTopic) -> Vec<CreatableTopicConfi
         let found = layers.topic(key).into_iter().next()?;
         Some(CreatableTopicConfigs {
             name: key.name.into(),
-            value: found.value.map(|value| key.shown(&value).into()),
+            value: found.value.map(|value| key.display_value(&value).into()),
             read_only: false,
             config_source: found.source as i8,
             is_sensitive: key.is_sensitive(),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use milena_core::controller::{DeleteRules, Refusal};
+use milena_core::controller::{DeleteAcls, Rejection};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::delete_acls::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use milena_protocol::messages::metadata_records::AccessControlEntryRecord;
@@ -23,8 +23,8 @@ pub(crate) async fn handle(
     let count = request.filters.len();
     let filters = request.filters.into_iter().map(Into::into).collect();
     let deleted = match &broker.config.access {
-        None => Err(Refusal::new(ErrorCode::SecurityDisabled, &*NO_AUTHORIZER)),
-        Some(_) => broker.quorum.submit(DeleteRules { filters }).await,
+        None => Err(Rejection::new(ErrorCode::SecurityDisabled, &*NO_AUTHORIZER)),
+        Some(_) => broker.quorum.submit(DeleteAcls { filters }).await,
     };
     let results = deleted.unwrap_or_else(|rejection| vec![Err(rejection); count]);
     let filter_results = results.into_iter().map(|result| match result {

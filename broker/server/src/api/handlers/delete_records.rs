@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::broker::Broker;
 use crate::replica::registry::NewStart;
-use crate::request::Answer;
+use crate::request::HandlerResult;
 use crate::request::RequestContext;
 use crate::runtime::task;
 
@@ -33,7 +33,7 @@ pub(crate) async fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: DeleteRecordsRequest,
-) -> Answer<DeleteRecordsResponse> {
+) -> HandlerResult<DeleteRecordsResponse> {
     // Resolve the offsets before the first await, so that records produced after this request are not deleted.
     let requested: Vec<_> = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()).collect();
     let deadline = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -41,23 +41,26 @@ pub(crate) async fn handle(
     let planned: Vec<_> = plans.iter().map(|plan| plan.as_ref().ok().cloned()).collect();
     let partitions = broker.partitions.clone();
     let moved = task::spawn_blocking(move || partitions.move_starts(plans)).await;
-    let Ok(moved) = moved else { return Answer::Close("DeleteRecords task failed".to_owned()) };
+    let Ok(moved) = moved else { return HandlerResult::Close("DeleteRecords task failed".to_owned()) };
     let mut low_watermarks = Vec::with_capacity(moved.len());
     for (planned, moved) in planned.into_iter().zip(moved) {
         low_watermarks.push(match (planned, moved) {
-            (Some(new), Ok(_)) => gone_everywhere(&new, deadline).await,
+            (Some(new), Ok(_)) => wait_for_followers(&new, deadline).await,
             (_, moved) => moved,
         });
     }
     let mut moved = low_watermarks.into_iter();
     let topics = requested.into_iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name,
-        partitions: topic.partitions.iter().zip(&mut moved).map(answer).collect(),
+        partitions: topic.partitions.iter().zip(&mut moved).map(partition_result).collect(),
     });
-    Answer::Send(DeleteRecordsResponse { topics: topics.collect(), ..DeleteRecordsResponse::default() })
+    HandlerResult::Send(DeleteRecordsResponse {
+        topics: topics.collect(),
+        ..DeleteRecordsResponse::default()
+    })
 }
 
-async fn gone_everywhere(new: &NewStart, deadline: Instant) -> Result<Offset, ErrorCode> {
+async fn wait_for_followers(new: &NewStart, deadline: Instant) -> Result<Offset, ErrorCode> {
     let deleted = timeout_at(deadline, new.partition.deleted_below(new.offset)).await;
     deleted.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }
@@ -74,12 +77,12 @@ fn plan(broker: &Broker, topic: &str, request: &DeleteRecordsPartition) -> Resul
     if topic_name::is_internal(topic) && broker.image().partition(topic, index).is_some() {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let partition = broker.partitions.of(topic, index)?;
+    let partition = broker.partitions.by_name(topic, index)?;
     let offset = partition.plan_new_start(Offset(request.offset))?;
     Ok(NewStart { partition, offset })
 }
 
-fn answer(
+fn partition_result(
     (request, moved): (&DeleteRecordsPartition, Result<Offset, ErrorCode>),
 ) -> DeleteRecordsPartitionResult {
     let (low_watermark, error_code) = match moved {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use milena_core::controller::Refusal;
+use milena_core::controller::Rejection;
 use milena_core::group::ModernType;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::delete_share_group_offsets::{
@@ -13,15 +13,15 @@ use milena_protocol::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsResponseTopic as Topic,
 };
 
-use crate::api::handlers::modern_groups::{UNKNOWN_PARTITION, check_enabled, delete_state, refused};
+use crate::api::handlers::modern_groups::{UNKNOWN_PARTITION, check_enabled, delete_state, rejected};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
-    delete(broker, request).await.unwrap_or_else(|rejection| refused!(Response, rejection))
+    delete(broker, request).await.unwrap_or_else(|rejection| rejected!(Response, rejection))
 }
 
-async fn delete(broker: &Broker, request: Request) -> Result<Response, Refusal> {
+async fn delete(broker: &Broker, request: Request) -> Result<Response, Rejection> {
     check_enabled(broker, ModernType::Share)?;
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
@@ -33,7 +33,7 @@ async fn delete(broker: &Broker, request: Request) -> Result<Response, Refusal> 
     let id = |name: &str| image.topic(name).map(|topic| topic.id);
     let known = request.topics.iter().filter_map(|topic| id(&topic.topic_name)).collect();
     let deleted = delete_state(broker, &request.group_id, Some(known)).await?;
-    let unknown = |message| refused!(Topic, Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+    let unknown = |message| rejected!(Topic, Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
     let responses = request.topics.into_iter().map(|requested| {
         let result = match id(&requested.topic_name) {
             Some(id) if deleted.contains(&id) => Topic { topic_id: id.0, ..Topic::default() },

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::controller::{DeleteTopics, DeletedTopic, ForClient, Refusal, TopicReference};
+use milena_core::controller::{DeleteTopics, DeletedTopic, ForClient, Rejection, TopicReference};
 use milena_protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
@@ -51,7 +51,7 @@ pub(crate) async fn handle(
         };
         match reference(&state) {
             Ok(_) if is_duplicate => {
-                let rejection = Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic.");
+                let rejection = Rejection::new(ErrorCode::InvalidRequest, "Duplicate topic.");
                 responses.push(result(state.name, state.topic_id, Some(rejection), context.version));
             }
             Ok(reference) => topics.push(reference),
@@ -72,15 +72,16 @@ pub(crate) async fn handle(
     DeleteTopicsResponse { throttle_time_ms, responses }
 }
 
-fn reference(state: &DeleteTopicState) -> Result<TopicReference, Refusal> {
+fn reference(state: &DeleteTopicState) -> Result<TopicReference, Rejection> {
     match (&state.name, state.topic_id.is_nil()) {
         (Some(name), true) => Ok(TopicReference::Name(name.clone())),
         (None, false) => Ok(TopicReference::Id(TopicId(state.topic_id))),
-        (Some(_), false) => {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "You may not specify both topic name and topic id."))
-        }
+        (Some(_), false) => Err(Rejection::new(
+            ErrorCode::InvalidRequest,
+            "You may not specify both topic name and topic id.",
+        )),
         (None, true) => {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "Neither topic name nor id were specified."))
+            Err(Rejection::new(ErrorCode::InvalidRequest, "Neither topic name nor id were specified."))
         }
     }
 }
@@ -92,7 +93,7 @@ async fn delete(
     timeout_ms: i32,
 ) -> (Vec<DeletedTopic>, i32) {
     let command = DeleteTopics { topics: topics.clone() };
-    let command = ForClient { client: context.payer(STRICT_VERSION), question: command };
+    let command = ForClient { client: context.quota_client(STRICT_VERSION), request: command };
     let deleted = broker.quorum.submit_within(command, timeout_ms).await;
     deleted.unwrap_or_else(|rejection| {
         let reject = |reference| DeletedTopic { reference, found: None, result: Err(rejection.clone()) };
@@ -103,13 +104,13 @@ async fn delete(
 fn result(
     name: Option<ByteString>,
     topic_id: Uuid,
-    rejection: Option<Refusal>,
+    rejection: Option<Rejection>,
     version: i16,
 ) -> DeletableTopicResult {
     let code = rejection.as_ref().map_or(ErrorCode::None, |rejection| match rejection.code {
         ErrorCode::TopicDeletionDisabled if version < 3 => ErrorCode::InvalidRequest,
         code => code,
     });
-    let error_message = rejection.map(Refusal::text);
+    let error_message = rejection.map(Rejection::text);
     DeletableTopicResult { name, topic_id, error_code: code.code(), error_message }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::controller::RuleFilter;
+use milena_core::controller::AclFilter;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_acls::{AclDescription, DescribeAclsResource};
 use milena_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
@@ -28,14 +28,14 @@ pub(crate) async fn handle(
         let error_code = ErrorCode::SecurityDisabled.code();
         return DescribeAclsResponse { error_code, error_message: Some(NO_AUTHORIZER), ..Default::default() };
     }
-    let filter = RuleFilter::from(request);
+    let filter = AclFilter::from(request);
     if let Err(rejection) = filter.check() {
         let (error_code, error_message) = (rejection.code.code(), Some(rejection.text()));
         return DescribeAclsResponse { error_code, error_message, ..Default::default() };
     }
     let image = broker.image_at(&context.listener);
     let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
-    for acl in image.rule_records().filter(|acl| filter.matches(acl)) {
+    for acl in image.acl_records().filter(|acl| filter.matches(acl)) {
         let resource = (acl.resource_type, acl.resource_name.clone(), acl.pattern_type);
         resources.entry(resource).or_default().push(AclDescription {
             principal: acl.principal.clone(),

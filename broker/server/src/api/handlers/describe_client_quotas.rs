@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::controller::Refusal;
+use milena_core::controller::Rejection;
 use milena_core::metadata::{QuotaEntity, QuotaValues};
 use milena_core::quota::limits::{CLIENT_ID, IP, USER};
 use milena_protocol::ErrorCode;
@@ -44,7 +44,7 @@ pub(crate) async fn handle(
     };
     let image = broker.image();
     let matches = |entity: &QuotaEntity| {
-        let has = |(kind, requested): (&ByteString, &Wanted)| match (entity.get(kind), requested) {
+        let has = |(kind, requested): (&ByteString, &NameFilter)| match (entity.get(kind), requested) {
             (Some(name), Some(requested)) => name == requested,
             (name, None) => name.is_some(),
             (None, Some(_)) => false,
@@ -57,10 +57,10 @@ pub(crate) async fn handle(
 }
 
 /// `Some(Some(name))` matches one name, `Some(None)` matches the default entity, and `None` matches any entity.
-type Wanted = Option<Option<ByteString>>;
+type NameFilter = Option<Option<ByteString>>;
 
-fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<ByteString, Wanted>, Refusal> {
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<ByteString, NameFilter>, Rejection> {
+    let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     let mut filter = BTreeMap::new();
     for ComponentData { entity_type, match_type, r#match } in components {
         if entity_type.is_empty() {
@@ -71,7 +71,7 @@ fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<ByteString, Wanted>
         }
         if ![USER, CLIENT_ID, IP].contains(&&*entity_type) {
             let message = format!("Unsupported entity type {entity_type}");
-            return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
+            return Err(Rejection::new(ErrorCode::UnsupportedVersion, message));
         }
         let requested = match (match_type, r#match) {
             (EXACT, Some(name)) => Some(Some(name)),

@@ -14,9 +14,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::config::effective::{Found, Layers, Source, client_metrics};
+use milena_core::config::effective::{ConfigEntry, Layers, Source, client_metrics};
 use milena_core::config::{Key, broker, group, topic};
-use milena_core::controller::Refusal;
+use milena_core::controller::Rejection;
 use milena_core::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_configs::{
@@ -43,19 +43,19 @@ pub(crate) async fn handle(
             Ok(described)
         });
         let (configs, rejection) = match described {
-            Ok(described) => (described.into_iter().map(|entry| entry.shown(&request)).collect(), None),
+            Ok(described) => (described.into_iter().map(|entry| entry.into_result(&request)).collect(), None),
             Err(rejection) => (Vec::new(), Some(rejection)),
         };
         DescribeConfigsResult {
             error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
-            error_message: Some(rejection.map(Refusal::text).unwrap_or_default()),
+            error_message: Some(rejection.map(Rejection::text).unwrap_or_default()),
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
             configs,
         }
     };
     if request.resources.iter().any(|resource| ResourceType::from_code(resource.resource_type).is_none()) {
-        return all_refused(&request);
+        return reject_all(&request);
     }
     // Ignore duplicate entries, because a small request could otherwise cause a very large response.
     let mut visited = HashSet::new();
@@ -65,7 +65,7 @@ pub(crate) async fn handle(
 }
 
 /// Returns an error for every resource. Used if any resource has an unknown type.
-fn all_refused(request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+fn reject_all(request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let reject = |resource: &DescribeConfigsResource| DescribeConfigsResult {
         error_code: ErrorCode::InvalidRequest.code(),
         error_message: Some("Unexpected resource type".into()),
@@ -77,9 +77,9 @@ fn all_refused(request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     DescribeConfigsResponse { results, ..Default::default() }
 }
 
-fn too_many() -> Refusal {
+fn too_many() -> Rejection {
     let message = format!("More than {ENTRIES_MAX} configurations in one response: request fewer resources.");
-    Refusal::new(ErrorCode::PolicyViolation, message)
+    Rejection::new(ErrorCode::PolicyViolation, message)
 }
 
 /// A config key with its values from all sources. The effective value is first.
@@ -88,24 +88,24 @@ struct Entry {
     /// The key's name, including the listener prefix if it has one.
     name: ByteString,
     read_only: bool,
-    found: Vec<Found>,
+    found: Vec<ConfigEntry>,
 }
 
 impl Entry {
-    fn new(key: &'static Key, read_only: bool, found: Vec<Found>) -> Self {
+    fn new(key: &'static Key, read_only: bool, found: Vec<ConfigEntry>) -> Self {
         Self { key, name: ByteString::from_static(key.name), read_only, found }
     }
 
-    fn shown(self, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
+    fn into_result(self, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
         let Self { key, name, read_only, found } = self;
         let visible = |value: Option<String>| value.filter(|_| !key.is_sensitive()).map(ByteString::from);
         // Values set on the resource are reported in normalized form. Broker values are reported as they were written.
-        let synonym = |found: Found| DescribeConfigsSynonym {
+        let synonym = |found: ConfigEntry| DescribeConfigsSynonym {
             name: found.name,
             source: found.source as i8,
             value: visible(match found.source {
                 Source::Topic | Source::Group | Source::ClientMetrics => {
-                    found.value.map(|value| key.shown(&value))
+                    found.value.map(|value| key.display_value(&value))
                 }
                 _ => found.value,
             }),
@@ -115,7 +115,7 @@ impl Entry {
         DescribeConfigsResourceResult {
             name,
             config_source: effective.as_ref().map_or(-1, |found| found.source as i8),
-            value: effective.and_then(|found| visible(found.value.map(|value| key.shown(&value)))),
+            value: effective.and_then(|found| visible(found.value.map(|value| key.display_value(&value)))),
             read_only,
             is_sensitive: key.is_sensitive(),
             synonyms: if request.include_synonyms { set.map(synonym).collect() } else { Vec::new() },
@@ -129,9 +129,9 @@ fn describe(
     broker: &Broker,
     image: &MetadataImage,
     requested: &DescribeConfigsResource,
-) -> Result<Vec<Entry>, Refusal> {
+) -> Result<Vec<Entry>, Rejection> {
     let name = &requested.resource_name;
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     let Some(kind) = ResourceType::from_code(requested.resource_type) else {
         return invalid(format!("Unsupported resource type: {}", requested.resource_type));
     };
@@ -139,19 +139,19 @@ fn describe(
     let layers = image.layers(broker.node_id, Some(&resource), &broker.config.properties);
     let mut entries = match kind {
         ResourceType::Topic => {
-            topic_name::validate(name).map_err(|m| Refusal::new(ErrorCode::InvalidTopicException, m))?;
+            topic_name::validate(name).map_err(|m| Rejection::new(ErrorCode::InvalidTopicException, m))?;
             image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            of_table(topic::KEYS, |key| layers.shown_topic(key))
+            table_entries(topic::KEYS, |key| layers.describe_topic(key))
         }
         ResourceType::Group if name.is_empty() => return invalid("Group name must not be empty".to_owned()),
-        ResourceType::Group => of_table(group::KEYS, |key| layers.group(key)),
+        ResourceType::Group => table_entries(group::KEYS, |key| layers.group(key)),
         ResourceType::ClientMetrics if name.is_empty() => {
             return invalid("Client metrics subscription name must not be empty".to_owned());
         }
         ResourceType::ClientMetrics => {
-            of_table(milena_core::config::client_metrics::KEYS, |key| client_metrics(layers.own, key))
+            table_entries(milena_core::config::client_metrics::KEYS, |key| client_metrics(layers.own, key))
         }
-        ResourceType::Broker => of_broker(broker, name, &layers)?,
+        ResourceType::Broker => broker_entries(broker, name, &layers)?,
         ResourceType::BrokerLogger => {
             check_broker(broker, name)?;
             Vec::new()
@@ -163,21 +163,21 @@ fn describe(
     Ok(entries)
 }
 
-fn of_table(keys: &[&'static Key], found: impl Fn(&'static Key) -> Vec<Found>) -> Vec<Entry> {
+fn table_entries(keys: &[&'static Key], found: impl Fn(&'static Key) -> Vec<ConfigEntry>) -> Vec<Entry> {
     let is_set = |entry: &Entry| entry.found.iter().any(|found| found.source == Source::Topic);
     let entries = keys.iter().map(|key| Entry::new(key, false, found(key)));
     entries.filter(|entry| !entry.key.internal || is_set(entry)).collect()
 }
 
-fn of_broker(broker: &Broker, name: &str, layers: &Layers<'_>) -> Result<Vec<Entry>, Refusal> {
+fn broker_entries(broker: &Broker, name: &str, layers: &Layers<'_>) -> Result<Vec<Entry>, Rejection> {
     if name.is_empty() {
         let set =
             broker::keys().filter(|key| layers.cluster.is_some_and(|values| values.contains_key(key.name)));
         let only_cluster = Layers { own: None, broker: None, ..*layers };
-        let is_dynamic = |found: &Found| found.source == Source::DynamicDefaultBroker;
+        let is_dynamic = |found: &ConfigEntry| found.source == Source::DynamicDefaultBroker;
         let found = |key| only_cluster.broker(key).into_iter().filter(is_dynamic).collect();
         let set = set.map(|key| Entry::new(key, false, found(key)));
-        let mut per_listener = of_listeners(&only_cluster);
+        let mut per_listener = listener_entries(&only_cluster);
         per_listener.iter_mut().for_each(|entry| entry.found.retain(is_dynamic));
         per_listener.retain(|entry| !entry.found.is_empty());
         return Ok(set.chain(per_listener).collect());
@@ -186,16 +186,16 @@ fn of_broker(broker: &Broker, name: &str, layers: &Layers<'_>) -> Result<Vec<Ent
     let entry = |key: &'static Key| Entry::new(key, !key.is_dynamic(), layers.broker(key));
     let is_set = |entry: &Entry| entry.found.iter().any(|found| found.source != Source::Default);
     let visible = broker::keys().map(entry).filter(|entry| !entry.key.internal || is_set(entry));
-    Ok(visible.chain(of_listeners(layers)).collect())
+    Ok(visible.chain(listener_entries(layers)).collect())
 }
 
-fn of_listeners(layers: &Layers<'_>) -> Vec<Entry> {
+fn listener_entries(layers: &Layers<'_>) -> Vec<Entry> {
     let entry = |(name, (key, found))| Entry { key, name, read_only: false, found };
-    layers.of_listeners().into_iter().map(entry).collect()
+    layers.listener_entries().into_iter().map(entry).collect()
 }
 
 /// Checks that `name` is this broker's id. A broker describes only its own configs.
-fn check_broker(broker: &Broker, name: &str) -> Result<(), Refusal> {
+fn check_broker(broker: &Broker, name: &str) -> Result<(), Rejection> {
     let message = match name.parse::<i32>() {
         Ok(id) if id == broker.node_id.0 => return Ok(()),
         Ok(id) => {
@@ -203,5 +203,5 @@ fn check_broker(broker: &Broker, name: &str) -> Result<(), Refusal> {
         }
         Err(_) => format!("Broker id must be an integer, but it is: {name}"),
     };
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+    Err(Rejection::new(ErrorCode::InvalidRequest, message))
 }

@@ -26,7 +26,7 @@ pub(crate) async fn handle(
 ) -> DescribeDelegationTokenResponse {
     let reject =
         |code: ErrorCode| DescribeDelegationTokenResponse { error_code: code.code(), ..Default::default() };
-    if !context.may_have_tokens() {
+    if !context.may_use_tokens() {
         return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let Some(secrets) = broker.config.security.tokens() else {
@@ -37,19 +37,19 @@ pub(crate) async fn handle(
         owners.iter().map(|owner| text(&owner.principal_type, &owner.principal_name)).collect::<Vec<_>>()
     });
     let is_requested = |token: &&DelegationTokenRecord| {
-        owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| is_of(token, owner)))
+        owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| involves_user(token, owner)))
     };
     let image = broker.image_at(&context.listener);
-    let tokens = image.tokens().filter(is_requested).map(|token| described(token, secrets));
+    let tokens = image.tokens().filter(is_requested).map(|token| describe_token(token, secrets));
     DescribeDelegationTokenResponse { tokens: tokens.collect(), ..Default::default() }
 }
 
 /// Returns true if `user` is the owner, the requester or a renewer of the token.
-fn is_of(token: &DelegationTokenRecord, user: &ByteString) -> bool {
+fn involves_user(token: &DelegationTokenRecord, user: &ByteString) -> bool {
     token.owner == *user || token.requester == *user || token.renewers.contains(user)
 }
 
-fn described(token: &DelegationTokenRecord, secrets: &TokenSecrets) -> DescribedDelegationToken {
+fn describe_token(token: &DelegationTokenRecord, secrets: &TokenSecrets) -> DescribedDelegationToken {
     let parsed = |text: &str| Principal::parse(text).unwrap_or_else(|| Principal::user(text));
     let (owner, requester) = (parsed(&token.owner), parsed(&token.requester));
     let renewers = token.renewers.iter().map(|renewer| parsed(renewer)).map(|renewer| {
@@ -64,7 +64,7 @@ fn described(token: &DelegationTokenRecord, secrets: &TokenSecrets) -> Described
         expiry_timestamp: token.expiration_timestamp,
         max_timestamp: token.max_timestamp,
         token_id: token.token_id.clone(),
-        hmac: secrets.of(&token.token_id),
+        hmac: secrets.secret_for(&token.token_id),
         renewers: renewers.collect(),
     }
 }

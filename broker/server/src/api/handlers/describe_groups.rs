@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::group::{DescribeGroups, Described, DescribedMember, Description};
+use milena_core::group::{DescribeGroups, DescribeResult, DescribedMember, Description};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
@@ -39,8 +39,8 @@ pub(crate) async fn handle(
 async fn describe(broker: &Arc<Broker>, context: &RequestContext, id: ByteString) -> DescribedGroup {
     let error = match broker.coordinators.call(&id, DescribeGroups(vec![id.clone()])).await {
         Ok(mut found) => match found.pop() {
-            Some((_, Described::Group(description))) => return respond(id, description),
-            Some((_, Described::OfAnotherType)) => return unknown(context, id, "is not a classic group"),
+            Some((_, DescribeResult::Group(description))) => return respond(id, description),
+            Some((_, DescribeResult::NotClassic)) => return unknown(context, id, "is not a classic group"),
             _ => return unknown(context, id, "not found"),
         },
         Err(error) => error,

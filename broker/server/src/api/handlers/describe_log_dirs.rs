@@ -22,26 +22,28 @@ use milena_protocol::messages::describe_log_dirs::{
 
 use crate::broker::Broker;
 use crate::replica::registry::{LogDir, absolute, volume_bytes};
-use crate::request::Answer;
+use crate::request::HandlerResult;
 use crate::request::RequestContext;
 use crate::runtime::task;
 
 /// The requested topic names and partition indexes. `None` selects all partitions.
-type Wanted = Option<BTreeSet<(ByteString, i32)>>;
+type PartitionFilter = Option<BTreeSet<(ByteString, i32)>>;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: DescribeLogDirsRequest,
-) -> Answer<DescribeLogDirsResponse> {
+) -> HandlerResult<DescribeLogDirsResponse> {
     let broker = broker.clone();
     let described = task::spawn_blocking(move || describe(&broker, request.topics)).await;
-    let Ok(results) = described else { return Answer::Close("DescribeLogDirs task failed".to_owned()) };
-    Answer::Send(DescribeLogDirsResponse { results, ..DescribeLogDirsResponse::default() })
+    let Ok(results) = described else {
+        return HandlerResult::Close("DescribeLogDirs task failed".to_owned());
+    };
+    HandlerResult::Send(DescribeLogDirsResponse { results, ..DescribeLogDirsResponse::default() })
 }
 
 fn describe(broker: &Broker, topics: Option<Vec<DescribableLogDirTopic>>) -> Vec<DescribeLogDirsResult> {
-    let requested: Wanted = topics.map(|topics| {
+    let requested: PartitionFilter = topics.map(|topics| {
         let partitions = |topic: DescribableLogDirTopic| {
             topic.partitions.into_iter().map(move |index| (topic.topic.clone(), index))
         };
@@ -55,8 +57,8 @@ fn describe(broker: &Broker, topics: Option<Vec<DescribableLogDirTopic>>) -> Vec
     broker.partitions.dirs().iter().map(describe).collect()
 }
 
-fn describe_one(broker: &Broker, dir: &LogDir, requested: &Wanted) -> DescribeLogDirsResult {
-    let path = absolute(&dir.folder);
+fn describe_one(broker: &Broker, dir: &LogDir, requested: &PartitionFilter) -> DescribeLogDirsResult {
+    let path = absolute(&dir.path);
     let empty =
         DescribeLogDirsResult { log_dir: path.to_string_lossy().as_ref().into(), ..Default::default() };
     let error_code = dir.health.check_write().err().unwrap_or(ErrorCode::None).code();
@@ -78,7 +80,7 @@ fn describe_one(broker: &Broker, dir: &LogDir, requested: &Wanted) -> DescribeLo
     }
 }
 
-fn logs(broker: &Broker, dir: &LogDir, requested: &Wanted) -> Vec<DescribeLogDirsTopic> {
+fn logs(broker: &Broker, dir: &LogDir, requested: &PartitionFilter) -> Vec<DescribeLogDirsTopic> {
     let mut by_topic = BTreeMap::<ByteString, Vec<DescribeLogDirsPartition>>::new();
     for partition in broker.partitions.all() {
         let key = (partition.topic.clone(), partition.index.0);
@@ -91,7 +93,9 @@ fn logs(broker: &Broker, dir: &LogDir, requested: &Wanted) -> Vec<DescribeLogDir
             continue;
         }
         let future = partition.future_log().filter(|future| std::ptr::eq(&*future.dir, dir));
-        if let Some(future) = future.filter(|_| requested.as_ref().is_none_or(|requested| requested.contains(&key))) {
+        if let Some(future) =
+            future.filter(|_| requested.as_ref().is_none_or(|requested| requested.contains(&key)))
+        {
             by_topic.entry(key.0).or_default().push(DescribeLogDirsPartition {
                 partition_index: key.1,
                 partition_size: signed(future.size_bytes),

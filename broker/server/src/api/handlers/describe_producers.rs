@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_core::metadata::topic_name;
-use milena_core::partition::Restored;
+use milena_core::partition::ProducerSnapshotEntry;
 use milena_protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState, TopicRequest,
     TopicResponse,
@@ -21,7 +21,7 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 
 /// A topic's error and its message.
-type Refusal = (ErrorCode, String);
+type TopicError = (ErrorCode, String);
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -48,7 +48,7 @@ pub(crate) async fn handle(
     }
 }
 
-fn check(broker: &Broker, topic: &str) -> Result<(), Refusal> {
+fn check(broker: &Broker, topic: &str) -> Result<(), TopicError> {
     topic_name::validate(topic).map_err(|message| (ErrorCode::InvalidTopicException, message))?;
     let known = broker.image().topic(topic).is_some();
     let unknown = "This server does not host this topic-partition.";
@@ -56,7 +56,7 @@ fn check(broker: &Broker, topic: &str) -> Result<(), Refusal> {
 }
 
 fn describe(broker: &Broker, topic: &str, index: i32) -> Result<PartitionResponse, ErrorCode> {
-    let producers = broker.partitions.of(topic, PartitionIndex(index))?.producers();
+    let producers = broker.partitions.by_name(topic, PartitionIndex(index))?.producers();
     Ok(PartitionResponse {
         partition_index: index,
         active_producers: producers.into_iter().map(state).collect(),
@@ -64,7 +64,7 @@ fn describe(broker: &Broker, topic: &str, index: i32) -> Result<PartitionRespons
     })
 }
 
-fn state(producer: Restored) -> ProducerState {
+fn state(producer: ProducerSnapshotEntry) -> ProducerState {
     ProducerState {
         producer_id: producer.producer_id.0,
         producer_epoch: i32::from(producer.epoch.0),

@@ -33,7 +33,7 @@ pub(crate) async fn handle(
     }
     match broker.quorum.view().await {
         Some((view, voters)) => describe(&view, &voters),
-        None => refused(ErrorCode::NotLeaderOrFollower),
+        None => error_response(ErrorCode::NotLeaderOrFollower),
     }
 }
 
@@ -52,11 +52,11 @@ fn failed(code: ErrorCode) -> ResponsePartitionData {
     }
 }
 
-fn refused(code: ErrorCode) -> DescribeQuorumResponse {
-    only(failed(code), Vec::new())
+fn error_response(code: ErrorCode) -> DescribeQuorumResponse {
+    single_partition_response(failed(code), Vec::new())
 }
 
-fn only(partition: ResponsePartitionData, nodes: Vec<Node>) -> DescribeQuorumResponse {
+fn single_partition_response(partition: ResponsePartitionData, nodes: Vec<Node>) -> DescribeQuorumResponse {
     let topic = ResponseTopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] };
     DescribeQuorumResponse { topics: vec![topic], nodes, ..DescribeQuorumResponse::default() }
 }
@@ -82,7 +82,7 @@ fn describe(view: &QuorumView, voters: &VoterSet) -> DescribeQuorumResponse {
             })
             .collect(),
     };
-    only(partition, voters.voters.iter().map(node).collect())
+    single_partition_response(partition, voters.voters.iter().map(node).collect())
 }
 
 fn state(progress: &Progress) -> ReplicaState {

@@ -9,21 +9,23 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use futures::{StreamExt as _, stream};
-use milena_core::controller::Refusal;
+use milena_core::controller::Rejection;
 use milena_core::group::{ModernType, SharedStep, by_topic};
 use milena_core::metadata::TopicImage;
 use milena_core::metadata::topic_name::SHARE_GROUP_STATE;
 use milena_core::share::ShareKey;
 use milena_protocol::messages::describe_share_group_offsets::{
-    DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsRequestGroup as AskedGroup,
-    DescribeShareGroupOffsetsRequestTopic as AskedTopic, DescribeShareGroupOffsetsResponse as Response,
+    DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsRequestGroup as RequestGroup,
+    DescribeShareGroupOffsetsRequestTopic as RequestTopic, DescribeShareGroupOffsetsResponse as Response,
     DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Partition,
     DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
 
-use crate::api::handlers::modern_groups::{PARTITIONS_AT_ONCE, check_enabled, refused, shared};
+use crate::api::handlers::modern_groups::{
+    CONCURRENT_PARTITIONS_MAX, check_enabled, rejected, run_share_step,
+};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
@@ -32,11 +34,11 @@ const LATEST: i64 = -1;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
     let (mut visited, mut groups) = (BTreeSet::new(), Vec::new());
-    for AskedGroup { group_id, topics } in request.groups {
+    for RequestGroup { group_id, topics } in request.groups {
         if visited.insert(group_id.clone()) {
             groups.push(match describe(broker, &group_id, topics).await {
                 Ok(topics) => Group { group_id, topics, ..Group::default() },
-                Err(rejection) => Group { group_id, ..refused!(Group, rejection) },
+                Err(rejection) => Group { group_id, ..rejected!(Group, rejection) },
             });
         }
     }
@@ -46,22 +48,22 @@ pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, requ
 async fn describe(
     broker: &Broker,
     group: &ByteString,
-    requested: Option<Vec<AskedTopic>>,
-) -> Result<Vec<Topic>, Refusal> {
+    requested: Option<Vec<RequestTopic>>,
+) -> Result<Vec<Topic>, Rejection> {
     check_enabled(broker, ModernType::Share)?;
     let requested = match requested {
         Some(requested) => requested,
         None => initialized(broker, group).await?,
     };
     let (image, mut topics) = (broker.image(), Vec::new());
-    for AskedTopic { topic_name, partitions } in requested {
+    for RequestTopic { topic_name, partitions } in requested {
         let topic = image.topic(&topic_name);
         let stored = topic.filter(|_| image.topic(SHARE_GROUP_STATE).is_some());
         let partitions = stream::iter(partitions).map(|partition_index| async move {
             let found = partition(broker, group, stored, PartitionIndex(partition_index)).await;
-            Partition { partition_index, ..found.unwrap_or_else(|code| refused!(Partition, code.into())) }
+            Partition { partition_index, ..found.unwrap_or_else(|code| rejected!(Partition, code.into())) }
         });
-        let partitions = partitions.buffered(PARTITIONS_AT_ONCE).collect().await;
+        let partitions = partitions.buffered(CONCURRENT_PARTITIONS_MAX).collect().await;
         topics.push(Topic {
             topic_name,
             topic_id: topic.map(|topic| topic.id.0).unwrap_or_default(),
@@ -71,14 +73,14 @@ async fn describe(
     Ok(topics)
 }
 
-async fn initialized(broker: &Broker, group: &ByteString) -> Result<Vec<AskedTopic>, Refusal> {
-    let partitions = match shared(broker, group, SharedStep::List).await {
+async fn initialized(broker: &Broker, group: &ByteString) -> Result<Vec<RequestTopic>, Rejection> {
+    let partitions = match run_share_step(broker, group, SharedStep::List).await {
         Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => return Ok(Vec::new()),
         listed => listed?,
     };
     let image = broker.image();
     let named = |(id, partitions)| {
-        Some(AskedTopic { topic_name: image.topic_by_id(TopicId(id))?.name.clone(), partitions })
+        Some(RequestTopic { topic_name: image.topic_by_id(TopicId(id))?.name.clone(), partitions })
     };
     Ok(by_topic(partitions).filter_map(named).collect())
 }
@@ -89,7 +91,8 @@ async fn partition(
     topic: Option<&TopicImage>,
     index: PartitionIndex,
 ) -> Result<Partition, ErrorCode> {
-    let Some((topic, partition_image)) = topic.and_then(|topic| Some((topic, topic.partition(index)?))) else {
+    let Some((topic, partition_image)) = topic.and_then(|topic| Some((topic, topic.partition(index)?)))
+    else {
         return Ok(Partition { start_offset: -1, ..Partition::default() });
     };
     let stored = broker.shares.persister.summary(&ShareKey::new(group, (topic.id, index))).await?;

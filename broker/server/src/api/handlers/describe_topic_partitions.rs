@@ -37,7 +37,7 @@ pub(crate) async fn handle(
         let topics = request.topics.into_iter().map(|topic| rejected(topic.name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
     }
-    let (image, access) = (broker.image(), Access::of(broker, context, "DescribeTopicPartitions"));
+    let (image, access) = (broker.image(), Access::for_request(broker, context, "DescribeTopicPartitions"));
     let (access, cursor) = (access.as_ref(), request.cursor.as_ref());
     let start = cursor.map_or("", |cursor| &*cursor.topic_name);
     if request.topics.is_empty() {
@@ -47,8 +47,9 @@ pub(crate) async fn handle(
     }
     let names: BTreeSet<ByteString> =
         request.topics.into_iter().map(|topic| topic.name).filter(|name| &**name >= start).collect();
-    let (allowed, denied): (Vec<_>, Vec<_>) =
-        names.into_iter().partition(|name| access.is_none_or(|it| it.may_topic(Operation::Describe, name)));
+    let (allowed, denied): (Vec<_>, Vec<_>) = names
+        .into_iter()
+        .partition(|name| access.is_none_or(|it| it.authorize_topic(Operation::Describe, name)));
     let mut response = page(&image, &context.listener.name, allowed, cursor, limit);
     response
         .topics
@@ -97,7 +98,7 @@ fn page(
             .collect();
         remaining -= i32::try_from(partitions.len()).unwrap_or(remaining);
         let next = partitions.last().map_or(first, |last| last.partition_index + 1);
-        response.topics.push(topic_of(topic, partitions));
+        response.topics.push(topic_result(topic, partitions));
         if next < topic.partition_count() {
             response.next_cursor = Some(ResponseCursor { topic_name: name, partition_index: next });
             break;
@@ -122,7 +123,7 @@ fn failed(name: ByteString, error: ErrorCode) -> DescribeTopicPartitionsResponse
     }
 }
 
-fn topic_of(
+fn topic_result(
     topic: &TopicImage,
     partitions: Vec<DescribeTopicPartitionsResponsePartition>,
 ) -> DescribeTopicPartitionsResponseTopic {

@@ -23,7 +23,7 @@ pub(crate) async fn handle(
 ) -> DescribeTransactionsResponse {
     let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
     for id in request.transactional_ids {
-        let state = match transactions::ask(broker, &id, DescribeId(id.clone())).await {
+        let state = match transactions::call_coordinator(broker, &id, DescribeId(id.clone())).await {
             Ok(Some(transaction)) => describe(id, transaction),
             Ok(None) => failed(id, ErrorCode::TransactionalIdNotFound),
             Err(code) => failed(id, code),

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use milena_core::controller::{ElectLeaders, Refusal};
+use milena_core::controller::{ElectLeaders, Rejection};
 use milena_protocol::PartitionIndex;
 use milena_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult, TopicPartitions,
@@ -37,14 +37,17 @@ pub(crate) async fn handle(
         }
         Err(rejection) => ElectLeadersResponse {
             error_code: rejection.code.code(),
-            replica_election_results: requested.into_iter().map(|topic| refused(topic, &rejection)).collect(),
+            replica_election_results: requested
+                .into_iter()
+                .map(|topic| reject_topic(topic, &rejection))
+                .collect(),
             ..Default::default()
         },
     }
 }
 
 /// Sets the error on every partition of the topic, because version 0 has no top-level error code.
-fn refused(topic: TopicPartitions, rejection: &Refusal) -> ReplicaElectionResult {
+fn reject_topic(topic: TopicPartitions, rejection: &Rejection) -> ReplicaElectionResult {
     let reject = |index| result((PartitionIndex(index), Err(rejection.clone())));
     ReplicaElectionResult {
         topic: topic.topic,
@@ -52,11 +55,11 @@ fn refused(topic: TopicPartitions, rejection: &Refusal) -> ReplicaElectionResult
     }
 }
 
-fn result((index, result): (PartitionIndex, Result<(), Refusal>)) -> PartitionResult {
+fn result((index, result): (PartitionIndex, Result<(), Rejection>)) -> PartitionResult {
     let rejection = result.err();
     PartitionResult {
         partition_id: index.0,
         error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
-        error_message: rejection.map(Refusal::text),
+        error_message: rejection.map(Rejection::text),
     }
 }

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use milena_core::raft::{PeerAnswer, PeerRequest};
+use milena_core::raft::{PeerRequest, PeerResponse};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::end_quorum_epoch::{EndQuorumEpochRequest, EndQuorumEpochResponse};
 
@@ -29,8 +29,8 @@ pub(crate) async fn handle(
         return failed(ErrorCode::InvalidRequest);
     };
     let peer_request = PeerRequest::EndEpoch { leader, epoch, successors, endpoints };
-    match broker.quorum.ask_replica(peer_request).await {
-        Some(PeerAnswer::Plain(response)) => {
+    match broker.quorum.handle_peer_request(peer_request).await {
+        Some(PeerResponse::Plain(response)) => {
             wire::end_response(&response, &broker.config.controller_listener_name())
         }
         _ => failed(ErrorCode::BrokerNotAvailable),

@@ -18,20 +18,20 @@ use milena_protocol::{ErrorCode, Message as _, frames};
 use crate::api::dispatch;
 use crate::broker::Broker;
 use crate::request::session::Session;
-use crate::request::{Meter, Origin, RequestContext, Turn};
+use crate::request::{Meter, Origin, PipelinePosition, RequestContext};
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: EnvelopeRequest,
 ) -> EnvelopeResponse {
-    match answer(broker, context, request).await {
+    match handle_inner_request(broker, context, request).await {
         Ok(response) => EnvelopeResponse { response_data: Some(response), error_code: 0 },
         Err(code) => EnvelopeResponse { response_data: None, error_code: code.code() },
     }
 }
 
-async fn answer(
+async fn handle_inner_request(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: EnvelopeRequest,
@@ -49,12 +49,12 @@ async fn answer(
     if !dispatch::is_forwarded(frame.key) {
         return Err(ErrorCode::InvalidRequest);
     }
-    let (listener, heartbeat_source) = (context.listener.clone(), context.heard.clone());
+    let (listener, heartbeat_source) = (context.listener.clone(), context.heartbeat_source.clone());
     let session = Session::forwarded(principal);
     // The forwarding broker holds the client's connection, so that broker mutes it when the client is throttled.
     let meter = Meter::default();
-    let origin = Origin { peer: SocketAddr::new(address, 0), listener, session, heard: heartbeat_source, meter };
-    let response = dispatch::dispatch(broker, &origin, Turn::default(), frame)
+    let origin = Origin { peer: SocketAddr::new(address, 0), listener, session, heartbeat_source, meter };
+    let response = dispatch::dispatch(broker, &origin, PipelinePosition::default(), frame)
         .map_err(|_| ErrorCode::UnsupportedVersion)?;
     let response = response.await.ok().flatten().ok_or(ErrorCode::UnknownServerError)?;
     let framed = response.into_bytes().map_err(|_| ErrorCode::UnknownServerError)?;

@@ -8,7 +8,7 @@ use milena_core::controller::ExpireToken;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
-use super::renew_delegation_token::{NEVER, find};
+use super::renew_delegation_token::{NO_EXPIRY_TIMESTAMP, find};
 use crate::api::forward::forward;
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -20,10 +20,10 @@ pub(crate) async fn handle(
 ) -> ExpireDelegationTokenResponse {
     let reject = |code: ErrorCode| ExpireDelegationTokenResponse {
         error_code: code.code(),
-        expiry_timestamp_ms: NEVER,
+        expiry_timestamp_ms: NO_EXPIRY_TIMESTAMP,
         ..Default::default()
     };
-    if !context.may_have_tokens() {
+    if !context.may_use_tokens() {
         return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     if let Some(response) = forward(broker, context, &request).await {

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use milena_core::acl::Operation;
 use milena_core::config::broker::server;
-use milena_core::fetch_session::{Finished, PartitionKey, Turn, Wanted as Asked};
+use milena_core::fetch_session::{FetchTarget, PartitionKey, SessionFetch, SessionResponse};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse,
@@ -65,11 +65,11 @@ pub(crate) async fn handle(
         Ok(session_fetch) => session_fetch,
         Err(code) => return FetchResponse { error_code: code.code(), ..FetchResponse::default() },
     };
-    let fetch = Fetch::of(broker, context, &request, &session_fetch);
+    let fetch = Fetch::new(broker, context, &request, &session_fetch);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
     let results = fetch.wait_for_records(Instant::now() + wait).await;
     if let Err(throttle_time_ms) = broker.quotas.fetched(context, fetch.consumed_bytes(&results)) {
-        let Finished { error, session_id, .. } = session::postpone(broker, &session_fetch);
+        let SessionResponse { error, session_id, .. } = session::postpone(broker, &session_fetch);
         return FetchResponse {
             throttle_time_ms,
             error_code: error.code(),
@@ -77,9 +77,9 @@ pub(crate) async fn handle(
             ..FetchResponse::default()
         };
     }
-    fetch.count(&results);
+    fetch.record_traffic(&results);
     let finished = session::finish(broker, &session_fetch, &results);
-    let included = session_fetch.partitions.into_iter().zip(results).zip(finished.is_told);
+    let included = session_fetch.partitions.into_iter().zip(results).zip(finished.is_included);
     let included = included.filter_map(|(result, is_included)| is_included.then_some(result));
     FetchResponse {
         error_code: finished.error.code(),
@@ -89,8 +89,8 @@ pub(crate) async fn handle(
 }
 
 /// The read parameters for one partition, and the partition if it is on this broker.
-struct Wanted {
-    found: Result<Arc<Partition>, ErrorCode>,
+struct ResolvedTarget {
+    partition: Result<Arc<Partition>, ErrorCode>,
     read: ReadRequest,
     /// The follower's log start offset. Unused for consumers.
     log_start: Offset,
@@ -106,7 +106,7 @@ enum Reader {
 struct Fetch<'a> {
     broker: &'a Broker,
     reader: Reader,
-    wanted: Vec<Wanted>,
+    targets: Vec<ResolvedTarget>,
     bytes_min: usize,
     bytes_max: usize,
 }
@@ -114,22 +114,28 @@ struct Fetch<'a> {
 type Results = Vec<Result<Read, ErrorCode>>;
 
 impl<'a> Fetch<'a> {
-    fn of(broker: &'a Broker, context: &RequestContext, request: &FetchRequest, session_fetch: &Turn) -> Self {
+    fn new(
+        broker: &'a Broker,
+        context: &RequestContext,
+        request: &FetchRequest,
+        session_fetch: &SessionFetch,
+    ) -> Self {
         let bytes = |value: i32| usize::try_from(value).unwrap_or(0);
         let replica_id = session::replica_id(context.version, request);
         let is_follower = replica_id >= 0;
-        let access = Access::of(broker, context, "Fetch").filter(|_| !is_follower);
-        let found = |requested: &Asked| -> Result<Arc<Partition>, ErrorCode> {
+        let access = Access::for_request(broker, context, "Fetch").filter(|_| !is_follower);
+        let found = |requested: &FetchTarget| -> Result<Arc<Partition>, ErrorCode> {
             let PartitionKey { topic, topic_id, partition } = &requested.key;
             if let Some(access) = &access {
                 let checked = access.check_topic(Operation::Read, topic, topic_id.0);
-                checked.map_err(|code| gone(broker, requested, code))?;
+                checked.map_err(|code| deleted_topic_error(broker, requested, code))?;
             }
             match context.version {
-                13.. => {
-                    broker.partitions.of_id(*topic_id, *partition).map_err(|code| gone(broker, requested, code))
-                }
-                _ => broker.partitions.of(topic, *partition),
+                13.. => broker
+                    .partitions
+                    .by_id(*topic_id, *partition)
+                    .map_err(|code| deleted_topic_error(broker, requested, code)),
+                _ => broker.partitions.by_name(topic, *partition),
             }
         };
         let requested = session_fetch.partitions.iter();
@@ -151,13 +157,13 @@ impl<'a> Fetch<'a> {
             reader: if is_follower {
                 Reader::Follower(FollowerId { node: NodeId(replica_id), broker_epoch })
             } else {
-                Reader::Consumer(Selector::of(broker, context, &request.rack_id))
+                Reader::Consumer(Selector::for_request(broker, context, &request.rack_id))
             },
-            wanted: requested
-                .map(|requested| Wanted {
-                    found: found(requested),
-                    read: ReadRequest { isolation, leader_only, ..read_request(&requested.asked) },
-                    log_start: Offset(requested.asked.log_start_offset),
+            targets: requested
+                .map(|requested| ResolvedTarget {
+                    partition: found(requested),
+                    read: ReadRequest { isolation, leader_only, ..read_request(&requested.params) },
+                    log_start: Offset(requested.params.log_start_offset),
                 })
                 .collect(),
             bytes_min: bytes(request.min_bytes).min(bytes_max),
@@ -168,14 +174,14 @@ impl<'a> Fetch<'a> {
     /// Reads all partitions. `is_new` is true for the first read of a request, which also records the follower's position.
     fn read(&self, is_new: bool) -> Results {
         let (mut left, mut is_first) = (self.bytes_max, true);
-        let read = |target: &Wanted| {
-            let partition = target.found.as_ref().map_err(|code| *code)?;
-            let is_throttled = self.is_held(partition);
+        let read = |target: &ResolvedTarget| {
+            let partition = target.partition.as_ref().map_err(|code| *code)?;
+            let is_throttled = self.is_throttled(partition);
             let bytes_max = if is_throttled { 0 } else { target.read.bytes_max.min(left) };
             let request = ReadRequest { bytes_max, at_least_one: is_first && !is_throttled, ..target.read };
             let read = match &self.reader {
                 Reader::Follower(follower) if is_new => {
-                    self.read_for(*follower, partition, &request, target.log_start)?
+                    self.read_for_follower(*follower, partition, &request, target.log_start)?
                 }
                 Reader::Consumer(Some(selector)) => selector.read(partition, &request)?,
                 _ => partition.read(&request)?,
@@ -184,10 +190,10 @@ impl<'a> Fetch<'a> {
             is_first &= read.records.is_empty();
             Ok(read)
         };
-        self.wanted.iter().map(read).collect()
+        self.targets.iter().map(read).collect()
     }
 
-    fn read_for(
+    fn read_for_follower(
         &self,
         follower: FollowerId,
         partition: &Arc<Partition>,
@@ -202,7 +208,7 @@ impl<'a> Fetch<'a> {
     }
 
     /// Returns true if the reader is an out-of-sync follower of a throttled partition and the replication quota is exceeded.
-    fn is_held(&self, partition: &Partition) -> bool {
+    fn is_throttled(&self, partition: &Partition) -> bool {
         let Reader::Follower(follower) = &self.reader else { return false };
         partition.is_throttled_leader()
             && self.broker.throttles.leader.is_exceeded()
@@ -217,10 +223,10 @@ impl<'a> Fetch<'a> {
         }
     }
 
-    fn count(&self, results: &Results) {
+    fn record_traffic(&self, results: &Results) {
         let is_follower = matches!(self.reader, Reader::Follower(_));
-        for (target, result) in self.wanted.iter().zip(results) {
-            let Ok(partition) = &target.found else { continue };
+        for (target, result) in self.targets.iter().zip(results) {
+            let Ok(partition) = &target.partition else { continue };
             if is_follower {
                 if partition.is_throttled_leader() {
                     self.broker.throttles.leader.record(result.as_ref().map_or(0, |read| read.records.len()));
@@ -246,7 +252,7 @@ fn read_request(partition: &FetchPartition) -> ReadRequest {
 }
 
 /// Refines UNKNOWN_TOPIC_ID if the session has the topic's name. Such a topic was deleted, and possibly recreated.
-fn gone(broker: &Broker, target: &Asked, code: ErrorCode) -> ErrorCode {
+fn deleted_topic_error(broker: &Broker, target: &FetchTarget, code: ErrorCode) -> ErrorCode {
     match &target.name {
         Some(name) if code == ErrorCode::UnknownTopicId => match broker.image().topic(name) {
             Some(topic) if topic.partition(target.key.partition).is_some() => ErrorCode::InconsistentTopicId,
@@ -260,14 +266,14 @@ fn gone(broker: &Broker, target: &Asked, code: ErrorCode) -> ErrorCode {
 fn respond(
     broker: &Broker,
     context: &RequestContext,
-    results: impl Iterator<Item = (Asked, Result<Read, ErrorCode>)>,
+    results: impl Iterator<Item = (FetchTarget, Result<Read, ErrorCode>)>,
     read_committed: bool,
 ) -> FetchResponse {
     let image = broker.image();
     let (mut leaders, mut responses) = (Vec::new(), Vec::<FetchableTopicResponse>::new());
     for (target, result) in results {
         let PartitionKey { topic, topic_id, partition } = target.key;
-        let mut data = answer(partition, result, read_committed);
+        let mut data = partition_data(partition, result, read_committed);
         let name = target.name.filter(|_| is_moved(data.error_code));
         let moved = name.and_then(|name| image.partition(&name, partition));
         if let Some(moved) = moved.filter(|moved| moved.leader != NodeId::NONE) {
@@ -311,7 +317,11 @@ fn is_moved(code: i16) -> bool {
     code == ErrorCode::NotLeaderOrFollower.code() || code == ErrorCode::FencedLeaderEpoch.code()
 }
 
-fn answer(partition: PartitionIndex, result: Result<Read, ErrorCode>, read_committed: bool) -> PartitionData {
+fn partition_data(
+    partition: PartitionIndex,
+    result: Result<Read, ErrorCode>,
+    read_committed: bool,
+) -> PartitionData {
     let data = PartitionData { partition_index: partition.0, ..PartitionData::default() };
     match result {
         Ok(read) => PartitionData {

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use milena_core::raft::{FetchContent, PeerAnswer, PeerRequest};
+use milena_core::raft::{FetchContent, PeerRequest, PeerResponse};
 use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use milena_protocol::{ErrorCode, Offset};
 
@@ -31,11 +31,11 @@ pub(crate) async fn handle(
         return failed(ErrorCode::InvalidRequest);
     };
     let listener = broker.config.controller_listener_name();
-    match broker.quorum.ask_replica(PeerRequest::Fetch(requested)).await {
-        Some(PeerAnswer::Fetch { answer: response, high_watermark, content }) => {
+    match broker.quorum.handle_peer_request(PeerRequest::Fetch(requested)).await {
+        Some(PeerResponse::Fetch { status: response, high_watermark, content }) => {
             wire::fetch_response(&response, high_watermark, content, (Offset::NONE, &listener))
         }
-        Some(PeerAnswer::Plain(response)) => {
+        Some(PeerResponse::Plain(response)) => {
             let empty = FetchContent::Records(bytes::Bytes::new());
             wire::fetch_response(&response, Offset::NONE, empty, (Offset::NONE, &listener))
         }

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use milena_core::raft::{PeerAnswer, PeerRequest};
+use milena_core::raft::{PeerRequest, PeerResponse};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse};
 
@@ -32,8 +32,8 @@ pub(crate) async fn handle(
         Err(code) => return failed(code),
     };
     let peer_request = PeerRequest::FetchSnapshot { replica, epoch, id, position };
-    match broker.quorum.ask_replica(peer_request).await {
-        Some(PeerAnswer::Snapshot(response, mut chunk)) => {
+    match broker.quorum.handle_peer_request(peer_request).await {
+        Some(PeerResponse::Snapshot(response, mut chunk)) => {
             if let Some(chunk) = &mut chunk {
                 chunk.bytes.truncate(bytes_max);
             }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_core::config::broker;
-use milena_core::controller::{IncrementalAlterConfigs, Refusal};
+use milena_core::controller::{IncrementalAlterConfigs, Rejection};
 use milena_core::metadata::ResourceType;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::incremental_alter_configs::{
@@ -38,7 +38,7 @@ pub(crate) async fn handle(
     for resource in std::mem::take(&mut request.resources) {
         let set = resource.configs.iter().filter(|config| config.config_operation == SET);
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
-        match refusal(broker, context, (resource.resource_type, &resource.resource_name), set) {
+        match precheck(broker, context, (resource.resource_type, &resource.resource_name), set) {
             None => resources.push(resource),
             Some(rejection) => {
                 responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));
@@ -62,12 +62,12 @@ pub(crate) async fn handle(
 
 /// Runs the broker's checks before it forwards a request. Rejects configs of another broker, and thread pool sizes that change
 /// too much.
-pub(super) fn refusal<'a>(
+pub(super) fn precheck<'a>(
     broker: &Broker,
     context: &RequestContext,
     (resource_type, name): (i8, &str),
     mut set: impl Iterator<Item = (&'a str, &'a str)>,
-) -> Option<Refusal> {
+) -> Option<Rejection> {
     if context.listener.is_controller {
         // The forwarding broker has already run these checks.
         return None;
@@ -78,13 +78,13 @@ pub(super) fn refusal<'a>(
         let (current, next) = (properties.integer(key)?, value.trim().parse().ok()?);
         broker::check_resize(key, current, next).err()
     };
-    let mut resizes = || set.find_map(resize).map(|error| Refusal::new(ErrorCode::InvalidRequest, error.0));
-    refusal_of_other_broker(broker, resource_type, name)
+    let mut resizes = || set.find_map(resize).map(|error| Rejection::new(ErrorCode::InvalidRequest, error.0));
+    reject_other_broker(broker, resource_type, name)
         .or_else(|| if resource_type == ResourceType::Broker as i8 { resizes() } else { None })
 }
 
 /// Rejects a resource that belongs to another broker. Clients must send a broker's configs to that broker.
-fn refusal_of_other_broker(broker: &Broker, resource_type: i8, name: &str) -> Option<Refusal> {
+fn reject_other_broker(broker: &Broker, resource_type: i8, name: &str) -> Option<Rejection> {
     let is_broker = [ResourceType::Broker, ResourceType::BrokerLogger]
         .into_iter()
         .any(|kind| kind as i8 == resource_type);
@@ -93,18 +93,18 @@ fn refusal_of_other_broker(broker: &Broker, resource_type: i8, name: &str) -> Op
     is_other.then(|| {
         let message =
             format!("Unexpected broker id, expected {expected} or empty string, but received {name}");
-        Refusal::new(ErrorCode::InvalidRequest, message)
+        Rejection::new(ErrorCode::InvalidRequest, message)
     })
 }
 
 fn response(
     resource_type: i8,
     resource_name: ByteString,
-    rejection: Option<Refusal>,
+    rejection: Option<Rejection>,
 ) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
         error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
-        error_message: rejection.map(Refusal::text),
+        error_message: rejection.map(Rejection::text),
         resource_type,
         resource_name,
     }

@@ -53,12 +53,12 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
         return Err(ErrorCode::InvalidRequest);
     }
     match request.transactional_id.clone() {
-        Some(id) => of_transactions(broker, id, &request).await,
+        Some(id) => init_transactional(broker, id, &request).await,
         None => Ok(Producer { id: transactions::fresh_id(broker).await?, epoch: ProducerEpoch(0) }),
     }
 }
 
-async fn of_transactions(
+async fn init_transactional(
     broker: &Broker,
     id: ByteString,
     request: &InitProducerIdRequest,

@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use milena_core::group::{JoinGroup, JoinRefused, Joined, Protocol};
+use milena_core::group::{JoinGroup, JoinRejection, JoinResult, Protocol};
 use milena_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 use milena_protocol::{ErrorCode, Uuid};
 
@@ -30,13 +30,13 @@ pub(crate) async fn handle(
     let result = match broker.coordinators.call(&group, join(context, request)).await {
         Ok(result) => result,
         Err(ErrorCode::CoordinatorLoadInProgress) => {
-            Err(JoinRefused { error: ErrorCode::NotCoordinator, member })
+            Err(JoinRejection { error: ErrorCode::NotCoordinator, member })
         }
-        Err(error) => Err(JoinRefused { error, member }),
+        Err(error) => Err(JoinRejection { error, member }),
     };
     match result {
         Ok(joined) => respond(joined),
-        Err(JoinRefused { error, member }) => JoinGroupResponse {
+        Err(JoinRejection { error, member }) => JoinGroupResponse {
             error_code: error.code(),
             // As in Kafka, an error response has a null protocol name in the versions that allow null.
             protocol_name: None,
@@ -69,7 +69,7 @@ fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGroup {
     }
 }
 
-fn respond(joined: Joined) -> JoinGroupResponse {
+fn respond(joined: JoinResult) -> JoinGroupResponse {
     let members = joined.members.into_iter().map(|member| JoinGroupResponseMember {
         member_id: member.member,
         group_instance_id: member.instance,

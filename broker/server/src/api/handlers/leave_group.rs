@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::group::{LeaveGroup, Left};
+use milena_core::group::{LeaveGroup, LeaveResult};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 
@@ -24,7 +24,7 @@ pub(crate) async fn handle(
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
     if request.group_id.is_empty() {
-        return refuse(ErrorCode::InvalidGroupId);
+        return error_response(ErrorCode::InvalidGroupId);
     }
     let members = members(context, &request);
     let leave = LeaveGroup { group: request.group_id.clone(), members };
@@ -32,8 +32,8 @@ pub(crate) async fn handle(
         Ok(left) if context.version >= 3 => {
             LeaveGroupResponse { members: left.into_iter().map(respond).collect(), ..Default::default() }
         }
-        Ok(left) => refuse(left.first().map_or(ErrorCode::UnknownMemberId, |left| left.error)),
-        Err(error) => refuse(error),
+        Ok(left) => error_response(left.first().map_or(ErrorCode::UnknownMemberId, |left| left.error)),
+        Err(error) => error_response(error),
     }
 }
 
@@ -45,10 +45,10 @@ fn members(context: &RequestContext, request: &LeaveGroupRequest) -> Vec<(ByteSt
     members.map(|member| (member.member_id.clone(), member.group_instance_id.clone())).collect()
 }
 
-fn respond(left: Left) -> MemberResponse {
+fn respond(left: LeaveResult) -> MemberResponse {
     MemberResponse { member_id: left.member, group_instance_id: left.instance, error_code: left.error.code() }
 }
 
-fn refuse(error: ErrorCode) -> LeaveGroupResponse {
+fn error_response(error: ErrorCode) -> LeaveGroupResponse {
     LeaveGroupResponse { error_code: error.code(), ..Default::default() }
 }

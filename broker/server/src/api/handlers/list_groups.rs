@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::group::{ListFilter, Listed};
+use milena_core::group::{GroupListing, ListFilter};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
@@ -33,7 +33,7 @@ pub(crate) async fn handle(
     ListGroupsResponse { groups, ..Default::default() }
 }
 
-fn respond(listed: Listed) -> ListedGroup {
+fn respond(listed: GroupListing) -> ListedGroup {
     ListedGroup {
         group_id: listed.group,
         protocol_type: listed.protocol_type,

@@ -23,7 +23,7 @@ use milena_protocol::messages::list_offsets::{
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, Timestamp};
 
 use crate::broker::Broker;
-use crate::replica::partition::{Found, Isolation, Partition};
+use crate::replica::partition::{Isolation, ListedOffset, Partition};
 use crate::request::RequestContext;
 
 const READ_COMMITTED: i8 = 1;
@@ -64,7 +64,8 @@ pub(crate) async fn handle(
         (CONSUMER, _) => Isolation::Uncommitted,
         _ => Isolation::LogEnd,
     };
-    let options = Asked { version: context.version, isolation, leader_only: request.replica_id != DEBUGGER };
+    let options =
+        LookupOptions { version: context.version, isolation, leader_only: request.replica_id != DEBUGGER };
     let topic = |topic: ListOffsetsTopic| {
         let mut partition = |partition: &ListOffsetsPartition| {
             let index = partition.partition_index;
@@ -75,7 +76,7 @@ pub(crate) async fn handle(
             } else {
                 return None;
             };
-            Some(answer(index, found))
+            Some(partition_response(index, found))
         };
         let partitions = topic.partitions.iter().filter_map(&mut partition).collect();
         ListOffsetsTopicResponse { name: topic.name, partitions }
@@ -88,7 +89,7 @@ pub(crate) async fn handle(
 
 /// Options that apply to all partitions of the request.
 #[derive(Clone, Copy)]
-struct Asked {
+struct LookupOptions {
     version: i16,
     isolation: Isolation,
     leader_only: bool,
@@ -96,21 +97,25 @@ struct Asked {
 
 fn find(
     broker: &Broker,
-    options: Asked,
+    options: LookupOptions,
     topic: &str,
     request: &ListOffsetsPartition,
-) -> Result<Option<Found>, ErrorCode> {
+) -> Result<Option<ListedOffset>, ErrorCode> {
     let is_known =
         |(timestamp, since): &(i64, i16)| *timestamp == request.timestamp && options.version >= *since;
     if request.timestamp < 0 && !SINCE.iter().any(is_known) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let partition = broker.partitions.of(topic, PartitionIndex(request.partition_index))?;
+    let partition = broker.partitions.by_name(topic, PartitionIndex(request.partition_index))?;
     partition.check_reader(LeaderEpoch(request.current_leader_epoch), options.leader_only)?;
     look_up(&partition, request.timestamp, options.isolation)
 }
 
-fn look_up(partition: &Partition, timestamp: i64, isolation: Isolation) -> Result<Option<Found>, ErrorCode> {
+fn look_up(
+    partition: &Partition,
+    timestamp: i64,
+    isolation: Isolation,
+) -> Result<Option<ListedOffset>, ErrorCode> {
     let (latest, known) = partition.latest(isolation);
     let found = match timestamp {
         LATEST => return known.map(|()| Some(latest)),
@@ -125,7 +130,10 @@ fn look_up(partition: &Partition, timestamp: i64, isolation: Isolation) -> Resul
     }
 }
 
-fn answer(partition_index: i32, found: Result<Option<Found>, ErrorCode>) -> ListOffsetsPartitionResponse {
+fn partition_response(
+    partition_index: i32,
+    found: Result<Option<ListedOffset>, ErrorCode>,
+) -> ListOffsetsPartitionResponse {
     let empty = ListOffsetsPartitionResponse { partition_index, ..ListOffsetsPartitionResponse::default() };
     match found {
         Ok(Some(found)) => ListOffsetsPartitionResponse {

@@ -25,8 +25,7 @@ pub(crate) async fn handle(
 ) -> ListTransactionsResponse {
     let unknown = request.state_filters.iter().filter(|name| !State::is_name(name)).cloned();
     let unknown_state_filters = unknown.collect();
-    let reject =
-        |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
+    let reject = |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
     let filter = ListFilter {
         states: request.state_filters,
         producers: request.producer_id_filters.into_iter().map(ProducerId).collect(),

@@ -37,18 +37,19 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    broker.suspects.verdict(&broker.quorum).await;
-    let access = Access::of(broker, context, "Metadata");
+    broker.leader_liveness.wait_for_confirmation(&broker.quorum).await;
+    let access = Access::for_request(broker, context, "Metadata");
     let access = access.as_ref();
-    let may_describe = |name: &ByteString| access.is_none_or(|it| it.may_topic(Operation::Describe, name));
-    let topics = match Wanted::of(&request, context.version) {
-        Wanted::All => {
+    let may_describe =
+        |name: &ByteString| access.is_none_or(|it| it.authorize_topic(Operation::Describe, name));
+    let topics = match RequestedTopics::from_request(&request, context.version) {
+        RequestedTopics::All => {
             let image = broker.image();
             let view = View { image: &image, context };
             let listed = image.topics().filter(|topic| access.is_none_or(|it| it.lists_topic(&topic.name)));
             listed.map(|topic| view.topic(topic)).collect()
         }
-        Wanted::Ids(ids) => {
+        RequestedTopics::Ids(ids) => {
             let image = broker.image();
             let view = View { image: &image, context };
             let describe = |id: TopicId| match image.topic_by_id(id) {
@@ -58,13 +59,13 @@ pub(crate) async fn handle(
             };
             ids.into_iter().map(describe).collect()
         }
-        Wanted::Names(names) => {
+        RequestedTopics::Names(names) => {
             let (names, denied): (BTreeSet<_>, BTreeSet<_>) = names.into_iter().partition(may_describe);
             let may_create = request.allow_auto_topic_creation && broker.config.auto_create_topics_enable();
             let failed = if may_create {
                 create_missing(broker, context, access, &names).await
             } else {
-                Failed::new()
+                CreationErrors::new()
             };
             let image = broker.image();
             let view = View { image: &image, context };
@@ -73,7 +74,7 @@ pub(crate) async fn handle(
                 .map(|name| failure(Some(name), TopicId::ZERO, ErrorCode::TopicAuthorizationFailed));
             names.iter().map(|name| view.topic_by_name(name, &failed)).chain(denied).collect()
         }
-        Wanted::Nonsense => return invalid(&request),
+        RequestedTopics::Invalid => return invalid(&request),
     };
     respond(broker, context, &request, topics)
 }
@@ -91,7 +92,7 @@ fn respond(
         }
     }
     let image = broker.image();
-    let is_listed = |found: &&BrokerImage| !found.fenced || broker.suspects.is_named(found.id);
+    let is_listed = |found: &&BrokerImage| !found.fenced || broker.leader_liveness.is_listed(found.id);
     let mut brokers: Vec<_> =
         image.brokers().filter(is_listed).filter_map(|found| address(found, context)).collect();
     if brokers.is_empty() {
@@ -124,40 +125,41 @@ fn address(broker: &BrokerImage, context: &RequestContext) -> Option<MetadataRes
 }
 
 /// The topics that a request selects.
-enum Wanted {
+enum RequestedTopics {
     All,
     Names(BTreeSet<ByteString>),
     Ids(BTreeSet<TopicId>),
     /// A null name, or an id before version 12.
-    Nonsense,
+    Invalid,
 }
 
-impl Wanted {
-    fn of(request: &MetadataRequest, version: i16) -> Self {
+impl RequestedTopics {
+    fn from_request(request: &MetadataRequest, version: i16) -> Self {
         let Some(topics) = request.topics.as_ref().filter(|topics| version > 0 || !topics.is_empty()) else {
             return Self::All;
         };
         let ids: BTreeSet<_> =
             topics.iter().map(|t| TopicId(t.topic_id)).filter(|id| id.0 != Uuid::nil()).collect();
         if !ids.is_empty() {
-            return if version < 12 { Self::Nonsense } else { Self::Ids(ids) };
+            return if version < 12 { Self::Invalid } else { Self::Ids(ids) };
         }
         topics
             .iter()
             .map(|topic| topic.name.clone())
             .collect::<Option<_>>()
-            .map_or(Self::Nonsense, Self::Names)
+            .map_or(Self::Invalid, Self::Names)
     }
 }
 
 /// Returns a response with INVALID_REQUEST for every topic, as Apache Kafka does.
 fn invalid(request: &MetadataRequest) -> MetadataResponse {
-    let topic_error = |topic: &milena_protocol::messages::metadata::MetadataRequestTopic| MetadataResponseTopic {
-        error_code: ErrorCode::InvalidRequest.code(),
-        name: Some(topic.name.clone().unwrap_or_default()),
-        topic_id: topic.topic_id,
-        ..Default::default()
-    };
+    let topic_error =
+        |topic: &milena_protocol::messages::metadata::MetadataRequestTopic| MetadataResponseTopic {
+            error_code: ErrorCode::InvalidRequest.code(),
+            name: Some(topic.name.clone().unwrap_or_default()),
+            topic_id: topic.topic_id,
+            ..Default::default()
+        };
     let topics = request.topics.iter().flatten().map(topic_error).collect();
     MetadataResponse { topics, ..Default::default() }
 }
@@ -167,7 +169,7 @@ fn failure(name: Option<ByteString>, id: TopicId, error: ErrorCode) -> MetadataR
 }
 
 /// Topics that could not be created, with their errors.
-type Failed = BTreeMap<ByteString, ErrorCode>;
+type CreationErrors = BTreeMap<ByteString, ErrorCode>;
 
 /// Creates the topics in `names` that do not exist. Returns the topics that could not be created, with their errors.
 async fn create_missing(
@@ -175,15 +177,15 @@ async fn create_missing(
     context: &RequestContext,
     access: Option<&Access>,
     names: &BTreeSet<ByteString>,
-) -> Failed {
+) -> CreationErrors {
     let image = broker.image();
     let (missing, denied): (Vec<_>, Vec<_>) = names
         .iter()
         .filter(|name| image.topic(name).is_none())
         .cloned()
-        .partition(|name| access.is_none_or(|it| it.may_here_or_everywhere(Operation::Create, name)));
+        .partition(|name| access.is_none_or(|it| it.authorize_cluster_or_topic(Operation::Create, name)));
     drop(image);
-    let mut failed: Failed =
+    let mut failed: CreationErrors =
         denied.into_iter().map(|name| (name, ErrorCode::TopicAuthorizationFailed)).collect();
     if !missing.is_empty() {
         failed.extend(create_topics::auto_create(broker, context, missing).await);
@@ -198,7 +200,7 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    fn topic_by_name(&self, name: &ByteString, failed: &Failed) -> MetadataResponseTopic {
+    fn topic_by_name(&self, name: &ByteString, failed: &CreationErrors) -> MetadataResponseTopic {
         if let Some(topic) = self.image.topic(name) {
             return self.topic(topic);
         }

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use bytestring::ByteString;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use milena_core::config::broker::coordinators::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
-use milena_core::controller::Refusal;
+use milena_core::controller::Rejection;
 use milena_core::group::{
     Coordinator, DescribeModern, Initialization, MemberHeartbeat, Membership, ModernType, Partitions,
     SharedPartitions, SharedStep,
 };
-use milena_core::machine::Question;
+use milena_core::machine::TypedRequest;
 use milena_core::metadata::features::{GROUP_VERSION, SHARE_VERSION};
 use milena_core::share::ShareKey;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
@@ -23,11 +23,11 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 
 /// Maximum number of concurrent share coordinator requests for one client request.
-pub(super) const PARTITIONS_AT_ONCE: usize = 64;
+pub(super) const CONCURRENT_PARTITIONS_MAX: usize = 64;
 pub(super) const UNKNOWN_PARTITION: &str = "This server does not host this topic-partition.";
 
 /// Returns UNSUPPORTED_VERSION unless this group type is enabled by its finalized feature and by the broker's config.
-pub(super) fn check_enabled(broker: &Broker, kind: ModernType) -> Result<(), Refusal> {
+pub(super) fn check_enabled(broker: &Broker, kind: ModernType) -> Result<(), Rejection> {
     let feature = if kind == ModernType::Share { SHARE_VERSION } else { GROUP_VERSION };
     let key = &GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
     let message = if broker.image().features().get(feature).is_none_or(|level| *level < 1) {
@@ -40,15 +40,15 @@ pub(super) fn check_enabled(broker: &Broker, kind: ModernType) -> Result<(), Ref
     } else {
         return Ok(());
     };
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
+    Err(Rejection::new(ErrorCode::UnsupportedVersion, message))
 }
 
-pub(super) async fn ask<T>(
+pub(super) async fn call_coordinator<T>(
     broker: &Broker,
     kind: ModernType,
     group: &str,
-    command: impl Question<Coordinator, Answer = Result<T, Refusal>>,
-) -> Result<T, Refusal> {
+    command: impl TypedRequest<Coordinator, Response = Result<T, Rejection>>,
+) -> Result<T, Rejection> {
     check_enabled(broker, kind)?;
     broker.coordinators.call(group, command).await?
 }
@@ -58,10 +58,10 @@ pub(super) async fn heartbeat(
     context: &RequestContext,
     kind: ModernType,
     request: ConsumerGroupHeartbeatRequest,
-) -> Result<Membership, Refusal> {
+) -> Result<Membership, Rejection> {
     let (group, client_id, client_host) =
         (request.group_id.clone(), context.client_id.clone(), context.client_host());
-    ask(broker, kind, &group, MemberHeartbeat { kind, request, client_id, client_host }).await
+    call_coordinator(broker, kind, &group, MemberHeartbeat { kind, request, client_id, client_host }).await
 }
 
 /// Describes the groups. A group that is listed twice gets one result.
@@ -75,14 +75,14 @@ pub(super) async fn describe(
     for group_id in ids.into_iter().filter(|id| visited.insert(id.clone())) {
         let described = match group_id.is_empty() {
             true => Err(ErrorCode::InvalidGroupId.into()),
-            false => ask(broker, kind, &group_id, DescribeModern(kind, group_id.clone())).await,
+            false => call_coordinator(broker, kind, &group_id, DescribeModern(kind, group_id.clone())).await,
         };
         groups.push(match described {
             Ok(group) if with_operations => {
                 DescribedGroup { authorized_operations: authorized_operations::GROUP, ..group }
             }
             Ok(group) => group,
-            Err(Refusal { code, message }) => DescribedGroup {
+            Err(Rejection { code, message }) => DescribedGroup {
                 group_id,
                 error_code: code.code(),
                 error_message: message.map(Into::into),
@@ -93,11 +93,11 @@ pub(super) async fn describe(
     groups
 }
 
-pub(super) async fn shared(
+pub(super) async fn run_share_step(
     broker: &Broker,
     group: &ByteString,
     step: SharedStep,
-) -> Result<Partitions, Refusal> {
+) -> Result<Partitions, Rejection> {
     broker.coordinators.call(group, SharedPartitions(group.clone(), step)).await?
 }
 
@@ -106,10 +106,10 @@ pub(super) async fn initialize(
     broker: &Broker,
     group: &ByteString,
     work: Initialization,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let state_epoch = work.state_epoch;
     let stored = stream::iter(work.starts.clone()).map(Ok).try_for_each_concurrent(
-        PARTITIONS_AT_ONCE,
+        CONCURRENT_PARTITIONS_MAX,
         |(partition, start)| async move {
             broker.shares.persister.initialize(&ShareKey::new(group, partition), state_epoch, start).await
         },
@@ -117,7 +117,7 @@ pub(super) async fn initialize(
     let stored = stored.await;
     let step =
         if stored.is_ok() { SharedStep::Initialized(work) } else { SharedStep::NotInitialized(state_epoch) };
-    shared(broker, group, step).await?;
+    run_share_step(broker, group, step).await?;
     Ok(stored?)
 }
 
@@ -126,24 +126,24 @@ pub(super) async fn delete_state(
     broker: &Broker,
     group: &ByteString,
     topics: Option<Vec<TopicId>>,
-) -> Result<BTreeSet<TopicId>, Refusal> {
-    let partitions = shared(broker, group, SharedStep::Delete(topics)).await?;
+) -> Result<BTreeSet<TopicId>, Rejection> {
+    let partitions = run_share_step(broker, group, SharedStep::Delete(topics)).await?;
     let topics: BTreeSet<_> = partitions.iter().map(|(topic, _)| *topic).collect();
     let deleted = stream::iter(partitions)
         .map(Ok)
-        .try_for_each_concurrent(PARTITIONS_AT_ONCE, |partition| async move {
+        .try_for_each_concurrent(CONCURRENT_PARTITIONS_MAX, |partition| async move {
             broker.shares.persister.delete(&ShareKey::new(group, partition)).await
         });
     deleted.await?;
-    shared(broker, group, SharedStep::Deleted(topics.iter().copied().collect())).await?;
+    run_share_step(broker, group, SharedStep::Deleted(topics.iter().copied().collect())).await?;
     Ok(topics)
 }
 
 /// Builds a response that contains only a top-level error code and message.
-macro_rules! refused {
-    ($response:ident, $refusal:expr) => {{
-        let milena_core::controller::Refusal { code, message } = $refusal;
+macro_rules! rejected {
+    ($response:ident, $rejection:expr) => {{
+        let milena_core::controller::Rejection { code, message } = $rejection;
         $response { error_code: code.code(), error_message: message.map(Into::into), ..Default::default() }
     }};
 }
-pub(super) use refused;
+pub(super) use rejected;

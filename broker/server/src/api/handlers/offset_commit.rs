@@ -30,9 +30,9 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let (known, mut results) = Answer::begin(&broker.image(), context.version >= 10, request.topics);
+    let (known, mut results) = CommitResults::begin(&broker.image(), context.version >= 10, request.topics);
     if known.is_empty() {
-        return results.respond();
+        return results.into_response();
     }
     let caller = Caller {
         group: request.group_id.clone(),
@@ -48,8 +48,8 @@ pub(crate) async fn handle(
         transaction: None,
     };
     let committed = broker.coordinators.call(&request.group_id, commit).await.flatten();
-    results.take(&known, committed);
-    results.respond()
+    results.add_committed(&known, committed);
+    results.into_response()
 }
 
 /// Splits a topic's partitions into existing and missing ones. If the topic is unknown, returns the whole topic and the error
@@ -88,12 +88,12 @@ fn commit(partition: OffsetCommitRequestPartition) -> PartitionCommit {
 
 /// Collects the results of validation and of the coordinator, grouped by topic.
 #[derive(Default)]
-pub(super) struct Answer {
+pub(super) struct CommitResults {
     pub(super) topics: Vec<OffsetCommitResponseTopic>,
-    places: BTreeMap<(ByteString, TopicId), usize>,
+    topic_indexes: BTreeMap<(ByteString, TopicId), usize>,
 }
 
-impl Answer {
+impl CommitResults {
     /// Returns the commits for existing partitions, and results that already contain the errors for the missing ones.
     pub(super) fn begin(
         image: &MetadataImage,
@@ -118,7 +118,11 @@ impl Answer {
     }
 
     /// Adds the coordinator's results for the existing partitions.
-    pub(super) fn take(&mut self, known: &[TopicCommit], committed: Result<Vec<TopicErrors>, ErrorCode>) {
+    pub(super) fn add_committed(
+        &mut self,
+        known: &[TopicCommit],
+        committed: Result<Vec<TopicErrors>, ErrorCode>,
+    ) {
         match committed {
             Ok(topics) => topics.into_iter().for_each(|topic| self.merge(topic)),
             Err(error) => known.iter().for_each(|topic| self.add_all(topic, error)),
@@ -134,7 +138,7 @@ impl Answer {
     }
 
     fn merge(&mut self, topic: TopicErrors) {
-        let at = *self.places.entry((topic.name.clone(), topic.id)).or_insert_with(|| {
+        let at = *self.topic_indexes.entry((topic.name.clone(), topic.id)).or_insert_with(|| {
             let (name, topic_id) = (topic.name.clone(), topic.id.0);
             self.topics.push(OffsetCommitResponseTopic { name, topic_id, ..Default::default() });
             self.topics.len() - 1
@@ -146,7 +150,7 @@ impl Answer {
         self.topics[at].partitions.extend(results);
     }
 
-    fn respond(self) -> OffsetCommitResponse {
+    fn into_response(self) -> OffsetCommitResponse {
         OffsetCommitResponse { topics: self.topics, ..Default::default() }
     }
 }

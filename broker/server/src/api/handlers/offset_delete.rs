@@ -30,13 +30,13 @@ pub(crate) async fn handle(
 ) -> OffsetDeleteResponse {
     let group = request.group_id;
     if group.is_empty() {
-        return refuse(ErrorCode::InvalidGroupId);
+        return error_response(ErrorCode::InvalidGroupId);
     }
     let (known, missing) = resolve(&broker.image(), request.topics);
     let delete = DeleteOffsets { group: group.clone(), topics: known.into_iter().collect() };
     let deleted = match broker.coordinators.call(&group, delete).await.flatten() {
         Ok(deleted) => deleted,
-        Err(error) => return refuse(error),
+        Err(error) => return error_response(error),
     };
     let mut topics: BTreeMap<ByteString, Vec<OffsetDeleteResponsePartition>> = BTreeMap::new();
     for (name, indexes) in missing {
@@ -77,6 +77,6 @@ fn results(
     })
 }
 
-fn refuse(error: ErrorCode) -> OffsetDeleteResponse {
+fn error_response(error: ErrorCode) -> OffsetDeleteResponse {
     OffsetDeleteResponse { error_code: error.code(), ..Default::default() }
 }

@@ -29,7 +29,7 @@ use crate::request::RequestContext;
 /// The first version with a list of groups.
 const BATCH_VERSION: i16 = 8;
 /// Maximum number of groups of one request that are fetched concurrently.
-const GROUPS_AT_ONCE: usize = 64;
+const CONCURRENT_GROUPS_MAX: usize = 64;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -43,7 +43,7 @@ pub(crate) async fn handle(
         let requires_stable = request.require_stable;
         let fetched = stream::iter(groups)
             .map(|group| fetch(broker, context, group, requires_stable))
-            .buffered(GROUPS_AT_ONCE);
+            .buffered(CONCURRENT_GROUPS_MAX);
         return OffsetFetchResponse { groups: fetched.collect().await, ..Default::default() };
     }
     let topics = request.topics.map(|topics| {
@@ -88,19 +88,19 @@ async fn fetch(
             }
         }
         // Clients older than Kafka 3.9 look up the coordinator again only after NOT_COORDINATOR.
-        Err(ErrorCode::CoordinatorNotAvailable) => refuse(context, request, ErrorCode::NotCoordinator),
-        Err(error) => refuse(context, request, error),
+        Err(ErrorCode::CoordinatorNotAvailable) => group_error(context, request, ErrorCode::NotCoordinator),
+        Err(error) => group_error(context, request, error),
     }
 }
 
-type Asked = Option<Vec<(ByteString, TopicId, Vec<PartitionIndex>)>>;
+type RequestedPartitions = Option<Vec<(ByteString, TopicId, Vec<PartitionIndex>)>>;
 
 /// Returns the partitions to fetch from the coordinator, and error results for unknown topic ids.
 fn resolve(
     broker: &Broker,
     context: &RequestContext,
     topics: Option<Vec<OffsetFetchRequestTopics>>,
-) -> (Asked, Vec<OffsetFetchResponseTopics>) {
+) -> (RequestedPartitions, Vec<OffsetFetchResponseTopics>) {
     let Some(topics) = topics else { return (None, Vec::new()) };
     let (image, mut requested, mut unknown) = (broker.image(), Vec::with_capacity(topics.len()), Vec::new());
     let mut visited = BTreeSet::new();
@@ -143,7 +143,7 @@ fn respond(
     Some(OffsetFetchResponseTopics { name: topic.name, topic_id: id.0, partitions: partitions.collect() })
 }
 
-fn refuse(
+fn group_error(
     context: &RequestContext,
     request: OffsetFetchRequestGroup,
     error: ErrorCode,

@@ -24,7 +24,7 @@ pub(crate) async fn handle(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let topic = |topic: OffsetForLeaderTopic| {
-        let end = |partition| answer(partition, end_of_epoch(broker, &topic.topic, partition));
+        let end = |partition| partition_result(partition, end_of_epoch(broker, &topic.topic, partition));
         let partitions = topic.partitions.iter().map(end).collect();
         OffsetForLeaderTopicResult { topic: topic.topic, partitions }
     };
@@ -39,12 +39,12 @@ fn end_of_epoch(
     topic: &str,
     request: &OffsetForLeaderPartition,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
-    let partition = broker.partitions.of(topic, PartitionIndex(request.partition))?;
+    let partition = broker.partitions.by_name(topic, PartitionIndex(request.partition))?;
     partition.check_leader(LeaderEpoch(request.current_leader_epoch))?;
     Ok(partition.end_of_epoch(LeaderEpoch(request.leader_epoch)))
 }
 
-fn answer(
+fn partition_result(
     request: &OffsetForLeaderPartition,
     found: Result<(LeaderEpoch, Offset), ErrorCode>,
 ) -> EpochEndOffset {

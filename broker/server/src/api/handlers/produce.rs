@@ -23,7 +23,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use milena_core::config::broker::coordinators as keys;
 use milena_core::metadata::{TopicImage, topic_name};
-use milena_core::partition::TransactionTerms;
+use milena_core::partition::TransactionCheck;
 use milena_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
@@ -33,10 +33,10 @@ use milena_protocol::{ErrorCode, NodeId, PartitionIndex, Records, TopicId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::broker::Broker;
-use crate::replica::partition::{Appended, Partition, ProduceTerms};
-use crate::request::Answer;
+use crate::replica::partition::{Appended, Partition, ProduceOptions};
+use crate::request::HandlerResult;
 use crate::request::RequestContext;
-use verification::Agreements;
+use verification::Verifications;
 
 mod verification;
 
@@ -46,7 +46,7 @@ const ACKS_ALL: i16 = -1;
 /// The client id that may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// The error for transactional records in a request without a transactional id.
-const WITHOUT_ID: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
+const MISSING_TRANSACTIONAL_ID: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
 /// The first version that supports zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
 
@@ -54,30 +54,30 @@ pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ProduceRequest,
-) -> Answer<ProduceResponse> {
+) -> HandlerResult<ProduceResponse> {
     let (acks, timeout_ms) = (request.acks, u64::try_from(request.timeout_ms).unwrap_or(0));
     let mut attempts = append_all(broker, context, &request);
     if first_error(&attempts).is_some() {
-        let had_to_wait = context.turn.comes().await;
-        let verifications = verification::seek(broker, context, &request, &attempts).await;
+        let had_to_wait = context.position.wait_until_first().await;
+        let verifications = verification::verify_rejected(broker, context, &request, &attempts).await;
         if had_to_wait || !verifications.is_empty() {
-            append_refused(broker, context, &request, (&mut attempts, &verifications));
+            retry_rejected(broker, context, &request, (&mut attempts, &verifications));
         }
     }
     drop(request);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     if acks == ACKS_NONE {
         return match first_error(&attempts) {
-            Some(error) => Answer::Close(format!("produce with acks=0 failed: {error}")),
-            None => Answer::Silent,
+            Some(error) => HandlerResult::Close(format!("produce with acks=0 failed: {error}")),
+            None => HandlerResult::NoResponse,
         };
     }
     commit_all(&mut attempts, acks, deadline).await;
-    Answer::Send(respond(broker, context, attempts))
+    HandlerResult::Send(respond(broker, context, attempts))
 }
 
 /// The result of the append to one partition.
-struct Tried {
+struct PartitionAttempt {
     index: i32,
     partition: Option<Arc<Partition>>,
     result: Result<Appended, Rejection>,
@@ -85,32 +85,32 @@ struct Tried {
     appended: Option<Appended>,
 }
 
-struct TriedTopic {
+struct TopicAttempt {
     name: ByteString,
     id: TopicId,
-    partitions: Vec<Tried>,
+    partitions: Vec<PartitionAttempt>,
 }
 
-fn append_all(broker: &Broker, context: &RequestContext, request: &ProduceRequest) -> Vec<TriedTopic> {
-    let (rejection, none) = (refusal(request), Agreements::new());
+fn append_all(broker: &Broker, context: &RequestContext, request: &ProduceRequest) -> Vec<TopicAttempt> {
+    let (rejection, none) = (request_error(request), Verifications::new());
     let append_topic = |topic: &TopicProduceData| {
-        let target = Target::of(topic, request.acks, (broker, context), &none);
+        let target = Target::new(topic, request.acks, (broker, context), &none);
         let partitions = topic.partition_data.iter().map(|data| target.append(data, rejection)).collect();
-        TriedTopic { name: target.name, id: target.id, partitions }
+        TopicAttempt { name: target.name, id: target.id, partitions }
     };
     request.topic_data.iter().map(append_topic).collect()
 }
 
 /// Retries the appends that were rejected.
-fn append_refused(
+fn retry_rejected(
     broker: &Broker,
     context: &RequestContext,
     request: &ProduceRequest,
-    (topic_attempt, verifications): (&mut [TriedTopic], &Agreements),
+    (topic_attempt, verifications): (&mut [TopicAttempt], &Verifications),
 ) {
-    let rejection = refusal(request);
+    let rejection = request_error(request);
     for (topic, topic_attempt) in request.topic_data.iter().zip(topic_attempt) {
-        let target = Target::of(topic, request.acks, (broker, context), verifications);
+        let target = Target::new(topic, request.acks, (broker, context), verifications);
         let partitions = topic.partition_data.iter().zip(&mut topic_attempt.partitions);
         for (data, topic_attempt) in partitions.filter(|(_, topic_attempt)| topic_attempt.result.is_err()) {
             *topic_attempt = target.append(data, rejection);
@@ -119,23 +119,23 @@ fn append_refused(
 }
 
 /// Returns the error that applies to the whole request, if any.
-fn refusal(request: &ProduceRequest) -> Option<ErrorCode> {
+fn request_error(request: &ProduceRequest) -> Option<ErrorCode> {
     let partitions = || request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let is_known = matches!(request.acks, ACKS_NONE | ACKS_LEADER | ACKS_ALL);
     let mut producers = partitions().filter_map(verification::transactional);
     let first = producers.next().map(|header| (header.producer_id, header.producer_epoch));
     let has_others = producers.any(|header| Some((header.producer_id, header.producer_epoch)) != first);
     partitions()
-        .find_map(|data| objection(data, request.transactional_id.is_some()))
+        .find_map(|data| first_batch_error(data, request.transactional_id.is_some()))
         .or(has_others.then_some(ErrorCode::InvalidProducerIdMapping))
         .or((!is_known).then_some(ErrorCode::InvalidRequiredAcks))
 }
 
 /// Returns the request-level error that the first batch of a partition causes, if any. Kafka looks for transactional batches
 /// before all other checks, and fails the whole request if it finds data that is not a valid batch.
-fn objection(data: &PartitionProduceData, has_id: bool) -> Option<ErrorCode> {
+fn first_batch_error(data: &PartitionProduceData, has_id: bool) -> Option<ErrorCode> {
     match header(data)? {
-        Ok(header) => (header.attributes.is_transactional() && !has_id).then_some(WITHOUT_ID),
+        Ok(header) => (header.attributes.is_transactional() && !has_id).then_some(MISSING_TRANSACTIONAL_ID),
         Err(BatchError::Magic(0 | 1)) => None,
         Err(BatchError::Length(_) | BatchError::Magic(_)) => Some(ErrorCode::CorruptMessage),
         Err(_) => None,
@@ -156,38 +156,43 @@ struct Target<'a> {
     context: &'a RequestContext,
     id: TopicId,
     name: ByteString,
-    terms: ProduceTerms,
-    agreements: &'a Agreements,
+    terms: ProduceOptions,
+    verifications: &'a Verifications,
 }
 
 impl<'a> Target<'a> {
-    fn of(
+    fn new(
         topic: &TopicProduceData,
         acks: i16,
         (broker, context): (&'a Broker, &'a RequestContext),
-        verifications: &'a Agreements,
+        verifications: &'a Verifications,
     ) -> Self {
         let adds = context.version >= verification::ADDS_VERSION;
         let is_verified = || broker.live.current().boolean(&keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
-        let terms = ProduceTerms {
+        let terms = ProduceOptions {
             acks_all: acks == ACKS_ALL,
             zstd_allowed: context.version >= ZSTD_VERSION,
-            transaction: TransactionTerms {
+            transaction: TransactionCheck {
                 guard: None,
                 is_unchecked: !adds && !is_verified(),
                 begins_at_zero: adds,
             },
         };
-        Self { broker, context, id: TopicId(topic.topic_id), name: topic.name.clone(), terms, agreements: verifications }
+        Self { broker, context, id: TopicId(topic.topic_id), name: topic.name.clone(), terms, verifications }
     }
 
-    fn append(&self, data: &PartitionProduceData, request_error: Option<ErrorCode>) -> Tried {
+    fn append(&self, data: &PartitionProduceData, request_error: Option<ErrorCode>) -> PartitionAttempt {
         let index = data.index;
-        let reject = |rejection| Tried { index, partition: None, result: Err(rejection), appended: None };
+        let reject =
+            |rejection| PartitionAttempt { index, partition: None, result: Err(rejection), appended: None };
         // As in Kafka, errors about the records of the whole request take precedence over an unknown partition.
         let partition = match (request_error, self.find(PartitionIndex(index))) {
             (
-                Some(code @ (WITHOUT_ID | ErrorCode::InvalidProducerIdMapping | ErrorCode::CorruptMessage)),
+                Some(
+                    code @ (MISSING_TRANSACTIONAL_ID
+                    | ErrorCode::InvalidProducerIdMapping
+                    | ErrorCode::CorruptMessage),
+                ),
                 _,
             )
             | (_, Err(code)) => {
@@ -205,18 +210,18 @@ impl<'a> Target<'a> {
         }
         let result = self.terms(&partition, data).and_then(|terms| partition.produce(records, terms));
         let appended = result.as_ref().ok().copied();
-        Tried { index, partition: Some(partition), result, appended }
+        PartitionAttempt { index, partition: Some(partition), result, appended }
     }
 
     /// Returns the append options, including the verification guard if the batch needs one.
-    fn terms(&self, partition: &Partition, data: &PartitionProduceData) -> Result<ProduceTerms, Rejection> {
+    fn terms(&self, partition: &Partition, data: &PartitionProduceData) -> Result<ProduceOptions, Rejection> {
         let mut terms = self.terms;
         let header = verification::transactional(data).filter(|_| !terms.transaction.is_unchecked);
         let reject = |code| Rejection::new(code, "");
         let guard =
             header.map_or(Ok(None), |header| verification::guard(partition, &header)).map_err(reject)?;
         if guard.is_some() {
-            let verification_result = self.agreements.get(&(partition.topic.clone(), partition.index.0));
+            let verification_result = self.verifications.get(&(partition.topic.clone(), partition.index.0));
             let unverified = || Err(reject(ErrorCode::InvalidTxnState));
             terms.transaction.guard = Some(verification_result.cloned().unwrap_or_else(unverified)?);
         }
@@ -226,9 +231,9 @@ impl<'a> Target<'a> {
     fn find(&self, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
         let partitions = &self.broker.partitions;
         let partition = if self.context.version >= 13 {
-            partitions.of_id(self.id, index)?
+            partitions.by_id(self.id, index)?
         } else {
-            partitions.of(&self.name, index)?
+            partitions.by_name(&self.name, index)?
         };
         if topic_name::is_internal(&partition.topic) && self.context.client_id != ADMIN_CLIENT_ID {
             return Err(ErrorCode::InvalidTopicException);
@@ -237,14 +242,14 @@ impl<'a> Target<'a> {
     }
 }
 
-fn first_error(attempt: &[TriedTopic]) -> Option<ErrorCode> {
+fn first_error(attempt: &[TopicAttempt]) -> Option<ErrorCode> {
     let mut partitions = attempt.iter().flat_map(|topic| &topic.partitions);
     partitions.find_map(|attempt| attempt.result.as_ref().err().map(|rejection| rejection.code))
 }
 
 /// Waits until the deadline for every append to be replicated to the ISR (`acks=all`) or only written to disk. Waiting in
 /// sequence is as fast as waiting concurrently, because the response needs all results.
-async fn commit_all(attempt: &mut [TriedTopic], acks: i16, deadline: Instant) {
+async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline: Instant) {
     for attempt in attempt.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let (Some(partition), Ok(appended)) = (&attempt.partition, &attempt.result) else { continue };
         let settled = async {
@@ -260,20 +265,21 @@ async fn commit_all(attempt: &mut [TriedTopic], acks: i16, deadline: Instant) {
     }
 }
 
-fn respond(broker: &Broker, context: &RequestContext, attempt: Vec<TriedTopic>) -> ProduceResponse {
+fn respond(broker: &Broker, context: &RequestContext, attempt: Vec<TopicAttempt>) -> ProduceResponse {
     let mut leaders = Vec::new();
     let image = broker.image();
-    let mut respond_partition = |topic: Option<&TopicImage>, attempt: Tried| {
+    let mut respond_partition = |topic: Option<&TopicImage>, attempt: PartitionAttempt| {
         let is_moved =
             matches!(&attempt.result, Err(rejection) if rejection.code == ErrorCode::NotLeaderOrFollower);
-        let moved = topic.filter(|_| is_moved).and_then(|topic| topic.partition(PartitionIndex(attempt.index)));
+        let moved =
+            topic.filter(|_| is_moved).and_then(|topic| topic.partition(PartitionIndex(attempt.index)));
         let leader = moved.filter(|moved| moved.leader != NodeId::NONE).map(|moved| {
             leaders.push(moved.leader);
             LeaderIdAndEpoch { leader_id: moved.leader.0, leader_epoch: moved.leader_epoch.0 }
         });
-        PartitionProduceResponse { current_leader: leader.unwrap_or_default(), ..answer(attempt) }
+        PartitionProduceResponse { current_leader: leader.unwrap_or_default(), ..partition_response(attempt) }
     };
-    let respond_topic = |topic: TriedTopic| {
+    let respond_topic = |topic: TopicAttempt| {
         let known =
             if topic.name.is_empty() { image.topic_by_id(topic.id) } else { image.topic(&topic.name) };
         let partitions = topic.partitions.into_iter().map(|attempt| respond_partition(known, attempt));
@@ -296,19 +302,20 @@ fn respond(broker: &Broker, context: &RequestContext, attempt: Vec<TriedTopic>) 
     ProduceResponse { responses, node_endpoints, ..ProduceResponse::default() }
 }
 
-fn answer(attempt: Tried) -> PartitionProduceResponse {
+fn partition_response(attempt: PartitionAttempt) -> PartitionProduceResponse {
     match (attempt.result, attempt.appended) {
-        (Ok(appended), _) => placed(attempt.index, appended),
-        (Err(rejection), Some(appended)) => {
-            PartitionProduceResponse { error_code: rejection.code.code(), ..placed(attempt.index, appended) }
-        }
+        (Ok(appended), _) => appended_response(attempt.index, appended),
+        (Err(rejection), Some(appended)) => PartitionProduceResponse {
+            error_code: rejection.code.code(),
+            ..appended_response(attempt.index, appended)
+        },
         (Err(rejection), None) => PartitionProduceResponse {
             index: attempt.index,
             error_code: rejection.code.code(),
             base_offset: -1,
             log_start_offset: attempt
                 .partition
-                .filter(|_| tells_log_start(rejection.code))
+                .filter(|_| reports_log_start(rejection.code))
                 .map_or(-1, |partition| partition.log_start_offset().0),
             record_errors: rejection.records.into_iter().map(record_error).collect(),
             error_message: Some(rejection.message)
@@ -319,7 +326,7 @@ fn answer(attempt: Tried) -> PartitionProduceResponse {
     }
 }
 
-fn placed(index: i32, appended: Appended) -> PartitionProduceResponse {
+fn appended_response(index: i32, appended: Appended) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,
         base_offset: appended.base_offset.0,
@@ -331,7 +338,7 @@ fn placed(index: i32, appended: Appended) -> PartitionProduceResponse {
 
 /// Returns true if Kafka reports the log start offset with this error. Kafka has the offset only when it validates records and
 /// sequences.
-fn tells_log_start(code: ErrorCode) -> bool {
+fn reports_log_start(code: ErrorCode) -> bool {
     !matches!(
         code,
         ErrorCode::NotLeaderOrFollower
@@ -354,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_that_are_not_committed_in_time_are_told_with_their_offset() {
+    fn records_that_are_not_committed_in_time_are_reported_with_their_offset() {
         let appended = Appended {
             base_offset: Offset(7),
             last_offset: Offset(8),
@@ -364,7 +371,8 @@ mod tests {
         };
         let response = |appended| {
             let result = Err(Rejection::new(ErrorCode::RequestTimedOut, ""));
-            let response = answer(Tried { index: 1, partition: None, result, appended });
+            let response =
+                partition_response(PartitionAttempt { index: 1, partition: None, result, appended });
             assert_eq!((response.index, response.error_code), (1, ErrorCode::RequestTimedOut.code()));
             (response.base_offset, response.log_append_time_ms, response.log_start_offset)
         };

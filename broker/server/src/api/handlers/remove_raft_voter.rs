@@ -20,6 +20,7 @@ pub(crate) async fn handle(
 ) -> RemoveRaftVoterResponse {
     let key = ReplicaKey { id: NodeId(request.voter_id), directory_id: request.voter_directory_id };
     let peer_request = PeerRequest::RemoveVoter(key);
-    let (error_code, error_message) = change_voters(broker, request.cluster_id.as_deref(), peer_request).await;
+    let (error_code, error_message) =
+        change_voters(broker, request.cluster_id.as_deref(), peer_request).await;
     RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }
 }

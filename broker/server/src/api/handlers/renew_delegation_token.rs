@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use milena_core::controller::{DeleteRules, RenewToken};
+use milena_core::controller::{DeleteAcls, RenewToken};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
@@ -17,7 +17,7 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 
 /// The expiry timestamp in an error response.
-pub(super) const NEVER: i64 = -1;
+pub(super) const NO_EXPIRY_TIMESTAMP: i64 = -1;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -26,10 +26,10 @@ pub(crate) async fn handle(
 ) -> RenewDelegationTokenResponse {
     let reject = |code: ErrorCode| RenewDelegationTokenResponse {
         error_code: code.code(),
-        expiry_timestamp_ms: NEVER,
+        expiry_timestamp_ms: NO_EXPIRY_TIMESTAMP,
         ..Default::default()
     };
-    if !context.may_have_tokens() {
+    if !context.may_use_tokens() {
         return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     if let Some(response) = forward(broker, context, &request).await {
@@ -56,7 +56,7 @@ pub(super) async fn find(broker: &Broker, secret: Bytes) -> Result<ByteString, E
     }
     // A controller that has just become active may not have applied the latest commits. Submit an empty change, because its
     // result arrives only after those commits.
-    let settled = broker.quorum.submit(DeleteRules { filters: Vec::new() }).await;
+    let settled = broker.quorum.submit(DeleteAcls { filters: Vec::new() }).await;
     settled.map_err(|rejection| rejection.code)?;
     find().await.ok_or(ErrorCode::DelegationTokenNotFound)
 }

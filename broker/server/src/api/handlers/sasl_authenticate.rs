@@ -19,21 +19,21 @@ use milena_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateRespons
 use milena_protocol::{Encoder, ErrorCode};
 
 use crate::broker::Broker;
-use crate::request::session::Expects;
-use crate::request::{Answer, Close, RequestContext, Response};
+use crate::request::session::AuthState;
+use crate::request::{Close, HandlerResult, RequestContext, ResponseFuture};
 use crate::security::{Accounts, KnownToken};
 
-const WITHOUT_KEYS: &str = "the signing keys for access tokens are not loaded yet";
+const KEYS_NOT_LOADED: &str = "the signing keys for access tokens are not loaded yet";
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: SaslAuthenticateRequest,
-) -> Answer<SaslAuthenticateResponse> {
+) -> HandlerResult<SaslAuthenticateResponse> {
     let Some(token) = prepare(broker, context, &request.auth_bytes).await else {
-        return Answer::Close(WITHOUT_KEYS.to_owned());
+        return HandlerResult::Close(KEYS_NOT_LOADED.to_owned());
     };
-    let response = match take(broker, context, &request.auth_bytes, token) {
+    let response = match authenticate(broker, context, &request.auth_bytes, token) {
         Ok((auth_bytes, lifetime)) => SaslAuthenticateResponse {
             auth_bytes,
             session_lifetime_ms: lifetime.map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX)),
@@ -41,7 +41,7 @@ pub(crate) async fn handle(
         },
         Err((code, reason)) => {
             if code == ErrorCode::SaslAuthenticationFailed {
-                hold_back(broker, context).await;
+                delay_failure(broker, context).await;
             }
             let error_message = Some(reason.into());
             SaslAuthenticateResponse { error_code: code.code(), error_message, ..Default::default() }
@@ -51,14 +51,18 @@ pub(crate) async fn handle(
 }
 
 /// Handles a raw SASL token that has no Kafka request header. A failure closes the connection without a response.
-pub(crate) fn handle_bare(broker: Arc<Broker>, context: RequestContext, message: Bytes) -> Response {
+pub(crate) fn handle_raw_token(
+    broker: Arc<Broker>,
+    context: RequestContext,
+    message: Bytes,
+) -> ResponseFuture {
     Box::pin(async move {
         let Some(token) = prepare(&broker, &context, &message).await else {
-            return Err(Close::because(WITHOUT_KEYS.to_owned()));
+            return Err(Close::with_reason(KEYS_NOT_LOADED.to_owned()));
         };
-        let Ok((response, _)) = take(&broker, &context, &message, token) else {
-            hold_back(&broker, &context).await;
-            return Err(Close::because(context.session.refusal().unwrap_or_default()));
+        let Ok((response, _)) = authenticate(&broker, &context, &message, token) else {
+            delay_failure(&broker, &context).await;
+            return Err(Close::with_reason(context.session.rejection().unwrap_or_default()));
         };
         let mut encoder = Encoder::new();
         encoder.i32(i32::try_from(response.len()).unwrap_or(i32::MAX));
@@ -72,7 +76,7 @@ pub(crate) fn handle_bare(broker: Arc<Broker>, context: RequestContext, message:
 /// rejected.
 async fn prepare(broker: &Broker, context: &RequestContext, message: &[u8]) -> Option<Option<KnownToken>> {
     let security = &broker.config.security;
-    if let Some(sasl) = security.logins(&context.listener.name)
+    if let Some(sasl) = security.sasl(&context.listener.name)
         && !sasl.await_key(message).await
     {
         return None;
@@ -81,18 +85,18 @@ async fn prepare(broker: &Broker, context: &RequestContext, message: &[u8]) -> O
     let Some(((hash, id), secrets)) = claimed else { return Some(None) };
     let image = broker.image_at(&context.listener);
     Some(match image.token(&id) {
-        Some(token) => secrets.known(token, hash).await,
+        Some(token) => secrets.resolve(token, hash).await,
         None => None,
     })
 }
 
-fn take(
+fn authenticate(
     broker: &Broker,
     context: &RequestContext,
     message: &[u8],
     token: Option<KnownToken>,
 ) -> Result<(Bytes, Option<Duration>), (ErrorCode, String)> {
-    let Some(sasl) = broker.config.security.logins(&context.listener.name) else {
+    let Some(sasl) = broker.config.security.sasl(&context.listener.name) else {
         let reason = "SaslAuthenticate request received on a listener without SASL".to_owned();
         return Err((ErrorCode::IllegalSaslState, reason));
     };
@@ -107,24 +111,24 @@ fn take(
         })
     };
     let (session, audit) = (&context.session, &broker.config.audit);
-    let claimed = audit.is_on().then(|| session.claimed_user(message)).flatten().unwrap_or_default();
-    let was_rejected = session.complaint().is_some();
+    let claimed = audit.is_enabled().then(|| session.claimed_user(message)).flatten().unwrap_or_default();
+    let was_rejected = session.pending_rejection().is_some();
     let accounts = Accounts { secret: &broker.cluster_id, credentials: &credentials, token };
-    let result = session.take(message, &sasl, accounts);
+    let result = session.authenticate(message, &sasl, accounts);
     let client_message = result.as_ref().err().map(|(_, client_message)| client_message.clone());
-    let failure = session.complaint().or_else(|| session.refusal()).or(client_message);
+    let failure = session.pending_rejection().or_else(|| session.rejection()).or(client_message);
     // A rejected access token counts as a failure immediately, before the client acknowledges the rejection.
     if let Some(reason) = failure.filter(|_| !was_rejected) {
-        audit.login(context, &format!("User:{claimed}"), Some(&reason));
-    } else if result.is_ok() && session.expects() == Expects::Requests {
-        audit.login(context, &session.principal().to_string(), None);
+        audit.authentication(context, &format!("User:{claimed}"), Some(&reason));
+    } else if result.is_ok() && session.auth_state() == AuthState::Ready {
+        audit.authentication(context, &session.principal().to_string(), None);
     }
     result
 }
 
 /// Counts a failed authentication and delays the response, to slow down password guessing.
-pub(super) async fn hold_back(broker: &Broker, context: &RequestContext) {
-    broker.metrics.connections.of(&context.listener.name).unauthenticated();
+pub(super) async fn delay_failure(broker: &Broker, context: &RequestContext) {
+    broker.metrics.connections.for_listener(&context.listener.name).unauthenticated();
     let delay = broker.config.properties.int(&security::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
     tokio::time::sleep(Duration::from_millis(u64::try_from(delay).unwrap_or_default())).await;
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use super::sasl_authenticate::hold_back;
+use super::sasl_authenticate::delay_failure;
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
@@ -19,13 +19,13 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
-    let Some(sasl) = broker.config.security.logins(&context.listener.name) else {
+    let Some(sasl) = broker.config.security.sasl(&context.listener.name) else {
         let error_code = ErrorCode::IllegalSaslState.code();
         return SaslHandshakeResponse { error_code, mechanisms: Vec::new() };
     };
     let result = context.session.begin(&request.mechanism, context.version == 0, &sasl);
     if result == Err(ErrorCode::UnsupportedSaslMechanism) {
-        hold_back(broker, context).await;
+        delay_failure(broker, context).await;
     }
     let mechanisms = sasl.mechanisms().map(|mechanism| mechanism.name().into()).collect();
     SaslHandshakeResponse { error_code: result.err().unwrap_or(ErrorCode::None).code(), mechanisms }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use milena_core::controller::Refusal;
+use milena_core::controller::Rejection;
 use milena_core::group::ModernType;
 use milena_core::share::{Acknowledgement, CLOSING_EPOCH, OPENING_EPOCH, SessionKey};
 use milena_protocol::messages::share_acknowledge::{
@@ -17,20 +17,22 @@ use milena_protocol::messages::share_fetch as fetch;
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
 
 use crate::api::authorize::Access;
-use crate::api::handlers::modern_groups::{check_enabled, refused};
+use crate::api::handlers::modern_groups::{check_enabled, rejected};
 use crate::api::handlers::share_fetch::{Acknowledgements, acknowledge, respond};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
-    share_acknowledge(broker, context, request).await.unwrap_or_else(|rejection| refused!(Response, rejection))
+    share_acknowledge(broker, context, request)
+        .await
+        .unwrap_or_else(|rejection| rejected!(Response, rejection))
 }
 
 async fn share_acknowledge(
     broker: &Broker,
     context: &RequestContext,
     request: Request,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     check_enabled(broker, ModernType::Share)?;
     let session = SessionKey::new(request.group_id.as_deref(), request.member_id.as_deref())?;
     if request.share_session_epoch == OPENING_EPOCH {
@@ -47,8 +49,9 @@ async fn share_acknowledge(
                 .extend(batches);
         }
     }
-    let access = Access::of(broker, context, "ShareAcknowledge");
-    let results = acknowledge(broker, access.as_ref(), &session, acknowledgements, request.is_renew_ack).await;
+    let access = Access::for_request(broker, context, "ShareAcknowledge");
+    let results =
+        acknowledge(broker, access.as_ref(), &session, acknowledgements, request.is_renew_ack).await;
     if request.share_session_epoch == CLOSING_EPOCH {
         broker.shares.close(&session);
     }

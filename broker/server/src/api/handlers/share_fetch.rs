@@ -12,9 +12,9 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use milena_core::acl::Operation;
 use milena_core::config::broker::server::FETCH_MAX_BYTES;
-use milena_core::controller::Refusal;
-use milena_core::group::{ModernType, Partitions, TopicPartition, of_topic};
-use milena_core::share::{Acknowledgement, CLOSING_EPOCH, Demand, OPENING_EPOCH, SessionKey};
+use milena_core::controller::Rejection;
+use milena_core::group::{ModernType, Partitions, TopicPartition, topic_partitions};
+use milena_core::share::{Acknowledgement, AcquireRequest, CLOSING_EPOCH, OPENING_EPOCH, SessionKey};
 use milena_protocol::messages::share_fetch::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest as Request,
     ShareFetchResponse as Response, ShareFetchableTopicResponse,
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::api::authorize::Access;
 use crate::api::handlers::fetch::MAX_WAIT;
-use crate::api::handlers::modern_groups::{check_enabled, refused};
+use crate::api::handlers::modern_groups::{check_enabled, rejected};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 use crate::share::{Delivery, Fetch};
@@ -37,14 +37,14 @@ pub(super) type Acknowledgements = BTreeMap<TopicPartition, Vec<Acknowledgement>
 pub(super) type Results = BTreeMap<TopicPartition, PartitionData>;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
-    share_fetch(broker, context, request).await.unwrap_or_else(|rejection| refused!(Response, rejection))
+    share_fetch(broker, context, request).await.unwrap_or_else(|rejection| rejected!(Response, rejection))
 }
 
 async fn share_fetch(
     broker: &Broker,
     context: &RequestContext,
     mut request: Request,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     check_enabled(broker, ModernType::Share)?;
     let session = SessionKey::new(request.group_id.as_deref(), request.member_id.as_deref())?;
     let (epoch, acknowledgements) = (request.share_session_epoch, take_acknowledgements(&mut request));
@@ -55,21 +55,23 @@ async fn share_fetch(
     {
         return Err(ErrorCode::InvalidRequest.into());
     }
-    let mut fetch = fetch_of(broker, context, &request, session.clone());
+    let mut fetch = build_fetch(broker, context, &request, session.clone());
     let advanced = broker.shares.advance(context, &session, epoch);
     if advanced == Err(ErrorCode::ShareSessionLimitReached) {
         // Delay the error, because clients retry immediately.
         sleep_until(fetch.deadline).await;
     }
     advanced?;
-    let forgotten =
-        request.forgotten_topics_data.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
+    let forgotten = request
+        .forgotten_topics_data
+        .iter()
+        .flat_map(|topic| topic_partitions(topic.topic_id, &topic.partitions));
     let added: Partitions = acknowledgements.keys().copied().collect();
     let mut partitions = broker.shares.partitions(&session, &added, &forgotten.collect())?;
     if epoch == CLOSING_EPOCH || request.is_renew_ack {
         partitions.clear();
     }
-    let access = Access::of(broker, context, "ShareFetch");
+    let access = Access::for_request(broker, context, "ShareFetch");
     let mut rejected = Vec::new();
     partitions.retain(|partition| {
         let error = check_read(access.as_ref(), partition).err();
@@ -112,12 +114,12 @@ fn take_acknowledgements(request: &mut Request) -> Acknowledgements {
     acknowledgements
 }
 
-fn fetch_of(broker: &Broker, context: &RequestContext, request: &Request, session: SessionKey) -> Fetch {
+fn build_fetch(broker: &Broker, context: &RequestContext, request: &Request, session: SessionKey) -> Fetch {
     let bytes = |value: i32| usize::try_from(value).unwrap_or(0);
     let bytes_max = bytes(request.max_bytes.min(broker.config.properties.int(&FETCH_MAX_BYTES)));
     Fetch {
         settings: broker.shares.settings(&session.group),
-        demand: Demand {
+        demand: AcquireRequest {
             member: session.member.clone(),
             records_max: request.max_records.into(),
             is_exact: request.share_acquire_mode == RECORD_LIMIT,

@@ -14,7 +14,7 @@ use milena_protocol::messages::share_group_heartbeat::{
     TopicPartitions,
 };
 
-use crate::api::handlers::modern_groups::{self, refused};
+use crate::api::handlers::modern_groups::{self, rejected};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 use crate::runtime::task;
@@ -23,7 +23,7 @@ pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, reque
     let Request { group_id, member_id, member_epoch, rack_id, subscribed_topic_names } = request;
     let SessionKey { group, member } = match SessionKey::new(Some(&group_id), Some(&member_id)) {
         Ok(key) => key,
-        Err(code) => return refused!(Response, code.into()),
+        Err(code) => return rejected!(Response, code.into()),
     };
     let request = ConsumerGroupHeartbeatRequest {
         group_id,
@@ -35,13 +35,14 @@ pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, reque
     };
     let membership = match modern_groups::heartbeat(broker, context, ModernType::Share, request).await {
         Ok(membership) => membership,
-        Err(rejection) => return refused!(Response, rejection),
+        Err(rejection) => return rejected!(Response, rejection),
     };
     if let Some(work) = membership.initialization {
         let broker = broker.clone();
         task::spawn(async move {
             let initialized = modern_groups::initialize(&broker, &group, work);
-            if let Some(Err(rejection)) = broker.coordinators.stopped().run_until_cancelled(initialized).await {
+            if let Some(Err(rejection)) = broker.coordinators.stopped().run_until_cancelled(initialized).await
+            {
                 tracing::warn!(%group, code = %rejection.code, "cannot initialize share partitions yet");
             }
         });

@@ -17,7 +17,7 @@ use milena_core::state_batches;
 use milena_protocol::messages;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Request, TopicId};
 
-use crate::api::handlers::modern_groups::PARTITIONS_AT_ONCE;
+use crate::api::handlers::modern_groups::CONCURRENT_PARTITIONS_MAX;
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
@@ -28,7 +28,7 @@ pub(crate) async fn handle<R: StateApi>(
 ) -> R::Response {
     let results = stream::iter(request.steps())
         .map(|step| async move { broker.share_states.call(&step.0.to_string(), step).await.flatten() });
-    request.respond(results.buffered(PARTITIONS_AT_ONCE).collect().await)
+    request.respond(results.buffered(CONCURRENT_PARTITIONS_MAX).collect().await)
 }
 
 /// A share coordinator request.
@@ -69,27 +69,27 @@ macro_rules! state_apis {
 
 state_apis! {
     initialize_share_group_state::{InitializeShareGroupStateRequest, InitializeStateResult}:
-        |asked| Operation::Initialize(asked.state_epoch, Offset(asked.start_offset)), |_stored| {};
+        |requested| Operation::Initialize(requested.state_epoch, Offset(requested.start_offset)), |_stored| {};
     read_share_group_state::{ReadShareGroupStateRequest, ReadStateResult}:
-        |asked| Operation::Read(LeaderEpoch(asked.leader_epoch)),
+        |requested| Operation::Read(LeaderEpoch(requested.leader_epoch)),
         |stored| {
             state_epoch: stored.state_epoch,
             start_offset: stored.start_offset,
             state_batches: state_batches!(stored.state_batches => messages::read_share_group_state::StateBatch),
         };
     write_share_group_state::{WriteShareGroupStateRequest, WriteStateResult}:
-        |asked| Operation::Write(Stored {
-            state_epoch: asked.state_epoch,
-            leader_epoch: asked.leader_epoch,
-            start_offset: asked.start_offset,
-            delivery_complete_count: asked.delivery_complete_count,
-            state_batches: state_batches!(asked.state_batches => StateBatch),
+        |requested| Operation::Write(Stored {
+            state_epoch: requested.state_epoch,
+            leader_epoch: requested.leader_epoch,
+            start_offset: requested.start_offset,
+            delivery_complete_count: requested.delivery_complete_count,
+            state_batches: state_batches!(requested.state_batches => StateBatch),
             ..Stored::default()
         }),
         |_stored| {};
-    delete_share_group_state::{DeleteShareGroupStateRequest, DeleteStateResult}: |asked| Operation::Delete, |_stored| {};
+    delete_share_group_state::{DeleteShareGroupStateRequest, DeleteStateResult}: |requested| Operation::Delete, |_stored| {};
     read_share_group_state_summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryResult}:
-        |asked| Operation::Summary,
+        |requested| Operation::Summary,
         |stored| {
             state_epoch: stored.state_epoch,
             leader_epoch: stored.leader_epoch,

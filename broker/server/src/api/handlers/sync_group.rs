@@ -22,7 +22,7 @@ pub(crate) async fn handle(
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
     if context.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
-        return refuse(ErrorCode::InconsistentGroupProtocol);
+        return error_response(ErrorCode::InconsistentGroupProtocol);
     }
     let group = request.group_id.clone();
     match broker.coordinators.call(&group, sync(request)).await.flatten() {
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
             assignment: synced.assignment,
             ..Default::default()
         },
-        Err(error) => refuse(error),
+        Err(error) => error_response(error),
     }
 }
 
@@ -51,6 +51,6 @@ fn sync(request: SyncGroupRequest) -> SyncGroup {
     }
 }
 
-fn refuse(error: ErrorCode) -> SyncGroupResponse {
+fn error_response(error: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse { error_code: error.code(), ..Default::default() }
 }

@@ -24,11 +24,11 @@ use milena_protocol::messages::txn_offset_commit::{
 };
 use milena_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 
-use super::offset_commit::Answer;
+use super::offset_commit::CommitResults;
 use crate::broker::Broker;
 use crate::coordinator::{Coordinators, OFFSETS_TOPIC};
 use crate::request::RequestContext;
-use crate::transactions::{Asked, verify};
+use crate::transactions::{VerificationRequest, verify};
 
 /// The first version that adds the group to the transaction implicitly.
 const ADDS_VERSION: i16 = 5;
@@ -38,11 +38,11 @@ pub(crate) async fn handle(
     context: &RequestContext,
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    let topics = std::mem::take(&mut request.topics).into_iter().map(plain).collect();
-    let (known, mut results) = Answer::begin(&broker.image(), false, topics);
+    let topics = std::mem::take(&mut request.topics).into_iter().map(to_offset_commit_topic).collect();
+    let (known, mut results) = CommitResults::begin(&broker.image(), false, topics);
     if !known.is_empty() {
         let committed = commit(broker, context, request, known.clone()).await;
-        results.take(&known, committed);
+        results.add_committed(&known, committed);
     }
     let topics = results.topics.into_iter().map(|topic| respond(context, topic)).collect();
     TxnOffsetCommitResponse { topics, ..Default::default() }
@@ -84,7 +84,8 @@ async fn guard(
     request: &TxnOffsetCommitRequest,
     partition: PartitionIndex,
 ) -> Result<u64, ErrorCode> {
-    let hosted = broker.partitions.of(OFFSETS_TOPIC, partition).map_err(|_| ErrorCode::NotCoordinator)?;
+    let hosted =
+        broker.partitions.by_name(OFFSETS_TOPIC, partition).map_err(|_| ErrorCode::NotCoordinator)?;
     let producer =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     // No verification is needed if the transaction is already open in this partition.
@@ -99,7 +100,12 @@ async fn guard(
         return Ok(guard);
     }
     let offsets_partition = (OFFSETS_TOPIC.into(), partition.0);
-    let verification = Asked { id: request.transactional_id.clone(), producer, partitions: [offsets_partition].into(), adds };
+    let verification = VerificationRequest {
+        id: request.transactional_id.clone(),
+        producer,
+        partitions: [offsets_partition].into(),
+        adds,
+    };
     let code = verify(broker, &verification).await.into_values().next().unwrap_or_default();
     match code {
         ErrorCode::None => Ok(guard),
@@ -114,7 +120,7 @@ async fn guard(
     }
 }
 
-fn plain(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
+fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     let partitions = topic.partitions.into_iter().map(|partition| OffsetCommitRequestPartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,

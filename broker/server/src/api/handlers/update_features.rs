@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::controller::{Refusal, UpdateFeatures};
+use milena_core::controller::{Rejection, UpdateFeatures};
 use milena_protocol::messages::update_features::{
     UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
@@ -38,11 +38,11 @@ pub(crate) async fn handle(
             let results = names.into_iter().filter(|_| context.version < 2).map(result).collect();
             UpdateFeaturesResponse { results, error_message: None, ..Default::default() }
         }
-        Err(rejection) => refused(rejection),
+        Err(rejection) => error_response(rejection),
     }
 }
 
-fn refused(Refusal { code, message }: Refusal) -> UpdateFeaturesResponse {
+fn error_response(Rejection { code, message }: Rejection) -> UpdateFeaturesResponse {
     let reason = message.unwrap_or_else(|| code.to_string());
     let message =
         format!("The update failed for all features since the following feature had an error: {reason}");

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use milena_core::raft::{PeerAnswer, PeerRequest, ReplicaKey, Voter};
+use milena_core::raft::{PeerRequest, PeerResponse, ReplicaKey, Voter};
 use milena_protocol::messages::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId};
 
@@ -30,8 +30,8 @@ pub(crate) async fn handle(
         kraft_versions: levels.min_supported_version..=levels.max_supported_version,
     };
     let peer_request = PeerRequest::UpdateVoter { voter, epoch: LeaderEpoch(request.current_leader_epoch) };
-    match broker.quorum.ask_replica(peer_request).await {
-        Some(PeerAnswer::Plain(response)) => {
+    match broker.quorum.handle_peer_request(peer_request).await {
+        Some(PeerResponse::Plain(response)) => {
             wire::update_response(&response, &broker.config.controller_listener_name())
         }
         _ => failed(ErrorCode::BrokerNotAvailable),

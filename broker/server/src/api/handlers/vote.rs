@@ -9,20 +9,20 @@
 
 use std::sync::Arc;
 
-use milena_core::raft::{PeerAnswer, PeerRequest};
+use milena_core::raft::{PeerRequest, PeerResponse};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::vote::{VoteRequest, VoteResponse};
 
 use crate::broker::Broker;
 use crate::quorum::wire;
-use crate::request::Answer;
+use crate::request::HandlerResult;
 use crate::request::RequestContext;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: VoteRequest,
-) -> Answer<VoteResponse> {
+) -> HandlerResult<VoteResponse> {
     let failed = |code: ErrorCode| VoteResponse { error_code: code.code(), ..VoteResponse::default() };
     if !broker.is_this_cluster(request.cluster_id.as_deref()) {
         return failed(ErrorCode::InconsistentClusterId).into();
@@ -30,8 +30,8 @@ pub(crate) async fn handle(
     let Some(requested) = wire::from_vote_request(request) else {
         return failed(ErrorCode::InvalidRequest).into();
     };
-    match broker.quorum.ask_replica(PeerRequest::Vote(requested)).await {
-        Some(PeerAnswer::Vote(response, granted)) => {
+    match broker.quorum.handle_peer_request(PeerRequest::Vote(requested)).await {
+        Some(PeerResponse::Vote(response, granted)) => {
             wire::vote_response(&response, granted, &broker.config.controller_listener_name()).into()
         }
         _ => failed(ErrorCode::BrokerNotAvailable).into(),

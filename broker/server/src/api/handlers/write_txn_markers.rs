@@ -28,7 +28,7 @@ use crate::replica::partition::now;
 use crate::request::RequestContext;
 
 /// Maximum number of partitions that wait concurrently for their markers to be committed.
-const AT_ONCE: usize = 1024;
+const CONCURRENCY_MAX: usize = 1024;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -58,7 +58,7 @@ async fn write(broker: &Arc<Broker>, marker: WritableTxnMarker) -> WritableTxnMa
         let code = end(broker, &topic, PartitionIndex(index), ended).await.err().unwrap_or_default();
         (topic, WritableTxnMarkerPartitionResult { partition_index: index, error_code: code.code() })
     });
-    let results: Vec<(ByteString, _)> = written.buffered(AT_ONCE).collect().await;
+    let results: Vec<(ByteString, _)> = written.buffered(CONCURRENCY_MAX).collect().await;
     let mut topics: Vec<WritableTxnMarkerTopicResult> = Vec::new();
     for (name, result) in results {
         match topics.last_mut().filter(|last| last.name == name) {
@@ -75,7 +75,7 @@ async fn end(
     index: PartitionIndex,
     ended: EndTransaction,
 ) -> Result<(), ErrorCode> {
-    let partition = broker.partitions.of(topic, index)?;
+    let partition = broker.partitions.by_name(topic, index)?;
     if topic == OFFSETS_TOPIC {
         let written = broker.coordinators.call_at(index, ended).await;
         return written.map_err(|code| match code {
@@ -88,7 +88,7 @@ async fn end(
     }
     let (batch, origin) = end_batch(&ended, now());
     let AppendOrigin::Marker(marker) = origin else { return Err(ErrorCode::UnknownServerError) };
-    let appended = partition.mark(&batch, marker)?;
+    let appended = partition.append_marker(&batch, marker)?;
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
     let request_timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default());
     timeout(request_timeout, partition.committed(&appended)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))

@@ -20,47 +20,47 @@ const BASE: &[&str] = &[
 const DIFFERENCES: &[Difference] = &[
     Difference {
         keys: &["authorizer.class.name", "sasl.*.class", "ssl.engine.factory.class"],
-        taken: true,
+        kafka_accepts: true,
         reason: "other authorizers and Java classes are not supported, and users must not assume that they are active",
     },
     Difference {
         keys: &["config.providers", "remote.log.storage.system.enable", "unstable.api.versions.enable"],
-        taken: true,
+        kafka_accepts: true,
         reason: "the feature is not implemented yet, and ignoring the key would be worse",
     },
     Difference {
         keys: &["replica.selector.class"],
-        taken: true,
+        kafka_accepts: true,
         reason: "Apache Kafka fails later, when it cannot find the class",
     },
     Difference {
         keys: &["log.dirs", "listeners"],
-        taken: true,
+        kafka_accepts: true,
         reason: "Apache Kafka fails later, on a directory with two names or an invalid port",
     },
     Difference {
         keys: &["log.cleaner.min.cleanable.ratio", "remote.log.manager.task.retry.jitter"],
-        taken: true,
+        kafka_accepts: true,
         reason: "NaN is not a valid ratio",
     },
     Difference {
         keys: &["controller.quorum.voters"],
-        taken: true,
+        kafka_accepts: true,
         reason: "a voter must have exactly one address, and it must be routable",
     },
     Difference {
         keys: &["max.connections.per.ip.overrides"],
-        taken: false,
+        kafka_accepts: false,
         reason: "IPv6 addresses can also have overrides",
     },
     Difference {
         keys: &["controller.listener.names"],
-        taken: false,
+        kafka_accepts: false,
         reason: "listener names are case-insensitive",
     },
     Difference {
         keys: &["controller.quorum.bootstrap.servers"],
-        taken: false,
+        kafka_accepts: false,
         reason: "a combined process forms a single-node quorum if no other controller is configured",
     },
 ];
@@ -73,7 +73,7 @@ fn start(lines: &[String]) -> Result<(), String> {
 }
 
 #[test]
-fn a_start_refuses_what_kafka_refuses() {
+fn startup_rejects_the_same_values_as_kafka() {
     let mut comparison = Comparison::new(DIFFERENCES);
     for case in verdicts::read().iter().filter(|case| case.kind == "broker") {
         for (value, accepted) in case.values.iter().zip(&case.verdicts[0]) {
@@ -84,7 +84,7 @@ fn a_start_refuses_what_kafka_refuses() {
 }
 
 #[test]
-fn a_start_refuses_values_that_do_not_go_together() {
+fn startup_rejects_incompatible_values() {
     let (mut comparison, all) = (Comparison::new(&[]), verdicts::read());
     let alone = all.iter().filter(|case| case.kind == "broker").flat_map(|case| {
         let lines = case.values.iter().map(|value| format!("{}={value}", case.name));

@@ -15,14 +15,14 @@ const HANDLER: &str = "listener.name.login.oauthbearer.sasl.server.callback.hand
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
 /// Loads the security configuration of the listeners. Returns the error message if it is invalid.
-fn secured(lines: &[&str]) -> Result<(), String> {
+fn load_security(lines: &[&str]) -> Result<(), String> {
     let lines: Vec<&str> = BASE.iter().chain(&["node.id=1"]).chain(lines).copied().collect();
     let mut config = load(&lines, &[]).map_err(|error| format!("{error:#}"))?;
-    config.secure().map_err(|error| format!("{error:#}"))
+    config.load_security().map_err(|error| format!("{error:#}"))
 }
 
 #[test]
-fn access_tokens_need_keys_or_a_word_for_unsigned_ones() {
+fn access_tokens_need_keys_unless_unsigned_tokens_are_enabled() {
     let jaas = |option: &str| {
         let key = "listener.name.login.oauthbearer.sasl.jaas.config";
         format!("{key}={PACKAGE}.OAuthBearerLoginModule required {option};")
@@ -54,11 +54,8 @@ fn access_tokens_need_keys_or_a_word_for_unsigned_ones() {
         (vec![KEYS.to_owned(), "sasl.oauthbearer.sub.claim.name=".to_owned()], "must not be empty"),
     ] {
         let error =
-            secured(&lines.iter().map(String::as_str).collect::<Vec<_>>()).err().unwrap_or_default();
-        assert!(
-            error.contains(expected) && error.is_empty() == expected.is_empty(),
-            "{lines:?}: {error}"
-        );
+            load_security(&lines.iter().map(String::as_str).collect::<Vec<_>>()).err().unwrap_or_default();
+        assert!(error.contains(expected) && error.is_empty() == expected.is_empty(), "{lines:?}: {error}");
     }
 }
 
@@ -66,13 +63,13 @@ fn access_tokens_need_keys_or_a_word_for_unsigned_ones() {
 fn nodes_and_other_mechanisms_have_no_access_tokens() {
     let among_nodes =
         ["inter.broker.listener.name=LOGIN", "sasl.mechanism.inter.broker.protocol=OAUTHBEARER", KEYS];
-    let error = secured(&among_nodes).unwrap_err();
+    let error = load_security(&among_nodes).unwrap_err();
     assert!(error.contains("nodes log in at each other by PLAIN or SCRAM"), "{error}");
     let scram = "sasl.enabled.mechanisms=SCRAM-SHA-256";
-    secured(&[scram]).unwrap();
+    load_security(&[scram]).unwrap();
     let class = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
     let class = format!("listener.name.login.scram-sha-256.sasl.server.callback.handler.class={class}");
-    let error = secured(&[scram, &class]).unwrap_err();
+    let error = load_security(&[scram, &class]).unwrap_err();
     assert!(error.contains("is not built for SCRAM-SHA-256"), "{error}");
-    assert!(secured(&["sasl.enabled.mechanisms=GSSAPI"]).unwrap_err().contains("GSSAPI is not built"));
+    assert!(load_security(&["sasl.enabled.mechanisms=GSSAPI"]).unwrap_err().contains("GSSAPI is not built"));
 }

@@ -10,8 +10,8 @@ use crate::replica::registry::Partitions;
 use crate::replica::registry::tests::{mk_image_of, open};
 
 const ID: &str = "transfer";
-const SOLE: PartitionIndex = PartitionIndex(0);
-const PATIENCE: Duration = Duration::from_secs(60);
+const ONLY_PARTITION: PartitionIndex = PartitionIndex(0);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Node {
     partitions: Partitions,
@@ -19,7 +19,7 @@ struct Node {
     effects: mpsc::UnboundedReceiver<(Effect, CancellationToken)>,
     /// The image that the broker is applying. Its tasks see only the published image.
     newest: MetadataImage,
-    shown: Arc<ArcSwap<MetadataImage>>,
+    published: Arc<ArcSwap<MetadataImage>>,
     applied: watch::Sender<Offset>,
 }
 
@@ -30,7 +30,7 @@ impl Node {
         let partitions = open(&MemDisk::new(), &newest).await;
         let published = Arc::new(ArcSwap::from_pointee(newest.clone()));
         let (images, applied) = (published.clone(), watch::Sender::default());
-        let context = Surroundings {
+        let context = CoordinatorContext {
             node_id: NodeId(1),
             image: Arc::new(move || images.load_full()),
             applied: applied.subscribe(),
@@ -38,8 +38,8 @@ impl Node {
         };
         let (effect_sender, effects) = mpsc::unbounded_channel();
         let execute = move |effect, cancel| drop(effect_sender.send((effect, cancel)));
-        let coordinators = Coordinators::of_transactions(context, &Properties::default(), execute);
-        Self { partitions, coordinators, effects, newest, shown: published, applied }
+        let coordinators = Coordinators::for_transactions(context, &Properties::default(), execute);
+        Self { partitions, coordinators, effects, newest, published, applied }
     }
 
     /// Applies a new leader epoch without publishing the new metadata.
@@ -54,12 +54,12 @@ impl Node {
         self.coordinators.apply(&delta, &self.newest);
     }
 
-    fn show(&self) {
-        self.shown.store(Arc::new(self.newest.clone()));
+    fn publish(&self) {
+        self.published.store(Arc::new(self.newest.clone()));
         self.applied.send_replace(self.newest.next_offset());
     }
 
-    async fn call<Q: Question<Transactions>>(&self, request: Q) -> Q::Answer {
+    async fn call<Q: TypedRequest<Transactions>>(&self, request: Q) -> Q::Response {
         self.serving().await;
         self.coordinators.call(ID, request).await.unwrap()
     }
@@ -67,18 +67,18 @@ impl Node {
     async fn serving(&self) -> mpsc::Sender<Call<Transactions>> {
         let serving = async {
             loop {
-                match self.coordinators.ready(SOLE).await {
+                match self.coordinators.ready(ONLY_PARTITION).await {
                     Err(ErrorCode::CoordinatorLoadInProgress) => {}
                     other => return other.unwrap(),
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, serving).await.expect("a coordinator")
+        tokio::time::timeout(TIMEOUT, serving).await.expect("a coordinator")
     }
 
     /// Commits a transaction without writing its markers.
     async fn decide(&mut self) -> (Markers, CancellationToken) {
-        self.coordinators.revive(SOLE);
+        self.coordinators.ensure_started(ONLY_PARTITION);
         let (version, fresh) = (VERSION_WITH_EPOCHS, Some(ProducerId(7)));
         let init = Init { id: ID.into(), timeout_ms: 600_000, expected: None, fresh, level: version };
         let producer = self.call(init).await.unwrap().unwrap();
@@ -89,7 +89,7 @@ impl Node {
     }
 
     async fn markers(&mut self) -> (Markers, CancellationToken) {
-        match tokio::time::timeout(PATIENCE, self.effects.recv()).await {
+        match tokio::time::timeout(TIMEOUT, self.effects.recv()).await {
             Ok(Some((Effect::WriteMarkers(markers), cancel))) => (markers, cancel),
             other => panic!("no markers: {other:?}"),
         }
@@ -98,15 +98,18 @@ impl Node {
 
 /// In the older metadata, another broker is the coordinator of the id and newer topics do not exist.
 #[tokio::test]
-async fn decision_is_carried_out_once_the_metadata_has_the_new_leader() {
+async fn markers_are_written_once_the_metadata_has_the_new_leader() {
     let mut node = Node::new().await;
     let (decided, _) = node.decide().await;
     node.elect(NodeId::NONE);
-    node.show();
+    node.publish();
     node.elect(NodeId(1));
-    assert_eq!(node.coordinators.ready(SOLE).await.map(drop), Err(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(
+        node.coordinators.ready(ONLY_PARTITION).await.map(drop),
+        Err(ErrorCode::CoordinatorLoadInProgress)
+    );
     assert!(node.effects.is_empty());
-    node.show();
+    node.publish();
     let (loaded, cancel) = node.markers().await;
     assert_eq!(loaded, Markers { coordinator_epoch: 2, ..decided });
     assert!(!cancel.is_cancelled());
@@ -120,7 +123,7 @@ async fn markers_end_with_their_coordinator_although_the_broker_leads_again() {
     assert!(!cancel.is_cancelled());
     node.elect(NodeId::NONE);
     node.elect(NodeId(1));
-    node.show();
+    node.publish();
     assert!(cancel.is_cancelled());
     assert!(!node.markers().await.1.is_cancelled());
 }
@@ -140,8 +143,11 @@ async fn coordinator_stays_when_another_epoch_begins_with_its_leader() {
     let (_, cancel) = node.decide().await;
     let calls = node.serving().await;
     node.elect(NodeId(1));
-    node.show();
-    assert_eq!(node.partitions.of(TRANSACTIONS_TOPIC, SOLE).unwrap().progress().leader_epoch, LeaderEpoch(1));
+    node.publish();
+    assert_eq!(
+        node.partitions.by_name(TRANSACTIONS_TOPIC, ONLY_PARTITION).unwrap().progress().leader_epoch,
+        LeaderEpoch(1)
+    );
     assert!(calls.same_channel(&node.serving().await));
     assert!(!cancel.is_cancelled());
 }

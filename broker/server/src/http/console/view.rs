@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_client::security::jwt::AccessToken;
 use milena_client::security::{Mechanism, SecurityError, Tls};
-use milena_console::{Rights, Sample, View};
+use milena_console::{Permissions, Sample, View};
 use milena_core::acl::{Kind, Operation};
 use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
-use milena_core::share::{ShareKey, Tally};
+use milena_core::share::{RecordCounts, ShareKey};
 use milena_protocol::{FileSlice, LeaderEpoch, Offset, PartitionIndex, Records};
 
 use crate::api::authorize::Access;
@@ -19,7 +19,7 @@ use crate::config::Listener;
 use crate::metrics::process;
 use crate::replica::partition::{Isolation, ReadRequest};
 use crate::request::session::Session;
-use crate::request::{Origin, RequestContext, Turn};
+use crate::request::{Origin, PipelinePosition, RequestContext};
 
 pub(super) struct BrokerView {
     pub(super) broker: Arc<Broker>,
@@ -41,22 +41,25 @@ impl View for BrokerView {
     }
 
     fn mechanisms(&self) -> Option<Vec<Mechanism>> {
-        Some(self.broker.config.security.logins(&self.listener.name)?.mechanisms().collect())
+        Some(self.broker.config.security.sasl(&self.listener.name)?.mechanisms().collect())
     }
 
     fn check_token(&self, token: &str) -> Option<AccessToken> {
-        self.broker.config.security.logins(&self.listener.name)?.check_token(token)
+        self.broker.config.security.sasl(&self.listener.name)?.check_token(token)
     }
 
     fn has_authorizer(&self) -> bool {
         self.broker.config.access.is_some()
     }
 
-    fn rights(&self, principal: Principal, peer: SocketAddr) -> Option<Box<dyn Rights>> {
-        let origin =
-            Origin { session: Session::of(principal, None), ..Origin::new(peer, self.listener.clone()) };
-        let context = RequestContext::new(&origin, (0, milena_console::CLIENT_ID.into()), Turn::default());
-        Some(Box::new(Access::of(&self.broker, &context, "Console")?))
+    fn permissions(&self, principal: Principal, peer: SocketAddr) -> Option<Box<dyn Permissions>> {
+        let origin = Origin {
+            session: Session::for_principal(principal, None),
+            ..Origin::new(peer, self.listener.clone())
+        };
+        let context =
+            RequestContext::new(&origin, (0, milena_console::CLIENT_ID.into()), PipelinePosition::default());
+        Some(Box::new(Access::for_request(&self.broker, &context, "Console")?))
     }
 
     fn min_in_sync(&self, image: &MetadataImage, topic: &str) -> usize {
@@ -74,15 +77,15 @@ impl View for BrokerView {
             isolation: Isolation::Committed,
             leader_only: false,
         };
-        let read = self.broker.partitions.of(topic, partition).ok()?.read(&request).ok()?;
+        let read = self.broker.partitions.by_name(topic, partition).ok()?.read(&request).ok()?;
         match read.records {
             Records::File(slice) if read.aborted.is_empty() => Some(slice),
             _ => None,
         }
     }
 
-    fn tallies(&self) -> Vec<(ShareKey, Tally)> {
-        self.broker.shares.tallies()
+    fn share_record_counts(&self) -> Vec<(ShareKey, RecordCounts)> {
+        self.broker.shares.record_counts()
     }
 
     fn sample(&self) -> Sample {
@@ -103,12 +106,12 @@ impl View for BrokerView {
     }
 }
 
-impl Rights for Access {
-    fn may(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
-        Self::may(self, operation, kind, name)
+impl Permissions for Access {
+    fn authorize(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+        Self::authorize(self, operation, kind, name)
     }
 
-    fn sees(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
-        Self::sees(self, operation, kind, name)
+    fn is_allowed(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
+        Self::is_allowed(self, operation, kind, name)
     }
 }

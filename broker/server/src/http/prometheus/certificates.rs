@@ -5,13 +5,13 @@ use std::fmt;
 
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
-use crate::security::{Known, Shown};
+use crate::security::{CertificateInfo, LoadedCertificate};
 
 const EXPIRY: Family = family(
     "milena_certificate_expiry_timestamp_seconds",
     "Expiry time of the certificate of a listener, in seconds since the Unix epoch",
 );
-const SHOWN: Family =
+const INFO: Family =
     family("milena_certificate_info", "Always 1; the label is the SHA-256 of the certificate of a listener");
 const TRUSTED: Family = family(
     "milena_trusted_certificate_expiry_timestamp_seconds",
@@ -23,15 +23,20 @@ const STALE: Family = family(
 );
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
-    let infos: Vec<_> = broker.map(|broker| broker.config.security.shown().collect()).unwrap_or_default();
-    let expiry = |infos: &Shown<'_>| infos.certificate.expires_at;
+    let infos: Vec<_> =
+        broker.map(|broker| broker.config.security.certificates().collect()).unwrap_or_default();
+    let expiry = |infos: &CertificateInfo<'_>| infos.certificate.expires_at;
     page.gauges(EXPIRY, infos.iter().map(|infos| ([("listener", infos.listener)], expiry(infos))))?;
-    page.gauges(SHOWN, infos.iter().map(|infos| (labels(infos.listener, &infos.certificate), 1)))?;
-    let trusted = infos.iter().flat_map(|infos| infos.trusted.iter().map(|certificate| (infos.listener, certificate)));
-    page.gauges(TRUSTED, trusted.map(|(listener, certificate)| (labels(listener, certificate), certificate.expires_at)))?;
+    page.gauges(INFO, infos.iter().map(|infos| (labels(infos.listener, &infos.certificate), 1)))?;
+    let trusted =
+        infos.iter().flat_map(|infos| infos.trusted.iter().map(|certificate| (infos.listener, certificate)));
+    page.gauges(
+        TRUSTED,
+        trusted.map(|(listener, certificate)| (labels(listener, certificate), certificate.expires_at)),
+    )?;
     page.gauges(STALE, infos.iter().map(|infos| ([("listener", infos.listener)], i64::from(infos.is_stale))))
 }
 
-fn labels<'a>(listener: &'a str, certificate: &'a Known) -> [(&'static str, &'a str); 2] {
+fn labels<'a>(listener: &'a str, certificate: &'a LoadedCertificate) -> [(&'static str, &'a str); 2] {
     [("listener", listener), ("sha256", &certificate.fingerprint)]
 }

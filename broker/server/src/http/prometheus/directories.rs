@@ -14,7 +14,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     let volume = |path: &std::path::Path| crate::replica::registry::volume_bytes(path).ok();
     let rows: Vec<_> = dirs
         .iter()
-        .filter_map(|dir| Some((absolute(&dir.folder).to_string_lossy().into_owned(), volume(&dir.folder)?)))
+        .filter_map(|dir| Some((absolute(&dir.path).to_string_lossy().into_owned(), volume(&dir.path)?)))
         .collect();
     page.gauges(FREE, rows.iter().map(|(path, (_, free))| ([("directory", &**path)], *free)))?;
     page.gauges(TOTAL, rows.iter().map(|(path, (total, _))| ([("directory", &**path)], *total)))

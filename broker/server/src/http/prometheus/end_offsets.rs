@@ -17,37 +17,37 @@ use crate::rpc::local_client;
 /// Maximum age of the cached offsets before they are requested again.
 const AGE_MAX: Duration = Duration::from_secs(10);
 /// Maximum time that a scrape waits for the leaders. If a leader responds later, its previous offsets are used.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The end offsets that the leaders last reported.
 #[derive(Debug, Default)]
-pub(crate) struct Ends(Mutex<Answers>);
+pub(crate) struct EndOffsetCache(Mutex<CacheState>);
 
 #[derive(Debug, Default)]
-struct Answers {
+struct CacheState {
     admin: Option<Admin>,
-    asked_at: Option<Instant>,
+    refreshed_at: Option<Instant>,
     ends: BTreeMap<TopicPartition, Offset>,
 }
 
-impl Ends {
+impl EndOffsetCache {
     /// Returns the known end offsets. `leaders` maps each partition to its leader, which is queried if the cache is too old.
-    pub(super) async fn of(
+    pub(super) async fn lookup(
         &self,
         broker: &Broker,
         leaders: BTreeMap<TopicPartition, NodeId>,
     ) -> BTreeMap<TopicPartition, Offset> {
         let mut state = self.0.lock().await;
-        if !leaders.is_empty() && state.asked_at.is_none_or(|at| at.elapsed() >= AGE_MAX) {
-            state.ask(broker, leaders).await;
+        if !leaders.is_empty() && state.refreshed_at.is_none_or(|at| at.elapsed() >= AGE_MAX) {
+            state.refresh(broker, leaders).await;
         }
         state.ends.clone()
     }
 }
 
-impl Answers {
-    async fn ask(&mut self, broker: &Broker, leaders: BTreeMap<TopicPartition, NodeId>) {
-        self.asked_at = Some(Instant::now());
+impl CacheState {
+    async fn refresh(&mut self, broker: &Broker, leaders: BTreeMap<TopicPartition, NodeId>) {
+        self.refreshed_at = Some(Instant::now());
         self.ends.retain(|partition, _| leaders.contains_key(partition));
         if self.admin.is_none() {
             self.admin = local_client::admin(&broker.config);
@@ -57,17 +57,20 @@ impl Answers {
         for (partition, leader) in leaders {
             by_leader.entry(leader).or_default().insert(partition, OffsetSpec::Latest);
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let list_offsets = |partitions| async move { admin.list_offsets(&partitions, false).await };
         let mut pending: FuturesUnordered<_> = by_leader.into_values().map(list_offsets).collect();
         while let Ok(Some(response)) = tokio::time::timeout_at(deadline, pending.next()).await {
             match response {
                 Ok(found) => {
-                    let found =
-                        found.into_iter().filter_map(|(partition, deadline)| Some((partition, deadline.ok()?.offset)));
+                    let found = found
+                        .into_iter()
+                        .filter_map(|(partition, deadline)| Some((partition, deadline.ok()?.offset)));
                     self.ends.extend(found);
                 }
-                Err(error) => tracing::debug!(%error, "cannot fetch end offsets; using cached offsets for group lag"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot fetch end offsets; using cached offsets for group lag")
+                }
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::metrics::{Family, Page, family};
 use crate::replica::partition::Partition;
 
 /// A partition that this broker leads.
-struct Led {
+struct LeaderPartition {
     topic: String,
     index: String,
     image: PartitionImage,
@@ -24,16 +24,19 @@ struct Led {
     end: i64,
 }
 
-type OfPartition = (Family, fn(&Led) -> i64);
+type PartitionMetric = (Family, fn(&LeaderPartition) -> i64);
 
-const PARTITIONS: [OfPartition; 7] = [
-    (family("kafka_topic_partition_current_offset", "The offset after the last committed record"), |led| led.end),
+const PARTITIONS: [PartitionMetric; 7] = [
+    (family("kafka_topic_partition_current_offset", "The offset after the last committed record"), |led| {
+        led.end
+    }),
     (family("kafka_topic_partition_oldest_offset", "The first offset that can be read"), |led| led.start),
     (family("kafka_topic_partition_in_sync_replica", "Replicas in sync"), |led| count(led.image.isr.len())),
     (family("kafka_topic_partition_leader", "Id of the leader"), |led| i64::from(led.image.leader.0)),
-    (family("kafka_topic_partition_leader_is_preferred", "1 if the leader is the preferred replica"), |led| {
-        i64::from(led.image.replicas.first() == Some(&led.image.leader))
-    }),
+    (
+        family("kafka_topic_partition_leader_is_preferred", "1 if the leader is the preferred replica"),
+        |led| i64::from(led.image.replicas.first() == Some(&led.image.leader)),
+    ),
     (family("kafka_topic_partition_replicas", "Replicas"), |led| count(led.image.replicas.len())),
     (family("kafka_topic_partition_under_replicated_partition", "1 if a replica is not in sync"), |led| {
         i64::from(led.image.isr.len() < led.image.replicas.len())
@@ -44,9 +47,13 @@ const BROKER: Family = family("kafka_broker_info", "Always 1; the labels are a b
 const TOPIC: Family = family("kafka_topic_partitions", "Partitions of a topic");
 const MEMBERS: Family = family("kafka_consumergroup_members", "Members of a group");
 const OFFSET: Family = family("kafka_consumergroup_current_offset", "The next offset that a group reads");
-const OFFSETS: Family = family("kafka_consumergroup_current_offset_sum", "Committed offsets of a group, summed over the partitions of a topic");
+const OFFSETS: Family = family(
+    "kafka_consumergroup_current_offset_sum",
+    "Committed offsets of a group, summed over the partitions of a topic",
+);
 const LAG: Family = family("kafka_consumergroup_lag", "Committed records that a group has not read");
-const LAGS: Family = family("kafka_consumergroup_lag_sum", "Lag of a group, summed over the partitions of a topic");
+const LAGS: Family =
+    family("kafka_consumergroup_lag_sum", "Lag of a group, summed over the partitions of a topic");
 
 pub(super) fn write(broker: Option<&Broker>, groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
     let Some(broker) = broker else { return Ok(()) };
@@ -55,10 +62,11 @@ pub(super) fn write(broker: Option<&Broker>, groups: &Groups, page: &mut Page<'_
     let mut all = broker.partitions.all();
     all.retain(|partition| partition.progress().is_leader);
     all.sort_unstable_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
-    let led: Vec<Led> =
-        all.iter().filter_map(|partition| led(&image, partition)).take(PARTITIONS_MAX).collect();
+    let led: Vec<LeaderPartition> =
+        all.iter().filter_map(|partition| leader_partition(&image, partition)).take(PARTITIONS_MAX).collect();
     for (family, value_of) in PARTITIONS {
-        let series = led.iter().map(|led| ([("topic", &*led.topic), ("partition", &*led.index)], value_of(led)));
+        let series =
+            led.iter().map(|led| ([("topic", &*led.topic), ("partition", &*led.index)], value_of(led)));
         page.gauges(family, series)?;
     }
     let first = led.iter().filter(|led| led.index == "0");
@@ -92,7 +100,7 @@ fn write_groups(groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
     page.gauges(OFFSET, groups.offsets.iter().map(|row| (labels(row, GROUP), row.offset.0)))?;
     page.gauges(LAG, groups.offsets.iter().filter_map(|row| Some((labels(row, GROUP), row.lag()?))))?;
     let topics = || groups.offsets.chunk_by(|a, b| a.group == b.group && a.topic == b.topic);
-    let sums = |value_of: fn(&super::groups::Committed) -> i64| {
+    let sums = |value_of: fn(&super::groups::GroupOffset) -> i64| {
         topics().map(move |rows| {
             (
                 [(GROUP, &*rows[0].group), ("topic", &*rows[0].topic)],
@@ -104,8 +112,8 @@ fn write_groups(groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
     page.gauges(LAGS, sums(|row| row.lag().unwrap_or_default()))
 }
 
-fn led(image: &MetadataImage, partition: &Partition) -> Option<Led> {
-    Some(Led {
+fn leader_partition(image: &MetadataImage, partition: &Partition) -> Option<LeaderPartition> {
+    Some(LeaderPartition {
         topic: partition.topic.to_string(),
         index: partition.index.to_string(),
         image: image.partition(&partition.topic, PartitionIndex(partition.index.0))?.clone(),

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use milena_core::group::{Coordinator, ListFilter, Progress, ShowProgress};
-use milena_core::machine::Question;
+use milena_core::machine::TypedRequest;
 use milena_protocol::{NodeId, Offset, PartitionIndex};
 
-use super::end_offsets::Ends;
+use super::end_offsets::EndOffsetCache;
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 
 /// Maximum time that a scrape waits for the coordinators. Later results are missing from the page.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of groups, and of committed offsets, on the page. Rows are taken in order of group id.
 const ROWS_MAX: usize = 20_000;
 /// All group states, so that a state without groups is reported as 0.
@@ -29,7 +29,7 @@ const STATES: [&str; 6] =
 pub(super) struct Groups {
     states: BTreeMap<&'static str, i64>,
     pub(super) members: Vec<Members>,
-    pub(super) offsets: Vec<Committed>,
+    pub(super) offsets: Vec<GroupOffset>,
 }
 
 /// The members of one group.
@@ -42,7 +42,7 @@ pub(super) struct Members {
 
 /// A group's committed offset for one partition.
 #[derive(Debug)]
-pub(super) struct Committed {
+pub(super) struct GroupOffset {
     pub(super) group: ByteString,
     pub(super) topic: ByteString,
     pub(super) partition: String,
@@ -51,7 +51,7 @@ pub(super) struct Committed {
     end: Option<Offset>,
 }
 
-impl Committed {
+impl GroupOffset {
     /// Returns the lag, clamped to 0 because the end offset can be a few seconds old. A negative offset has no lag, because
     /// clients treat it as "not committed".
     pub(super) fn lag(&self) -> Option<i64> {
@@ -61,14 +61,14 @@ impl Committed {
 
 impl Groups {
     /// Collects the data from all group coordinators on this broker.
-    pub(super) async fn of(broker: &Broker, ends: &Ends) -> Self {
+    pub(super) async fn collect(broker: &Broker, ends: &EndOffsetCache) -> Self {
         let mut groups =
             Self { states: STATES.into_iter().map(|state| (state, 0)).collect(), ..Self::default() };
-        for listed in ask(broker, ListFilter::default()).await.iter().flatten() {
+        for listed in query_coordinators(broker, ListFilter::default()).await.iter().flatten() {
             *groups.states.entry(listed.state).or_default() += 1;
         }
         let mut all: Vec<Progress> =
-            ask(broker, ShowProgress(ROWS_MAX)).await.into_iter().flatten().collect();
+            query_coordinators(broker, ShowProgress(ROWS_MAX)).await.into_iter().flatten().collect();
         all.sort_unstable_by(|a, b| a.group.cmp(&b.group));
         all.into_iter().for_each(|progress| groups.add(progress));
         groups.find_ends(broker, ends).await;
@@ -83,7 +83,7 @@ impl Groups {
             let rebalances = u64::try_from(generation).unwrap_or_default();
             self.members.push(Members { group: group.clone(), count, rebalances });
         }
-        let committed = |(topic, PartitionIndex(partition), offset)| Committed {
+        let committed = |(topic, PartitionIndex(partition), offset)| GroupOffset {
             group: group.clone(),
             topic,
             partition: partition.to_string(),
@@ -93,20 +93,23 @@ impl Groups {
         self.offsets.extend(offsets.into_iter().take(remaining(self.offsets.len())).map(committed));
     }
 
-    async fn find_ends(&mut self, broker: &Broker, ends: &Ends) {
+    async fn find_ends(&mut self, broker: &Broker, ends: &EndOffsetCache) {
         let image = broker.image();
         let mut remote_leaders = BTreeMap::new();
         for row in &mut self.offsets {
             let Ok(index) = row.partition.parse().map(PartitionIndex) else { continue };
             let Some(partition) = image.partition(&row.topic, index) else { continue };
             if partition.leader == broker.node_id {
-                row.end =
-                    broker.partitions.of(&row.topic, index).ok().map(|partition| partition.high_watermark());
+                row.end = broker
+                    .partitions
+                    .by_name(&row.topic, index)
+                    .ok()
+                    .map(|partition| partition.high_watermark());
             } else if partition.leader != NodeId::NONE {
                 remote_leaders.insert((row.topic.to_string(), index), partition.leader);
             }
         }
-        let ends = ends.of(broker, remote_leaders).await;
+        let ends = ends.lookup(broker, remote_leaders).await;
         for row in self.offsets.iter_mut().filter(|row| row.end.is_none()) {
             let Ok(index) = row.partition.parse().map(PartitionIndex) else { continue };
             row.end = ends.get(&(row.topic.to_string(), index)).copied();
@@ -124,13 +127,16 @@ impl Groups {
 
 /// Returns the labels of a row. `group` is the name of the group label, which differs between Milena's metrics and
 /// kafka_exporter's.
-pub(super) fn labels<'l>(row: &'l Committed, group: &'static str) -> [(&'static str, &'l str); 3] {
+pub(super) fn labels<'l>(row: &'l GroupOffset, group: &'static str) -> [(&'static str, &'l str); 3] {
     [(group, &row.group), ("topic", &row.topic), ("partition", &row.partition)]
 }
 
-async fn ask<Q: Question<Coordinator> + Clone>(broker: &Broker, query: Q) -> Vec<Q::Answer> {
+async fn query_coordinators<Q: TypedRequest<Coordinator> + Clone>(
+    broker: &Broker,
+    query: Q,
+) -> Vec<Q::Response> {
     let pending = broker.coordinators.call_all(&query);
-    let results = tokio::time::timeout(PATIENCE, pending).await.unwrap_or_default();
+    let results = tokio::time::timeout(TIMEOUT, pending).await.unwrap_or_default();
     results.into_iter().flatten().collect()
 }
 

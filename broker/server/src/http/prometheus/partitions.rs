@@ -14,10 +14,10 @@ use crate::replica::partition::{InSync, Partition};
 pub(super) const PARTITIONS_MAX: usize = 20_000;
 
 /// A metric family and the function that reads its value.
-type OfTopic = (Family, fn(&Traffic) -> &AtomicU64);
-type OfPartition = (Family, fn(&Partition) -> i64);
+type TopicMetric = (Family, fn(&Traffic) -> &AtomicU64);
+type PartitionMetric = (Family, fn(&Partition) -> i64);
 
-const TOPICS: [OfTopic; 7] = [
+const TOPICS: [TopicMetric; 7] = [
     (family("milena_topic_received_bytes", "Bytes of batches appended"), |traffic| &traffic.received_bytes),
     (family("milena_topic_received_records", "Records appended"), |traffic| &traffic.received_records),
     (family("milena_topic_sent_bytes", "Bytes of batches read by clients"), |traffic| &traffic.sent_bytes),
@@ -35,7 +35,7 @@ const TOPICS: [OfTopic; 7] = [
     }),
 ];
 
-const PARTITIONS: [OfPartition; 5] = [
+const PARTITIONS: [PartitionMetric; 5] = [
     (family("milena_partition_size_bytes", "Bytes of the log, indexes not counted"), |partition| {
         i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX)
     }),
@@ -61,15 +61,19 @@ const PRODUCER_IDS: Family =
 const UNCLEANABLE: Family =
     family("milena_uncleanable_partitions", "Compacted logs that the cleaner skips after an error");
 
-const UNAVAILABLE_TOTAL: Family =
-    family("milena_unavailable_replicas", "Replicas on this broker that cannot serve requests or cannot append");
+const UNAVAILABLE_TOTAL: Family = family(
+    "milena_unavailable_replicas",
+    "Replicas on this broker that cannot serve requests or cannot append",
+);
 const UNAVAILABLE: Family = family(
     "milena_replica_unavailable",
     "1 for each replica on this broker that cannot serve requests or cannot append",
 );
 
-const UNDER_REPLICATED: Family =
-    family("milena_under_replicated_partitions", "Partitions led by this broker that have an out-of-sync replica");
+const UNDER_REPLICATED: Family = family(
+    "milena_under_replicated_partitions",
+    "Partitions led by this broker that have an out-of-sync replica",
+);
 const UNDER_MIN_ISR: Family = family(
     "milena_under_min_isr_partitions",
     "Partitions led by this broker with fewer in-sync replicas than min.insync.replicas",
@@ -94,7 +98,8 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     page.gauge(PRODUCER_IDS, count(all.iter().map(|partition| partition.producer_count()).sum()))?;
     page.gauge(UNCLEANABLE, count(all.iter().filter(|partition| partition.is_uncleanable()).count()))?;
     let in_sync: Vec<_> = all.iter().map(|partition| partition.in_sync()).collect();
-    let counted = |value_of: fn(&InSync) -> bool| count(in_sync.iter().filter(|in_sync| value_of(in_sync)).count());
+    let counted =
+        |value_of: fn(&InSync) -> bool| count(in_sync.iter().filter(|in_sync| value_of(in_sync)).count());
     page.gauge(UNDER_REPLICATED, counted(|in_sync| in_sync.is_under_replicated))?;
     page.gauge(UNDER_MIN_ISR, counted(|in_sync| in_sync.is_under_min))?;
     page.gauge(AT_MIN_ISR, counted(|in_sync| in_sync.is_at_min))?;

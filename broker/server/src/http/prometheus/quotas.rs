@@ -4,13 +4,13 @@
 
 use std::fmt;
 
-use milena_core::quota::{Account, Payer};
+use milena_core::quota::{Account, QuotaKey};
 
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 use crate::request::quotas::Quota;
 
-type Accounts = Vec<(Payer, Account)>;
+type Accounts = Vec<(QuotaKey, Account)>;
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
     let quotas = broker.map(|broker| broker.quotas.all().map(|quota| (quota, quota.accounts())));
@@ -26,12 +26,12 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     page.counters(PAUSED, pauses(quotas, |account| account.paused_ms as f64 / 1000.0))
 }
 
-fn names(quota_key: &Payer) -> (&str, &str) {
+fn names(quota_key: &QuotaKey) -> (&str, &str) {
     (quota_key.user.as_deref().unwrap_or_default(), quota_key.client_id.as_deref().unwrap_or_default())
 }
 
 fn used<T>(
-    accounts: &[(Payer, Account)],
+    accounts: &[(QuotaKey, Account)],
     value: fn(&Account) -> T,
 ) -> impl Iterator<Item = ([(&'static str, &str); 2], T)> {
     accounts.iter().map(move |(quota_key, account)| {
@@ -60,6 +60,7 @@ const TIME: Family = family(
     "milena_client_request_time_seconds",
     "Time spent on requests of clients with a request_percentage",
 );
-const PAUSES: Family = family("milena_client_throttles", "Number of times that a client was throttled by a quota");
+const PAUSES: Family =
+    family("milena_client_throttles", "Number of times that a client was throttled by a quota");
 const PAUSED: Family =
     family("milena_client_throttle_time_seconds", "Total time that a client was throttled by a quota");

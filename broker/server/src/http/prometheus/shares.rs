@@ -2,29 +2,30 @@
 
 use std::fmt;
 
-use milena_core::share::Tally;
+use milena_core::share::RecordCounts;
 
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 
-const HELD: Family = family("milena_share_held_records", "Records currently acquired by members of a share group");
+const ACQUIRED: Family =
+    family("milena_share_held_records", "Records currently acquired by members of a share group");
 const RELEASED: Family = family("milena_share_released_records", "Records that are waiting for redelivery");
 const GIVEN_UP: Family =
     family("milena_share_given_up_records", "Records that were rejected or reached the delivery limit");
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
-    let record_counts = broker.map(|broker| broker.shares.tallies()).unwrap_or_default();
+    let record_counts = broker.map(|broker| broker.shares.record_counts()).unwrap_or_default();
     let rows = record_counts.into_iter().filter_map(|(key, counts)| {
         let topic = broker?.image().topic_by_id(key.partition.0)?.name.clone();
         Some((key.group, topic, key.partition.1.to_string(), counts))
     });
     let rows: Vec<_> = rows.collect();
-    let series = |value: fn(&Tally) -> i64| {
+    let series = |value: fn(&RecordCounts) -> i64| {
         rows.iter().map(move |(group, topic, partition, counts)| {
             ([("group", &**group), ("topic", &**topic), ("partition", &**partition)], value(counts))
         })
     };
-    page.gauges(HELD, series(|counts| counts.held))?;
+    page.gauges(ACQUIRED, series(|counts| counts.held))?;
     page.gauges(RELEASED, series(|counts| counts.released))?;
     page.counters(
         GIVEN_UP,

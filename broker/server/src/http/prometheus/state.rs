@@ -70,8 +70,7 @@ fn number(number: usize) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-const AUDIT_LOST: Family =
-    family("milena_audit_lines_lost", "Audit log lines that could not be written");
+const AUDIT_LOST: Family = family("milena_audit_lines_lost", "Audit log lines that could not be written");
 const STATE: Family = family(
     "milena_broker_state",
     "Broker state as in Kafka: 0 not a broker, 1 starting, 2 recovering, 3 running, 6 controlled shutdown, 7 stopping",

@@ -10,7 +10,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use super::{End, ordinary};
+use super::{CloseReason, close_reason};
 use crate::broker::Broker;
 use crate::config::Listener;
 use crate::request::session::Session;
@@ -18,9 +18,9 @@ use crate::runtime::net::{self, Stream, TcpStream};
 use crate::security::Security;
 
 /// Time limit for the TLS handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a client to read the alert after a failed handshake.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 0x16;
 
@@ -29,16 +29,16 @@ pub(super) async fn open(
     broker: &Broker,
     listener: &Listener,
     stream: TcpStream,
-) -> Result<(Stream, Session), End> {
+) -> Result<(Stream, Session), CloseReason> {
     let security = &broker.config.security;
     let Some(acceptor) = security.acceptor(&listener.name) else {
         let session = session(security, &listener.name, None).map_err(Some)?;
         return Ok((Stream::Plain(stream), session));
     };
-    let opened = timeout(HANDSHAKE_MAX, async {
-        match net::first_byte(&stream).await.map_err(ordinary)? {
+    let opened = timeout(HANDSHAKE_TIMEOUT, async {
+        match net::first_byte(&stream).await.map_err(close_reason)? {
             Some(HANDSHAKE) => {}
-            Some(_) if security.takes_plain_text(&listener.name) => return Ok(Stream::Plain(stream)),
+            Some(_) if security.accepts_plaintext(&listener.name) => return Ok(Stream::Plain(stream)),
             // The peer closed the connection without sending data, as a health probe does.
             None => return Err(None),
             Some(_) => {
@@ -48,19 +48,19 @@ pub(super) async fn open(
         match Stream::accept(acceptor, stream).await {
             Ok(stream) => Ok(stream),
             Err((error, stream)) => {
-                say_farewell(stream).await;
+                drain_and_close(stream).await;
                 Err(Some(format!("TLS handshake failed: {error}")))
             }
         }
     });
-    let late = |_| Some(format!("no TLS handshake within {} s", HANDSHAKE_MAX.as_secs()));
+    let late = |_| Some(format!("no TLS handshake within {} s", HANDSHAKE_TIMEOUT.as_secs()));
     let opened = match opened.await.map_err(late) {
         Ok(opened) => opened,
         Err(late) => Err(late),
     };
-    let count_failure = |end: End| {
+    let count_failure = |end: CloseReason| {
         if end.is_some() {
-            broker.metrics.connections.of(&listener.name).unauthenticated();
+            broker.metrics.connections.for_listener(&listener.name).unauthenticated();
         }
         end
     };
@@ -75,19 +75,19 @@ fn session(
     listener: &str,
     certificate: Option<&CertificateDer<'_>>,
 ) -> Result<Session, String> {
-    if security.logins(listener).is_some() {
-        return Ok(Session::to_log_in());
+    if security.sasl(listener).is_some() {
+        return Ok(Session::requiring_sasl());
     }
     let user = security.user(listener, certificate)?;
-    Ok(user.map_or_else(Session::anonymous, |(principal, end)| Session::of(principal, end)))
+    Ok(user.map_or_else(Session::anonymous, |(principal, end)| Session::for_principal(principal, end)))
 }
 
 /// Shuts down the write side and drains the read side, so that the client has time to read the alert.
-async fn say_farewell(mut stream: TcpStream) {
+async fn drain_and_close(mut stream: TcpStream) {
     let rest = async {
         stream.shutdown().await.ok();
         let mut unread = [0; 1024];
         while matches!(stream.read(&mut unread).await, Ok(1..)) {}
     };
-    timeout(FAREWELL_MAX, rest).await.ok();
+    timeout(DRAIN_TIMEOUT, rest).await.ok();
 }

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 /// Interval at which a waiting connection checks whether its limits have changed.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The limits that a peer must meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Terms {
+pub(super) struct IoLimits {
     /// Maximum time without progress.
     pub(super) pause_max: Duration,
     /// Minimum average transfer rate.
@@ -16,30 +16,30 @@ pub(super) struct Terms {
 }
 
 /// The limits for an arriving request while no other request waits for memory.
-pub(super) const ARRIVAL: Terms =
-    Terms { pause_max: Duration::from_secs(30), bytes_per_second_min: 16 * 1024 };
+pub(super) const ARRIVAL: IoLimits =
+    IoLimits { pause_max: Duration::from_secs(30), bytes_per_second_min: 16 * 1024 };
 /// The stricter limits that apply while other requests wait for memory.
-pub(super) const PRESSED: Terms =
-    Terms { pause_max: Duration::from_secs(2), bytes_per_second_min: 128 * 1024 };
+pub(super) const UNDER_PRESSURE: IoLimits =
+    IoLimits { pause_max: Duration::from_secs(2), bytes_per_second_min: 128 * 1024 };
 
 /// The remaining time budget.
 #[derive(Debug)]
-pub(super) struct Patience(Duration);
+pub(super) struct IoTimeBudget(Duration);
 
-impl Patience {
+impl IoTimeBudget {
     /// Creates a full budget.
-    pub(super) fn new(limits: Terms) -> Self {
+    pub(super) fn new(limits: IoLimits) -> Self {
         Self(limits.pause_max)
     }
 
     /// Returns how long to wait before the next check, or `None` if the budget is exhausted.
-    pub(super) fn wait(&mut self, limits: Terms) -> Option<Duration> {
+    pub(super) fn wait(&mut self, limits: IoLimits) -> Option<Duration> {
         self.0 = self.0.min(limits.pause_max);
-        (!self.0.is_zero()).then(|| self.0.min(LOOK_INTERVAL))
+        (!self.0.is_zero()).then(|| self.0.min(CHECK_INTERVAL))
     }
 
     /// Records that the peer transferred `bytes` after a wait of `waited`.
-    pub(super) fn moved(&mut self, waited: Duration, bytes: usize, limits: Terms) {
+    pub(super) fn record_transfer(&mut self, waited: Duration, bytes: usize, limits: IoLimits) {
         let earned = Duration::from_secs_f64(bytes as f64 / f64::from(limits.bytes_per_second_min.max(1)));
         self.0 = self.0.saturating_sub(waited).saturating_add(earned).min(limits.pause_max);
     }
@@ -49,27 +49,27 @@ impl Patience {
 mod tests {
     use super::*;
 
-    const TERMS: Terms = Terms { pause_max: Duration::from_secs(4), bytes_per_second_min: 100 };
+    const LIMITS: IoLimits = IoLimits { pause_max: Duration::from_secs(4), bytes_per_second_min: 100 };
 
     #[test]
     fn time_runs_out_and_comes_back_with_bytes() {
-        let mut budget = Patience::new(TERMS);
-        assert_eq!(budget.wait(TERMS), Some(LOOK_INTERVAL));
-        budget.moved(Duration::from_millis(3_500), 0, TERMS);
-        assert_eq!(budget.wait(TERMS), Some(Duration::from_millis(500)));
-        budget.moved(Duration::from_millis(500), 50, TERMS);
-        assert_eq!(budget.wait(TERMS), Some(Duration::from_millis(500)), "50 bytes are half a second");
-        budget.moved(Duration::from_millis(500), 0, TERMS);
-        assert_eq!(budget.wait(TERMS), None);
-        budget.moved(Duration::ZERO, 1_000_000, TERMS);
-        assert_eq!(budget.0, TERMS.pause_max, "the budget never exceeds pause_max");
+        let mut budget = IoTimeBudget::new(LIMITS);
+        assert_eq!(budget.wait(LIMITS), Some(CHECK_INTERVAL));
+        budget.record_transfer(Duration::from_millis(3_500), 0, LIMITS);
+        assert_eq!(budget.wait(LIMITS), Some(Duration::from_millis(500)));
+        budget.record_transfer(Duration::from_millis(500), 50, LIMITS);
+        assert_eq!(budget.wait(LIMITS), Some(Duration::from_millis(500)), "50 bytes are half a second");
+        budget.record_transfer(Duration::from_millis(500), 0, LIMITS);
+        assert_eq!(budget.wait(LIMITS), None);
+        budget.record_transfer(Duration::ZERO, 1_000_000, LIMITS);
+        assert_eq!(budget.0, LIMITS.pause_max, "the budget never exceeds pause_max");
     }
 
     #[test]
-    fn harder_terms_count_at_once() {
-        let mut budget = Patience::new(ARRIVAL);
-        budget.wait(PRESSED);
-        budget.moved(PRESSED.pause_max, 0, PRESSED);
-        assert_eq!(budget.wait(PRESSED), None);
+    fn stricter_limits_apply_immediately() {
+        let mut budget = IoTimeBudget::new(ARRIVAL);
+        budget.wait(UNDER_PRESSURE);
+        budget.record_transfer(UNDER_PRESSURE.pause_max, 0, UNDER_PRESSURE);
+        assert_eq!(budget.wait(UNDER_PRESSURE), None);
     }
 }

@@ -19,9 +19,9 @@ impl Connection<'_> {
             () = stop.cancelled() => return Step::Stop,
             () = sleep_until(until) => {}
             _ = quotas.changed() => {}
-            () = stream.left() => {}
+            () = stream.peer_closed() => {}
         }
         origin.meter.unmute();
-        Step::Room
+        Step::Resume
     }
 }

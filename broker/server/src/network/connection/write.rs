@@ -18,7 +18,7 @@ use milena_protocol::{Encoder, FileSlice, Segment};
 use tokio::io::AsyncWrite;
 use tokio::time::{Instant, timeout};
 
-use super::io_budget::{PRESSED, Patience, Terms};
+use super::io_budget::{IoLimits, IoTimeBudget, UNDER_PRESSURE};
 use crate::request::memory::ResponseMemory;
 use crate::runtime::net::{Stream, TcpStream, poll_send_file};
 
@@ -33,21 +33,21 @@ const COPIED_BYTES_MAX: u64 = 64 * 1024;
 const ENCRYPTED_BYTES_MAX: u64 = 64 * 1024;
 
 /// A connection whose responses hold at most this many bytes is exempt from the stricter limits under memory pressure.
-const UNPRESSED_BYTES_MAX: usize = 16 * 1024;
+const EXEMPT_BYTES_MAX: usize = 16 * 1024;
 
 /// Limits how long a peer may take to read a response.
-pub(super) struct Pace<'a> {
-    patience: Patience,
-    terms: Terms,
+pub(super) struct WriteTimeouts<'a> {
+    budget: IoTimeBudget,
+    limits: IoLimits,
     /// The memory pool to check for pressure. `None` if this connection holds too little memory to matter.
     memory: Option<&'a ResponseMemory>,
 }
 
-impl<'a> Pace<'a> {
+impl<'a> WriteTimeouts<'a> {
     /// Creates the timeouts for a connection whose responses hold `held_bytes`. `limits` apply while there is no memory pressure.
-    pub(super) fn new(limits: Terms, memory: &'a ResponseMemory, held_bytes: usize) -> Self {
-        let memory = (held_bytes > UNPRESSED_BYTES_MAX).then_some(memory);
-        Self { patience: Patience::new(limits), terms: limits, memory }
+    pub(super) fn new(limits: IoLimits, memory: &'a ResponseMemory, held_bytes: usize) -> Self {
+        let memory = (held_bytes > EXEMPT_BYTES_MAX).then_some(memory);
+        Self { budget: IoTimeBudget::new(limits), limits, memory }
     }
 
     /// Performs one write within the time budget. Returns the number of bytes written.
@@ -57,14 +57,14 @@ impl<'a> Pace<'a> {
     ) -> io::Result<usize> {
         loop {
             let is_under_pressure = self.memory.is_some_and(ResponseMemory::is_full);
-            let limits = if is_under_pressure { PRESSED } else { self.terms };
-            let Some(wait) = self.patience.wait(limits) else {
+            let limits = if is_under_pressure { UNDER_PRESSURE } else { self.limits };
+            let Some(wait) = self.budget.wait(limits) else {
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, "peer does not read its responses"));
             };
             let started = Instant::now();
             let written = timeout(wait, poll_fn(&mut write)).await;
             let bytes = written.as_ref().map_or(0, |written| *written.as_ref().unwrap_or(&0));
-            self.patience.moved(started.elapsed(), bytes, limits);
+            self.budget.record_transfer(started.elapsed(), bytes, limits);
             if let Ok(written) = written {
                 return written;
             }
@@ -76,7 +76,7 @@ impl<'a> Pace<'a> {
 pub(super) async fn response(
     stream: &mut Stream,
     response: Encoder,
-    mut timeouts: Pace<'_>,
+    mut timeouts: WriteTimeouts<'_>,
 ) -> io::Result<usize> {
     let (mut written, mut copied) = (0, 0);
     let mut run = VecDeque::new();
@@ -113,7 +113,11 @@ pub(super) async fn response(
     Ok(written)
 }
 
-async fn write_run(stream: &mut Stream, run: &mut VecDeque<Bytes>, timeouts: &mut Pace<'_>) -> io::Result<()> {
+async fn write_run(
+    stream: &mut Stream,
+    run: &mut VecDeque<Bytes>,
+    timeouts: &mut WriteTimeouts<'_>,
+) -> io::Result<()> {
     while !run.is_empty() {
         let slices: Vec<IoSlice<'_>> =
             run.iter().take(SLICES_PER_WRITE_MAX).map(|bytes| IoSlice::new(bytes)).collect();
@@ -134,7 +138,11 @@ async fn write_run(stream: &mut Stream, run: &mut VecDeque<Bytes>, timeouts: &mu
     Ok(())
 }
 
-async fn encrypt_file(stream: &mut Stream, slice: &FileSlice, timeouts: &mut Pace<'_>) -> io::Result<()> {
+async fn encrypt_file(
+    stream: &mut Stream,
+    slice: &FileSlice,
+    timeouts: &mut WriteTimeouts<'_>,
+) -> io::Result<()> {
     let mut position = slice.position;
     let end = slice.position + slice.len;
     while position < end {
@@ -146,7 +154,7 @@ async fn encrypt_file(stream: &mut Stream, slice: &FileSlice, timeouts: &mut Pac
     Ok(())
 }
 
-async fn send_file(stream: &TcpStream, slice: FileSlice, timeouts: &mut Pace<'_>) -> io::Result<()> {
+async fn send_file(stream: &TcpStream, slice: FileSlice, timeouts: &mut WriteTimeouts<'_>) -> io::Result<()> {
     let mut position = slice.position;
     let end = slice.position + slice.len;
     while position < end {
@@ -170,26 +178,25 @@ mod tests {
 
     use super::*;
 
-    const RELAXED: Terms = Terms { pause_max: Duration::from_secs(600), bytes_per_second_min: 1 };
+    const RELAXED: IoLimits = IoLimits { pause_max: Duration::from_secs(600), bytes_per_second_min: 1 };
 
     /// Runs a write that never makes progress. Returns the elapsed time if it fails within the test's time limit.
     async fn stalled(memory: &Arc<ResponseMemory>, held_bytes: usize) -> Option<Duration> {
-        let mut timeouts = Pace::new(RELAXED, memory, held_bytes);
+        let mut timeouts = WriteTimeouts::new(RELAXED, memory, held_bytes);
         let started = Instant::now();
-        let end = timeout(PRESSED.pause_max + Duration::from_millis(500), timeouts.step(|_| Poll::Pending)).await;
+        let end =
+            timeout(UNDER_PRESSURE.pause_max + Duration::from_millis(500), timeouts.step(|_| Poll::Pending))
+                .await;
         end.is_ok_and(|written| written.is_err()).then(|| started.elapsed())
     }
 
     #[tokio::test]
-    async fn slow_reader_is_ended_sooner_when_others_wait_for_its_memory() {
+    async fn slow_reader_is_disconnected_sooner_under_memory_pressure() {
         let (full, free) = (ResponseMemory::new(100_000), ResponseMemory::new(100_001));
         let _held = [&full, &free].map(|memory| memory.charge(100_000));
-        let (large, small, no_pressure) = tokio::join!(
-            stalled(&full, 100_000),
-            stalled(&full, UNPRESSED_BYTES_MAX),
-            stalled(&free, 100_000)
-        );
-        assert!(large.is_some_and(|elapsed| elapsed >= PRESSED.pause_max));
+        let (large, small, no_pressure) =
+            tokio::join!(stalled(&full, 100_000), stalled(&full, EXEMPT_BYTES_MAX), stalled(&free, 100_000));
+        assert!(large.is_some_and(|elapsed| elapsed >= UNDER_PRESSURE.pause_max));
         assert_eq!(small, None, "small responses are exempt");
         assert_eq!(no_pressure, None, "there is no memory pressure");
     }

@@ -133,7 +133,7 @@ async fn run_until_the_disk_stops(
     let mut acknowledged = Vec::new();
     let Ok(quorum) = super::super::start(config.clone(), disk.clone()).await else { return acknowledged };
     let follower = tokio::spawn(quorum.clone().follow(|_, _| {}));
-    enlist(config, &quorum).await;
+    register_broker(config, &quorum).await;
     for name in ["a", "b", "c", "d"] {
         if create_or_fail(&quorum, name).await {
             acknowledged.push(name);
@@ -177,7 +177,10 @@ async fn a_crash_at_any_write_of_snapshots_and_cuts_keeps_what_was_acknowledged(
             let found = names(&quorum.committed());
             let lost: Vec<_> =
                 acknowledged.iter().filter(|name| !found.contains(&name.to_string())).collect();
-            assert!(lost.is_empty(), "after {step} writes and {survival:?} {lost:?} are missing from {found:?}");
+            assert!(
+                lost.is_empty(),
+                "after {step} writes and {survival:?} {lost:?} are missing from {found:?}"
+            );
             quorum.stop().await;
         }
         step += 1;
@@ -187,7 +190,7 @@ async fn a_crash_at_any_write_of_snapshots_and_cuts_keeps_what_was_acknowledged(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_is_told_from_a_torn_end() {
+async fn corruption_is_distinguished_from_a_partial_write() {
     let config = config(&[]);
     let disk = Arc::new(MemDisk::new());
     let quorum = start(&config, &disk).await;
@@ -199,14 +202,15 @@ async fn damage_is_told_from_a_torn_end() {
         disk.open(&segment, Open::Existing).unwrap().write_all_at(&[bytes], position).unwrap();
         Arc::new(disk)
     };
-    let error = super::super::start(config.clone(), change(300, &[0xff; 4])).await.err().expect("startup fails");
+    let error =
+        super::super::start(config.clone(), change(300, &[0xff; 4])).await.err().expect("startup fails");
     let text = format!("{error:#}");
     assert!(text.contains("00000000000000000000.log is corrupt at byte "), "{text}");
     assert!(text.contains("a whole batch follows at byte "), "{text}");
 
     let size = disk.read(&segment).unwrap().len() as u64;
-    let torn = change(size, &[7; 200]);
-    assert_eq!(names(&start(&config, &torn).await.image()), ["a", "b"]);
+    let partial = change(size, &[7; 200]);
+    assert_eq!(names(&start(&config, &partial).await.image()), ["a", "b"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,17 +1,17 @@
 //! Vote, BeginQuorumEpoch and EndQuorumEpoch.
 
 use bytestring::ByteString;
-use milena_core::raft::{Address, Answer, Endpoint, LogEnd, PeerAnswer, ReplicaKey, VoteRequest};
+use milena_core::raft::{Address, Endpoint, LogEnd, PeerResponse, ReplicaKey, ResponseStatus, VoteRequest};
 use milena_protocol::messages::{begin_quorum_epoch as begin, end_quorum_epoch as end, vote};
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::{
-    METADATA_TOPIC, NOBODY, address, answer, failed, from_begin, from_end, leader_id, named, only, replica,
-    to_begin, to_end,
+    METADATA_TOPIC, NO_NODE, address, build_reply, failed, from_begin, from_end, leader_id, only,
+    optional_replica, replica, to_begin, to_end,
 };
 
 pub(in crate::quorum) fn vote_request(request: &VoteRequest, cluster_id: &ByteString) -> vote::VoteRequest {
-    let voter = request.voter.unwrap_or(replica(NOBODY, Uuid::nil()));
+    let voter = request.voter.unwrap_or(replica(NO_NODE, Uuid::nil()));
     let partition = vote::RequestPartitionData {
         partition_index: 0,
         replica_epoch: request.epoch.0,
@@ -38,7 +38,7 @@ pub(crate) fn from_vote_request(request: vote::VoteRequest) -> Option<VoteReques
     Some(VoteRequest {
         candidate: replica(partition.replica_id, partition.replica_directory_id),
         epoch: LeaderEpoch(partition.replica_epoch),
-        voter: named(request.voter_id, partition.voter_directory_id),
+        voter: optional_replica(request.voter_id, partition.voter_directory_id),
         log_end: LogEnd {
             offset: Offset(partition.last_offset),
             epoch: LeaderEpoch(partition.last_offset_epoch),
@@ -47,7 +47,7 @@ pub(crate) fn from_vote_request(request: vote::VoteRequest) -> Option<VoteReques
     })
 }
 
-pub(crate) fn vote_response(response: &Answer, granted: bool, listener: &str) -> vote::VoteResponse {
+pub(crate) fn vote_response(response: &ResponseStatus, granted: bool, listener: &str) -> vote::VoteResponse {
     let partition = vote::ResponsePartitionData {
         partition_index: 0,
         error_code: response.error.code(),
@@ -70,15 +70,16 @@ pub(crate) fn vote_response(response: &Answer, granted: bool, listener: &str) ->
 pub(in crate::quorum) fn from_vote_response(
     response: vote::VoteResponse,
     listener: &ByteString,
-) -> PeerAnswer {
+) -> PeerResponse {
     let partition = only(response.topics).and_then(|topic| only(topic.partitions));
     let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-        return PeerAnswer::Vote(failed(response.error_code, listener), false);
+        return PeerResponse::Vote(failed(response.error_code, listener), false);
     };
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == partition.leader_id);
     let leader_and_epoch = (partition.leader_id, partition.leader_epoch);
-    let response = answer(partition.error_code, leader_and_epoch, endpoint.map(|at| (at.host, at.port)), listener);
-    PeerAnswer::Vote(response, partition.vote_granted)
+    let response =
+        build_reply(partition.error_code, leader_and_epoch, endpoint.map(|at| (at.host, at.port)), listener);
+    PeerResponse::Vote(response, partition.vote_granted)
 }
 
 pub(in crate::quorum) fn begin_request(
@@ -87,7 +88,7 @@ pub(in crate::quorum) fn begin_request(
     endpoints: &[Endpoint],
     cluster_id: &ByteString,
 ) -> begin::BeginQuorumEpochRequest {
-    let voter = voter.unwrap_or(replica(NOBODY, Uuid::nil()));
+    let voter = voter.unwrap_or(replica(NO_NODE, Uuid::nil()));
     let partition = begin::RequestPartitionData {
         partition_index: 0,
         voter_directory_id: voter.directory_id,
@@ -106,12 +107,12 @@ pub(in crate::quorum) fn begin_request(
 }
 
 /// A BeginQuorumEpoch request: the leader, its epoch, the key that it expects the receiver to have, and its endpoints.
-pub(crate) type Begun = (NodeId, LeaderEpoch, Option<ReplicaKey>, Vec<Endpoint>);
+pub(crate) type BeginEpochFields = (NodeId, LeaderEpoch, Option<ReplicaKey>, Vec<Endpoint>);
 
-pub(crate) fn from_begin_request(request: begin::BeginQuorumEpochRequest) -> Option<Begun> {
+pub(crate) fn from_begin_request(request: begin::BeginQuorumEpochRequest) -> Option<BeginEpochFields> {
     let topic = only(request.topics).filter(|topic| topic.topic_name == METADATA_TOPIC)?;
     let partition = only(topic.partitions).filter(|partition| partition.partition_index == 0)?;
-    let voter = named(request.voter_id, partition.voter_directory_id);
+    let voter = optional_replica(request.voter_id, partition.voter_directory_id);
     let endpoints = from_begin(&request.leader_endpoints);
     Some((NodeId(partition.leader_id), LeaderEpoch(partition.leader_epoch), voter, endpoints))
 }
@@ -144,9 +145,9 @@ pub(in crate::quorum) fn end_request(
 }
 
 /// An EndQuorumEpoch request: the leader, its epoch, its preferred successors, and its endpoints.
-pub(crate) type Ended = (NodeId, LeaderEpoch, Vec<ReplicaKey>, Vec<Endpoint>);
+pub(crate) type EndEpochFields = (NodeId, LeaderEpoch, Vec<ReplicaKey>, Vec<Endpoint>);
 
-pub(crate) fn from_end_request(request: end::EndQuorumEpochRequest) -> Option<Ended> {
+pub(crate) fn from_end_request(request: end::EndQuorumEpochRequest) -> Option<EndEpochFields> {
     let topic = only(request.topics).filter(|topic| topic.topic_name == METADATA_TOPIC)?;
     let partition = only(topic.partitions).filter(|partition| partition.partition_index == 0)?;
     let candidates = partition.preferred_candidates.iter();
@@ -159,14 +160,14 @@ pub(crate) fn from_end_request(request: end::EndQuorumEpochRequest) -> Option<En
     Some((NodeId(partition.leader_id), LeaderEpoch(partition.leader_epoch), successors, endpoints))
 }
 
-macro_rules! plain_answers {
+macro_rules! status_responses {
     ($respond:ident, $read:ident, $module:ident, $response:ident) => {
-        pub(crate) fn $respond(answer: &Answer, listener: &str) -> $module::$response {
+        pub(crate) fn $respond(status: &ResponseStatus, listener: &str) -> $module::$response {
             let partition = $module::ResponsePartitionData {
                 partition_index: 0,
-                error_code: answer.error.code(),
-                leader_id: leader_id(answer),
-                leader_epoch: answer.epoch.0,
+                error_code: status.error.code(),
+                leader_id: leader_id(status),
+                leader_epoch: status.epoch.0,
             };
             let endpoint = |(node_id, at): (i32, Address)| $module::NodeEndpoint {
                 node_id,
@@ -179,18 +180,18 @@ macro_rules! plain_answers {
                     topic_name: METADATA_TOPIC.into(),
                     partitions: vec![partition],
                 }],
-                node_endpoints: address(answer, listener).map(endpoint).into_iter().collect(),
+                node_endpoints: address(status, listener).map(endpoint).into_iter().collect(),
             }
         }
 
-        pub(in crate::quorum) fn $read(response: $module::$response, listener: &ByteString) -> PeerAnswer {
+        pub(in crate::quorum) fn $read(response: $module::$response, listener: &ByteString) -> PeerResponse {
             let partition = only(response.topics).and_then(|topic| only(topic.partitions));
             let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-                return PeerAnswer::Plain(failed(response.error_code, listener));
+                return PeerResponse::Plain(failed(response.error_code, listener));
             };
             let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == partition.leader_id);
             let leads = (partition.leader_id, partition.leader_epoch);
-            PeerAnswer::Plain(answer(
+            PeerResponse::Plain(build_reply(
                 partition.error_code,
                 leads,
                 endpoint.map(|at| (at.host, at.port)),
@@ -200,5 +201,5 @@ macro_rules! plain_answers {
     };
 }
 
-plain_answers!(begin_response, from_begin_response, begin, BeginQuorumEpochResponse);
-plain_answers!(end_response, from_end_response, end, EndQuorumEpochResponse);
+status_responses!(begin_response, from_begin_response, begin, BeginQuorumEpochResponse);
+status_responses!(end_response, from_end_response, end, EndQuorumEpochResponse);

@@ -1,13 +1,13 @@
 //! AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter.
 
 use bytestring::ByteString;
-use milena_core::raft::{Answer, PeerAnswer, ReplicaKey, Voter};
+use milena_core::raft::{PeerResponse, ReplicaKey, ResponseStatus, Voter};
 use milena_protocol::LeaderEpoch;
 use milena_protocol::messages::{
     add_raft_voter as add, remove_raft_voter as remove, update_raft_voter as update,
 };
 
-use super::{address, answer, leader_id, to_add, to_update};
+use super::{address, build_reply, leader_id, to_add, to_update};
 
 pub(in crate::quorum) fn add_request(
     voter: &Voter,
@@ -54,7 +54,7 @@ pub(in crate::quorum) fn update_request(
     }
 }
 
-pub(crate) fn update_response(response: &Answer, listener: &str) -> update::UpdateRaftVoterResponse {
+pub(crate) fn update_response(response: &ResponseStatus, listener: &str) -> update::UpdateRaftVoterResponse {
     let (host, port) =
         address(response, listener).map(|(_, at)| (at.host, i32::from(at.port))).unwrap_or_default();
     update::UpdateRaftVoterResponse {
@@ -72,9 +72,9 @@ pub(crate) fn update_response(response: &Answer, listener: &str) -> update::Upda
 pub(in crate::quorum) fn from_update_response(
     response: update::UpdateRaftVoterResponse,
     listener: &ByteString,
-) -> PeerAnswer {
+) -> PeerResponse {
     let leader = response.current_leader;
     let endpoint = u16::try_from(leader.port).ok().map(|port| (leader.host, port));
     let leader_and_epoch = (leader.leader_id, leader.leader_epoch);
-    PeerAnswer::Plain(answer(response.error_code, leader_and_epoch, endpoint, listener))
+    PeerResponse::Plain(build_reply(response.error_code, leader_and_epoch, endpoint, listener))
 }

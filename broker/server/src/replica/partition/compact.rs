@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use milena_core::partition::{CleaningPlan, CleaningPolicy, LogFacts, SegmentFacts, plan_cleaning};
 use milena_protocol::{Offset, Timestamp};
-use milena_storage::{CleanRules, LastBatch, Log, Pace, StorageError};
+use milena_storage::{CleanRules, CleanerThrottle, LastBatch, Log, StorageError};
 
 use super::{Failure, Partition, now};
 
@@ -28,7 +28,7 @@ impl Default for Compaction {
 
 impl Compaction {
     /// Updates the cleaned offset after the log was truncated to `offset`.
-    pub(super) fn cut_at(&self, offset: Offset) {
+    pub(super) fn on_truncate(&self, offset: Offset) {
         self.cleaned_to.fetch_min(offset.0, Ordering::AcqRel);
     }
 }
@@ -42,7 +42,7 @@ pub(crate) struct TableLimits {
 
 /// Statistics of a completed cleaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Compacted {
+pub(crate) struct CompactionStats {
     pub(crate) end: Offset,
     pub(crate) keys: usize,
     pub(crate) bytes_before: u64,
@@ -50,9 +50,9 @@ pub(crate) struct Compacted {
 }
 
 /// Gives one thread at a time the exclusive right to clean a partition.
-pub(crate) struct Claim<'a>(&'a AtomicBool);
+pub(crate) struct CleanerGuard<'a>(&'a AtomicBool);
 
-impl Drop for Claim<'_> {
+impl Drop for CleanerGuard<'_> {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Release);
     }
@@ -70,7 +70,7 @@ impl Partition {
     }
 
     /// Disables cleaning until the log is reopened.
-    pub(crate) fn give_up_cleaning(&self) {
+    pub(crate) fn mark_uncleanable(&self) {
         self.compaction.is_uncleanable.store(true, Ordering::Relaxed);
     }
 
@@ -80,14 +80,14 @@ impl Partition {
     }
 
     /// Reserves the partition for a cleaning. Returns `None` if another thread is cleaning it.
-    pub(crate) fn claim(&self) -> Option<Claim<'_>> {
+    pub(crate) fn try_lock_for_cleaning(&self) -> Option<CleanerGuard<'_>> {
         let is_busy = &self.compaction.is_busy;
         let acquired = is_busy.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
-        acquired.is_ok().then(|| Claim(is_busy))
+        acquired.is_ok().then(|| CleanerGuard(is_busy))
     }
 
     /// Returns true if a thread has reserved the partition for a cleaning.
-    pub(super) fn is_claimed(&self) -> bool {
+    pub(super) fn is_being_cleaned(&self) -> bool {
         self.compaction.is_busy.load(Ordering::Acquire)
     }
 
@@ -95,7 +95,7 @@ impl Partition {
     pub(crate) fn plan_cleaning(&self, now: Timestamp) -> Result<Option<CleaningPlan>, Failure> {
         let config = self.config.load();
         let is_excluded = self.is_uncleanable()
-            || self.is_claimed()
+            || self.is_being_cleaned()
             || self.close_cause().is_some()
             || self.future_dir().is_some();
         if !config.cleanup_compact || is_excluded {
@@ -126,7 +126,8 @@ impl Partition {
         let nexts = segments.iter().skip(1).map(|next| next.base_offset).chain([Offset(i64::MAX)]);
         let facts = segments.iter().zip(nexts).map(|(segment, next)| {
             let needs_segment_times = needs_times && next > self.cleaned_to();
-            let times = if needs_segment_times { self.log().times_of(segment.base_offset)? } else { None };
+            let times =
+                if needs_segment_times { self.log().segment_times(segment.base_offset)? } else { None };
             Ok(SegmentFacts {
                 base_offset: segment.base_offset,
                 size_bytes: segment.size_bytes,
@@ -149,8 +150,8 @@ impl Partition {
         &self,
         plan: &CleaningPlan,
         limits: TableLimits,
-        pace: &mut Pace<'_>,
-    ) -> Result<Option<Compacted>, Failure> {
+        pace: &mut CleanerThrottle<'_>,
+    ) -> Result<Option<CompactionStats>, Failure> {
         // The future log may have copied values whose tombstones would be removed before it copies them.
         if self.future_dir().is_some() {
             return Ok(None);
@@ -171,7 +172,7 @@ impl Partition {
     fn cleaning_failed(&self, log: &Log, error: &StorageError) -> Failure {
         let failure = self.handle(log, error);
         if failure == Failure::Undone && !error.is_transient() {
-            self.give_up_cleaning();
+            self.mark_uncleanable();
             tracing::error!(topic = %self.topic, partition = self.index.0, %error, "compaction failed; it is disabled until the log is reopened");
         }
         failure
@@ -182,23 +183,23 @@ impl Partition {
         log: &Log,
         plan: &CleaningPlan,
         limits: TableLimits,
-        pace: &mut Pace<'_>,
-    ) -> Result<Option<Compacted>, StorageError> {
+        pace: &mut CleanerThrottle<'_>,
+    ) -> Result<Option<CompactionStats>, StorageError> {
         let mut cleaning = log.cleaning(plan.dirty.clone(), self.clean_rules(limits), pace)?;
         let (end, keys) = (cleaning.end_offset(), cleaning.key_count());
-        let mut done = Compacted { end, keys, bytes_before: 0, bytes_after: 0 };
+        let mut done = CompactionStats { end, keys, bytes_before: 0, bytes_after: 0 };
         let mut next = cleaning.next_group();
         while let Some(group) = next {
             next = cleaning.next_group();
-            let Some(mut cleaned) = self.in_folder(|| log.begin_cleaned(&group))? else {
+            let Some(mut cleaned) = self.with_dir_lock(|| log.begin_cleaned(&group))? else {
                 return Ok(None);
             };
             if let Err(error) = cleaning.fill(&group, &mut cleaned, pace) {
-                self.in_folder(|| log.discard(&group))?;
+                self.with_dir_lock(|| log.discard(&group))?;
                 return Err(error);
             }
             let (after, before) = cleaned.sizes();
-            let swapped = self.in_folder(|| {
+            let swapped = self.with_dir_lock(|| {
                 let is_swapped = log.swap(cleaned)?;
                 if is_swapped && next.is_none() {
                     // A truncation lowers this offset. It waits for the directory lock, so it cannot run before this store.
@@ -231,7 +232,7 @@ impl Partition {
 
     /// Runs `work`, which accesses files in the log's directory by name. Returns `None` instead if the directory may now belong
     /// to another log.
-    pub(super) fn in_folder<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
+    pub(super) fn with_dir_lock<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
         let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
         if *is_retired { Ok(None) } else { work().map(Some) }
     }

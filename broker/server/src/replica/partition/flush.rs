@@ -67,7 +67,7 @@ impl Partition {
     pub(super) fn begin_flush(self: &Arc<Self>, _state: &Replica) {
         if !self.is_flushing.swap(true, Ordering::Relaxed) {
             let partition = self.clone();
-            task::spawn_blocking(task::noted("log flush", move || partition.flush_held()));
+            task::spawn_blocking(task::report_panic("log flush", move || partition.flush_held()));
         }
     }
 

@@ -6,17 +6,17 @@
 use std::collections::VecDeque;
 
 use milena_core::fetcher::truncation::{self, EpochEnd};
-use milena_core::fetcher::{Fetched, Position, StepError};
+use milena_core::fetcher::{FetchedRecords, Position, StepError};
 use milena_core::partition::Replica;
 use milena_protocol::records::{BatchError, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records};
-use milena_storage::{Log, Placed, StorageError};
+use milena_storage::{AssignedBatch, Log, StorageError};
 
 use super::{Failure, Partition, now, producers};
 
 /// The target of a log truncation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum TruncationTarget {
     /// Truncate to the divergence offset, computed from this response of the leader.
     Diverged(EpochEnd),
     /// Truncate to this offset.
@@ -24,7 +24,7 @@ pub(crate) enum Cut {
     /// Delete all records and restart the log at this offset.
     All(Offset),
     /// Truncate to the high watermark if the log has no leader epochs.
-    Unproven,
+    ToHighWatermarkIfNoEpochs,
 }
 
 impl Partition {
@@ -48,13 +48,17 @@ impl Partition {
     }
 
     /// Returns true if appending `fetched` may block on a sync, either for `flush.messages` or before segments are deleted.
-    pub(crate) fn may_sync(&self, fetched: &Fetched) -> bool {
+    pub(crate) fn may_sync(&self, fetched: &FetchedRecords) -> bool {
         self.config.load().flush_messages < i64::MAX || fetched.log_start > self.log().start_offset()
     }
 
     /// Appends the records fetched from the leader of `epoch`, and updates the high watermark and the log start offset. Blocks if
     /// `flush.messages` requires a sync, so that the next fetch offset covers only synced records.
-    pub(crate) fn append_fetched(&self, fetched: Fetched, epoch: LeaderEpoch) -> Result<Position, StepError> {
+    pub(crate) fn append_fetched(
+        &self,
+        fetched: FetchedRecords,
+        epoch: LeaderEpoch,
+    ) -> Result<Position, StepError> {
         let offset = fetched.offset;
         let appended = self.append_unsynced(fetched, epoch);
         // Flush even if the append was rejected, because the error also reports the log end offset.
@@ -66,69 +70,78 @@ impl Partition {
         appended
     }
 
-    fn append_unsynced(&self, fetched: Fetched, epoch: LeaderEpoch) -> Result<Position, StepError> {
-        let batches = whole_batches(fetched.records, epoch).map_err(|error| self.damaged(&error))?;
+    fn append_unsynced(&self, fetched: FetchedRecords, epoch: LeaderEpoch) -> Result<Position, StepError> {
+        let batches = complete_batches(fetched.records, epoch).map_err(|error| self.damaged(&error))?;
         let mut state = self.lock();
-        state.check_follower(epoch).map_err(|_| self.refused())?;
+        state.check_follower(epoch).map_err(|_| self.rejected())?;
         self.dir.load().health.check_read().map_err(|_| StepError::Failed)?;
         if !batches.is_empty() {
-            self.dir.load().health.check_write().map_err(|_| self.refused())?;
+            self.dir.load().health.check_write().map_err(|_| self.rejected())?;
             if self.log().end_offset() != fetched.offset {
-                return Err(self.refused());
+                return Err(self.rejected());
             }
         }
         let mut groups = groups(batches, self.segment_bytes());
         let appended = groups.try_for_each(|group| self.write(&mut state, &placed(&group), false, now()));
-        state.learn_high_watermark(fetched.high_watermark);
+        state.update_high_watermark(fetched.high_watermark);
         let start = fetched.log_start.min(state.high_watermark());
         self.publish(&state);
         drop(state);
         appended.map_err(|failure| step_error(failure, self.position()))?;
         if start > self.log().start_offset() {
-            self.move_start(start).map_err(|_| self.refused())?;
+            self.move_start(start).map_err(|_| self.rejected())?;
         }
         Ok(self.position())
     }
 
-    fn refused(&self) -> StepError {
-        StepError::Refused(self.position())
+    fn rejected(&self) -> StepError {
+        StepError::Rejected(self.position())
     }
 
     fn damaged(&self, error: &BatchError) -> StepError {
         tracing::error!(topic = %self.topic, partition = self.index.0, %error, "the leader sent damaged records");
-        self.refused()
+        self.rejected()
     }
 
     /// Resolves `target` to an offset. Also returns the log end offset after the truncation. The caller must lower the
-    /// checkpoints to that offset before it calls [`Partition::cut`].
-    pub(crate) fn plan_cut(&self, epoch: LeaderEpoch, target: Cut) -> Result<(Cut, Offset), StepError> {
+    /// checkpoints to that offset before it calls [`Partition::truncate_as_follower`].
+    pub(crate) fn plan_truncation(
+        &self,
+        epoch: LeaderEpoch,
+        target: TruncationTarget,
+    ) -> Result<(TruncationTarget, Offset), StepError> {
         let state = self.lock();
-        state.check_follower(epoch).map_err(|_| self.refused())?;
-        let offset = self.place_of(target, state.high_watermark());
-        if let Cut::All(_) = target {
+        state.check_follower(epoch).map_err(|_| self.rejected())?;
+        let offset = self.truncation_offset(target, state.high_watermark());
+        if let TruncationTarget::All(_) = target {
             return Ok((target, offset));
         }
         let end = self.change_log(|log| log.end_after_truncation(offset));
-        Ok((Cut::At(offset), end.map_err(|failure| step_error(failure, self.position()))?))
+        Ok((TruncationTarget::At(offset), end.map_err(|failure| step_error(failure, self.position()))?))
     }
 
     /// Truncates the log as a follower of the leader of `epoch`. Blocks.
-    pub(crate) fn cut(&self, epoch: LeaderEpoch, target: Cut) -> Result<Position, StepError> {
-        let done = self.in_folder(|| {
+    pub(crate) fn truncate_as_follower(
+        &self,
+        epoch: LeaderEpoch,
+        target: TruncationTarget,
+    ) -> Result<Position, StepError> {
+        let done = self.with_dir_lock(|| {
             let mut state = self.lock();
             if state.check_follower(epoch).is_err() {
-                return Ok(Err(self.refused()));
+                return Ok(Err(self.rejected()));
             }
             self.change_log(|log| self.truncate(log, &mut state, target)).map(|()| Ok(self.position()))
         });
         done.map_err(|failure| step_error(failure, self.position()))?.unwrap_or(Err(StepError::Failed))
     }
 
-    fn truncate(&self, log: &Log, state: &mut Replica, target: Cut) -> Result<(), StorageError> {
-        let (from, offset) = (log.end_offset(), self.place_of(target, state.high_watermark()));
-        let end = if target == Cut::All(offset) { offset } else { log.end_after_truncation(offset)? };
+    fn truncate(&self, log: &Log, state: &mut Replica, target: TruncationTarget) -> Result<(), StorageError> {
+        let (from, offset) = (log.end_offset(), self.truncation_offset(target, state.high_watermark()));
+        let end =
+            if target == TruncationTarget::All(offset) { offset } else { log.end_after_truncation(offset)? };
         let truncated = match target {
-            Cut::All(_) => log.truncate_fully(offset).map(|()| true),
+            TruncationTarget::All(_) => log.truncate_fully(offset).map(|()| true),
             _ => log.truncate_to(offset),
         };
         if !matches!(truncated, Ok(true)) && !log.is_closed() {
@@ -136,11 +149,11 @@ impl Partition {
         }
         // Update the state even if the log is closed, so that its next recovery does not report these records as lost.
         state.truncated(end);
-        self.compaction.cut_at(end);
+        self.compaction.on_truncate(end);
         let restored = truncated.and_then(|_| {
             // Records that the leader has deleted were committed.
-            state.learn_high_watermark(log.start_offset());
-            self.cut_future();
+            state.update_high_watermark(log.start_offset());
+            self.truncate_future();
             producers::restore(log, state, now()).inspect_err(|_| log.abandon())
         });
         self.publish(state);
@@ -149,18 +162,18 @@ impl Partition {
         restored
     }
 
-    fn place_of(&self, target: Cut, high_watermark: Offset) -> Offset {
+    fn truncation_offset(&self, target: TruncationTarget, high_watermark: Offset) -> Offset {
         let log_end = self.log().end_offset();
         match target {
-            Cut::Diverged(leader) => {
+            TruncationTarget::Diverged(leader) => {
                 let (epoch, end_offset) = self.log().end_of_epoch(leader.epoch);
                 truncation::target(leader, EpochEnd { epoch, end_offset }, log_end, high_watermark)
             }
-            Cut::At(offset) | Cut::All(offset) => offset,
-            Cut::Unproven if self.log().last_epoch().is_none() => {
+            TruncationTarget::At(offset) | TruncationTarget::All(offset) => offset,
+            TruncationTarget::ToHighWatermarkIfNoEpochs if self.log().last_epoch().is_none() => {
                 high_watermark.max(self.log().start_offset())
             }
-            Cut::Unproven => log_end,
+            TruncationTarget::ToHighWatermarkIfNoEpochs => log_end,
         }
     }
 }
@@ -168,22 +181,22 @@ impl Partition {
 /// Converts a log failure to a fetcher error. An undone step is retried from `position`.
 fn step_error(failure: Failure, position: Position) -> StepError {
     match failure {
-        Failure::Undone => StepError::Refused(position),
+        Failure::Undone => StepError::Rejected(position),
         Failure::Closed => StepError::Failed,
     }
 }
 
 /// Prepares batches from another log for appending at their original offsets.
-pub(super) fn placed(batches: &[RecordBatch]) -> Vec<Placed<'_>> {
+pub(super) fn placed(batches: &[RecordBatch]) -> Vec<AssignedBatch<'_>> {
     let place = |batch| {
         let header = RecordBatch::header(batch);
-        Placed { batch, base_offset: header.base_offset, leader_epoch: header.leader_epoch }
+        AssignedBatch { batch, base_offset: header.base_offset, leader_epoch: header.leader_epoch }
     };
     batches.iter().map(place).collect()
 }
 
 /// Returns the batches written in `epoch` or earlier. Omits a last batch that the response size limit left incomplete.
-fn whole_batches(records: Records, epoch: LeaderEpoch) -> Result<Vec<RecordBatch>, BatchError> {
+fn complete_batches(records: Records, epoch: LeaderEpoch) -> Result<Vec<RecordBatch>, BatchError> {
     let Records::Bytes(bytes) = records else { return Ok(Vec::new()) };
     let mut complete = Vec::new();
     for batch in batches(bytes) {

@@ -21,7 +21,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use milena_core::partition::Replica;
 use milena_protocol::Uuid;
 use milena_protocol::records::{RecordBatch, batches};
-use milena_storage::{Disk, Log, Opening, ReadLimits, StorageError, dir};
+use milena_storage::{Disk, Log, LogOpenOptions, ReadLimits, StorageError, dir};
 
 use super::follow::{groups, placed};
 use super::{Partition, ReplicaProducers, log_config, now, producers, replica_rules};
@@ -67,14 +67,14 @@ impl Partition {
     ) -> Result<(), StorageError> {
         let mut future = self.future();
         let is_resumed = dir::read_topic_id(&**disk, path)? == Some(self.topic_id);
-        let opening = Opening {
+        let opening = LogOpenOptions {
             clean: true,
             start_offset: Some(self.log().start_offset()),
             now: now(),
             may_have_gaps: true,
             // An earlier version may have omitted entries from the index of aborted transactions.
             rebuilds_aborted_index: is_resumed,
-            ..Opening::default()
+            ..LogOpenOptions::default()
         };
         let config = self.config.load();
         let log = Log::open(disk.clone(), path, log_config(&config), opening)?;
@@ -121,22 +121,22 @@ impl Partition {
     pub(crate) fn end_move<T>(&self, consume: impl FnOnce(&LogDir, &Path) -> T) -> Option<T> {
         let future = self.future().take()?;
         future.log.retire();
-        Some(consume(&future.dir, future.log.folder()))
+        Some(consume(&future.dir, future.log.dir()))
     }
 
     /// Copies the next batches from the log to the copy. Blocks.
     pub(crate) fn copy_some(&self) -> Result<Step, StorageError> {
         let mut guard = self.future();
-        let Some(future) = guard.as_mut().filter(|_| !self.is_claimed()) else { return Ok(Step::Idle) };
+        let Some(future) = guard.as_mut().filter(|_| !self.is_being_cleaned()) else { return Ok(Step::Idle) };
         let log = self.log();
         let (end, segment_bytes) = (log.end_offset(), self.segment_bytes());
-        if future.must_begin_anew(&log) {
+        if future.must_restart(&log) {
             future.log.truncate_fully(log.start_offset())?;
             future.restore_producers()?;
         }
         let copied = match future.copy_step(&log, segment_bytes) {
             // The next records were deleted from the log in the meantime.
-            Err(StorageError::OutOfRange { .. }) if future.must_begin_anew(&log) => {
+            Err(StorageError::OutOfRange { .. }) if future.must_restart(&log) => {
                 return Ok(Step::Copied(0));
             }
             copied => copied?,
@@ -146,7 +146,7 @@ impl Partition {
     }
 
     /// Truncates the copy to match the log. The caller has truncated the log and still holds its lock.
-    pub(super) fn cut_future(&self) {
+    pub(super) fn truncate_future(&self) {
         let Some(future) = &mut *self.future() else { return };
         let (start, end) = (self.log().start_offset(), self.log().end_offset());
         let truncated = if future.log.start_offset() > end || future.log.end_offset() < start {
@@ -172,12 +172,12 @@ impl Partition {
         if let Some(future) = &*self.future() {
             future.log.flush()?;
         }
-        let Some(_cleaner_guard) = self.claim() else { return Ok(None) };
+        let Some(_cleaner_guard) = self.try_lock_for_cleaning() else { return Ok(None) };
         let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.lock();
         let mut guard = self.future();
         let (Some(future), former) = (guard.as_mut(), self.log.load_full()) else { return Ok(None) };
-        if *is_retired || self.close_cause().is_some() || future.must_begin_anew(&former) {
+        if *is_retired || self.close_cause().is_some() || future.must_restart(&former) {
             return Ok(None);
         }
         // Under continuous writes, the copy can catch up completely only while appends are blocked.
@@ -189,7 +189,7 @@ impl Partition {
         future.log.write_snapshot(&ReplicaProducers::new(&mut state, now()))?;
         future.log.close()?;
         let log_dir = self.dir();
-        let log = self.exchange_folders(disk, future, &former, &log_dir.folder.join(renamed))?;
+        let log = self.swap_dirs(disk, future, &former, &log_dir.path.join(renamed))?;
         self.dir.store(future.dir.clone());
         self.log.store(Arc::new(log));
         *guard = None;
@@ -200,7 +200,7 @@ impl Partition {
 
     /// Renames the copy to the log's name, opens it there, and renames the old log to `deleted`. After an error, both keep their
     /// previous names. A crash between the renames leaves two logs; the metadata then points to the directory of the copy.
-    fn exchange_folders(
+    fn swap_dirs(
         &self,
         disk: &Arc<dyn Disk>,
         future: &Future,
@@ -210,23 +210,23 @@ impl Partition {
         let failed = |action, path: &Path, source| StorageError::Io { action, path: path.to_owned(), source };
         let rename =
             |from: &Path, to: &Path| disk.rename(from, to).map_err(|source| failed("rename", from, source));
-        let (copy, target) = (future.log.folder(), future.dir.folder.join(self.key.to_string()));
-        let opening = Opening {
+        let (copy, target) = (future.log.dir(), future.dir.path.join(self.key.to_string()));
+        let opening = LogOpenOptions {
             clean: true,
             recovery_point: Some(former.end_offset()),
             start_offset: Some(former.start_offset()),
             size_bytes: Some(future.log.size_bytes()),
             now: now(),
             may_have_gaps: true,
-            ..Opening::default()
+            ..LogOpenOptions::default()
         };
         rename(copy, &target)?;
         let exchange = || {
-            disk.sync_dir(&future.dir.folder)
-                .map_err(|source| failed("sync directory", &future.dir.folder, source))?;
+            disk.sync_dir(&future.dir.path)
+                .map_err(|source| failed("sync directory", &future.dir.path, source))?;
             let log = Log::open(disk.clone(), &target, log_config(&self.config.load()), opening)?;
             log.replay(&mut ())?;
-            rename(former.folder(), deleted).map(|()| log)
+            rename(former.dir(), deleted).map(|()| log)
         };
         exchange().inspect_err(|_| {
             if let Err(error) = rename(&target, copy) {
@@ -247,13 +247,13 @@ impl Partition {
 
 impl Future {
     /// Returns true if the copy ends below the start of `log` and must therefore restart from there.
-    fn must_begin_anew(&self, log: &Log) -> bool {
+    fn must_restart(&self, log: &Log) -> bool {
         self.log.end_offset() < log.start_offset()
     }
 
     fn restore_producers(&mut self) -> Result<(), StorageError> {
         self.state.truncated(self.log.end_offset());
-        self.state.learn_high_watermark(self.log.end_offset());
+        self.state.update_high_watermark(self.log.end_offset());
         producers::restore(&self.log, &mut self.state, now())
     }
 
@@ -266,12 +266,12 @@ impl Future {
         let limits = ReadLimits { end_offset: end, bytes_max: STEP_BYTES, at_least_one: true };
         let bytes = log.read(from, limits)?.into_bytes();
         let bytes =
-            bytes.map_err(|source| StorageError::Io { action: "read", path: log.folder().into(), source })?;
+            bytes.map_err(|source| StorageError::Io { action: "read", path: log.dir().into(), source })?;
         let copied = bytes.len();
         let checked = batches(bytes).map(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batch)));
         let checked: Vec<RecordBatch> =
             checked.collect::<Result<_, _>>().map_err(|error| StorageError::Corrupt {
-                path: log.folder().into(),
+                path: log.dir().into(),
                 position: 0,
                 reason: format!("a batch from offset {from} on: {error}"),
             })?;
@@ -281,14 +281,14 @@ impl Future {
                 now(),
                 &mut ReplicaProducers::new(&mut self.state, now()),
             )?;
-            self.state.learn_high_watermark(self.log.end_offset());
+            self.state.update_high_watermark(self.log.end_offset());
         }
         Ok(copied)
     }
 }
 
 /// Returns the directory name for a copy of `log`. `unique` distinguishes it from other copies.
-pub(crate) fn future_folder(log: &str, unique: Uuid) -> String {
+pub(crate) fn future_dir_name(log: &str, unique: Uuid) -> String {
     format!("{log}.{}{FUTURE_SUFFIX}", unique.simple())
 }
 

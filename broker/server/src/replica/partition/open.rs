@@ -9,7 +9,7 @@ use bytestring::ByteString;
 use milena_core::config::effective::TopicConfig;
 use milena_core::partition::Replica;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use milena_storage::{Disk, Log, Opening, PartitionKey, StorageError, dir};
+use milena_storage::{Disk, Log, LogOpenOptions, PartitionKey, StorageError, dir};
 use tokio::sync::watch;
 
 use super::compact::Compaction;
@@ -18,9 +18,9 @@ use crate::metrics::Traffic;
 use crate::replica::registry::LogDir;
 
 /// The parameters for opening a partition.
-pub(crate) struct Opened<'a> {
+pub(crate) struct PartitionParams<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
-    pub(crate) folder: &'a Path,
+    pub(crate) path: &'a Path,
     pub(crate) node_id: NodeId,
     pub(crate) topic: ByteString,
     pub(crate) topic_id: TopicId,
@@ -28,7 +28,7 @@ pub(crate) struct Opened<'a> {
     /// The topic's traffic metrics.
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) config: Arc<TopicConfig>,
-    pub(crate) opening: Opening,
+    pub(crate) opening: LogOpenOptions,
     /// The high watermark stored by the previous run.
     pub(crate) high_watermark: Option<Offset>,
     /// The log directory.
@@ -51,16 +51,16 @@ impl Partition {
 
     /// See [`Log::forget_lost_batches`].
     pub(crate) fn forget_lost_batches(&self) -> Result<(), StorageError> {
-        self.log().forget_lost_batches().inspect_err(|error| _ = self.dir().health.report(error))
+        self.log().clear_lost_batches().inspect_err(|error| _ = self.dir().health.report(error))
     }
 
     /// Opens or creates the log, and rebuilds the producer state from the latest snapshot and the records after it.
-    pub(crate) fn open(params: Opened<'_>) -> Result<Self, StorageError> {
+    pub(crate) fn open(params: PartitionParams<'_>) -> Result<Self, StorageError> {
         let now = now();
-        let opening = Opening { now, ..params.opening };
-        let log = Log::open(params.disk.clone(), params.folder, log_config(&params.config), opening)?;
+        let opening = LogOpenOptions { now, ..params.opening };
+        let log = Log::open(params.disk.clone(), params.path, log_config(&params.config), opening)?;
         if !params.has_topic_id {
-            dir::write_topic_id(&**params.disk, params.folder, params.topic_id)?;
+            dir::write_topic_id(&**params.disk, params.path, params.topic_id)?;
         }
         if let Some(repair) = log.repair() {
             let (topic, partition) = (&params.topic, params.index.0);
@@ -146,7 +146,7 @@ impl Partition {
             log.write_snapshot(&ReplicaProducers::new(&mut self.lock(), now()))?;
             log.checkpoint()
         };
-        self.in_folder(|| self.change_log(checkpoint)).map(drop)
+        self.with_dir_lock(|| self.change_log(checkpoint)).map(drop)
     }
 
     /// Returns the number of bytes that were read and verified when the log was opened.
@@ -161,7 +161,7 @@ impl Partition {
         *is_retired = true;
         self.resign(self.progress().leader_epoch);
         self.log().retire();
-        consume(self.log().folder())
+        consume(self.log().dir())
     }
 
     /// Removes the producers that have been idle for `silence_ms_max`.

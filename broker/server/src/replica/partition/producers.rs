@@ -1,6 +1,6 @@
 //! Connects a replica's producer state to its log, which writes producer snapshots and applies batches to the state.
 
-use milena_core::partition::{BatchMetadata, Marker, Replica, Restored};
+use milena_core::partition::{BatchMetadata, Marker, ProducerSnapshotEntry, Replica};
 use milena_protocol::records::BatchHeader;
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
@@ -34,7 +34,7 @@ impl ProducerState for ReplicaProducers<'_> {
     fn apply(&mut self, header: &BatchHeader, marker: Option<milena_storage::Marker>) {
         self.replica.apply(header, header.base_offset, self.now);
         if let Some(milena_storage::Marker { coordinator_epoch, .. }) = marker {
-            self.replica.marked(header, Marker { coordinator_epoch, has_own_epoch: self.has_own_epoch });
+            self.replica.on_marker(header, Marker { coordinator_epoch, has_own_epoch: self.has_own_epoch });
         }
     }
 }
@@ -44,14 +44,17 @@ pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Resul
     let snapshot_offset = log.replay(&mut ReplicaProducers::new(replica, now))?;
     let has_markers = || replica.producers().iter().any(|producer| producer.coordinator_epoch >= 0);
     if replica.high_watermark() < snapshot_offset && has_markers() {
-        replica.recall_endings(&producer_batches_before(log, snapshot_offset)?);
+        replica.reload_unreplicated_markers(&producer_batches_before(log, snapshot_offset)?);
     }
     Ok(())
 }
 
 /// Restores each producer's earlier batches by scanning the end of the log. A snapshot holds only the last batch of a producer.
 pub(super) fn recall_batches(log: &Log, replica: &mut Replica) -> Result<(), StorageError> {
-    producer_batches_before(log, log.end_offset())?.iter().rev().for_each(|header| replica.recall(header));
+    producer_batches_before(log, log.end_offset())?
+        .iter()
+        .rev()
+        .for_each(|header| replica.reload_batch(header));
     Ok(())
 }
 
@@ -62,14 +65,14 @@ fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, S
     Ok(headers)
 }
 
-fn from_entry(entry: &ProducerEntry, now: Timestamp) -> Restored {
+fn from_entry(entry: &ProducerEntry, now: Timestamp) -> ProducerSnapshotEntry {
     let batch = BatchMetadata {
         last_sequence: entry.last_sequence,
         last_offset: entry.last_offset,
         offset_delta: entry.offset_delta,
         timestamp: entry.timestamp,
     };
-    Restored {
+    ProducerSnapshotEntry {
         producer_id: entry.producer_id,
         epoch: entry.epoch,
         last_batch: (entry.last_sequence >= 0).then_some(batch),
@@ -80,7 +83,7 @@ fn from_entry(entry: &ProducerEntry, now: Timestamp) -> Restored {
     }
 }
 
-fn to_entry(producer: Restored) -> ProducerEntry {
+fn to_entry(producer: ProducerSnapshotEntry) -> ProducerEntry {
     let none = BatchMetadata {
         last_sequence: -1,
         last_offset: Offset::NONE,

@@ -62,7 +62,7 @@ pub(crate) struct Read {
 
 /// The result of a ListOffsets lookup: a record, or the start or end of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct ListedOffset {
     pub(crate) timestamp: Timestamp,
     pub(crate) offset: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
@@ -111,7 +111,11 @@ impl Partition {
     }
 
     /// Checks the leader epoch that a reader expects. A follower accepts the read unless `leader_only` is set.
-    pub(crate) fn check_reader(&self, expected_epoch: LeaderEpoch, leader_only: bool) -> Result<(), ErrorCode> {
+    pub(crate) fn check_reader(
+        &self,
+        expected_epoch: LeaderEpoch,
+        leader_only: bool,
+    ) -> Result<(), ErrorCode> {
         let progress = self.progress();
         let may_respond = progress.is_leader || progress.is_follower && !leader_only;
         check_leader(expected_epoch, progress.leader_epoch, may_respond)
@@ -154,23 +158,23 @@ impl Partition {
         &self,
         timestamp: Timestamp,
         end: Offset,
-    ) -> Result<Option<Found>, ErrorCode> {
-        Ok(self.read_log(|log| log.offset_for_timestamp(timestamp, end))?.map(Found::from))
+    ) -> Result<Option<ListedOffset>, ErrorCode> {
+        Ok(self.read_log(|log| log.offset_for_timestamp(timestamp, end))?.map(ListedOffset::from))
     }
 
     /// Returns the first record with the largest timestamp, if it is below `end`.
-    pub(crate) fn offset_of_max_timestamp(&self, end: Offset) -> Result<Option<Found>, ErrorCode> {
-        Ok(self.read_log(|log| log.offset_of_max_timestamp(end))?.map(Found::from))
+    pub(crate) fn offset_of_max_timestamp(&self, end: Offset) -> Result<Option<ListedOffset>, ErrorCode> {
+        Ok(self.read_log(|log| log.offset_of_max_timestamp(end))?.map(ListedOffset::from))
     }
 
     /// Returns the log start offset and its epoch.
-    pub(crate) fn earliest(&self) -> Found {
+    pub(crate) fn earliest(&self) -> ListedOffset {
         self.end_of_log(self.log().start_offset())
     }
 
     /// Returns the latest offset for an isolation level. A new leader does not yet know which records of earlier epochs are
     /// committed, so until then it returns `OFFSET_NOT_AVAILABLE` to readers that are limited to committed records.
-    pub(crate) fn latest(&self, isolation: Isolation) -> (Found, Result<(), ErrorCode>) {
+    pub(crate) fn latest(&self, isolation: Isolation) -> (ListedOffset, Result<(), ErrorCode>) {
         let progress = self.progress();
         let is_lagging = progress.epoch_start.is_some_and(|start| start > progress.high_watermark);
         let offset = match isolation {
@@ -178,18 +182,18 @@ impl Partition {
             Isolation::Uncommitted => progress.high_watermark,
             Isolation::Committed => progress.last_stable_offset,
         };
-        let found = Found { timestamp: Timestamp::NONE, offset, leader_epoch: progress.leader_epoch };
+        let found = ListedOffset { timestamp: Timestamp::NONE, offset, leader_epoch: progress.leader_epoch };
         let is_known = isolation == Isolation::LogEnd || !is_lagging;
         (found, if is_known { Ok(()) } else { Err(ErrorCode::OffsetNotAvailable) })
     }
 
-    fn end_of_log(&self, offset: Offset) -> Found {
+    fn end_of_log(&self, offset: Offset) -> ListedOffset {
         let leader_epoch = self.log().epoch_of(offset).unwrap_or_else(|| self.progress().leader_epoch);
-        Found { timestamp: Timestamp::NONE, offset, leader_epoch }
+        ListedOffset { timestamp: Timestamp::NONE, offset, leader_epoch }
     }
 }
 
-impl From<TimestampedOffset> for Found {
+impl From<TimestampedOffset> for ListedOffset {
     fn from(TimestampedOffset { timestamp, offset, leader_epoch }: TimestampedOffset) -> Self {
         Self { timestamp, offset, leader_epoch }
     }

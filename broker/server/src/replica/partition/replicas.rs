@@ -1,6 +1,6 @@
 //! The leader side of a partition: follower fetch progress, ISR changes, and candidates for the preferred read replica.
 
-use milena_core::partition::{FollowerFetch, IsrAnswer, IsrProposal, Leadership, LiveBroker};
+use milena_core::partition::{FollowerFetch, IsrProposal, IsrResponse, Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, NodeId, Offset};
 
 use super::{Partition, Read, ReadRequest, now};
@@ -40,10 +40,10 @@ impl Partition {
     }
 
     /// Updates the set of live brokers.
-    pub(crate) fn see_brokers(&self, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
+    pub(crate) fn update_live_brokers(&self, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
         let mut state = self.lock();
         if state.has_followers() {
-            state.see_brokers(brokers, now());
+            state.update_live_brokers(brokers, now());
             self.publish(&state);
         }
     }
@@ -70,7 +70,7 @@ impl Partition {
         let (offset, leader_end) = (request.offset, read.log_end);
         let fetch = FollowerFetch { node, broker_epoch, offset, log_start, leader_end, leader_epoch };
         let mut state = self.lock();
-        let proposal = state.fetched(&fetch, now())?;
+        let proposal = state.on_follower_fetch(&fetch, now())?;
         self.publish(&state);
         let high_watermark = state.high_watermark();
         Ok((Read { high_watermark, last_stable_offset: self.last_stable_offset(&state), ..read }, proposal))
@@ -83,12 +83,16 @@ impl Partition {
     }
 
     /// Applies the controller's response to an ISR proposal. Returns true if the proposal must be sent again.
-    pub(crate) fn on_isr_answer(&self, proposal: &IsrProposal, response: Result<IsrAnswer, ErrorCode>) -> bool {
+    pub(crate) fn on_isr_response(
+        &self,
+        proposal: &IsrProposal,
+        response: Result<IsrResponse, ErrorCode>,
+    ) -> bool {
         let mut state = self.lock();
         let before = state.isr().to_vec();
-        let should_retry = state.on_isr_answer(proposal, response, now());
+        let should_retry = state.on_isr_response(proposal, response, now());
         if state.isr() != before {
-            let (from, to) = (told(&before), told(state.isr()));
+            let (from, to) = (format_node_ids(&before), format_node_ids(state.isr()));
             tracing::info!(topic = %self.topic, partition = self.index.0, epoch = state.leader_epoch().0, from, to, "in-sync replicas changed");
         }
         self.publish(&state);
@@ -133,6 +137,6 @@ impl Partition {
     }
 }
 
-fn told(nodes: &[NodeId]) -> String {
+fn format_node_ids(nodes: &[NodeId]) -> String {
     nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",")
 }

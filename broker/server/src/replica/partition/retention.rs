@@ -16,7 +16,7 @@ impl Partition {
             age_ms_max: (config.retention_ms >= 0).then_some(config.retention_ms),
             bytes_max: u64::try_from(config.retention_bytes).ok(),
         };
-        let deleted = self.in_folder(|| {
+        let deleted = self.with_dir_lock(|| {
             let rolled = {
                 let mut state = self.lock();
                 let high_watermark = state.high_watermark();
@@ -41,7 +41,7 @@ impl Partition {
     /// Removes the files of deleted segments after `file.delete.delay.ms`, or at once if the disk is full.
     pub(crate) fn sweep(&self) -> Result<(), Failure> {
         let is_full = self.dir().health.is_full();
-        self.in_folder(|| self.change_log(|log| if is_full { log.sweep_now() } else { log.sweep(now()) }))
+        self.with_dir_lock(|| self.change_log(|log| if is_full { log.sweep_now() } else { log.sweep(now()) }))
             .map(drop)
     }
 
@@ -53,7 +53,7 @@ impl Partition {
 
     /// Moves the log start offset up to `offset`, deletes the segments below, and returns the log start offset.
     pub(crate) fn move_start(&self, offset: Offset) -> Result<Offset, ErrorCode> {
-        let moved = self.in_folder(|| {
+        let moved = self.with_dir_lock(|| {
             // A truncation since the plan may have put uncommitted records at these offsets.
             if offset > self.high_watermark() {
                 return Err(ErrorCode::OffsetOutOfRange);

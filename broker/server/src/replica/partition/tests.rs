@@ -5,13 +5,13 @@ use std::path::Path;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use milena_core::config::Properties;
-use milena_core::fetcher::{Fetched, Position};
+use milena_core::fetcher::{FetchedRecords, Position};
 use milena_core::metadata::MetadataImage;
 use milena_core::partition::{Leadership, LiveBroker};
 use milena_protocol::messages::control_records::EndTxnMarker;
 use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, batches};
 use milena_protocol::{Message as _, NodeId, ProducerEpoch, ProducerId, Records, TopicId, Uuid};
-use milena_storage::{Disk, MemDisk, Open, Opening, Survival};
+use milena_storage::{Disk, LogOpenOptions, MemDisk, Open, Survival};
 
 use super::*;
 use crate::metrics::StorageMetrics;
@@ -20,32 +20,33 @@ mod disk;
 mod replication;
 
 /// Transaction options that skip the verification with the coordinator.
-pub(crate) const UNCHECKED: TransactionTerms =
-    TransactionTerms { guard: None, is_unchecked: true, begins_at_zero: false };
-const ACKS_ALL: ProduceTerms = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+pub(crate) const UNCHECKED: TransactionCheck =
+    TransactionCheck { guard: None, is_unchecked: true, begins_at_zero: false };
+const ACKS_ALL: ProduceOptions =
+    ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
 
 pub(crate) fn mk_partition(disk: &MemDisk, change: impl Fn(&mut TopicConfig)) -> Arc<Partition> {
-    open(disk, change, Opening::default())
+    open(disk, change, LogOpenOptions::default())
 }
 
-fn open(disk: &MemDisk, change: impl Fn(&mut TopicConfig), opening: Opening) -> Arc<Partition> {
-    let partition = open_unled(disk, change, opening, None);
+fn open(disk: &MemDisk, change: impl Fn(&mut TopicConfig), opening: LogOpenOptions) -> Arc<Partition> {
+    let partition = open_without_leadership(disk, change, opening, None);
     lead(&partition, 0, &[1]);
     Arc::new(partition)
 }
 
-fn open_unled(
+fn open_without_leadership(
     disk: &MemDisk,
     change: impl Fn(&mut TopicConfig),
-    opening: Opening,
+    opening: LogOpenOptions,
     high_watermark: Option<Offset>,
 ) -> Partition {
     let mut config = MetadataImage::default().topic_config(NodeId(1), "truck_gps", &Properties::default());
     change(&mut config);
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    Partition::open(Opened {
+    Partition::open(PartitionParams {
         disk: &disk,
-        folder: Path::new("/data/truck_gps-0"),
+        path: Path::new("/data/truck_gps-0"),
         node_id: NodeId(1),
         topic: "truck_gps".into(),
         topic_id: TopicId(Uuid::max()),
@@ -116,7 +117,7 @@ fn closed_partition_takes_no_records() {
 }
 
 #[test]
-fn retries_survive_a_crash_and_a_stop_in_order() {
+fn duplicates_are_detected_after_a_crash_and_after_a_clean_shutdown() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |config| config.segment_bytes = 400);
     for sequence in 0..20 {
@@ -124,7 +125,7 @@ fn retries_survive_a_crash_and_a_stop_in_order() {
     }
     let crashed = mk_partition(&disk.crash(Survival::All), |_| {});
     partition.close().unwrap();
-    let stopped = open(&disk, |_| {}, Opening { clean: true, ..Opening::default() });
+    let stopped = open(&disk, |_| {}, LogOpenOptions { clean: true, ..LogOpenOptions::default() });
     for partition in [&crashed, &stopped] {
         for retried in 15..20 {
             assert_eq!(produce(partition, retried, &["x"]), Ok(i64::from(retried)), "a duplicate");
@@ -137,7 +138,7 @@ fn retries_survive_a_crash_and_a_stop_in_order() {
 }
 
 #[test]
-fn read_tells_that_more_stands_in_the_next_segment() {
+fn read_reports_more_records_in_the_next_segment() {
     let partition = mk_partition(&MemDisk::new(), |config| config.segment_bytes = 200);
     (0..6).for_each(|sequence| {
         produce(&partition, sequence, &["x"]).unwrap();
@@ -177,11 +178,11 @@ async fn waiting_producers_learn_of_a_lost_leadership() {
 }
 
 /// Builds a fetch result with one record of producer 8 at `offset` in `epoch`.
-fn mk_fetched(offset: i64, epoch: i32, value: &str) -> Fetched {
+fn mk_fetched(offset: i64, epoch: i32, value: &str) -> FetchedRecords {
     let batch = BatchBuilder::default().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(epoch));
     let mut batch = batch.producer(ProducerId(8), ProducerEpoch(0), i32::try_from(offset).unwrap());
     batch.push(NewRecord { timestamp: now(), value: Some(value.as_bytes()), ..NewRecord::default() });
-    Fetched {
+    FetchedRecords {
         offset: Offset(offset),
         records: Records::Bytes(batch.build().into_bytes()),
         high_watermark: Offset(offset + 1),
@@ -194,9 +195,9 @@ fn follower_fills_from_a_leader_whose_log_starts_inside_a_batch() {
     let partition = mk_partition(&MemDisk::new(), |_| {});
     let epoch = LeaderEpoch(2);
     partition.follow(epoch, 2);
-    partition.cut(epoch, Cut::All(Offset(1))).unwrap();
+    partition.truncate_as_follower(epoch, TruncationTarget::All(Offset(1))).unwrap();
     let batch = mk_batch(0, &["deleted", "a"]).stamped(Offset(0), epoch);
-    let fetched = Fetched {
+    let fetched = FetchedRecords {
         offset: Offset(1),
         records: Records::Bytes(batch.into_bytes()),
         high_watermark: Offset(2),
@@ -224,7 +225,7 @@ fn records_of_another_leader_at_the_same_offset_acknowledge_nothing() {
     for leads_again in [false, true] {
         let (partition, waiting) = wait_in_epoch_1();
         partition.follow(LeaderEpoch(2), 2);
-        partition.cut(LeaderEpoch(2), Cut::At(Offset(0))).unwrap();
+        partition.truncate_as_follower(LeaderEpoch(2), TruncationTarget::At(Offset(0))).unwrap();
         partition.append_fetched(mk_fetched(0, 2, "b"), LeaderEpoch(2)).unwrap();
         assert_eq!(partition.high_watermark(), Offset(1));
         if leads_again {
@@ -235,7 +236,7 @@ fn records_of_another_leader_at_the_same_offset_acknowledge_nothing() {
 }
 
 #[test]
-fn producers_wait_on_where_their_leader_goes_on_in_another_epoch() {
+fn producers_keep_waiting_when_the_same_leader_starts_another_epoch() {
     let (partition, mut waiting) = wait_in_epoch_1();
     lead(&partition, 2, &[1, 2, 3]);
     assert_eq!((&mut waiting).now_or_never(), None);
@@ -321,7 +322,7 @@ fn epochs_end_where_the_next_one_begins_written_to_or_not() {
 }
 
 /// Builds a batch with a transactional record, or with the end marker if `end` is set.
-fn of_transaction(producer: i64, end: Option<ControlRecordType>) -> RecordBatch {
+fn transactional_batch(producer: i64, end: Option<ControlRecordType>) -> RecordBatch {
     let sequence = if end.is_some() { -1 } else { 0 };
     let mut batch =
         BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(0), sequence).transactional();
@@ -353,7 +354,9 @@ fn transactions_in_the_log_bound_what_committed_readers_see_after_crashes_and_st
         (4, None),
         (4, Some(ControlRecordType::Abort)),
     ] {
-        written.append(&of_transaction(producer, end), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
+        written
+            .append(&transactional_batch(producer, end), AppendOrigin::Coordinator, LeaderEpoch(0))
+            .unwrap();
     }
     let read_state = |partition: &Partition, committed_only: bool| {
         let request = ReadRequest {
@@ -382,9 +385,9 @@ fn transactions_in_the_log_bound_what_committed_readers_see_after_crashes_and_st
     let disk = disk.crash(Survival::All);
     let stopped = mk_partition(&disk, |_| {});
     stopped.close().unwrap();
-    let stopped = open(&disk, |_| {}, Opening { clean: true, ..Opening::default() });
+    let stopped = open(&disk, |_| {}, LogOpenOptions { clean: true, ..LogOpenOptions::default() });
     assert_eq!(read_state(&stopped, true), (2, 2, aborted), "restored from the snapshot");
-    let abort = of_transaction(3, Some(ControlRecordType::Abort));
+    let abort = transactional_batch(3, Some(ControlRecordType::Abort));
     stopped.append(&abort, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     let ended = mk_partition(&disk.crash(Survival::All), |_| {});
     let all = [(2, 1), (3, 2), (4, 5)].map(|(producer, offset)| (ProducerId(producer), Offset(offset)));
@@ -395,14 +398,14 @@ fn transactions_in_the_log_bound_what_committed_readers_see_after_crashes_and_st
 fn transaction_whose_marker_is_not_committed_stays_unstable_after_a_stop() {
     let disk = MemDisk::new();
     let written = mk_partition(&disk, |_| {});
-    written.append(&of_transaction(1, None), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
+    written.append(&transactional_batch(1, None), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     let marker =
         AppendOrigin::Marker(milena_core::partition::Marker { coordinator_epoch: 0, has_own_epoch: false });
-    written.append(&of_transaction(1, Some(ControlRecordType::Commit)), marker, LeaderEpoch(0)).unwrap();
+    written.append(&transactional_batch(1, Some(ControlRecordType::Commit)), marker, LeaderEpoch(0)).unwrap();
     written.close().unwrap();
     for (committed, stable) in [(1, 0), (2, 2)] {
-        let opening = Opening { clean: true, ..Opening::default() };
-        let reopened = open_unled(&disk, |_| {}, opening, Some(Offset(committed)));
+        let opening = LogOpenOptions { clean: true, ..LogOpenOptions::default() };
+        let reopened = open_without_leadership(&disk, |_| {}, opening, Some(Offset(committed)));
         assert_eq!(reopened.progress().last_stable_offset, Offset(stable));
     }
 }
@@ -416,9 +419,9 @@ fn fenced_producer_does_not_displace_the_guard_of_its_successor() {
     let produce = |epoch, guard| {
         let mut batch = BatchBuilder::default().producer(id, epoch, 0).transactional();
         batch.push(NewRecord { timestamp: now(), ..NewRecord::default() });
-        let transaction = TransactionTerms { guard, is_unchecked: false, ..UNCHECKED };
+        let transaction = TransactionCheck { guard, is_unchecked: false, ..UNCHECKED };
         let produced =
-            partition.produce(batch.build().into_bytes(), ProduceTerms { transaction, ..ACKS_ALL });
+            partition.produce(batch.build().into_bytes(), ProduceOptions { transaction, ..ACKS_ALL });
         produced.map(drop).map_err(|rejection| rejection.code)
     };
     assert_eq!(produce(successor, stale), Err(ErrorCode::InvalidTxnState));
@@ -427,18 +430,17 @@ fn fenced_producer_does_not_displace_the_guard_of_its_successor() {
 }
 
 #[test]
-fn aborts_that_a_loss_of_power_took_from_their_index_are_found_again() {
+fn aborts_lost_from_the_index_in_a_power_loss_are_recovered() {
     let disk = MemDisk::new();
     let written = mk_partition(&disk, |config| config.segment_bytes = 200);
     for producer in 1..=4 {
         for end in [None, Some(ControlRecordType::Abort)] {
-            let batch = of_transaction(producer, end);
+            let batch = transactional_batch(producer, end);
             written.append(&batch, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
         }
     }
     let log = written.log();
-    let (path, expected) =
-        (log.folder().to_owned(), log.aborted_transactions(Offset(0), Offset(8)).unwrap());
+    let (path, expected) = (log.dir().to_owned(), log.aborted_transactions(Offset(0), Offset(8)).unwrap());
     assert_eq!(expected.len(), 4);
     let crashed = disk.crash(Survival::All);
     let indexes = crashed.list(&path).unwrap().into_iter().filter(|it| it.name.ends_with(".txnindex"));
@@ -467,14 +469,18 @@ fn nothing_is_compacted_from_the_first_open_transaction_on() {
     (0..20).for_each(|_| plain("before"));
     let before = planned().unwrap();
     let open = partition
-        .append(&of_transaction(3, None), AppendOrigin::Coordinator, LeaderEpoch(0))
+        .append(&transactional_batch(3, None), AppendOrigin::Coordinator, LeaderEpoch(0))
         .unwrap()
         .base_offset;
     (0..20).for_each(|_| plain("after"));
     let during = planned().unwrap();
     assert!((before..=open).contains(&during), "{before} {during} {open}");
     partition
-        .append(&of_transaction(3, Some(ControlRecordType::Abort)), AppendOrigin::Coordinator, LeaderEpoch(0))
+        .append(
+            &transactional_batch(3, Some(ControlRecordType::Abort)),
+            AppendOrigin::Coordinator,
+            LeaderEpoch(0),
+        )
         .unwrap();
     assert!(planned().unwrap() > open);
 }

@@ -15,14 +15,14 @@ use milena_protocol::messages::assign_replicas_to_dirs::{
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
 use tokio_util::sync::CancellationToken;
 
-use crate::rpc::update_queue::{Exchange, Key, Pace};
+use crate::rpc::update_queue::{BatchLimits, Key, UpdateQueue};
 
 /// Apache Kafka's controller accepts at most this many partitions in one request.
-const PACE: Pace = Pace { partitions_max: 2_250, pause: Duration::from_millis(200) };
+const BATCH_LIMITS: BatchLimits = BatchLimits { partitions_max: 2_250, pause: Duration::from_millis(200) };
 
 /// Pending directory assignments. Clones share the queue.
 #[derive(Clone, Default)]
-pub(crate) struct Assignments(Exchange<Uuid>);
+pub(crate) struct Assignments(UpdateQueue<Uuid>);
 
 impl Assignments {
     /// Queues a report to the controller that the log is in the directory `id`.
@@ -51,9 +51,9 @@ impl Assignments {
     {
         let send_batch = |assigned| {
             let pending = send(request(broker(), &assigned));
-            async { refused(assigned, pending.await) }
+            async { to_retry(assigned, pending.await) }
         };
-        self.0.run(PACE, send_batch, &stop).await;
+        self.0.run(BATCH_LIMITS, send_batch, &stop).await;
     }
 }
 
@@ -79,7 +79,7 @@ fn request(
 }
 
 /// Returns the assignments to retry: those without a response and those rejected with a retriable error.
-fn refused(
+fn to_retry(
     mut assigned: BTreeMap<Key, Uuid>,
     result: Result<AssignReplicasToDirsResponse, ClientError>,
 ) -> BTreeMap<Key, Uuid> {

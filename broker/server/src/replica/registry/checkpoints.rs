@@ -15,7 +15,7 @@ use milena_protocol::Offset;
 use milena_storage::dir::{self, Offsets};
 use milena_storage::{Disk, PartitionKey, StorageError};
 
-use super::{Hosted, Inner, LogDir, Partitions};
+use super::{HostedPartitions, Inner, LogDir, Partitions};
 use crate::replica::partition::Partition;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,12 +141,12 @@ impl LogDir {
     /// directory's health.
     pub(super) fn write_checkpoints(&self, disk: &dyn Disk, files: &[File]) -> Result<(), StorageError> {
         if !self.is_online() {
-            return Err(StorageError::Closed { path: self.folder.clone() });
+            return Err(StorageError::Closed { path: self.path.clone() });
         }
         let mut checkpoints = self.checkpoints();
         for file in files.iter().copied() {
             if checkpoints.is_stale[file as usize] {
-                file.write(disk, &self.folder, &checkpoints.offsets(file)).inspect_err(|error| {
+                file.write(disk, &self.path, &checkpoints.offsets(file)).inspect_err(|error| {
                     if !self.health.report(error) {
                         tracing::error!(%error, "cannot write checkpoint; it stays stale");
                     }
@@ -199,7 +199,11 @@ impl Partitions {
 
 impl Inner {
     /// Writes `files` in every directory, with the current offsets. The caller must hold the `changes` lock.
-    pub(super) fn write_checkpoints(&self, hosted: &Hosted, files: &[File]) -> Result<(), StorageError> {
+    pub(super) fn write_checkpoints(
+        &self,
+        hosted: &HostedPartitions,
+        files: &[File],
+    ) -> Result<(), StorageError> {
         let written: Vec<_> =
             self.dirs.online().map(|dir| self.write_checkpoints_in(dir, hosted, files)).collect();
         written.into_iter().collect()
@@ -208,7 +212,7 @@ impl Inner {
     pub(super) fn write_checkpoints_in(
         &self,
         dir: &LogDir,
-        hosted: &Hosted,
+        hosted: &HostedPartitions,
         files: &[File],
     ) -> Result<(), StorageError> {
         let lists_new_logs = {
@@ -218,7 +222,7 @@ impl Inner {
         };
         dir.write_checkpoints(&*self.disk, files)?;
         if lists_new_logs {
-            dir.made.clear(&*self.disk, &dir.folder);
+            dir.created.clear(&*self.disk, &dir.path);
         }
         Ok(())
     }

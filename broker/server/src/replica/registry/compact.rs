@@ -13,11 +13,11 @@ use tokio_util::task::TaskTracker;
 
 use super::checkpoints::File;
 use super::{Partitions, maintain::millis};
-use crate::replica::partition::{Compacted, Failure, Partition, TableLimits, now};
+use crate::replica::partition::{CompactionStats, Failure, Partition, TableLimits, now};
 use crate::runtime::task;
 
 /// Maximum length of one throttle sleep. After each sleep, the cleaner checks whether it must stop.
-const NAP_MAX: Duration = Duration::from_millis(100);
+const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 impl Partitions {
     /// Starts the cleaner threads. They run until `stop` is cancelled.
@@ -32,7 +32,7 @@ impl Partitions {
                 while !stop.is_cancelled() {
                     let (worker, stopped) = (partitions.clone(), stop.clone());
                     let clean = move || worker.compact_dirtiest(threads, &stopped);
-                    let done = task::spawn_blocking(task::noted("log cleaner", clean));
+                    let done = task::spawn_blocking(task::report_panic("log cleaner", clean));
                     if done.await.unwrap_or(false) {
                         continue;
                     }
@@ -43,7 +43,7 @@ impl Partitions {
                     }
                 }
             };
-            task::keep("log cleaner", tasks.track_future(clean));
+            task::spawn_essential("log cleaner", tasks.track_future(clean));
         }
     }
 
@@ -55,7 +55,7 @@ impl Partitions {
             return false;
         };
         // Another thread may have been faster.
-        let Some(_cleaner_guard) = partition.claim() else { return true };
+        let Some(_cleaner_guard) = partition.try_lock_for_cleaning() else { return true };
         let properties = self.0.live.current();
         let limits = TableLimits {
             bytes_max: u64::try_from(properties.long(&log::LOG_CLEANER_DEDUPE_BUFFER_SIZE)).unwrap_or(0)
@@ -79,13 +79,13 @@ impl Partitions {
         &self,
         partition: &Partition,
         plan: &CleaningPlan,
-        done: Result<Option<Compacted>, Failure>,
+        done: Result<Option<CompactionStats>, Failure>,
         elapsed: Duration,
     ) -> bool {
         let (topic, index, from) = (&partition.topic, partition.index.0, plan.dirty.start.0);
         match done {
             Ok(Some(done)) if done.end > plan.dirty.start => {
-                let Compacted { end, keys, bytes_before, bytes_after } = done;
+                let CompactionStats { end, keys, bytes_before, bytes_after } = done;
                 self.0.metrics.cleaner.cleaned(bytes_before, bytes_after, elapsed);
                 let elapsed_ms = elapsed.as_millis();
                 tracing::info!(%topic, partition = index, from, to = end.0, keys, bytes_before, bytes_after, elapsed_ms, "log compacted");
@@ -93,7 +93,7 @@ impl Partitions {
                 self.write_checkpoint_for(partition, File::CleanerOffsets).ok();
             }
             Ok(Some(_)) => {
-                partition.give_up_cleaning();
+                partition.mark_uncleanable();
                 tracing::error!(%topic, partition = index, from, "disabling compaction of this log: log.cleaner.dedupe.buffer.size is too small for the keys of one batch");
             }
             Ok(None) => {}
@@ -125,7 +125,7 @@ impl Throttle {
             if ahead.is_zero() {
                 return true;
             }
-            std::thread::sleep(ahead.min(NAP_MAX));
+            std::thread::sleep(ahead.min(SLEEP_MAX));
         }
         false
     }

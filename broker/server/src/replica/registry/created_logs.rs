@@ -18,7 +18,7 @@ const NAME: &str = ".milena_made";
 
 /// The open file and its length, once a line has been written.
 #[derive(Debug, Default)]
-pub(super) struct Made(Mutex<Option<(Arc<dyn DiskFile>, u64)>>);
+pub(super) struct CreatedLogs(Mutex<Option<(Arc<dyn DiskFile>, u64)>>);
 
 /// Returns the logs that the previous run listed in the file.
 pub(super) fn read(disk: &dyn Disk, dir_path: &Path) -> Result<BTreeSet<Key>, StorageError> {
@@ -34,7 +34,7 @@ pub(super) fn read(disk: &dyn Disk, dir_path: &Path) -> Result<BTreeSet<Key>, St
     Ok(String::from_utf8_lossy(&contents).lines().filter_map(parse).collect())
 }
 
-impl Made {
+impl CreatedLogs {
     fn file(&self) -> MutexGuard<'_, Option<(Arc<dyn DiskFile>, u64)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -19,27 +19,27 @@ const RETRY_MS: i64 = 10_000;
 
 /// The deleted logs that are still on disk. After a restart, they are recognized by their directory names.
 #[derive(Debug, Default)]
-pub(super) struct Condemned {
+pub(super) struct PendingDeletes {
     /// Renamed directories, and the time at which each may be removed.
     renamed: Mutex<Vec<(Timestamp, PathBuf)>>,
-    unrenamed: Mutex<Vec<Unrenamed>>,
+    pending_renames: Mutex<Vec<PendingRename>>,
 }
 
 #[derive(Debug)]
-struct Unrenamed {
+struct PendingRename {
     log_dir: PathBuf,
     key: PartitionKey,
     topic_id: TopicId,
 }
 
-impl Condemned {
+impl PendingDeletes {
     pub(super) fn add(&self, path: PathBuf, delay_ms: i64) {
         lock(&self.renamed).push((Timestamp(now().0.saturating_add(delay_ms)), path));
     }
 
     /// Adds a deleted log whose directory has not been renamed yet.
-    pub(super) fn add_unrenamed(&self, log_dir: &Path, key: PartitionKey, topic_id: TopicId) {
-        lock(&self.unrenamed).push(Unrenamed { log_dir: log_dir.to_owned(), key, topic_id });
+    pub(super) fn add_pending_rename(&self, log_dir: &Path, key: PartitionKey, topic_id: TopicId) {
+        lock(&self.pending_renames).push(PendingRename { log_dir: log_dir.to_owned(), key, topic_id });
     }
 }
 
@@ -53,16 +53,17 @@ pub(crate) struct NewStart {
 impl Partitions {
     /// Removes the deleted logs that have waited for `file.delete.delay.ms`. Blocks.
     pub(super) fn sweep_logs(&self) {
-        if !lock(&self.0.condemned.unrenamed).is_empty() {
+        if !lock(&self.0.pending_deletes.pending_renames).is_empty() {
             let _changes = self.0.lock_changes();
             self.0.rename_deleted(&self.0.hosted.load().image);
         }
-        let due: Vec<_> = lock(&self.0.condemned.renamed).extract_if(.., |(due, _)| *due <= now()).collect();
+        let due: Vec<_> =
+            lock(&self.0.pending_deletes.renamed).extract_if(.., |(due, _)| *due <= now()).collect();
         for (_, path) in due {
             match self.0.disk.remove_dir_all(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     tracing::warn!(path = %path.display(), %error, "cannot remove deleted log; retrying later");
-                    self.0.condemned.add(path, RETRY_MS);
+                    self.0.pending_deletes.add(path, RETRY_MS);
                 }
                 _ => {}
             }
@@ -107,13 +108,17 @@ impl Inner {
         for partition in removed {
             self.cancel_move(partition);
             let dir = partition.dir();
-            dir.loses_log();
-            let renamed = dir.folder.join(partition.key.deleted_folder(Uuid::new_v4()));
+            dir.decrement_log_count();
+            let renamed = dir.path.join(partition.key.deleted_dir_name(Uuid::new_v4()));
             match partition.retire(|path| self.disk.rename(path, &renamed)) {
-                Ok(()) => self.condemned.add(renamed, partition.file_delete_delay_ms()),
+                Ok(()) => self.pending_deletes.add(renamed, partition.file_delete_delay_ms()),
                 Err(error) => {
                     tracing::error!(path = %renamed.display(), %error, "cannot rename deleted log; retrying");
-                    self.condemned.add_unrenamed(&dir.folder, partition.key.clone(), partition.topic_id);
+                    self.pending_deletes.add_pending_rename(
+                        &dir.path,
+                        partition.key.clone(),
+                        partition.topic_id,
+                    );
                 }
             }
         }
@@ -121,24 +126,26 @@ impl Inner {
 
     /// Retries renaming the directories of deleted logs. The caller must hold the `changes` lock.
     pub(super) fn rename_deleted(&self, image: &MetadataImage) {
-        let is_online = |log: &Unrenamed| self.dirs.online().any(|dir| dir.folder == log.log_dir);
+        let is_online = |log: &PendingRename| self.dirs.online().any(|dir| dir.path == log.log_dir);
         // If the replica was assigned to this broker again, it has reused the log.
-        let is_deleted = |log: &Unrenamed| self.assignment(image, &(log.topic_id, log.key.index)).is_none();
+        let is_deleted =
+            |log: &PendingRename| self.assignment(image, &(log.topic_id, log.key.index)).is_none();
         // A log of that name that is being opened can replace the directory at any moment.
-        let must_retry = |log: &Unrenamed| self.is_opening(&log.key) || self.rename_if_same(log).is_err();
-        lock(&self.condemned.unrenamed).retain(|log| is_online(log) && is_deleted(log) && must_retry(log));
+        let must_retry = |log: &PendingRename| self.is_opening(&log.key) || self.rename_if_same(log).is_err();
+        lock(&self.pending_deletes.pending_renames)
+            .retain(|log| is_online(log) && is_deleted(log) && must_retry(log));
     }
 
-    fn rename_if_same(&self, log: &Unrenamed) -> Result<(), StorageError> {
+    fn rename_if_same(&self, log: &PendingRename) -> Result<(), StorageError> {
         let path = log.log_dir.join(log.key.to_string());
         if dir::read_topic_id(&*self.disk, &path)? == Some(log.topic_id) {
-            let renamed = log.log_dir.join(log.key.deleted_folder(Uuid::new_v4()));
+            let renamed = log.log_dir.join(log.key.deleted_dir_name(Uuid::new_v4()));
             self.disk.rename(&path, &renamed).map_err(|source| StorageError::Io {
                 action: "rename",
                 path,
                 source,
             })?;
-            self.condemned.add(renamed, 0);
+            self.pending_deletes.add(renamed, 0);
         }
         Ok(())
     }

@@ -15,22 +15,29 @@ use milena_core::config::broker::log;
 use milena_protocol::Uuid;
 
 use super::{LogDir, Partitions};
-use crate::membership::lifecycle::Lifecycle;
 use crate::quorum::QuorumHandle;
 use crate::runtime::task;
 
 impl Partitions {
     /// Takes failed directories offline. Returns an error when the process cannot continue with the remaining directories. May be
-    /// called more than once.
-    pub(crate) async fn watch_dirs(&self, lifecycle: &Lifecycle, quorum: &QuorumHandle) -> anyhow::Error {
+    /// called more than once. `announce` adds a failed directory to the heartbeats.
+    pub(crate) async fn watch_dirs<F: Future<Output = ()>>(
+        &self,
+        announce: impl Fn(Uuid) -> F,
+        quorum: &QuorumHandle,
+    ) -> anyhow::Error {
+        let announce = &announce;
         let watched = self.dirs().iter().filter(|dir| dir.was_online).cloned();
         let watch = |dir: Arc<LogDir>| async move {
             dir.health.failed().await;
             let (partitions, failed) = (self.clone(), dir.clone());
-            task::spawn_blocking(task::noted("failed log directory", move || partitions.give_up(&failed)))
-                .await
-                .ok();
-            self.tell_failure(&dir, lifecycle, quorum).await
+            task::spawn_blocking(task::report_panic("failed log directory", move || {
+                partitions.take_dir_offline(&failed)
+            }))
+            .await
+            .ok();
+            announce(dir.id).await;
+            self.await_failure_in_metadata(&dir, quorum).await
         };
         let error = tokio::select! {
             error = first_error(watched.map(watch)) => error,
@@ -43,13 +50,7 @@ impl Partitions {
         error
     }
 
-    async fn tell_failure(
-        &self,
-        dir: &LogDir,
-        lifecycle: &Lifecycle,
-        quorum: &QuorumHandle,
-    ) -> anyhow::Result<()> {
-        lifecycle.dir_failed(dir.id).await;
+    async fn await_failure_in_metadata(&self, dir: &LogDir, quorum: &QuorumHandle) -> anyhow::Result<()> {
         let node_id = self.0.node_id;
         let is_known = |ids: &[Uuid]| !ids.contains(&dir.id);
         let known =
@@ -58,12 +59,15 @@ impl Partitions {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         match tokio::time::timeout(timeout, known).await {
             Ok(_) => Ok(()),
-            Err(_) => Err(anyhow!("the controller did not acknowledge the failure of {} in time", dir.folder.display())),
+            Err(_) => Err(anyhow!(
+                "the controller did not acknowledge the failure of {} in time",
+                dir.path.display()
+            )),
         }
     }
 
     /// Takes all logs of a directory offline.
-    pub(super) fn give_up(&self, dir: &LogDir) {
+    pub(super) fn take_dir_offline(&self, dir: &LogDir) {
         self.0.dirs.unmark_failed(&*self.0.disk);
         let mut lost = 0;
         self.0.change_hosted(|hosted| {
@@ -77,7 +81,7 @@ impl Partitions {
             }
         });
         if lost > 0 {
-            tracing::error!(path = %dir.folder.display(), lost, "took the logs of a failed directory offline");
+            tracing::error!(path = %dir.path.display(), lost, "took the logs of a failed directory offline");
         }
     }
 }
@@ -101,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directory_that_nobody_takes_in_is_an_error_while_others_are_sound() {
+    fn unacknowledged_directory_failure_is_an_error_while_others_are_healthy() {
         let unacknowledged = || ready(Err(anyhow!("untold"))).boxed();
         let error = first_error([pending().boxed(), ready(Ok(())).boxed(), unacknowledged()].into_iter());
         assert_eq!(error.now_or_never().map(|error| error.to_string()), Some("untold".to_owned()));

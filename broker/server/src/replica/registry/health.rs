@@ -42,7 +42,7 @@ const DISK_ERRORS: [Errno; 9] = [
 /// Tracks whether a log directory is online, full or failed.
 #[derive(Debug)]
 pub(crate) struct DirHealth {
-    folder: PathBuf,
+    path: PathBuf,
     state: watch::Sender<State>,
     has_failed_probe: AtomicBool,
     metrics: StorageMetrics,
@@ -58,7 +58,7 @@ enum State {
 impl DirHealth {
     pub(crate) fn new(path: &Path, metrics: StorageMetrics) -> Self {
         let state = watch::Sender::new(State::Online);
-        Self { folder: path.to_owned(), state, has_failed_probe: AtomicBool::new(false), metrics }
+        Self { path: path.to_owned(), state, has_failed_probe: AtomicBool::new(false), metrics }
     }
 
     /// Fails if logs in the directory cannot be read.
@@ -111,7 +111,7 @@ impl DirHealth {
             is_worse
         });
         if changed {
-            let path = self.folder.display();
+            let path = self.path.display();
             let until = if *state == State::Full {
                 "until space is available"
             } else {
@@ -123,7 +123,7 @@ impl DirHealth {
 
     /// Brings a full directory back online if a test write succeeds. Returns true if the state changed. Blocks.
     pub(crate) fn probe(&self, disk: &dyn Disk) -> bool {
-        let path = self.folder.join(PROBE_FILE);
+        let path = self.path.join(PROBE_FILE);
         let written = try_write(disk, &path);
         // Remove the file even after a failed write, because it uses space.
         let removed = disk.remove_file(&path);
@@ -141,7 +141,7 @@ impl DirHealth {
             was_full
         });
         if changed {
-            tracing::info!(path = %self.folder.display(), "log directory has free space again and is online");
+            tracing::info!(path = %self.path.display(), "log directory has free space again and is online");
         }
         changed
     }

@@ -7,12 +7,12 @@ use milena_core::config::effective::TopicConfig;
 use milena_core::metadata::directory::{CLOSED, UNASSIGNED};
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{NodeId, Offset, PartitionIndex};
-use milena_storage::{Opening, PartitionKey, StorageError, dir};
+use milena_storage::{LogOpenOptions, PartitionKey, StorageError, dir};
 
 use super::checkpoints::File;
 use super::lost::is_electable;
 use super::{Inner, LogDir, key, live_replica};
-use crate::replica::partition::{Opened, Partition};
+use crate::replica::partition::{Partition, PartitionParams};
 
 /// A log to open or to create.
 pub(super) struct LogToOpen<'a> {
@@ -62,7 +62,7 @@ impl LogToOpen<'_> {
             || committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())
     }
 
-    fn opening(&self, key: &PartitionKey, recovery: Recovery) -> Opening {
+    fn opening(&self, key: &PartitionKey, recovery: Recovery) -> LogOpenOptions {
         let checkpoints = self.dir.checkpoints();
         let recovery_point =
             checkpoints.offset(File::RecoveryPoints, key).filter(|_| !recovery.checks_whole_log);
@@ -70,7 +70,7 @@ impl LogToOpen<'_> {
         // anywhere in a compacted log. Only a power loss can remove the end of a segment.
         let may_have_gaps = checkpoints.was_absent(File::RecoveryPoints)
             || self.config.cleanup_compact && (!self.dir.has_power_loss() || recovery.checks_whole_log);
-        Opening {
+        LogOpenOptions {
             clean: recovery.is_clean,
             recovery_point,
             start_offset: checkpoints.offset(File::StartOffsets, key),
@@ -79,7 +79,7 @@ impl LogToOpen<'_> {
             size_bytes: recovery.size_bytes,
             rebuilds_aborted_index: recovery.rebuilds_aborted_index,
             has_kept_writes: recovery.has_kept_writes,
-            ..Opening::default()
+            ..LogOpenOptions::default()
         }
     }
 }
@@ -92,11 +92,11 @@ impl Inner {
         topic: &TopicImage,
         (index, assigned): (PartitionIndex, &PartitionImage),
     ) -> Option<Arc<LogDir>> {
-        if self.offline().contains_key(&(topic.id, index)) || !self.may_make(&(topic.id, index), assigned) {
+        if self.offline().contains_key(&(topic.id, index)) || !self.may_create(&(topic.id, index), assigned) {
             return None;
         }
-        if let Some(dir) = self.moves.take_wish(&key(topic, index)) {
-            dir.takes_log();
+        if let Some(dir) = self.moves.take_preferred_dir(&key(topic, index)) {
+            dir.increment_log_count();
             return Some(dir);
         }
         self.dirs.place(assigned.directory(self.node_id).unwrap_or(UNASSIGNED))
@@ -135,7 +135,7 @@ impl Inner {
     /// Opens or creates a log. If a directory with its name belongs to another topic, that directory is moved aside.
     pub(super) fn open_partition(&self, log: &LogToOpen<'_>) -> anyhow::Result<Partition> {
         let (key, topic, log_dir, disk) = (log.key(), log.topic, &log.dir, &*self.disk);
-        let path = log_dir.folder.join(key.to_string());
+        let path = log_dir.path.join(key.to_string());
         let found = match log.recovery {
             Some(recovery) if recovery.has_topic_id => Some(topic.id),
             _ => dir::read_topic_id(disk, &path)?,
@@ -150,14 +150,14 @@ impl Inner {
             self.set_aside(log_dir, &key, &path)?;
         }
         let high_watermark = log_dir.checkpoints().offset(File::HighWatermarks, &key);
-        let partition = Partition::open(Opened {
+        let partition = Partition::open(PartitionParams {
             disk: &self.disk,
-            folder: &path,
+            path: &path,
             node_id: self.node_id,
             topic: topic.name.clone(),
             topic_id: topic.id,
             index: log.index,
-            traffic: self.traffic.of(topic.id),
+            traffic: self.traffic.for_topic(topic.id),
             config: log.config.clone(),
             opening: log.opening(&key, recovery.unwrap_or_default()),
             high_watermark,
@@ -166,9 +166,10 @@ impl Inner {
             has_topic_id: found == Some(topic.id),
         })?;
         // A power loss may have removed the `.milena_made` line of a log that is not in any checkpoint yet.
-        let is_listed = high_watermark.is_some() || log_dir.were_made.contains(&(topic.id, log.index));
+        let is_listed =
+            high_watermark.is_some() || log_dir.created_in_last_run.contains(&(topic.id, log.index));
         if found != Some(topic.id) || !is_listed {
-            log_dir.made.add(disk, &log_dir.folder, (topic.id, log.index))?;
+            log_dir.created.add(disk, &log_dir.path, (topic.id, log.index))?;
         }
         let cleaned_to = log_dir.checkpoints().offset(File::CleanerOffsets, &key);
         partition.resume_cleaning(

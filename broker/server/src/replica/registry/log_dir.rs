@@ -23,11 +23,11 @@ use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::Offsets;
 use milena_storage::{
-    CleanShutdown, Disk, PartitionKey, Run, StorageError, has_earlier_power_loss, machine_has_ended,
+    BrokerRun, CleanShutdown, Disk, PartitionKey, StorageError, has_earlier_power_loss, machine_has_rebooted,
 };
 
 use super::checkpoints::Checkpoints;
-use super::created_logs::{self, Made};
+use super::created_logs::{self, CreatedLogs};
 use super::health::DirHealth;
 use crate::config::{Config, LiveProperties};
 use crate::metrics::StorageMetrics;
@@ -37,18 +37,18 @@ use crate::rpc::update_queue::Key;
 /// One log directory.
 #[derive(Debug)]
 pub(crate) struct LogDir {
-    pub(crate) folder: PathBuf,
+    pub(crate) path: PathBuf,
     /// Nil if the directory was unreadable at startup.
     pub(crate) id: Uuid,
     pub(crate) health: DirHealth,
     /// True if the directory was usable at startup and is therefore part of the broker's registration.
     pub(super) was_online: bool,
     /// The clean shutdown marker of the last run, if it shut down cleanly.
-    pub(super) last_end: Option<CleanShutdown>,
+    pub(super) clean_shutdown: Option<CleanShutdown>,
     /// The last run, if the machine has not restarted since, which means that none of its writes were lost.
-    last_run: Option<Run>,
+    last_run: Option<BrokerRun>,
     /// True if the last run ended with a machine crash. Logs that were created but never written to may then be missing.
-    lost_machine: bool,
+    machine_crashed: bool,
     /// True while logs may still need recovery from a power loss that happened before this run or an earlier one.
     has_power_loss: AtomicBool,
     /// The last run ended with a clean shutdown that closed every log.
@@ -65,21 +65,21 @@ pub(crate) struct LogDir {
     /// Logs in the last run's checkpoint that were not found at startup. `None` if the checkpoint file is missing too.
     missing: Mutex<Option<BTreeSet<PartitionKey>>>,
     /// Logs created since the checkpoint was written, by this run (`created`) and by the last run (`created_in_last_run`).
-    pub(super) made: Made,
-    pub(super) were_made: BTreeSet<Key>,
+    pub(super) created: CreatedLogs,
+    pub(super) created_in_last_run: BTreeSet<Key>,
 }
 
 impl LogDir {
     /// Creates the state of a directory without reading from disk.
     pub(crate) fn new(path: &Path, id: Uuid, metrics: StorageMetrics) -> Self {
         Self {
-            folder: path.to_owned(),
+            path: path.to_owned(),
             id,
             health: DirHealth::new(path, metrics),
             was_online: true,
-            last_end: None,
+            clean_shutdown: None,
             last_run: None,
-            lost_machine: false,
+            machine_crashed: false,
             has_power_loss: AtomicBool::new(false),
             closed_all_logs: false,
             checkpoints: Mutex::default(),
@@ -88,13 +88,13 @@ impl LogDir {
             futures: Mutex::default(),
             has_stale_copy: AtomicBool::new(false),
             missing: Mutex::default(),
-            made: Made::default(),
-            were_made: BTreeSet::new(),
+            created: CreatedLogs::default(),
+            created_in_last_run: BTreeSet::new(),
         }
     }
 
     fn open(directory: &Directory, disk: &dyn Disk, metrics: StorageMetrics) -> Result<Self, StorageError> {
-        let mut dir = Self::new(&directory.folder, directory.id.unwrap_or_default(), metrics);
+        let mut dir = Self::new(&directory.path, directory.id.unwrap_or_default(), metrics);
         match directory.id {
             Some(_) => match dir.read_last_run(disk) {
                 // Fail the startup: this is not a fault of the directory, which would otherwise stay offline for the whole run.
@@ -104,35 +104,36 @@ impl LogDir {
             },
             None => dir.health.fail("the directory was unreadable at startup"),
         }
-        dir.last_run = Run::read(disk, &dir.folder);
-        if let (Some(CleanShutdown { broker_epoch }), None) = (dir.last_end, dir.last_run) {
+        dir.last_run = BrokerRun::read(disk, &dir.path);
+        if let (Some(CleanShutdown { broker_epoch }), None) = (dir.clean_shutdown, dir.last_run) {
             // The clean shutdown marker was just removed. Keep its epoch in case this process is killed before it registers.
-            let run = Run { broker_epoch, registers_as: None };
-            dir.last_run = run.write_as(disk, &dir.folder, dir.has_power_loss()).ok().map(|()| run);
+            let run = BrokerRun { broker_epoch, registers_as: None };
+            dir.last_run = run.write_as(disk, &dir.path, dir.has_power_loss()).ok().map(|()| run);
         }
         dir.was_online = dir.is_online();
         Ok(dir)
     }
 
     fn read_last_run(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
-        self.were_made = created_logs::read(disk, &self.folder)?;
-        self.closed_all_logs = CleanShutdown::has_closed_all_logs(disk, &self.folder)?;
-        self.last_end = CleanShutdown::take(disk, &self.folder)?;
-        self.lost_machine = self.last_end.is_none() && machine_has_ended(disk, &self.folder)?;
-        self.has_power_loss = (self.lost_machine || has_earlier_power_loss(disk, &self.folder)?).into();
+        self.created_in_last_run = created_logs::read(disk, &self.path)?;
+        self.closed_all_logs = CleanShutdown::has_closed_all_logs(disk, &self.path)?;
+        self.clean_shutdown = CleanShutdown::take(disk, &self.path)?;
+        self.machine_crashed = self.clean_shutdown.is_none() && machine_has_rebooted(disk, &self.path)?;
+        self.has_power_loss = (self.machine_crashed || has_earlier_power_loss(disk, &self.path)?).into();
         Ok(())
     }
 
     /// Returns the last run recorded in this directory, if none of its writes were lost.
-    fn last_whole_run(&self) -> Option<Run> {
-        let ended = self.last_end.map(|end| Run { broker_epoch: end.broker_epoch, registers_as: None });
+    fn last_intact_run(&self) -> Option<BrokerRun> {
+        let ended =
+            self.clean_shutdown.map(|end| BrokerRun { broker_epoch: end.broker_epoch, registers_as: None });
         self.last_run.filter(|run| run.registers_as.is_some()).or(ended).or(self.last_run)
     }
 
     /// Records which logs of the last run's checkpoint are not among the `found` logs.
-    pub(super) fn remember(&self, checkpointed: Option<&Offsets>, found: &[PartitionKey]) {
+    pub(super) fn record_missing_logs(&self, checkpointed: Option<&Offsets>, found: &[PartitionKey]) {
         let found: BTreeSet<&PartitionKey> = found.iter().collect();
-        let counts = |end: Offset| !self.lost_machine || end > Offset::ZERO;
+        let counts = |end: Offset| !self.machine_crashed || end > Offset::ZERO;
         let missing = |checkpointed: &Offsets| {
             let checkpointed = checkpointed.iter().filter(|(key, end)| !found.contains(key) && counts(**end));
             checkpointed.map(|(key, _)| key.clone()).collect()
@@ -145,16 +146,16 @@ impl LogDir {
     }
 
     /// Returns true if the last run left a checkpoint that lists its logs.
-    pub(super) fn has_notes(&self) -> bool {
+    pub(super) fn has_log_list(&self) -> bool {
         self.missing().is_some()
     }
 
     /// Returns whether a log that was not found existed here in the last run, or `None` if that is unknown.
-    pub(super) fn had(&self, key: &PartitionKey, id: &Key) -> Option<bool> {
+    pub(super) fn had_log(&self, key: &PartitionKey, id: &Key) -> Option<bool> {
         let is_checkpointed = self.missing().as_ref().is_none_or(|missing| missing.contains(key));
-        match self.last_end.is_some() || self.last_run.is_some() {
-            true => Some(is_checkpointed || self.were_made.contains(id)),
-            false if is_checkpointed || self.lost_machine => Some(is_checkpointed),
+        match self.clean_shutdown.is_some() || self.last_run.is_some() {
+            true => Some(is_checkpointed || self.created_in_last_run.contains(id)),
+            false if is_checkpointed || self.machine_crashed => Some(is_checkpointed),
             false => None,
         }
     }
@@ -171,7 +172,7 @@ impl LogDir {
     /// Returns true if a log should contain everything that the broker wrote to it. `was_recovered` is true if the log was
     /// recovered after the last power loss.
     pub(super) fn has_kept_writes(&self, was_recovered: bool) -> bool {
-        self.last_whole_run().is_some() && (was_recovered || !self.has_power_loss())
+        self.last_intact_run().is_some() && (was_recovered || !self.has_power_loss())
     }
 
     pub(super) fn found_future(&self, key: PartitionKey, path: PathBuf) {
@@ -183,12 +184,12 @@ impl LogDir {
     }
 
     /// Increments the log count for a log that is in this directory or is about to be created in it.
-    pub(super) fn takes_log(&self) {
+    pub(super) fn increment_log_count(&self) {
         self.logs.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Decrements the log count for a log that was removed or could not be created.
-    pub(super) fn loses_log(&self) {
+    pub(super) fn decrement_log_count(&self) {
         self.logs.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -198,16 +199,16 @@ impl LogDir {
 pub(super) struct LogDirs {
     all: Vec<Arc<LogDir>>,
     /// The directory that also holds the metadata log, if any.
-    of_metadata: Option<Arc<LogDir>>,
+    metadata_dir: Option<Arc<LogDir>>,
     live: LiveProperties,
     /// Locked while run marker files are written or removed.
-    marked: Mutex<Option<Marked>>,
+    run_marker: Mutex<Option<RunMarker>>,
 }
 
 /// The latest run marker of this process.
 #[derive(Debug)]
-struct Marked {
-    run: Run,
+struct RunMarker {
+    run: BrokerRun,
     /// True if the marker was written to every online directory.
     is_written: bool,
 }
@@ -222,49 +223,49 @@ impl LogDirs {
     ) -> anyhow::Result<Self> {
         let open = |directory| LogDir::open(directory, disk, metrics.clone()).map(Arc::new);
         let all: Vec<_> = directories.iter().map(open).collect::<Result<_, _>>()?;
-        let metadata_dir = all.iter().find(|dir| dir.folder == config.metadata_dir).cloned();
+        let metadata_dir = all.iter().find(|dir| dir.path == config.metadata_dir).cloned();
         ensure!(all.iter().any(|dir| dir.is_online()), "none of the log directories can be used");
         if let Some(dir) = &metadata_dir {
-            ensure!(dir.is_online(), "log directory {} cannot be used", dir.folder.display());
+            ensure!(dir.is_online(), "log directory {} cannot be used", dir.path.display());
         }
-        Ok(Self { all, of_metadata: metadata_dir, live, marked: Mutex::default() })
+        Ok(Self { all, metadata_dir, live, run_marker: Mutex::default() })
     }
 
     /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
-    pub(super) fn mark_run(&self, disk: &dyn Disk, run: Run) {
-        let mut marker = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) {
+        let mut marker = self.run_marker.lock().unwrap_or_else(PoisonError::into_inner);
         if marker.as_ref().is_none_or(|marker| marker.run.broker_epoch <= run.broker_epoch) {
-            let errors = self.write_marks(disk, run);
+            let errors = self.write_markers(disk, run);
             for error in &errors {
                 tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, a kill is treated as a power loss");
             }
-            *marker = Some(Marked { run, is_written: errors.is_empty() });
+            *marker = Some(RunMarker { run, is_written: errors.is_empty() });
         }
     }
 
     /// Retries a failed [`LogDirs::mark_run`].
     pub(super) fn retry_mark(&self, disk: &dyn Disk) {
-        let mut marker = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marker = self.run_marker.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(marker) = marker.as_mut().filter(|marker| !marker.is_written) {
-            marker.is_written = self.write_marks(disk, marker.run).is_empty();
+            marker.is_written = self.write_markers(disk, marker.run).is_empty();
         }
     }
 
     /// Records that every log of `dir` was recovered from a power loss.
-    pub(super) fn forget_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
+    pub(super) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
         dir.has_power_loss.store(false, Ordering::Relaxed);
-        let mut marker = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marker = self.run_marker.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(marker) = marker.as_mut() {
-            marker.is_written = self.write_marks(disk, marker.run).is_empty();
+            marker.is_written = self.write_markers(disk, marker.run).is_empty();
         }
     }
 
     /// Writes the run marker to every online directory. If a write fails, the old marker is removed, because the next startup
     /// must not register as an earlier run.
-    fn write_marks(&self, disk: &dyn Disk, run: Run) -> Vec<StorageError> {
+    fn write_markers(&self, disk: &dyn Disk, run: BrokerRun) -> Vec<StorageError> {
         let write = |dir: &Arc<LogDir>| {
-            let error = run.write_as(disk, &dir.folder, dir.has_power_loss()).err()?;
-            if let Err(error) = Run::revoke(disk, &dir.folder) {
+            let error = run.write_as(disk, &dir.path, dir.has_power_loss()).err()?;
+            if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
                 dir.health.fail(&error.to_string());
             }
             Some(error)
@@ -275,9 +276,9 @@ impl LogDirs {
     /// Removes the run marker from failed directories, because writes to them may have been lost.
     pub(super) fn unmark_failed(&self, disk: &dyn Disk) {
         // Without the lock, a concurrent write could recreate the marker.
-        let _marker = self.marked.lock().unwrap_or_else(PoisonError::into_inner);
+        let _marker = self.run_marker.lock().unwrap_or_else(PoisonError::into_inner);
         for dir in self.all.iter().filter(|dir| dir.was_online && !dir.is_online()) {
-            if let Err(error) = Run::revoke(disk, &dir.folder) {
+            if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
                 tracing::warn!(%error, "cannot remove the run marker from a failed directory");
             }
         }
@@ -297,7 +298,7 @@ impl LogDirs {
         let assigned_dir = self.online().find(|dir| dir.id == assigned);
         let is_free = || assigned == UNASSIGNED || self.all.iter().all(|dir| dir.is_online());
         let dir = assigned_dir.or_else(|| if is_free() { self.emptiest() } else { None })?;
-        dir.takes_log();
+        dir.increment_log_count();
         Some(dir.clone())
     }
 
@@ -313,7 +314,7 @@ impl LogDirs {
         let properties = self.live.current();
         let configured = properties.list(&log::CORDONED_LOG_DIRS);
         let is_cordoned = |dir: &&Arc<LogDir>| {
-            configured.iter().any(|name| *name == "*" || absolute(Path::new(name)) == absolute(&dir.folder))
+            configured.iter().any(|name| *name == "*" || absolute(Path::new(name)) == absolute(&dir.path))
         };
         self.all.iter().filter(is_cordoned).map(|dir| dir.id).collect()
     }
@@ -323,10 +324,10 @@ impl LogDirs {
     ///
     /// A run that was killed before it saw its registration may or may not be registered, and may have written its marker to only
     /// some directories.
-    pub(super) fn last_run(&self) -> Option<Run> {
-        let runs = self.all.iter().map(|dir| dir.last_whole_run()).collect::<Option<Vec<Run>>>()?;
+    pub(super) fn last_run(&self) -> Option<BrokerRun> {
+        let runs = self.all.iter().map(|dir| dir.last_intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
         let first = *runs.iter().find(|run| run.registers_as.is_some()).or(runs.first())?;
-        let is_same = |run: &Run| match first.registers_as {
+        let is_same = |run: &BrokerRun| match first.registers_as {
             Some(_) if run.registers_as.is_none() => run.broker_epoch >= first.broker_epoch,
             _ => *run == first,
         };
@@ -336,7 +337,7 @@ impl LogDirs {
     /// Waits until the metadata log directory or all directories have failed, and returns the reason.
     pub(super) async fn failed(&self) -> String {
         let all = join_all(self.all.iter().map(|dir| dir.health.failed())).map(|reasons| reasons.join(", "));
-        let Some(dir) = &self.of_metadata else { return all.await };
+        let Some(dir) = &self.metadata_dir else { return all.await };
         let (reason, ..) = select_all([all.boxed(), dir.health.failed().boxed()]).await;
         reason
     }

@@ -70,7 +70,7 @@ impl Partitions {
 
 impl Inner {
     /// Handles a log that is in the metadata but was not found at startup. Records it as lost if it existed here before.
-    pub(super) fn missed(
+    pub(super) fn handle_missing_log(
         &self,
         topic: TopicId,
         name: &str,
@@ -83,8 +83,8 @@ impl Inner {
         let is_lost = match log_dir {
             // A log that was never created is not lost: the last electable replica creates it.
             Some(log_dir) => {
-                let had = || log_dir.had(&key, &(topic, index));
-                log_dir.is_online() && had().unwrap_or_else(|| others_count(self.node_id, assigned))
+                let had = || log_dir.had_log(&key, &(topic, index));
+                log_dir.is_online() && had().unwrap_or_else(|| has_other_electable(self.node_id, assigned))
             }
             None => {
                 directory == LOST
@@ -95,7 +95,8 @@ impl Inner {
         if !is_lost {
             // During a move, the metadata has the target directory before the log is there. A move is possible only if the
             // partition epoch is above 0.
-            let may_have_moved = log_dir.is_some_and(|log_dir| log_dir.is_online()) && assigned.partition_epoch > 0;
+            let may_have_moved =
+                log_dir.is_some_and(|log_dir| log_dir.is_online()) && assigned.partition_epoch > 0;
             if let Some(failed) = self.dirs.all().iter().find(|dir| !dir.is_online())
                 && may_have_moved
             {
@@ -110,7 +111,7 @@ impl Inner {
             let committed = checkpoints.offset(File::HighWatermarks, &key).unwrap_or_default();
             checkpoints.set(File::HighWatermarks, &key, committed.max(HAD_RECORDS));
         }
-        if (log_dir.is_some() || was_offline) && !may_begin(self.node_id, assigned) {
+        if (log_dir.is_some() || was_offline) && !may_start_empty(self.node_id, assigned) {
             self.lost.reported().insert((topic, index));
             self.assignments.submit((topic, index), LOST);
         }
@@ -121,10 +122,10 @@ impl Inner {
     }
 
     /// Removes the checkpoint lines of the lost logs that may be created now, all at once.
-    pub(super) fn forget_lost(&self, image: &MetadataImage) {
+    pub(super) fn clear_lost_logs(&self, image: &MetadataImage) {
         self.lost.all().retain(|id| {
             let Some((topic, assigned)) = self.assignment(image, id) else { return false };
-            let may_begin = may_begin(self.node_id, assigned);
+            let may_begin = may_start_empty(self.node_id, assigned);
             if may_begin {
                 self.dirs.all().iter().for_each(|dir| dir.checkpoints().remove(&key(topic, id.1)));
             }
@@ -133,8 +134,8 @@ impl Inner {
     }
 
     /// Returns true if the log may be created on this broker now.
-    pub(super) fn may_make(&self, key: &Key, assigned: &PartitionImage) -> bool {
-        !self.lost.all().contains(key) || may_begin(self.node_id, assigned)
+    pub(super) fn may_create(&self, key: &Key, assigned: &PartitionImage) -> bool {
+        !self.lost.all().contains(key) || may_start_empty(self.node_id, assigned)
     }
 
     pub(super) fn is_known(&self, image: &MetadataImage, (topic, index): &Key) -> bool {
@@ -151,12 +152,12 @@ pub(super) fn is_electable(node: NodeId, assigned: &PartitionImage) -> bool {
 }
 
 /// Whether another replica has all committed records.
-pub(super) fn others_count(node: NodeId, assigned: &PartitionImage) -> bool {
+pub(super) fn has_other_electable(node: NodeId, assigned: &PartitionImage) -> bool {
     assigned.isr.iter().chain(&assigned.eligible_leader_replicas).any(|other| *other != node)
 }
 
 /// Returns true if an empty log is safe: it will be filled from the leader, or this replica was elected as the leader.
-fn may_begin(node: NodeId, assigned: &PartitionImage) -> bool {
+fn may_start_empty(node: NodeId, assigned: &PartitionImage) -> bool {
     let is_known = || assigned.directory(node) == Some(LOST);
     assigned.leader == node
         || assigned.leader != NodeId::NONE && (is_known() || !is_electable(node, assigned))

@@ -14,7 +14,7 @@ use crate::runtime::task;
 
 /// Interval of the single scan over all logs for finished segments and deleted files, which is most of an idle broker's work. It
 /// is also the resolution of `flush.ms` and `file.delete.delay.ms`.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes one of the checkpoint files.
 type Write = fn(&Partitions) -> Result<(), StorageError>;
@@ -31,7 +31,7 @@ impl Partitions {
         let recovery_points = interval(&log::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
         let start_offsets = interval(&log::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
         let high_watermarks = millis(properties.long(&server::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
-        self.every(("log flush", LOOK_INTERVAL), (tasks, stop), Self::flush_and_sweep);
+        self.every(("log flush", SCAN_INTERVAL), (tasks, stop), Self::flush_and_sweep);
         self.every(("offline replicas", RESUME_INTERVAL), (tasks, stop), Self::report_failures);
         self.every(("log recovery", RESUME_INTERVAL), (tasks, stop), Self::reopen_logs);
         let checkpoints: [(Duration, Write); 3] = [
@@ -68,10 +68,10 @@ impl Partitions {
                     _ = ticks.tick() => {}
                 }
                 let (work, partitions) = (work.clone(), partitions.clone());
-                task::spawn_blocking(task::noted(name, move || work(&partitions))).await.ok();
+                task::spawn_blocking(task::report_panic(name, move || work(&partitions))).await.ok();
             }
         };
-        task::keep(name, tasks.track_future(repeat));
+        task::spawn_essential(name, tasks.track_future(repeat));
     }
 
     /// Removes the producers that have been idle for `producer.id.expiration.ms`.

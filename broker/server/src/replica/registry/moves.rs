@@ -22,17 +22,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::checkpoints::File;
-use super::{Hosted, Inner, LogDir, Partitions, absolute};
-use crate::replica::partition::{Partition, Step, future_folder};
+use super::{HostedPartitions, Inner, LogDir, Partitions, absolute};
+use crate::replica::partition::{Partition, Step, future_dir_name};
 use crate::replica::throttle::Throttle;
 use crate::runtime::task;
 
 /// How long an idle mover task sleeps.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of preferred directories stored for replicas that are not on this broker yet.
-const WISHES_MAX: usize = 10_000;
+const PREFERRED_DIRS_MAX: usize = 10_000;
 /// Maximum length of a directory name, in bytes.
-const FOLDER_NAME_BYTES_MAX: usize = 255;
+const DIR_NAME_BYTES_MAX: usize = 255;
 
 type Key = (TopicId, PartitionIndex);
 
@@ -40,7 +40,7 @@ type Key = (TopicId, PartitionIndex);
 pub(super) struct Moves {
     moving: Mutex<BTreeMap<Key, Move>>,
     /// The requested directories of replicas that are not on this broker yet.
-    wishes: Mutex<BTreeMap<PartitionKey, Arc<LogDir>>>,
+    preferred_dirs: Mutex<BTreeMap<PartitionKey, Arc<LogDir>>>,
     throttle: Throttle,
 }
 
@@ -48,25 +48,25 @@ pub(super) struct Moves {
 struct Move {
     partition: Arc<Partition>,
     /// True if the target directory may have been reported to the controller.
-    is_told: bool,
+    is_reported: bool,
 }
 
 impl Moves {
     pub(super) fn new(throttle: Throttle) -> Self {
-        Self { moving: Mutex::default(), wishes: Mutex::default(), throttle }
+        Self { moving: Mutex::default(), preferred_dirs: Mutex::default(), throttle }
     }
 
     /// Removes and returns the preferred directory of a replica, if that directory is online.
-    pub(super) fn take_wish(&self, key: &PartitionKey) -> Option<Arc<LogDir>> {
-        self.wishes().remove(key).filter(|dir| dir.is_online())
+    pub(super) fn take_preferred_dir(&self, key: &PartitionKey) -> Option<Arc<LogDir>> {
+        self.preferred_dirs().remove(key).filter(|dir| dir.is_online())
     }
 
     /// Returns true if the target directory of a move may have been reported to the controller. `is_stored` is true if the
     /// metadata already has it.
     pub(super) fn has_reported(&self, key: &Key, is_stored: bool) -> bool {
         self.moving().get_mut(key).is_some_and(|moving| {
-            moving.is_told |= is_stored;
-            moving.is_told
+            moving.is_reported |= is_stored;
+            moving.is_reported
         })
     }
 
@@ -74,8 +74,8 @@ impl Moves {
         self.moving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wishes(&self) -> MutexGuard<'_, BTreeMap<PartitionKey, Arc<LogDir>>> {
-        self.wishes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn preferred_dirs(&self) -> MutexGuard<'_, BTreeMap<PartitionKey, Arc<LogDir>>> {
+        self.preferred_dirs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -89,10 +89,10 @@ impl Partitions {
         path: &str,
     ) -> Result<(), ErrorCode> {
         let key = PartitionKey { topic: topic.to_owned(), index };
-        if future_folder(&key.to_string(), Uuid::nil()).len() > FOLDER_NAME_BYTES_MAX {
+        if future_dir_name(&key.to_string(), Uuid::nil()).len() > DIR_NAME_BYTES_MAX {
             return Err(ErrorCode::InvalidTopicException);
         }
-        let requested = self.dirs().iter().find(|dir| absolute(&dir.folder) == Path::new(path));
+        let requested = self.dirs().iter().find(|dir| absolute(&dir.path) == Path::new(path));
         let dir = requested.ok_or(ErrorCode::LogDirNotFound)?;
         if !dir.is_online() {
             return Err(ErrorCode::KafkaStorageError);
@@ -101,12 +101,12 @@ impl Partitions {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
         let _changes = self.0.lock_changes();
-        match self.of(topic, index) {
+        match self.by_name(topic, index) {
             Ok(partition) => self.0.move_to(&partition, dir),
             Err(ErrorCode::KafkaStorageError) => Err(ErrorCode::KafkaStorageError),
             Err(_) => {
-                let mut preferred_dirs = self.0.moves.wishes();
-                if preferred_dirs.len() < WISHES_MAX || preferred_dirs.contains_key(&key) {
+                let mut preferred_dirs = self.0.moves.preferred_dirs();
+                if preferred_dirs.len() < PREFERRED_DIRS_MAX || preferred_dirs.contains_key(&key) {
                     preferred_dirs.insert(key, dir.clone());
                 }
                 Err(ErrorCode::ReplicaNotAvailable)
@@ -127,23 +127,25 @@ impl Partitions {
                 while !stop.is_cancelled() {
                     let worker = partitions.clone();
                     let is_idle = partitions.0.moves.moving().is_empty();
-                    let done = || task::spawn_blocking(task::noted("log mover", move || worker.move_on()));
+                    let done = || {
+                        task::spawn_blocking(task::report_panic("log mover", move || worker.advance_moves()))
+                    };
                     if !is_idle && done().await.unwrap_or(false) {
                         continue;
                     }
                     stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await;
                 }
             };
-            task::keep("log mover", tasks.track_future(move_logs));
+            task::spawn_essential("log mover", tasks.track_future(move_logs));
         }
     }
 
     /// Runs one step of every move. Returns true if any copy is still behind.
-    pub(super) fn move_on(&self) -> bool {
+    pub(super) fn advance_moves(&self) -> bool {
         let moving: Vec<(Key, Move)> =
             self.0.moves.moving().iter().map(|(key, it)| (*key, it.clone())).collect();
         let mut has_more = false;
-        for (key, Move { partition, is_told: is_reported }) in moving {
+        for (key, Move { partition, is_reported }) in moving {
             let Some(target) = partition.future_dir() else {
                 self.0.moves.moving().remove(&key);
                 continue;
@@ -152,7 +154,7 @@ impl Partitions {
                 continue;
             }
             if partition.is_future_closed() {
-                self.move_failed(&partition, &StorageError::Closed { path: target.folder.clone() });
+                self.move_failed(&partition, &StorageError::Closed { path: target.path.clone() });
                 continue;
             }
             let stepped = partition.copy_some().and_then(|step| match step {
@@ -163,7 +165,7 @@ impl Partitions {
                 }
                 Step::CaughtUp(bytes) => {
                     self.0.moves.throttle.record(bytes);
-                    self.settle(&partition, &target, is_reported)
+                    self.complete_move(&partition, &target, is_reported)
                 }
                 Step::Idle => Ok(()),
             });
@@ -175,26 +177,31 @@ impl Partitions {
     }
 
     /// Reports a caught-up copy to the controller. Once the metadata shows the target directory, replaces the log with the copy.
-    fn settle(&self, partition: &Arc<Partition>, target: &LogDir, is_reported: bool) -> Result<(), StorageError> {
+    fn complete_move(
+        &self,
+        partition: &Arc<Partition>,
+        target: &LogDir,
+        is_reported: bool,
+    ) -> Result<(), StorageError> {
         let key = (partition.topic_id, partition.index);
         let image = self.0.hosted.load().image.clone();
         let assigned = image.partition(&partition.topic, partition.index);
         if assigned.and_then(|assigned| assigned.directory(self.0.node_id)) != Some(target.id) {
             if !is_reported {
                 // A log that moved away from the target must not reappear there after a power loss.
-                self.0.disk.sync_dir(&target.folder).map_err(|source| StorageError::Io {
+                self.0.disk.sync_dir(&target.path).map_err(|source| StorageError::Io {
                     action: "sync directory",
-                    path: target.folder.clone(),
+                    path: target.path.clone(),
                     source,
                 })?;
             }
             if !is_reported && let Some(moving) = self.0.moves.moving().get_mut(&key) {
-                moving.is_told = true;
+                moving.is_reported = true;
                 self.0.assignments.submit(key, target.id);
             }
             return Ok(());
         }
-        let renamed = partition.key.deleted_folder(Uuid::new_v4());
+        let renamed = partition.key.deleted_dir_name(Uuid::new_v4());
         let _changes = self.0.lock_changes();
         if partition.future_dir().is_none_or(|dir| !std::ptr::eq(&*dir, target)) {
             return Ok(());
@@ -206,9 +213,9 @@ impl Partitions {
         let Some(former) = partition.promote(&self.0.disk, &renamed)? else { return Ok(()) };
         former.checkpoints().remove(&partition.key);
         self.0.moves.moving().remove(&key);
-        former.loses_log();
-        self.0.condemned.add(former.folder.join(renamed), partition.file_delete_delay_ms());
-        let (from, to) = (former.folder.display(), target.folder.display());
+        former.decrement_log_count();
+        self.0.pending_deletes.add(former.path.join(renamed), partition.file_delete_delay_ms());
+        let (from, to) = (former.path.display(), target.path.display());
         tracing::info!(topic = %partition.topic, partition = partition.index.0, %from, %to, "replica moved");
         self.0.write_checkpoints(&self.0.hosted.load(), &File::ALL)
     }
@@ -219,7 +226,7 @@ impl Partitions {
             StorageError::Io { path, .. } => path.as_path(),
             _ => Path::new(""),
         };
-        let dir = self.dirs().iter().find(|dir| path.starts_with(&dir.folder));
+        let dir = self.dirs().iter().find(|dir| path.starts_with(&dir.path));
         if let Some(dir) = dir {
             dir.health.report(error);
         }
@@ -244,7 +251,7 @@ impl Inner {
         if self.dirs.all().iter().any(|dir| !dir.is_online()) {
             return Err(ErrorCode::KafkaStorageError);
         }
-        let path = dir.folder.join(future_folder(&partition.key.to_string(), Uuid::new_v4()));
+        let path = dir.path.join(future_dir_name(&partition.key.to_string(), Uuid::new_v4()));
         self.begin_move(partition, dir, &path).map_err(|error| {
             if !dir.health.report(&error) {
                 tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot start the move to another log directory");
@@ -260,9 +267,9 @@ impl Inner {
         path: &Path,
     ) -> Result<(), StorageError> {
         let begun = partition.begin_move(&self.disk, dir, path);
-        begun.inspect_err(|_| self.condemn(&partition.key, dir, (path, 0)))?;
-        dir.takes_log();
-        let moving = Move { partition: partition.clone(), is_told: false };
+        begun.inspect_err(|_| self.delete_copy(&partition.key, dir, (path, 0)))?;
+        dir.increment_log_count();
+        let moving = Move { partition: partition.clone(), is_reported: false };
         self.moves.moving().insert((partition.topic_id, partition.index), moving);
         Ok(())
     }
@@ -272,31 +279,31 @@ impl Inner {
         let key = (partition.topic_id, partition.index);
         let moving = self.moves.moving().remove(&key);
         partition.end_move(|dir, path| {
-            dir.loses_log();
+            dir.decrement_log_count();
             dir.checkpoints().remove(&partition.key);
             if dir.is_online() {
-                self.condemn(&partition.key, dir, (path, partition.file_delete_delay_ms()));
+                self.delete_copy(&partition.key, dir, (path, partition.file_delete_delay_ms()));
             }
         });
-        if moving.is_some_and(|moving| moving.is_told) {
+        if moving.is_some_and(|moving| moving.is_reported) {
             self.assignments.submit(key, partition.dir().id);
         }
     }
 
     /// Deletes a copy. Its name is unique, so it can be removed even if it cannot be renamed.
-    fn condemn(&self, key: &PartitionKey, dir: &LogDir, (path, delay_ms): (&Path, i64)) {
-        let renamed = dir.folder.join(key.deleted_folder(Uuid::new_v4()));
+    fn delete_copy(&self, key: &PartitionKey, dir: &LogDir, (path, delay_ms): (&Path, i64)) {
+        let renamed = dir.path.join(key.deleted_dir_name(Uuid::new_v4()));
         match self.disk.rename(path, &renamed) {
-            Ok(()) => self.condemned.add(renamed, delay_ms),
+            Ok(()) => self.pending_deletes.add(renamed, delay_ms),
             Err(_) => {
                 dir.has_stale_copy.store(true, Ordering::Relaxed);
-                self.condemned.add(path.to_owned(), 0);
+                self.pending_deletes.add(path.to_owned(), 0);
             }
         }
     }
 
     /// Resumes the moves whose copies were found at startup.
-    pub(super) fn resume_moves(&self, hosted: &Hosted) {
+    pub(super) fn resume_moves(&self, hosted: &HostedPartitions) {
         for dir in self.dirs.online() {
             for (key, path) in dir.take_futures() {
                 let topic = hosted.by_name.get(key.topic.as_str());
@@ -307,17 +314,18 @@ impl Inner {
                     None if self.may_be_only_copy(hosted, &key, &path) => {
                         dir.has_stale_copy.store(true, Ordering::Relaxed)
                     }
-                    None => self.condemn(&key, dir, (&path, 0)),
+                    None => self.delete_copy(&key, dir, (&path, 0)),
                 }
             }
         }
     }
 
     /// Whether a copy may belong to a replica of this broker whose log is not open.
-    fn may_be_only_copy(&self, hosted: &Hosted, key: &PartitionKey, path: &Path) -> bool {
+    fn may_be_only_copy(&self, hosted: &HostedPartitions, key: &PartitionKey, path: &Path) -> bool {
         let Some(topic) = hosted.image.topic(&key.topic) else { return false };
         let is_open = hosted.by_id.get(&topic.id).is_some_and(|it| it.contains_key(&key.index));
-        let has_same_topic_id = || dir::read_topic_id(&*self.disk, path).map_or(true, |id| id == Some(topic.id));
+        let has_same_topic_id =
+            || dir::read_topic_id(&*self.disk, path).map_or(true, |id| id == Some(topic.id));
         !is_open && self.assignment(&hosted.image, &(topic.id, key.index)).is_some() && has_same_topic_id()
     }
 
@@ -331,8 +339,8 @@ impl Inner {
         let mut path = found;
         if !is_consistent {
             // After a crash, the copy may no longer be a prefix of the log.
-            self.condemn(&partition.key, dir, (&path, 0));
-            path = dir.folder.join(future_folder(&partition.key.to_string(), Uuid::new_v4()));
+            self.delete_copy(&partition.key, dir, (&path, 0));
+            path = dir.path.join(future_dir_name(&partition.key.to_string(), Uuid::new_v4()));
         }
         if let Err(error) = self.begin_move(partition, dir, &path) {
             dir.health.report(&error);

@@ -25,12 +25,12 @@ use milena_storage::{PartitionKey, StorageError};
 
 use super::checkpoints::File;
 use super::hosting::{LogToOpen, Recovery};
-use super::{Hosted, Inner, LogDir, lost};
+use super::{HostedPartitions, Inner, LogDir, lost};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
 /// Maximum number of retry intervals between two attempts to open a log.
-const RETRY_TURNS_MAX: u32 = 30;
+const RETRY_TICKS_MAX: u32 = 30;
 
 pub(super) struct OfflineReplica {
     pub(super) key: PartitionKey,
@@ -40,7 +40,7 @@ pub(super) struct OfflineReplica {
     pub(super) recovery: Option<Recovery>,
     /// Number of consecutive failures, including cases in which the log opened but was closed again soon.
     pub(super) failures: u32,
-    pub(super) turns_to_wait: u32,
+    pub(super) ticks_to_wait: u32,
     /// True while a retry runs without the `changes` lock. The replica must not be deleted during that time.
     pub(super) is_opening: bool,
     /// The metadata has shown the report of an incomplete log.
@@ -62,8 +62,8 @@ impl OfflineReplica {
         recovery: Option<Recovery>,
         failures: u32,
     ) -> Self {
-        let ticks_to_wait = 2_u32.saturating_pow(failures.saturating_sub(2)).min(RETRY_TURNS_MAX);
-        Self { key, dir, state, recovery, failures, turns_to_wait: ticks_to_wait, is_opening: false, was_reported: false }
+        let ticks_to_wait = 2_u32.saturating_pow(failures.saturating_sub(2)).min(RETRY_TICKS_MAX);
+        Self { key, dir, state, recovery, failures, ticks_to_wait, is_opening: false, was_reported: false }
     }
 }
 
@@ -114,7 +114,7 @@ impl Inner {
                     (recovery.is_clean, recovery.has_topic_id) = (false, false);
                     // Checking the whole log truncates it at the corruption, so another replica must have the records.
                     recovery.checks_whole_log = matches!(storage_error, Some(StorageError::Corrupt { .. }))
-                        && log.assigned().is_some_and(|it| lost::others_count(self.node_id, it));
+                        && log.assigned().is_some_and(|it| lost::has_other_electable(self.node_id, it));
                 }
                 if recovery.is_some() { State::Unopened } else { State::NotCreated }
             }
@@ -127,7 +127,7 @@ impl Inner {
     }
 
     /// Takes a partition out of service after its log was closed or its directory failed.
-    pub(super) fn take_offline(&self, hosted: &mut Hosted, partition: &Partition) {
+    pub(super) fn take_offline(&self, hosted: &mut HostedPartitions, partition: &Partition) {
         self.cancel_move(partition);
         partition.abandon();
         hosted.remove_partition(partition);
@@ -146,7 +146,7 @@ impl Inner {
 
     /// Keeps a replica offline because its log may be in the directory `failed`.
     pub(super) fn await_directory(&self, topic_id: TopicId, key: PartitionKey, failed: &Arc<LogDir>) {
-        failed.takes_log();
+        failed.increment_log_count();
         let id = (topic_id, key.index);
         self.offline().insert(
             id,
@@ -155,15 +155,15 @@ impl Inner {
     }
 
     /// Deletes the offline replicas that `image` no longer assigns to this broker.
-    pub(super) fn forget_unassigned(&self, image: &MetadataImage) {
+    pub(super) fn delete_unassigned(&self, image: &MetadataImage) {
         let is_gone = |id: &Key, replica: &mut OfflineReplica| {
             !replica.is_opening && self.assignment(image, id).is_none()
         };
         let gone: Vec<_> = self.offline().extract_if(.., is_gone).collect();
         for ((topic_id, _), OfflineReplica { key, dir, .. }) in gone {
-            dir.loses_log();
+            dir.decrement_log_count();
             dir.checkpoints().remove(&key);
-            self.condemned.add_unrenamed(&dir.folder, key, topic_id);
+            self.pending_deletes.add_pending_rename(&dir.path, key, topic_id);
         }
     }
 

@@ -50,15 +50,15 @@ impl Partitions {
             return Ok(id);
         }
         // Clients retry after this error.
-        const LATER: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
+        const RETRY_LATER: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
         let request = AllocateProducerIdsRequest { broker_id: self.0.node_id.0, broker_epoch };
         let block = controller.send(&request).await.map_err(|error| {
             tracing::warn!(%error, "cannot allocate producer ids");
-            LATER
+            RETRY_LATER
         })?;
         if block.error_code != 0 || block.producer_id_len < 1 {
             tracing::warn!(code = %ErrorCode::from(block.error_code), "cannot allocate producer ids");
-            return Err(LATER);
+            return Err(RETRY_LATER);
         }
         let first = block.producer_id_start;
         self.0

@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use super::checkpoints::{Checkpoints, File};
 use super::hosting::{BEYOND_ANY_END, LogToOpen, Recovery};
 use super::lost::is_electable;
-use super::{Hosted, Inner, LogDir, Partitions, key};
+use super::{HostedPartitions, Inner, LogDir, Partitions, key};
 use crate::metrics::StorageMetrics;
 use crate::replica::partition::log_of_future;
 use crate::runtime::task::{self, in_parallel};
@@ -44,13 +44,13 @@ struct Progress<'a> {
 struct State {
     opened: usize,
     scanned_bytes: u64,
-    told: Instant,
+    last_logged: Instant,
 }
 
 impl<'a> Progress<'a> {
     fn new(metrics: &'a StorageMetrics, logs: usize) -> Self {
         metrics.recovery_begins(logs);
-        let state = Mutex::new(State { opened: 0, scanned_bytes: 0, told: Instant::now() });
+        let state = Mutex::new(State { opened: 0, scanned_bytes: 0, last_logged: Instant::now() });
         Self { metrics, logs, state }
     }
 
@@ -59,8 +59,8 @@ impl<'a> Progress<'a> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.opened += 1;
         state.scanned_bytes += scanned_bytes;
-        if state.told.elapsed() >= PROGRESS_INTERVAL {
-            state.told = Instant::now();
+        if state.last_logged.elapsed() >= PROGRESS_INTERVAL {
+            state.last_logged = Instant::now();
             let (opened, logs, scanned_bytes) = (state.opened, self.logs, state.scanned_bytes);
             tracing::info!(opened, logs, scanned_bytes, "opening logs");
         }
@@ -105,7 +105,7 @@ impl Inner {
             progress.opened(partition.as_ref().map_or(0, |it| it.scanned_bytes()));
             partition
         });
-        let mut hosted = Hosted { image: image.clone(), ..Hosted::default() };
+        let mut hosted = HostedPartitions { image: image.clone(), ..HostedPartitions::default() };
         for partition in opened.into_iter().flatten() {
             if let Some(assigned) = image.partition(&partition.topic, partition.index) {
                 self.take_role(image, &partition, assigned);
@@ -115,15 +115,15 @@ impl Inner {
         self.resume_moves(&hosted);
         hosted.partitions().for_each(|partition| self.report_directory(image, partition));
         self.report_offline(image);
-        for dir in self.dirs.online().filter(|dir| !dir.has_notes()) {
+        for dir in self.dirs.online().filter(|dir| !dir.has_log_list()) {
             // These files distinguish a lost log from one that never existed. The periodic checkpoint task retries a failed
             // write.
             self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
         self.hosted.store(Arc::new(hosted));
         self.is_recovered.store(true, Ordering::Release);
-        self.forget_power_losses();
-        let clean = self.dirs.all().iter().all(|dir| dir.last_end.is_some());
+        self.clear_power_losses();
+        let clean = self.dirs.all().iter().all(|dir| dir.clean_shutdown.is_some());
         progress.ended((started, clean), self.offline().len());
         Ok(())
     }
@@ -139,7 +139,7 @@ impl Inner {
                 let found =
                     found.get(&key(topic, index)).map(|(dir, recovery)| (dir.clone(), Some(*recovery)));
                 if found.is_none() && !self.offline().contains_key(&(topic.id, index)) {
-                    self.missed(topic.id, &topic.name, (index, assigned));
+                    self.handle_missing_log(topic.id, &topic.name, (index, assigned));
                 }
                 let placed = found.or_else(|| Some((self.place(topic, (index, assigned))?, None)));
                 logs.extend(placed.map(|(dir, recovery)| LogToOpen {
@@ -151,12 +151,13 @@ impl Inner {
                 }));
             }
         }
-        self.forget_lost(image);
+        self.clear_lost_logs(image);
         let is_lost = |key: &PartitionKey| {
             image.topic(&key.topic).is_some_and(|topic| self.is_missing(&(topic.id, key.index)))
         };
         for dir in self.dirs.online() {
-            let is_here = |key: &PartitionKey| found.get(key).is_some_and(|(log_dir, _)| Arc::ptr_eq(log_dir, dir));
+            let is_here =
+                |key: &PartitionKey| found.get(key).is_some_and(|(log_dir, _)| Arc::ptr_eq(log_dir, dir));
             dir.checkpoints().retain(|key| is_here(key) || is_lost(key));
         }
         Ok(logs)
@@ -185,7 +186,7 @@ impl Inner {
         for dir in self.dirs.online() {
             self.adopt_futures(image, dir, &mut all)?;
         }
-        all.values().for_each(|(dir, _)| dir.takes_log());
+        all.values().for_each(|(dir, _)| dir.increment_log_count());
         Ok(all)
     }
 
@@ -202,9 +203,7 @@ impl Inner {
             // The report of an offline replica has replaced the directory in the metadata.
             let may_be_named = assigned.is_some_and(|it| [dir.id, CLOSED, INCOMPLETE].contains(&it));
             let topic_id = image.topic(&key.topic).map(|topic| topic.id);
-            if all.contains_key(&key)
-                || !may_be_named
-                || dir::read_topic_id(&*self.disk, &path)? != topic_id
+            if all.contains_key(&key) || !may_be_named || dir::read_topic_id(&*self.disk, &path)? != topic_id
             {
                 dir.found_future(key, path);
                 continue;
@@ -217,7 +216,7 @@ impl Inner {
                 self.await_directory(topic_id, key, failed);
                 continue;
             }
-            let target = dir.folder.join(key.to_string());
+            let target = dir.path.join(key.to_string());
             tracing::warn!(log = %key, path = %target.display(), "log is missing; replacing it with the copy from an unfinished move");
             // The original log may have had later records, so the copy counts as incomplete regardless of its end offset.
             dir.checkpoints().set(File::HighWatermarks, &key, BEYOND_ANY_END);
@@ -239,7 +238,7 @@ impl Inner {
     ) -> anyhow::Result<FoundLog> {
         let topic_id = image.topic(&key.topic).map(|topic| topic.id);
         let is_of_other_topic = |(dir, _): &FoundLog| {
-            let stored = dir::read_topic_id(&*self.disk, &dir.folder.join(key.to_string()));
+            let stored = dir::read_topic_id(&*self.disk, &dir.path.join(key.to_string()));
             stored.map(|stored| stored.is_some() && stored != topic_id)
         };
         let partition = image.partition(&key.topic, key.index);
@@ -250,10 +249,11 @@ impl Inner {
             [true, false] => Some(1),
             [false, false] => found.iter().position(|(dir, _)| Some(dir.id) == assigned),
         };
-        let dir_names = || found.each_ref().map(|(dir, _)| dir.folder.display().to_string()).join(" and ");
-        let position = position.with_context(|| format!("the log of {key} is in {}, remove one", dir_names()))?;
+        let dir_names = || found.each_ref().map(|(dir, _)| dir.path.display().to_string()).join(" and ");
+        let position =
+            position.with_context(|| format!("the log of {key} is in {}, remove one", dir_names()))?;
         let other = &found[1 - position].0;
-        let path = other.folder.join(key.to_string());
+        let path = other.path.join(key.to_string());
         if are_of_other_topics[1 - position] {
             self.set_aside_unless_full(other, key, &path)?;
         } else {
@@ -274,12 +274,15 @@ impl Inner {
         dir: &LogDir,
         image: &MetadataImage,
     ) -> anyhow::Result<Vec<(PartitionKey, Recovery)>> {
-        let (disk, path) = (&*self.disk, &dir.folder);
+        let (disk, path) = (&*self.disk, &dir.path);
         let mut checkpoints = Checkpoints::read(disk, path)?;
         let sizes = dir::read_log_sizes(disk, path)?;
-        let found = self.sort_folders(dir, image)?;
+        let found = self.classify_subdirs(dir, image)?;
         let has_high_watermarks = !checkpoints.was_absent(File::HighWatermarks);
-        dir.remember(has_high_watermarks.then(|| checkpoints.offsets(File::HighWatermarks)).as_ref(), &found);
+        dir.record_missing_logs(
+            has_high_watermarks.then(|| checkpoints.offsets(File::HighWatermarks)).as_ref(),
+            &found,
+        );
         let recovery = |key: PartitionKey| {
             // If this read fails, opening the log repeats it and handles the error.
             let stored_id = dir::read_topic_id(disk, &path.join(key.to_string())).ok().flatten();
@@ -304,35 +307,34 @@ impl Inner {
 
     /// Classifies the subdirectories of a log directory. Returns the logs of the image, schedules partly deleted logs for
     /// removal, and moves unknown logs aside.
-    fn sort_folders(&self, dir: &LogDir, image: &MetadataImage) -> anyhow::Result<Vec<PartitionKey>> {
+    fn classify_subdirs(&self, dir: &LogDir, image: &MetadataImage) -> anyhow::Result<Vec<PartitionKey>> {
         let mut known = Vec::new();
         let mut deleted = Vec::new();
-        let entries =
-            self.disk.list(&dir.folder).with_context(|| format!("list {}", dir.folder.display()))?;
+        let entries = self.disk.list(&dir.path).with_context(|| format!("list {}", dir.path.display()))?;
         for entry in entries {
             if !entry.is_dir {
                 // A file has the name of a log. Keep the log as known: it cannot be opened now, but it may be restored.
-                let key = PartitionKey::of_folder(&entry.name);
+                let key = PartitionKey::from_dir_name(&entry.name);
                 known.extend(key.filter(|key| self.is_replica(image, key)));
                 continue;
             }
-            let path = dir.folder.join(&entry.name);
+            let path = dir.path.join(&entry.name);
             if entry.name.ends_with(DELETED_SUFFIX) {
                 deleted.push(path);
                 continue;
             }
-            if let Some(key) = log_of_future(&entry.name).and_then(PartitionKey::of_folder) {
+            if let Some(key) = log_of_future(&entry.name).and_then(PartitionKey::from_dir_name) {
                 dir.found_future(key, path);
                 continue;
             }
-            match PartitionKey::of_folder(&entry.name) {
+            match PartitionKey::from_dir_name(&entry.name) {
                 Some(key) if key.topic == METADATA_TOPIC => {}
                 Some(key) if self.is_replica(image, &key) => known.push(key),
                 Some(key) => self.set_aside_unless_full(dir, &key, &path)?,
                 None => {}
             }
         }
-        deleted.into_iter().for_each(|path| self.condemned.add(path, 0));
+        deleted.into_iter().for_each(|path| self.pending_deletes.add(path, 0));
         Ok(known)
     }
 
@@ -370,7 +372,7 @@ impl Inner {
         key: &PartitionKey,
         path: &Path,
     ) -> Result<(), StorageError> {
-        let target = dir.folder.join(format!("{key}.{}{STRAY_SUFFIX}", Uuid::new_v4().simple()));
+        let target = dir.path.join(format!("{key}.{}{STRAY_SUFFIX}", Uuid::new_v4().simple()));
         tracing::warn!(log = %key, path = %target.display(), "moving aside a log that is not in the metadata");
         let failed = |source| StorageError::Io { action: "rename", path: path.to_owned(), source };
         self.disk.rename(path, &target).map_err(failed)

@@ -10,7 +10,7 @@ use milena_storage::PartitionKey;
 
 use super::hosting::LogToOpen;
 use super::offline::State;
-use super::{Hosted, Inner, LogDir, Partitions};
+use super::{HostedPartitions, Inner, LogDir, Partitions};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
@@ -23,7 +23,7 @@ impl Partitions {
                 .offline()
                 .values_mut()
                 .filter(|it| Arc::ptr_eq(&it.dir, dir))
-                .for_each(|it| it.turns_to_wait = 0);
+                .for_each(|it| it.ticks_to_wait = 0);
         }
         self.0.dirs.retry_mark(&*self.0.disk);
         let has_closed =
@@ -45,8 +45,8 @@ impl Partitions {
     pub(super) fn reopen_logs(&self) {
         let mut due = Vec::new();
         for (id, replica) in self.0.offline().iter_mut() {
-            replica.turns_to_wait = replica.turns_to_wait.saturating_sub(1);
-            due.extend((replica.turns_to_wait == 0).then_some(*id));
+            replica.ticks_to_wait = replica.ticks_to_wait.saturating_sub(1);
+            due.extend((replica.ticks_to_wait == 0).then_some(*id));
         }
         due.iter().for_each(|id| _ = self.0.reopen(id));
     }
@@ -73,7 +73,7 @@ impl Inner {
             if let Some(partition) = self.serve_or_take_offline(&log, opened) {
                 self.return_to_service(hosted, partition);
             }
-            self.forget_unassigned(&hosted.image);
+            self.delete_unassigned(&hosted.image);
         });
         Some(())
     }
@@ -84,13 +84,13 @@ impl Inner {
     }
 
     /// Applies `change` to the hosted partitions, updates the offline replicas to match the image, and publishes the result.
-    pub(super) fn change_hosted(&self, change: impl FnOnce(&mut Hosted)) {
+    pub(super) fn change_hosted(&self, change: impl FnOnce(&mut HostedPartitions)) {
         let _changes = self.lock_changes();
-        let mut hosted = Hosted::clone(&self.hosted.load());
+        let mut hosted = HostedPartitions::clone(&self.hosted.load());
         change(&mut hosted);
         self.accept_incomplete(&mut hosted);
         self.report_offline(&hosted.image);
-        self.forget_power_losses();
+        self.clear_power_losses();
         let has_reopened = std::mem::take(&mut hosted.has_reopened);
         self.hosted.store(Arc::new(hosted));
         if has_reopened {
@@ -99,7 +99,7 @@ impl Inner {
     }
 
     /// Brings the incomplete logs that may return back online, with one checkpoint write for all of them.
-    fn accept_incomplete(&self, hosted: &mut Hosted) {
+    fn accept_incomplete(&self, hosted: &mut HostedPartitions) {
         let mut accepted = Vec::new();
         for (id, replica) in self.offline().iter() {
             if let (State::Incomplete(partition), Some((_, assigned))) =
@@ -121,7 +121,7 @@ impl Inner {
 
     /// Puts a reopened partition back into service. Checks the metadata and the directory again, because they may have changed
     /// while the log was opened.
-    fn return_to_service(&self, hosted: &mut Hosted, partition: Arc<Partition>) {
+    fn return_to_service(&self, hosted: &mut HostedPartitions, partition: Arc<Partition>) {
         let Some((topic, assigned)) = self.assignment(&hosted.image, &(partition.topic_id, partition.index))
         else {
             return self.delete(&[partition]);
@@ -137,14 +137,14 @@ impl Inner {
     }
 
     /// Clears the power loss flag of each directory whose logs are all online again.
-    pub(super) fn forget_power_losses(&self) {
+    pub(super) fn clear_power_losses(&self) {
         if !self.is_recovered.load(Ordering::Acquire) {
             // Startup has not opened all logs yet.
             return;
         }
         let is_recovered = |dir: &&Arc<LogDir>| !self.offline().values().any(|it| Arc::ptr_eq(&it.dir, dir));
         for dir in self.dirs.online().filter(|dir| dir.has_power_loss()).filter(is_recovered) {
-            self.dirs.forget_power_loss(&*self.disk, dir);
+            self.dirs.clear_power_loss(&*self.disk, dir);
         }
     }
 }

@@ -24,10 +24,8 @@ impl Partitions {
         let disk = &*self.0.disk;
         if !self.0.is_recovered.load(Ordering::Acquire) {
             // No log was opened, so restore the markers of the previous run.
-            let mut marked = self.0.dirs.online().filter_map(|dir| Some((dir, dir.last_end?)));
-            return Ok(
-                marked.try_for_each(|(dir, end)| end.write_as(disk, &dir.folder, dir.closed_all_logs))?
-            );
+            let mut marked = self.0.dirs.online().filter_map(|dir| Some((dir, dir.clean_shutdown?)));
+            return Ok(marked.try_for_each(|(dir, end)| end.write_as(disk, &dir.path, dir.closed_all_logs))?);
         }
         let _changes = self.0.lock_changes();
         let results = in_parallel(self.all(), self.0.threads(), |partition| {
@@ -37,23 +35,22 @@ impl Partitions {
             (partition.close().is_ok(), partition)
         });
         for dir in self.dirs().iter().filter(|dir| !dir.is_online()) {
-            tracing::warn!(path = %dir.folder.display(), "not closing the logs of a failed directory");
+            tracing::warn!(path = %dir.path.display(), "not closing the logs of a failed directory");
         }
         for dir in self.0.dirs.online() {
             // One sync of the whole disk replaces several syncs per log.
-            disk.sync_all(&dir.folder)
-                .with_context(|| format!("sync the disk of {}", dir.folder.display()))?;
+            disk.sync_all(&dir.path).with_context(|| format!("sync the disk of {}", dir.path.display()))?;
         }
         let (closed, failed): (Vec<_>, Vec<_>) = results.iter().partition(|(is_closed, _)| *is_closed);
         closed.iter().for_each(|(_, partition)| partition.closed());
         self.0.write_checkpoints(&self.0.hosted.load(), &File::ALL)?;
         for dir in self.0.dirs.online() {
             let here = closed.iter().filter(|(_, partition)| partition.is_in(dir));
-            dir::write_log_sizes(disk, &dir.folder, here.map(|(_, it)| (it.key.clone(), it.size_bytes())))?;
+            dir::write_log_sizes(disk, &dir.path, here.map(|(_, it)| (it.key.clone(), it.size_bytes())))?;
             let has_unclosed_log = dir.has_stale_copy.load(Ordering::Relaxed)
                 || failed.iter().any(|(_, partition)| partition.is_in(dir))
                 || self.0.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir));
-            CleanShutdown { broker_epoch }.write_as(disk, &dir.folder, !has_unclosed_log)?;
+            CleanShutdown { broker_epoch }.write_as(disk, &dir.path, !has_unclosed_log)?;
         }
         Ok(())
     }

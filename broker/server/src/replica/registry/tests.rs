@@ -14,7 +14,7 @@ use rustix::io::Errno;
 
 use super::*;
 use crate::replica::partition::tests::UNCHECKED;
-use crate::replica::partition::{Isolation, ProduceTerms, ReadRequest, TableLimits};
+use crate::replica::partition::{Isolation, ProduceOptions, ReadRequest, TableLimits};
 
 mod crashes;
 mod dirs;
@@ -57,16 +57,16 @@ async fn try_open(disk: &MemDisk, image: &MetadataImage) -> anyhow::Result<Parti
     config.log_dirs = vec!["/memory/data".into()];
     config.metadata_dir = "/memory/data".into();
     let live = LiveProperties::new(&config, image);
-    let directory = Directory { folder: "/memory/data".into(), id: Some(Uuid::from_u128(1)) };
-    disk.create_dir_all(&directory.folder)?;
+    let directory = Directory { path: "/memory/data".into(), id: Some(Uuid::from_u128(1)) };
+    disk.create_dir_all(&directory.path)?;
     let disk = Arc::new(disk.clone());
     let partitions = Partitions::open(&config, &[directory], disk, live, StorageMetrics::default())?;
     partitions.recover(image).await?;
     Ok(partitions)
 }
 
-fn sole(partitions: &Partitions) -> Arc<Partition> {
-    partitions.of(TOPIC, PartitionIndex(0)).unwrap()
+fn only_partition(partitions: &Partitions) -> Arc<Partition> {
+    partitions.by_name(TOPIC, PartitionIndex(0)).unwrap()
 }
 
 fn configure(partition: &Partition, change: impl Fn(&mut TopicConfig)) {
@@ -78,7 +78,7 @@ fn configure(partition: &Partition, change: impl Fn(&mut TopicConfig)) {
 fn produce(partition: &Arc<Partition>, timestamp: Timestamp) -> Offset {
     let mut builder = BatchBuilder::default();
     builder.push(NewRecord { timestamp, value: Some(b"x"), ..NewRecord::default() });
-    let options = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+    let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
     partition.produce(builder.build().into_bytes(), options).unwrap().base_offset
 }
 
@@ -99,7 +99,7 @@ fn read(partition: &Partition) -> Bytes {
 async fn checkpoints_of_a_deleted_topic_do_not_hide_records_of_the_next() {
     let (disk, first, second) = (MemDisk::new(), mk_image(1), mk_image(2));
     let partitions = open(&disk, &first).await;
-    let old = sole(&partitions);
+    let old = only_partition(&partitions);
     configure(&old, |config| (config.segment_bytes, config.retention_bytes) = (200, 200));
     (0..20).for_each(|_| {
         produce(&old, crate::replica::partition::now());
@@ -108,24 +108,24 @@ async fn checkpoints_of_a_deleted_topic_do_not_hide_records_of_the_next() {
     partitions.0.write_checkpoints(&partitions.0.hosted.load(), &checkpoints::File::ALL).unwrap();
     partitions.apply(&second);
     for offset in 0..3 {
-        assert_eq!(produce(&sole(&partitions), crate::replica::partition::now()), Offset(offset));
+        assert_eq!(produce(&only_partition(&partitions), crate::replica::partition::now()), Offset(offset));
     }
-    let killed = sole(&open(&disk.crash(Survival::All), &second).await);
+    let killed = only_partition(&open(&disk.crash(Survival::All), &second).await);
     assert_eq!((killed.log_start_offset(), killed.log_end_offset()), (Offset(0), Offset(3)));
 }
 
 #[tokio::test]
-async fn records_behind_a_loss_are_no_log_in_a_directory_that_is_new() {
+async fn records_after_a_lost_segment_are_dropped_in_a_new_directory() {
     let (disk, image) = (MemDisk::new(), mk_image(1));
     let partitions = open(&disk, &image).await;
-    configure(&sole(&partitions), |config| config.segment_bytes = 100);
+    configure(&only_partition(&partitions), |config| config.segment_bytes = 100);
     for _ in 0..3 {
-        produce(&sole(&partitions), crate::replica::partition::now());
+        produce(&only_partition(&partitions), crate::replica::partition::now());
     }
     // A power loss removed the second of three segments.
     let crashed = disk.crash(Survival::All);
     crashed.remove_file(&Path::new("/memory/data").join(format!("{TOPIC}-0/{:020}.log", 1))).unwrap();
-    assert_eq!(sole(&open(&crashed, &image).await).log_end_offset(), Offset(1));
+    assert_eq!(only_partition(&open(&crashed, &image).await).log_end_offset(), Offset(1));
 }
 
 #[tokio::test]
@@ -133,7 +133,7 @@ async fn swap_that_fails_on_a_full_disk_closes_the_log_and_loses_nothing() {
     for (call, is_swap) in [(Call::Write, false), (Call::Rename, true), (Call::Remove, false)] {
         let (disk, image) = (MemDisk::new(), crashes::mk_compacted_image(1));
         let partitions = open(&disk, &image).await;
-        let partition = sole(&partitions);
+        let partition = only_partition(&partitions);
         for _ in 0..7 {
             crashes::append(&partition, 1).unwrap();
         }
@@ -142,17 +142,17 @@ async fn swap_that_fails_on_a_full_disk_closes_the_log_and_loses_nothing() {
         partitions.write_recovery_points().unwrap();
         let limits = TableLimits { bytes_max: 1 << 20, load_factor: 0.9 };
         let compact = || {
-            disk.refuse(call, Some(Errno::NOSPC.raw_os_error()));
+            disk.inject_error(call, Some(Errno::NOSPC.raw_os_error()));
             let compacted = partition.compact(&plan, limits, &mut |_| true);
-            disk.refuse(call, None);
+            disk.inject_error(call, None);
             compacted
         };
         compact().unwrap_err();
         assert_eq!(partition.close_cause().is_some(), is_swap, "{call:?}");
         partitions.report_failures();
         partitions.reopen_logs();
-        assert_eq!(partitions.of(TOPIC, PartitionIndex(0)).is_err(), is_swap, "{call:?}");
-        let killed = sole(&open(&disk.crash(Survival::All), &image).await);
+        assert_eq!(partitions.by_name(TOPIC, PartitionIndex(0)).is_err(), is_swap, "{call:?}");
+        let killed = only_partition(&open(&disk.crash(Survival::All), &image).await);
         let found = crashes::values(&killed);
         let last_of_each = (4..7).map(|offset| format!("1/{offset}"));
         assert!(last_of_each.into_iter().all(|value| found.contains(&value)), "{call:?}: {found:?}");
@@ -163,46 +163,46 @@ async fn swap_that_fails_on_a_full_disk_closes_the_log_and_loses_nothing() {
 async fn retention_of_a_deleted_topic_leaves_the_files_of_the_next() {
     let (disk, first, second) = (MemDisk::new(), mk_image(1), mk_image(2));
     let partitions = open(&disk, &first).await;
-    let old = sole(&partitions);
+    let old = only_partition(&partitions);
     produce(&old, Timestamp(1));
     partitions.apply(&second);
-    produce(&sole(&partitions), crate::replica::partition::now());
+    produce(&only_partition(&partitions), crate::replica::partition::now());
     configure(&old, |config| config.retention_ms = 1);
     assert_eq!(old.clean().unwrap(), 0);
-    let killed = sole(&open(&disk.crash(Survival::All), &second).await);
+    let killed = only_partition(&open(&disk.crash(Survival::All), &second).await);
     assert_eq!((killed.log_start_offset(), killed.log_end_offset()), (Offset(0), Offset(1)));
     assert!(!read(&killed).is_empty());
 }
 
 #[tokio::test]
-async fn log_that_could_not_be_renamed_is_not_taken_for_the_next_topics() {
+async fn log_that_could_not_be_renamed_is_not_reused_by_the_next_topic() {
     let (disk, first, second) = (MemDisk::new(), mk_image(1), mk_image(2));
     let partitions = open(&disk, &first).await;
-    produce(&sole(&partitions), crate::replica::partition::now());
+    produce(&only_partition(&partitions), crate::replica::partition::now());
     disk.fail_after(0);
     partitions.apply(&MetadataImage::default());
     disk.fail_after(100_000);
     partitions.apply(&second);
-    assert_eq!(produce(&sole(&partitions), crate::replica::partition::now()), Offset(0));
+    assert_eq!(produce(&only_partition(&partitions), crate::replica::partition::now()), Offset(0));
     let entries = disk.list(Path::new("/memory/data")).unwrap();
     assert!(entries.iter().any(|entry| entry.name.ends_with("-delete")), "{entries:?}");
 }
 
 #[tokio::test]
-async fn log_that_found_no_room_or_too_many_open_files_is_told_of_once_it_is_open() {
+async fn log_that_failed_on_a_full_disk_or_file_limit_is_announced_once_it_opens() {
     for errno in [Errno::NOSPC, Errno::MFILE] {
         let disk = MemDisk::new();
         let partitions = open(&disk, &MetadataImage::default()).await;
-        disk.refuse(Call::Open, Some(errno.raw_os_error()));
+        disk.inject_error(Call::Open, Some(errno.raw_os_error()));
         partitions.apply(&mk_image(1));
-        let opened = || partitions.of(TOPIC, PartitionIndex(0)).map(drop);
+        let opened = || partitions.by_name(TOPIC, PartitionIndex(0)).map(drop);
         assert_eq!(opened(), Err(ErrorCode::KafkaStorageError));
         assert_eq!(partitions.reopened().now_or_never(), None);
         partitions.report_failures();
         partitions.reopen_logs();
         assert_eq!(opened(), Err(ErrorCode::KafkaStorageError));
         assert_eq!(partitions.reopened().now_or_never(), None);
-        disk.refuse(Call::Open, None);
+        disk.inject_error(Call::Open, None);
         partitions.report_failures();
         partitions.reopen_logs();
         assert_eq!(opened(), Ok(()), "{errno}");

@@ -49,7 +49,7 @@ impl Reason {
         }
     }
 
-    fn of_open(partition: &Partition) -> Option<Self> {
+    fn for_open(partition: &Partition) -> Option<Self> {
         let dir = partition.dir();
         if !dir.is_online() {
             Some(Self::DirectoryFailed)
@@ -62,7 +62,7 @@ impl Reason {
         }
     }
 
-    fn of_offline(replica: &OfflineReplica) -> Self {
+    fn for_offline(replica: &OfflineReplica) -> Self {
         match replica.state {
             _ if !replica.dir.is_online() => Self::DirectoryFailed,
             State::Incomplete(_) => Self::Incomplete,
@@ -82,7 +82,7 @@ impl Partitions {
             let open = hosted.by_id.get(&topic.id);
             for (index, _) in topic.partitions().filter(|(_, it)| it.replicas.contains(&self.0.node_id)) {
                 let reason = match open.and_then(|partitions| partitions.get(&index)) {
-                    Some(partition) => Reason::of_open(partition),
+                    Some(partition) => Reason::for_open(partition),
                     None => self.0.reason_without_log(&(topic.id, index)),
                 };
                 replicas.extend(reason.map(|reason| UnavailableReplica { key: key(topic, index), reason }));
@@ -96,7 +96,7 @@ impl Partitions {
 impl Inner {
     /// Returns the reason for a replica that has no open log, or `None` if its log was just opened and is about to serve.
     fn reason_without_log(&self, id: &Key) -> Option<Reason> {
-        let offline_reason = self.offline().get(id).map(Reason::of_offline);
+        let offline_reason = self.offline().get(id).map(Reason::for_offline);
         match offline_reason {
             Some(reason) => Some(reason),
             None if self.is_missing(id) => Some(Reason::Missing),
@@ -125,10 +125,10 @@ mod tests {
     async fn log_that_cannot_be_created_is_listed_until_it_opens() {
         let disk = MemDisk::new();
         let partitions = open(&disk, &MetadataImage::default()).await;
-        disk.refuse(Call::Open, Some(Errno::MFILE.raw_os_error()));
+        disk.inject_error(Call::Open, Some(Errno::MFILE.raw_os_error()));
         partitions.apply(&mk_image_of(TOPIC, 1));
         assert_eq!(listed(&partitions), ["orders-0 cannot_open"]);
-        disk.refuse(Call::Open, None);
+        disk.inject_error(Call::Open, None);
         partitions.report_failures();
         partitions.reopen_logs();
         assert!(listed(&partitions).is_empty());
@@ -137,7 +137,7 @@ mod tests {
     #[tokio::test]
     async fn closed_replica_is_listed_before_and_after_it_is_taken_offline() {
         let partitions = open(&MemDisk::new(), &mk_image_of(TOPIC, 1)).await;
-        partitions.of(TOPIC, PartitionIndex(0)).unwrap().close_for("a test");
+        partitions.by_name(TOPIC, PartitionIndex(0)).unwrap().close_for("a test");
         assert_eq!(listed(&partitions), ["orders-0 closed"]);
         partitions.report_failures();
         partitions.reopen_logs();
@@ -149,14 +149,14 @@ mod tests {
         let partitions = open(&MemDisk::new(), &mk_image_of(TOPIC, 1)).await;
         let dir = &partitions.dirs()[0];
         let source = std::io::Error::from_raw_os_error(Errno::NOSPC.raw_os_error());
-        dir.health.report(&StorageError::Io { action: "write", path: dir.folder.clone(), source });
+        dir.health.report(&StorageError::Io { action: "write", path: dir.path.clone(), source });
         assert_eq!(listed(&partitions), ["orders-0 directory_full"]);
         partitions.report_failures();
         partitions.reopen_logs();
         assert!(listed(&partitions).is_empty());
         dir.health.fail("a test");
         assert_eq!(listed(&partitions), ["orders-0 directory_failed"]);
-        partitions.give_up(dir);
+        partitions.take_dir_offline(dir);
         assert_eq!(listed(&partitions), ["orders-0 directory_failed"]);
     }
 }

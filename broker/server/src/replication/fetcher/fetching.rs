@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::link::{Link, Links};
-use crate::replica::partition::{Cut, Partition, now};
+use crate::replica::partition::{Partition, TruncationTarget, now};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
 use crate::runtime::task;
@@ -27,7 +27,7 @@ use crate::runtime::task;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
 /// One fetcher task and the partitions that it fetches from one leader.
-pub(super) struct Fetching {
+pub(super) struct FetcherTask {
     leader: NodeId,
     settings: FetcherSettings,
     state: Mutex<State>,
@@ -59,7 +59,7 @@ impl Logs for Targets {
     }
 }
 
-impl Fetching {
+impl FetcherTask {
     pub(super) fn new(leader: NodeId, settings: FetcherSettings, throttle: Arc<Throttle>) -> Self {
         let targets = Targets { partitions: HashMap::new(), throttle };
         let state = State { fetcher: Fetcher::new(settings), targets, is_over: false };
@@ -82,7 +82,7 @@ impl Fetching {
         let mut state = self.state();
         if state.targets.partitions.get(&key).is_some_and(|before| !Arc::ptr_eq(before, &partition)) {
             // The position and the failure of the closed log do not apply to the one that was opened again.
-            state.fetcher.forget(key);
+            state.fetcher.unfollow(key);
         }
         state.fetcher.follow(key, partition.topic.clone(), epoch, partition.position());
         state.targets.partitions.insert(key, partition);
@@ -90,9 +90,9 @@ impl Fetching {
     }
 
     /// Removes a partition. Returns true if it was the last one, in which case the task stops.
-    pub(super) fn forget(&self, key: Key) -> bool {
+    pub(super) fn remove(&self, key: Key) -> bool {
         let mut state = self.state();
-        state.fetcher.forget(key);
+        state.fetcher.unfollow(key);
         state.targets.partitions.remove(&key);
         state.is_over |= state.fetcher.is_empty();
         if state.is_over {
@@ -107,7 +107,7 @@ impl Fetching {
         let pause_max = Duration::from_millis(u64::try_from(self.settings.backoff_ms).unwrap_or(0));
         while !self.is_over() {
             let attempt = async {
-                let link = links.dial(self.leader).await?;
+                let link = links.connect(self.leader).await?;
                 tracing::debug!(leader = self.leader.0, "connected to a leader");
                 self.fetch_over(&link, links, partitions, &mut pause).await
             };
@@ -147,7 +147,7 @@ impl Fetching {
                 () = self.is_interrupted(opened + wait_max) => return Ok(()),
             };
             *pause = PAUSE_MIN;
-            self.take_in(response, partitions);
+            self.handle_response(response, partitions);
         }
         Ok(())
     }
@@ -186,14 +186,14 @@ impl Fetching {
             return Ok(());
         }
         let ends = link.ends(requested).await?;
-        let step = |(key, epoch, ends)| self.state().fetcher.on_ends(now(), (key, epoch), ends);
+        let step = |(key, epoch, ends)| self.state().fetcher.on_leader_offsets(now(), (key, epoch), ends);
         let steps = ends.into_iter().filter_map(step).collect();
         self.do_steps(steps, partitions);
         Ok(())
     }
 
-    fn take_in(&self, response: FetchResponse, partitions: &Partitions) {
-        let steps = self.state().fetcher.on_answer(now(), response);
+    fn handle_response(&self, response: FetchResponse, partitions: &Partitions) {
+        let steps = self.state().fetcher.on_response(now(), response);
         self.do_steps(steps, partitions);
     }
 
@@ -205,15 +205,21 @@ impl Fetching {
                 continue;
             };
             match action {
-                Action::Diverged(leader) => {
-                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::Diverged(leader) })
-                }
-                Action::Truncate(offset) => {
-                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::At(offset) })
-                }
-                Action::Restart(offset) => {
-                    truncations.push(Truncation { partition, leader_epoch, cut: Cut::All(offset) })
-                }
+                Action::Diverged(leader) => truncations.push(Truncation {
+                    partition,
+                    leader_epoch,
+                    target: TruncationTarget::Diverged(leader),
+                }),
+                Action::Truncate(offset) => truncations.push(Truncation {
+                    partition,
+                    leader_epoch,
+                    target: TruncationTarget::At(offset),
+                }),
+                Action::Restart(offset) => truncations.push(Truncation {
+                    partition,
+                    leader_epoch,
+                    target: TruncationTarget::All(offset),
+                }),
                 Action::Append(fetched) => appends.push((partition, leader_epoch, fetched)),
             }
         }

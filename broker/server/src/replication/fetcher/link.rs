@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::config::dialer;
 use crate::membership::lifecycle::Lifecycle;
 use crate::quorum::QuorumHandle;
-use crate::replication::leader_liveness::Suspects;
+use crate::replication::leader_liveness::LeaderLiveness;
 use crate::runtime::net;
 
 const LATEST: i64 = -1;
@@ -30,7 +30,7 @@ const FETCH_VERSION_MIN: i16 = 13;
 /// Timeout for name resolution, connecting and the ApiVersions exchange together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The error for a partition that is missing from the leader's ListOffsets response.
-const UNTOLD: ErrorCode = ErrorCode::UnknownServerError;
+const MISSING_IN_RESPONSE: ErrorCode = ErrorCode::UnknownServerError;
 
 /// Opens connections to leaders.
 pub(super) struct Links {
@@ -38,7 +38,7 @@ pub(super) struct Links {
     dialer: Dialer,
     quorum: QuorumHandle,
     lifecycle: Arc<Lifecycle>,
-    suspects: Arc<Suspects>,
+    leader_liveness: Arc<LeaderLiveness>,
     /// The name of the inter-broker listener.
     listener: String,
 }
@@ -50,14 +50,14 @@ pub(super) struct Link {
 }
 
 /// A partition whose log start and end offsets are requested.
-pub(super) type Asked = (Key, ByteString, LeaderEpoch);
+pub(super) type OffsetsQuery = (Key, ByteString, LeaderEpoch);
 /// A partition with the leader's log start and end offsets.
 pub(super) type Ends = (Key, LeaderEpoch, Result<Range<Offset>, ErrorCode>);
 
 impl Links {
     pub(super) fn new(
         config: &Config,
-        (quorum, lifecycle, liveness): (QuorumHandle, Arc<Lifecycle>, Arc<Suspects>),
+        (quorum, lifecycle, liveness): (QuorumHandle, Arc<Lifecycle>, Arc<LeaderLiveness>),
     ) -> Self {
         let (node_id, properties) = (config.node_id, &config.properties);
         let timeout_ms = u64::try_from(properties.int(&server::REPLICA_SOCKET_TIMEOUT_MS)).unwrap_or(0);
@@ -72,7 +72,7 @@ impl Links {
         };
         let listener = config.inter_broker_listener();
         let dialer = dialer::dialer(config, &listener, options);
-        Self { node_id, dialer, quorum, lifecycle, suspects: liveness, listener }
+        Self { node_id, dialer, quorum, lifecycle, leader_liveness: liveness, listener }
     }
 
     /// Returns this broker's epoch.
@@ -83,12 +83,12 @@ impl Links {
     /// Records that fetching from `leader` failed with `error`.
     pub(super) fn lost(&self, leader: NodeId, error: &ClientError) {
         if matches!(error, ClientError::Closed { .. } | ClientError::Dial { .. }) {
-            self.suspects.lost(leader);
+            self.leader_liveness.lost(leader);
         }
     }
 
     /// Connects to `leader` at its address in the current metadata image.
-    pub(super) async fn dial(&self, leader: NodeId) -> Result<Link, ClientError> {
+    pub(super) async fn connect(&self, leader: NodeId) -> Result<Link, ClientError> {
         let image = self.quorum.image();
         let endpoint = image.broker(leader).and_then(|broker| broker.endpoint(&self.listener));
         let Some(endpoint) = endpoint else {
@@ -97,7 +97,7 @@ impl Links {
         };
         let address = address(&endpoint.host, endpoint.port);
         let connection = self.dialer.dial(&address).await?;
-        self.suspects.found(leader);
+        self.leader_liveness.found(leader);
         Ok(Link { connection, node_id: self.node_id })
     }
 }
@@ -114,22 +114,22 @@ impl Link {
     }
 
     /// Requests the log start and end offsets of partitions.
-    pub(super) async fn ends(&self, requested: Vec<Asked>) -> Result<Vec<Ends>, ClientError> {
+    pub(super) async fn ends(&self, requested: Vec<OffsetsQuery>) -> Result<Vec<Ends>, ClientError> {
         let latest = offsets(self.connection.send(&self.list_offsets(&requested, LATEST)).await?);
         let earliest = offsets(self.connection.send(&self.list_offsets(&requested, EARLIEST)).await?);
-        let ends = |(key, topic, epoch): Asked| {
+        let ends = |(key, topic, epoch): OffsetsQuery| {
             let name = (topic, key.partition);
             // A partition that is missing from either response counts as failed.
             let bounds = earliest.get(&name).zip(latest.get(&name));
-            let (start, end) = bounds.unwrap_or((&Err(UNTOLD), &Err(UNTOLD)));
+            let (start, end) = bounds.unwrap_or((&Err(MISSING_IN_RESPONSE), &Err(MISSING_IN_RESPONSE)));
             (key, epoch, range(*start, *end))
         };
         Ok(requested.into_iter().map(ends).collect())
     }
 
     /// Builds a ListOffsets request with one topic entry for each partition.
-    fn list_offsets(&self, requested: &[Asked], timestamp: i64) -> ListOffsetsRequest {
-        let topic = |(key, topic, epoch): &Asked| ListOffsetsTopic {
+    fn list_offsets(&self, requested: &[OffsetsQuery], timestamp: i64) -> ListOffsetsRequest {
+        let topic = |(key, topic, epoch): &OffsetsQuery| ListOffsetsTopic {
             name: topic.clone(),
             partitions: vec![ListOffsetsPartition {
                 partition_index: key.partition.0,
@@ -146,7 +146,9 @@ impl Link {
 }
 
 /// Indexes the offsets of a response by topic name and partition.
-fn offsets(response: ListOffsetsResponse) -> HashMap<(ByteString, PartitionIndex), Result<Offset, ErrorCode>> {
+fn offsets(
+    response: ListOffsetsResponse,
+) -> HashMap<(ByteString, PartitionIndex), Result<Offset, ErrorCode>> {
     let topic_entries = |topic: ListOffsetsTopicResponse| {
         let entry = move |partition: ListOffsetsPartitionResponse| {
             let code = ErrorCode::from(partition.error_code);
@@ -170,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_told_apart_by_their_names_in_whatever_order() {
+    fn offsets_are_matched_by_name_in_any_order() {
         let partition = |partition_index, offset, error_code: ErrorCode| ListOffsetsPartitionResponse {
             partition_index,
             offset,
@@ -184,7 +186,8 @@ mod tests {
             topic("a", vec![partition(0, -1, ErrorCode::NotLeaderOrFollower)]),
         ];
         let by_partition = offsets(ListOffsetsResponse { topics, ..Default::default() });
-        let offset_of = |name: &'static str, index| by_partition.get(&(name.into(), PartitionIndex(index))).copied();
+        let offset_of =
+            |name: &'static str, index| by_partition.get(&(name.into(), PartitionIndex(index))).copied();
         assert_eq!((offset_of("b", 0), offset_of("b", 1)), (Some(Ok(Offset(5))), Some(Ok(Offset(7)))));
         assert_eq!(offset_of("a", 0), Some(Err(ErrorCode::NotLeaderOrFollower)));
         assert_eq!(offset_of("a", 1), None);

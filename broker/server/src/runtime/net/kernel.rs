@@ -39,7 +39,7 @@ pub(crate) async fn first_byte(stream: &TcpStream) -> io::Result<Option<u8>> {
 }
 
 /// Waits until the peer has closed its side of the connection. Does not read.
-pub(crate) async fn left(stream: &TcpStream) {
+pub(crate) async fn peer_closed(stream: &TcpStream) {
     // A closed socket reports readiness for every read interest. Tokio's sockets do not watch for urgent data, so only a close
     // completes this wait.
     stream.ready(Interest::PRIORITY).await.ok();

@@ -19,7 +19,7 @@ const PORT_TRIES_MAX: usize = 32;
 pub(crate) struct TcpListener {
     sockets: Vec<tokio::net::TcpListener>,
     /// Counts the polls, so that the socket that is polled first rotates.
-    looks: AtomicUsize,
+    polls: AtomicUsize,
 }
 
 /// Listens on `localhost`, or on the first address of another `host`.
@@ -30,7 +30,7 @@ pub(crate) async fn listen(host: &str, port: u16, options: &SocketOptions) -> io
         let address = lookup_host((host, port)).await?.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
         vec![open(address, options)?]
     };
-    Ok(TcpListener { sockets, looks: AtomicUsize::new(0) })
+    Ok(TcpListener { sockets, polls: AtomicUsize::new(0) })
 }
 
 impl TcpListener {
@@ -40,7 +40,7 @@ impl TcpListener {
     }
 
     fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
-        let first = self.looks.fetch_add(1, Ordering::Relaxed) % self.sockets.len();
+        let first = self.polls.fetch_add(1, Ordering::Relaxed) % self.sockets.len();
         let (later, sooner) = self.sockets.split_at(first);
         for socket in sooner.iter().chain(later) {
             if let Poll::Ready(accepted) = socket.poll_accept(context) {
@@ -64,15 +64,15 @@ fn listen_locally(port: u16, options: &SocketOptions) -> io::Result<Vec<tokio::n
         tries += 1;
         let first = match open(Ipv4Addr::LOCALHOST.into(), port) {
             Ok(first) => first,
-            Err(error) if is_taken(&error) => return Err(error),
+            Err(error) if is_in_use(&error) => return Err(error),
             Err(error) => return Ok(vec![open(Ipv6Addr::LOCALHOST.into(), port).map_err(|_| error)?]),
         };
         let chosen = first.local_addr()?.port();
         match open(Ipv6Addr::LOCALHOST.into(), chosen) {
             Ok(second) => return Ok(vec![first, second]),
-            Err(error) if is_taken(&error) && port == 0 && tries < PORT_TRIES_MAX => {}
+            Err(error) if is_in_use(&error) && port == 0 && tries < PORT_TRIES_MAX => {}
             Err(error) => {
-                if is_taken(&error) {
+                if is_in_use(&error) {
                     tracing::warn!(port, "port is in use on ::1; listening only on 127.0.0.1");
                 }
                 return Ok(vec![first]);
@@ -81,7 +81,7 @@ fn listen_locally(port: u16, options: &SocketOptions) -> io::Result<Vec<tokio::n
     }
 }
 
-fn is_taken(error: &io::Error) -> bool {
+fn is_in_use(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrInUse
 }
 
@@ -130,11 +130,11 @@ mod tests {
         }
         assert!(reached.contains(&Ipv4Addr::LOCALHOST.into()));
         let again = listen("localhost", port, &options(&[])).await.expect_err("the port is taken");
-        assert!(is_taken(&again), "{again}");
+        assert!(is_in_use(&again), "{again}");
     }
 
     #[tokio::test]
-    async fn accepted_connections_have_the_buffers_that_were_asked_for() {
+    async fn accepted_connections_have_the_configured_buffer_sizes() {
         let sizes = [("socket.send.buffer.bytes", "30000"), ("socket.receive.buffer.bytes", "50000")];
         let unset = [("socket.send.buffer.bytes", "-1"), ("socket.receive.buffer.bytes", "-1")];
         let mut buffer_sizes = Vec::new();
@@ -145,7 +145,8 @@ mod tests {
             let (accepted, _) = listener.accept().await.expect("a connection");
             crate::runtime::net::prepare(&accepted, &options).expect("a socket");
             let socket = socket2::SockRef::from(&accepted);
-            buffer_sizes.push((socket.send_buffer_size().expect("set"), socket.recv_buffer_size().expect("set")));
+            buffer_sizes
+                .push((socket.send_buffer_size().expect("set"), socket.recv_buffer_size().expect("set")));
         }
         // Linux doubles the sizes for its own bookkeeping.
         assert_eq!(buffer_sizes[0], (60_000, 100_000));

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_act_where_they_are_set() {
+    fn keys_take_effect_only_if_set() {
         let set = [
             ("socket.listen.backlog.size", "7"),
             ("socket.receive.buffer.bytes", "-1"),

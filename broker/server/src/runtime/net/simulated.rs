@@ -24,7 +24,7 @@ pub(crate) async fn first_byte(_: &TcpStream) -> io::Result<Option<u8>> {
 }
 
 /// Only quotas need this function, and the simulation has no quotas.
-pub(crate) async fn left(_: &TcpStream) {
+pub(crate) async fn peer_closed(_: &TcpStream) {
     std::future::pending().await
 }
 

@@ -16,7 +16,7 @@ use super::TcpStream;
 use crate::runtime::net;
 
 /// Time limit for sending the TLS `close_notify` alert.
-const FAREWELL_MAX: Duration = Duration::from_millis(100);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A plaintext or TLS connection. Only plaintext supports zero-copy file transfer.
 #[derive(Debug)]
@@ -46,15 +46,15 @@ impl Stream {
     /// Sends the TLS `close_notify` alert, but waits only briefly for it.
     pub(crate) async fn close(&mut self) {
         if let Self::Tls(stream) = self {
-            tokio::time::timeout(FAREWELL_MAX, stream.shutdown()).await.ok();
+            tokio::time::timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await.ok();
         }
     }
 
     /// Waits until the peer has closed its side, even if unread data remains.
-    pub(crate) async fn left(&self) {
+    pub(crate) async fn peer_closed(&self) {
         match self {
-            Self::Plain(stream) => net::left(stream).await,
-            Self::Tls(stream) => net::left(stream.get_ref().0).await,
+            Self::Plain(stream) => net::peer_closed(stream).await,
+            Self::Tls(stream) => net::peer_closed(stream.get_ref().0).await,
         }
     }
 

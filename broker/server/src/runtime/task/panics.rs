@@ -4,23 +4,23 @@ use std::any::Any;
 use std::sync::{Mutex, PoisonError};
 
 /// Maximum number of recorded panics. One is already enough to require a restart.
-const KEPT_MAX: usize = 16;
+const PANICS_MAX: usize = 16;
 
-static KEPT: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Records that the task `name` panicked.
-pub(super) fn note(name: &str, panic: &(dyn Any + Send)) {
+pub(super) fn record(name: &str, panic: &(dyn Any + Send)) {
     let reason = panic.downcast_ref::<String>().map(String::as_str);
     let reason = reason.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
     let line = format!("{name} panicked: {reason}");
-    let mut panics = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut panics = PANICS.lock().unwrap_or_else(PoisonError::into_inner);
     // Periodic work may panic on every run.
-    if panics.len() < KEPT_MAX && !panics.contains(&line) {
+    if panics.len() < PANICS_MAX && !panics.contains(&line) {
         panics.push(line);
     }
 }
 
 /// Returns one line per recorded panic, oldest first.
 pub(crate) fn all() -> Vec<String> {
-    KEPT.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    PANICS.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }

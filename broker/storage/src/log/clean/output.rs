@@ -3,9 +3,9 @@
 use milena_protocol::Timestamp;
 use milena_protocol::records::RecordBatch;
 
-use super::Group;
+use super::SegmentGroup;
 use crate::aborted::AbortedTransaction;
-use crate::disk::remove_if_there;
+use crate::disk::remove_if_exists;
 use crate::error::{Context, StorageError};
 use crate::log::Log;
 use crate::segment::{EXTENSIONS, Indexer, Segment, SegmentEnd, segment_path};
@@ -17,8 +17,8 @@ const WRITE_BYTES: usize = 1024 * 1024;
 
 /// A new segment that holds the retained batches of a group of segments.
 #[derive(Debug)]
-pub struct Cleaned {
-    pub(super) group: Group,
+pub struct CleanedSegment {
+    pub(super) group: SegmentGroup,
     pub(super) segment: Segment,
     indexer: Indexer,
     index_interval_bytes: u32,
@@ -33,10 +33,10 @@ impl Log {
     ///
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
-    pub fn begin_cleaned(&self, group: &Group) -> Result<Cleaned, StorageError> {
+    pub fn begin_cleaned(&self, group: &SegmentGroup) -> Result<CleanedSegment, StorageError> {
         let index_interval_bytes = self.lock_to_change()?.config.index_interval_bytes;
         let created = self.close_unless_transient(|| {
-            let segment = Segment::create(&*self.disk, &self.folder, group.base_offset(), Some(CLEANED))?;
+            let segment = Segment::create(&*self.disk, &self.dir, group.base_offset(), Some(CLEANED))?;
             if group.segments.iter().any(|segment| segment.aborted.len() > 0) {
                 segment.aborted.create(&*self.disk)?;
             }
@@ -46,7 +46,7 @@ impl Log {
             self.discard(group)?;
         }
         let (indexer, buffer) = (Indexer::default(), Vec::new());
-        Ok(Cleaned {
+        Ok(CleanedSegment {
             group: group.clone(),
             segment: created?,
             indexer,
@@ -60,16 +60,15 @@ impl Log {
     ///
     /// # Errors
     /// Disk errors, which close the log. If a `.cleaned` file remained, recovery would partly undo a later swap.
-    pub fn discard(&self, group: &Group) -> Result<(), StorageError> {
+    pub fn discard(&self, group: &SegmentGroup) -> Result<(), StorageError> {
         self.check_open()?;
-        let path = |extension| {
-            segment_path(&self.folder, group.base_offset(), extension).with_added_extension(CLEANED)
-        };
-        self.or_close(|| EXTENSIONS.into_iter().try_for_each(|it| remove_if_there(&*self.disk, &path(it))))
+        let path =
+            |extension| segment_path(&self.dir, group.base_offset(), extension).with_added_extension(CLEANED);
+        self.or_close(|| EXTENSIONS.into_iter().try_for_each(|it| remove_if_exists(&*self.disk, &path(it))))
     }
 }
 
-impl Cleaned {
+impl CleanedSegment {
     /// Returns the size after compaction and the size before it, in bytes.
     pub fn sizes(&self) -> (u64, u64) {
         let before = self.group.segments.iter().map(|segment| u64::from(segment.end().position)).sum();

@@ -16,13 +16,13 @@ use std::sync::atomic::Ordering;
 use milena_protocol::Offset;
 use milena_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
 
-use super::Group;
-use super::output::{CLEANED, Cleaned};
+use super::SegmentGroup;
+use super::output::{CLEANED, CleanedSegment};
 use crate::aborted;
-use crate::disk::{DirEntry, Disk, Open, remove_if_there};
+use crate::disk::{DirEntry, Disk, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::log::Log;
-use crate::segment::{EXTENSIONS, Segment, offset_of_name, segment_path};
+use crate::segment::{EXTENSIONS, Segment, parse_base_offset, segment_path};
 
 /// The suffix of the files of a segment that is about to replace other segments.
 const SWAP: &str = "swap";
@@ -37,13 +37,13 @@ impl Log {
     ///
     /// # Errors
     /// Disk errors. If the swap is not complete, the log is closed and recovery completes or undoes it.
-    pub fn swap(&self, cleaned: Cleaned) -> Result<bool, StorageError> {
-        let Cleaned { group, segment, .. } = cleaned;
+    pub fn swap(&self, cleaned: CleanedSegment) -> Result<bool, StorageError> {
+        let CleanedSegment { group, segment, .. } = cleaned;
         {
             let _writer = self.lock_to_change()?;
             let segments = self.segments.load_full();
             let is_current = self.truncations.load(Ordering::Acquire) == group.truncations;
-            let Some(first) = place_of(&segments, &group).filter(|_| is_current) else {
+            let Some(first) = find_group(&segments, &group).filter(|_| is_current) else {
                 return self.discard(&group).map(|()| false);
             };
             self.or_close(|| {
@@ -56,24 +56,24 @@ impl Log {
             self.segments.store(Arc::new(list));
             self.names_changed.fetch_add(1, Ordering::AcqRel);
         }
-        self.syncing(|| self.sync_names())?;
+        self.with_sync_lock(|| self.sync_names())?;
         self.sweep_unless_delayed().map(|()| true)
     }
 
-    fn rename_cleaned(&self, segment: &Segment, group: &Group) -> Result<(), StorageError> {
+    fn rename_cleaned(&self, segment: &Segment, group: &SegmentGroup) -> Result<(), StorageError> {
         let has_file = |extension: &&str| *extension != aborted::EXTENSION || segment.aborted.has_file();
         let paths: Vec<_> =
             EXTENSIONS.into_iter().filter(has_file).map(|it| segment.path.with_extension(it)).collect();
         for path in paths.iter().rev() {
             rename(&*self.disk, &path.with_added_extension(CLEANED), &path.with_added_extension(SWAP))?;
         }
-        self.condemn(&group.segments)?;
+        self.schedule_deletion(&group.segments)?;
         paths.iter().try_for_each(|path| rename(&*self.disk, &path.with_added_extension(SWAP), path))
     }
 }
 
 /// Returns the index of the group's first segment, if `segments` still contains the whole group.
-fn place_of(segments: &[Arc<Segment>], group: &Group) -> Option<usize> {
+fn find_group(segments: &[Arc<Segment>], group: &SegmentGroup) -> Option<usize> {
     let first = segments.partition_point(|segment| segment.base_offset < group.base_offset());
     let current = segments.get(first..first + group.segments.len())?;
     let is_same = current.iter().zip(&group.segments).all(|(current, group)| Arc::ptr_eq(current, group));
@@ -82,7 +82,7 @@ fn place_of(segments: &[Arc<Segment>], group: &Group) -> Option<usize> {
 
 /// Completes or undoes any swap or deletion that a crash interrupted. Call it before the segments are loaded. `entries` is the
 /// listing of the log's directory. Returns false if there were no leftover files.
-pub(in crate::log) fn settle(
+pub(in crate::log) fn recover_leftovers(
     disk: &dyn Disk,
     dir: &Path,
     entries: &[DirEntry],
@@ -93,7 +93,7 @@ pub(in crate::log) fn settle(
     }
     let with_suffix = |suffix: &str| suffixed(entries, suffix);
     for (name, _) in with_suffix("tmp").into_iter().chain(with_suffix(DELETED)) {
-        remove_if_there(disk, &dir.join(name))?;
+        remove_if_exists(disk, &dir.join(name))?;
     }
     let cleaned = with_suffix(CLEANED);
     let undone = cleaned.iter().filter_map(|(_, base)| *base).min();
@@ -101,7 +101,7 @@ pub(in crate::log) fn settle(
         .into_iter()
         .partition(|(_, base)| undone.is_some_and(|undone| base.is_none_or(|base| base >= undone)));
     for (name, _) in cancelled.iter().chain(&cleaned) {
-        remove_if_there(disk, &dir.join(name))?;
+        remove_if_exists(disk, &dir.join(name))?;
     }
     for (name, base) in &swaps {
         if let Some(base) = base.filter(|_| name.ends_with(".log.swap")) {
@@ -112,7 +112,7 @@ pub(in crate::log) fn settle(
         let target = dir.join(name.trim_end_matches(".swap"));
         match disk.open(&target, Open::Existing) {
             // The old segment's index still exists, so this file belongs to a swap that never completed.
-            Ok(_) => remove_if_there(disk, &dir.join(name))?,
+            Ok(_) => remove_if_exists(disk, &dir.join(name))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 rename(disk, &dir.join(name), &target)?
             }
@@ -127,7 +127,7 @@ fn suffixed<'a>(entries: &'a [DirEntry], suffix: &str) -> Vec<(&'a str, Option<O
     let files = entries.iter().filter(|entry| !entry.is_dir);
     let found = files.filter_map(|entry| {
         let name = entry.name.strip_suffix(suffix)?.strip_suffix('.')?;
-        let base = EXTENSIONS.iter().find_map(|extension| offset_of_name(name, extension));
+        let base = EXTENSIONS.iter().find_map(|extension| parse_base_offset(name, extension));
         Some((entry.name.as_str(), base))
     });
     found.collect()
@@ -139,9 +139,9 @@ fn complete(disk: &dyn Disk, dir: &Path, base: Offset, entries: &[DirEntry]) -> 
     let swap = path.with_added_extension(SWAP);
     let next = next_offset(disk, &swap, base)?;
     for entry in entries {
-        let offset = EXTENSIONS.iter().find_map(|extension| offset_of_name(&entry.name, extension));
+        let offset = EXTENSIONS.iter().find_map(|extension| parse_base_offset(&entry.name, extension));
         if offset.is_some_and(|offset| offset == base || (base..next).contains(&offset)) {
-            remove_if_there(disk, &dir.join(&entry.name))?;
+            remove_if_exists(disk, &dir.join(&entry.name))?;
         }
     }
     rename(disk, &swap, &path)

@@ -12,7 +12,7 @@ use crate::aborted::AbortedTransaction;
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     /// Aborted transactions that start after the current position.
-    to_come: BTreeSet<AbortedTransaction>,
+    upcoming: BTreeSet<AbortedTransaction>,
     /// Aborted transactions that have started, each with a flag for whether one of its batches was read.
     aborted: BTreeMap<ProducerId, (AbortedTransaction, bool)>,
     /// Producers with a batch that does not belong to an aborted transaction.
@@ -23,7 +23,7 @@ pub(super) struct Transactions {
 
 /// The result of classifying a batch by its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum TxnOutcome {
     /// The transaction state gives no reason to remove the batch.
     Needed,
     /// A batch of an aborted transaction, or a marker whose transaction has no batches left.
@@ -39,49 +39,49 @@ impl Transactions {
         let is_new = |aborted: &AbortedTransaction| {
             self.aborted.get(&aborted.producer_id).is_none_or(|(known, _)| known != aborted)
         };
-        self.to_come.extend(aborted.into_iter().filter(is_new));
+        self.upcoming.extend(aborted.into_iter().filter(is_new));
     }
 
     /// Classifies the next batch of the log and updates the transaction state.
-    pub(super) fn pass(&mut self, batch: &RecordBatch) -> Result<Fate, BatchError> {
+    pub(super) fn classify(&mut self, batch: &RecordBatch) -> Result<TxnOutcome, BatchError> {
         let header = batch.header();
         self.begin_up_to(header.last_offset());
         if header.attributes.is_control() {
-            return self.pass_marker(batch);
+            return self.classify_marker(batch);
         }
         if !header.attributes.is_transactional() {
-            return Ok(Fate::Needed);
+            return Ok(TxnOutcome::Needed);
         }
         Ok(match self.aborted.get_mut(&header.producer_id) {
             Some((_, is_seen)) => {
                 *is_seen = true;
-                Fate::Unneeded
+                TxnOutcome::Unneeded
             }
             None => {
                 self.committed.insert(header.producer_id);
-                Fate::Needed
+                TxnOutcome::Needed
             }
         })
     }
 
     fn begin_up_to(&mut self, offset: Offset) {
-        while let Some(aborted) = self.to_come.first().copied().filter(|next| next.first_offset <= offset) {
-            self.to_come.remove(&aborted);
+        while let Some(aborted) = self.upcoming.first().copied().filter(|next| next.first_offset <= offset) {
+            self.upcoming.remove(&aborted);
             self.aborted.entry(aborted.producer_id).or_insert((aborted, false));
         }
     }
 
-    fn pass_marker(&mut self, batch: &RecordBatch) -> Result<Fate, BatchError> {
+    fn classify_marker(&mut self, batch: &RecordBatch) -> Result<TxnOutcome, BatchError> {
         let producer_id = batch.header().producer_id;
         // An earlier compaction has already emptied this marker.
-        let Some(record) = batch.records()?.next().transpose()? else { return Ok(Fate::Unneeded) };
+        let Some(record) = batch.records()?.next().transpose()? else { return Ok(TxnOutcome::Unneeded) };
         Ok(match control_record_type(&record) {
             Some(ControlRecordType::Abort) => match self.aborted.remove(&producer_id) {
-                Some((aborted, true)) => Fate::Aborts(aborted),
-                _ => Fate::Unneeded,
+                Some((aborted, true)) => TxnOutcome::Aborts(aborted),
+                _ => TxnOutcome::Unneeded,
             },
-            Some(ControlRecordType::Commit) if !self.committed.remove(&producer_id) => Fate::Unneeded,
-            _ => Fate::Needed,
+            Some(ControlRecordType::Commit) if !self.committed.remove(&producer_id) => TxnOutcome::Unneeded,
+            _ => TxnOutcome::Needed,
         })
     }
 }

@@ -37,7 +37,7 @@ fn without_times_the_committed_offset_counts() {
 }
 
 #[test]
-fn absent_brokers_are_those_that_take_no_part() {
+fn absent_brokers_are_fenced_or_unregistered() {
     let mut view = ClusterView::default();
     view.brokers.insert(NodeId(0), BrokerView::default());
     view.brokers.insert(NodeId(1), BrokerView { fenced: true, rack: None });
@@ -59,7 +59,7 @@ fn a_topic_that_was_deleted_meanwhile_is_left_out_and_other_errors_count() {
 }
 
 #[test]
-fn a_node_that_votes_anew_is_not_taken_for_its_former_self() {
+fn rejoined_voter_is_not_confused_with_its_old_directory() {
     let former = QuorumReplica { directory: uuid::Uuid::from_u128(1), ..replica(1, 90, 900_000) };
     let quorum = |former_at| QuorumDescription {
         leader: Some(NodeId(0)),
@@ -69,7 +69,7 @@ fn a_node_that_votes_anew_is_not_taken_for_its_former_self() {
     };
     let unsettled = |former_at| {
         let (voters, observers) = metadata_replicas(&quorum(former_at));
-        ClusterView { leader: Some(NodeId(0)), voters, observers, ..ClusterView::default() }.unsettled()
+        ClusterView { leader: Some(NodeId(0)), voters, observers, ..ClusterView::default() }.sync_problem()
     };
     assert_eq!(unsettled(900_000), None);
     let message = "node 1 lost its metadata log, and does not vote yet".to_owned();
@@ -77,7 +77,7 @@ fn a_node_that_votes_anew_is_not_taken_for_its_former_self() {
 }
 
 #[test]
-fn a_node_that_lost_its_directory_is_the_one_that_reads_along() {
+fn caught_up_directory_is_chosen_for_a_node_listed_twice() {
     let directory = |directory: u128, it| QuorumReplica { directory: uuid::Uuid::from_u128(directory), ..it };
     let now = 1_000_000;
     for observers in [[(1, -1), (2, now)], [(2, now), (1, -1)]] {

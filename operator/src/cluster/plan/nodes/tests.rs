@@ -8,8 +8,10 @@ use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
 
-const FIVE: Present = Present { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
-const THREE: Present = Present { pods: 3, volumes: 3, controllers: 0, combined: true, leaving_from: None };
+const FIVE: CurrentNodes =
+    CurrentNodes { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
+const THREE: CurrentNodes =
+    CurrentNodes { pods: 3, volumes: 3, controllers: 0, combined: true, leaving_from: None };
 const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
 
 fn cluster(spec: &str) -> ValidatedCluster {
@@ -27,7 +29,7 @@ fn view(voters: &[i32], replicas: &[i32]) -> ClusterView {
     }
 }
 
-fn brokers(spec: &str, current: Present, view: Option<&ClusterView>) -> i32 {
+fn brokers(spec: &str, current: CurrentNodes, view: Option<&ClusterView>) -> i32 {
     running(&cluster(spec), current, view).brokers
 }
 
@@ -40,7 +42,7 @@ fn brokers_stay_for_as_long_as_they_have_replicas() {
 }
 
 #[test]
-fn a_cluster_of_three_shrinks_in_one_step() {
+fn cluster_of_three_scales_down_in_one_step() {
     for (voters, replicas, pods) in
         [(&[0, 1, 2][..], &[0][..], 3), (&[0, 1], &[0], 3), (&[0], &[1], 3), (&[0], &[0], 1)]
     {
@@ -59,27 +61,31 @@ fn a_cluster_of_three_shrinks_in_one_step() {
 }
 
 #[test]
-fn no_pod_goes_while_the_cluster_does_not_answer() {
+fn no_pod_is_removed_while_the_cluster_does_not_respond() {
     assert_eq!(brokers("brokers: 3", FIVE, None), 5);
     assert_eq!(brokers("brokers: 5", THREE, None), 5);
     assert_eq!(brokers("brokers: 1", THREE, Some(&ClusterView::default())), 3, "the quorum has no leader");
 }
 
 #[test]
-fn a_pod_that_somebody_needs_comes_back() {
+fn removed_pod_is_recreated_if_it_has_replicas() {
     let late = view(&[0, 1, 2], &[4]);
-    let current = Present { volumes: 5, ..THREE };
-    assert_eq!(brokers("brokers: 3", current, Some(&late)), 5, "a topic was created on it just before its removal");
+    let current = CurrentNodes { volumes: 5, ..THREE };
+    assert_eq!(
+        brokers("brokers: 3", current, Some(&late)),
+        5,
+        "a topic was created on it just before its removal"
+    );
     assert_eq!(brokers("brokers: 3", THREE, Some(&late)), 3, "broker 4 is not managed by the operator");
 }
 
 #[test]
-fn controllers_stay_what_they_are_until_others_vote() {
-    let both = Present { controllers: 3, ..THREE };
-    let separate = Present { combined: false, ..both };
+fn controllers_keep_their_role_until_other_voters_replace_them() {
+    let both = CurrentNodes { controllers: 3, ..THREE };
+    let separate = CurrentNodes { combined: false, ..both };
     for (spec, current, voters, combined, dedicated) in [
         ("brokers: 3", THREE, &[0, 1, 2][..], true, 0),
-        (DEDICATED, Present::default(), &[], false, 3),
+        (DEDICATED, CurrentNodes::default(), &[], false, 3),
         (DEDICATED, THREE, &[0, 1, 2], true, 3),
         (DEDICATED, both, &[0, 1000, 1001, 1002], true, 3),
         (DEDICATED, both, &[1000, 1001, 1002], false, 3),
@@ -98,5 +104,5 @@ fn controllers_stay_what_they_are_until_others_vote() {
 fn configuration_follows_the_spec_once_brokers_can_leave() {
     let sized_for = |current| running(&cluster("brokers: 1"), current, Some(&view(&[0], &[2]))).sized_for;
     assert_eq!(sized_for(THREE), 3);
-    assert_eq!(sized_for(Present { leaving_from: Some(1), ..THREE }), 1);
+    assert_eq!(sized_for(CurrentNodes { leaving_from: Some(1), ..THREE }), 1);
 }

@@ -8,7 +8,8 @@ use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
 
 const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
-const PRESENT: Present = Present { pods: 3, volumes: 3, controllers: 3, combined: true, leaving_from: None };
+const PRESENT: CurrentNodes =
+    CurrentNodes { pods: 3, volumes: 3, controllers: 3, combined: true, leaving_from: None };
 
 fn cluster(spec: &str) -> ValidatedCluster {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
@@ -68,7 +69,11 @@ fn one_voter_grows_to_three_one_after_the_other() {
     assert_eq!((first.reason, first.message.as_str()), ("GrowingQuorum", "node 1 becomes a voter"));
     assert_eq!(added("brokers: 3", &view(&[0, 1], &[2])), 2);
     assert_eq!(change("brokers: 5", &view(&[0, 1, 2], &[3, 4])), None);
-    assert_eq!(change("brokers: 2", &view(&[0], &[1])), None, "two voters tolerate no more failures than one");
+    assert_eq!(
+        change("brokers: 2", &view(&[0], &[1])),
+        None,
+        "two voters tolerate no more failures than one"
+    );
 }
 
 #[test]
@@ -83,7 +88,7 @@ fn an_observer_votes_once_it_has_caught_up() {
 }
 
 #[test]
-fn a_voter_that_lost_its_directory_goes_before_it_votes_anew() {
+fn voter_that_lost_its_directory_is_removed_and_added_again() {
     let mut view = view(&[0, 1, 2], &[0]);
     let former = view.voters.get_mut(&NodeId(0)).unwrap();
     *former = MetadataReplica { directory: directory(99), caught_up: true };
@@ -96,7 +101,7 @@ fn a_voter_that_lost_its_directory_goes_before_it_votes_anew() {
 }
 
 #[test]
-fn voters_go_one_by_one_and_the_active_controller_last() {
+fn voters_are_removed_one_by_one_and_the_active_controller_last() {
     let mut three = view(&[0, 1, 2], &[]);
     three.leader = Some(NodeId(1));
     assert_eq!(step("brokers: 1", &three), removal(2));
@@ -111,7 +116,7 @@ fn voters_go_one_by_one_and_the_active_controller_last() {
 }
 
 #[test]
-fn dedicated_controllers_take_the_place_of_brokers_and_give_it_back() {
+fn voters_move_from_brokers_to_dedicated_controllers_and_back() {
     assert_eq!(added(DEDICATED, &view(&[0, 1, 2], &[1000, 1001, 1002])), 1000);
     assert_eq!(added(DEDICATED, &view(&[0, 1, 2, 1000, 1001], &[1002])), 1002);
     assert_eq!(step(DEDICATED, &view(&[0, 1, 2, 1000, 1001, 1002], &[])), removal(1));
@@ -138,6 +143,6 @@ fn dedicated_controllers_take_the_place_of_brokers_and_give_it_back() {
 }
 
 #[test]
-fn voters_that_somebody_else_runs_stay() {
+fn unmanaged_voters_are_not_removed() {
     assert_eq!(change("brokers: 3", &view(&[0, 1, 2, 7, 2000], &[])), None);
 }

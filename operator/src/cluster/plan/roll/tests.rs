@@ -83,7 +83,7 @@ fn a_single_outdated_broker_is_stopped_ready_or_not() {
 }
 
 #[test]
-fn what_serves_nobody_is_stopped_without_asking() {
+fn pods_that_serve_no_clients_are_stopped_without_checks() {
     assert_eq!(next_pods(None, &pods("0:or 1:od 2:od"), false), stops(&["p-1", "p-2"]));
     assert_eq!(next_pods(None, &pods("0:ou 1:ou 2:nu"), false), stops(&["p-0", "p-1"]));
     waits(&next_pods(None, &pods("0:or 1:or 2:or"), false), "does not say");
@@ -139,10 +139,10 @@ fn no_partition_falls_below_its_minimum() {
     // The last in-sync replica must not stop, whatever the minimum is.
     let view = with(cluster("abc", 2), &[partition(&[0, 1], &[0], 1)]);
     assert_eq!(
-        view.hold(&BTreeSet::from([NodeId(0)])),
+        view.stop_blocker(&BTreeSet::from([NodeId(0)])),
         Some("partition t-0 would have fewer than 1 replicas in sync".to_owned())
     );
-    assert_eq!(view.hold(&BTreeSet::from([NodeId(1)])), None, "it is not in sync anyway");
+    assert_eq!(view.stop_blocker(&BTreeSet::from([NodeId(1)])), None, "it is not in sync anyway");
 }
 
 #[test]
@@ -150,17 +150,17 @@ fn the_quorum_keeps_its_majority() {
     let mut view = cluster("abc", 2);
     view.voters.get_mut(&NodeId(1)).unwrap().caught_up = false;
     let majority = Some("the metadata quorum would lose its majority".to_owned());
-    assert_eq!(view.hold(&BTreeSet::from([NodeId(0)])), majority);
-    assert_eq!(view.hold(&BTreeSet::from([NodeId(1)])), None);
+    assert_eq!(view.stop_blocker(&BTreeSet::from([NodeId(0)])), majority);
+    assert_eq!(view.stop_blocker(&BTreeSet::from([NodeId(1)])), None);
     let whole = cluster("abc", 2);
-    assert_eq!(whole.hold(&BTreeSet::from([NodeId(0), NodeId(1)])), majority);
+    assert_eq!(whole.stop_blocker(&BTreeSet::from([NodeId(0), NodeId(1)])), majority);
     // A quorum of one or two voters cannot keep a majority, so it does not block a stop.
-    assert_eq!(cluster("a", 0).hold(&BTreeSet::from([NodeId(0)])), None);
-    assert_eq!(cluster("ab", 0).hold(&BTreeSet::from([NodeId(1)])), None);
+    assert_eq!(cluster("a", 0).stop_blocker(&BTreeSet::from([NodeId(0)])), None);
+    assert_eq!(cluster("ab", 0).stop_blocker(&BTreeSet::from([NodeId(1)])), None);
 }
 
 #[test]
-fn an_outdated_broker_that_is_not_ready_goes_first_if_nobody_needs_it() {
+fn outdated_unready_broker_is_stopped_first_if_safe() {
     let down = pods("0:or 1:ou 2:or");
     let mut view = with(cluster("abc", 0), &[partition(&[0, 1, 2], &[0, 2], 2)]);
     view.brokers.get_mut(&NodeId(1)).unwrap().fenced = true;
@@ -171,7 +171,7 @@ fn an_outdated_broker_that_is_not_ready_goes_first_if_nobody_needs_it() {
 }
 
 #[test]
-fn the_brokers_of_a_rack_go_together_where_that_harms_nobody() {
+fn brokers_of_a_rack_are_stopped_together_if_safe() {
     let racks = "abcabc";
     let spread = [partition(&[0, 1, 2], &[0, 1, 2], 2), partition(&[3, 4, 5], &[3, 4, 5], 2)];
     let view = with(cluster(racks, 1), &spread);
@@ -185,7 +185,7 @@ fn the_brokers_of_a_rack_go_together_where_that_harms_nobody() {
 }
 
 #[test]
-fn new_brokers_hold_nobody_up() {
+fn new_brokers_do_not_block_a_restart() {
     // Scaled up from one broker: brokers 1 and 2 cannot join until broker 0 has the new configuration.
     let view = with(cluster("a", 0), &[partition(&[0], &[0], 1)]);
     let grown = pods("0:or 1:nu 2:nu");
@@ -195,7 +195,7 @@ fn new_brokers_hold_nobody_up() {
 }
 
 #[test]
-fn the_budget_is_what_the_cluster_can_do_without() {
+fn budget_is_the_number_of_pods_that_can_stop_safely() {
     let whole = with(cluster("abc", 0), &[partition(&[0, 1, 2], &[0, 1, 2], 2)]);
     let ready = pods("0:nr 1:nr 2:nr");
     let broker_budget = |view: Option<&ClusterView>, roll: &Roll| budget(view, &ready, roll, false).brokers;
@@ -232,7 +232,7 @@ fn nothing_is_stopped_before_the_change_is_seen() {
 }
 
 #[test]
-fn a_broker_that_nobody_can_stand_in_for_restarts_after_the_others_have_come() {
+fn only_broker_restarts_after_new_brokers_have_joined() {
     let view = cluster("a", 0);
     let first = Some("node 1 becomes a voter");
     waits(&next_pods_after(Some(&view), &pods("0:or 1:nr 2:nr"), false, first), "node 1 becomes a voter");

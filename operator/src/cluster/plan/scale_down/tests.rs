@@ -10,7 +10,8 @@ use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
 use crate::names::Role;
 
-const FIVE: Present = Present { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
+const FIVE: CurrentNodes =
+    CurrentNodes { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
 
 fn cluster(brokers: i32) -> ValidatedCluster {
     let spec = json!({"brokers": brokers, "storage": {"size": "1Gi"}});
@@ -52,9 +53,9 @@ fn pod(id: i32) -> PodView {
 }
 
 #[test]
-fn replicas_move_to_brokers_that_stay_and_then_the_pods_go() {
+fn replicas_move_to_the_remaining_brokers() {
     let full = view(5, &[partition("a", &[0, 4, 1]), partition("b", &[3]), partition("c", &[0, 1, 2])]);
-    let Some(Departure::Going { step: Some(Step::Move(moves)), message }) =
+    let Some(ScaleDown::InProgress { step: Some(Step::Move(moves)), message }) =
         plan(&cluster(3), &full, (&[], FIVE))
     else {
         panic!("expected a Move step")
@@ -66,10 +67,10 @@ fn replicas_move_to_brokers_that_stay_and_then_the_pods_go() {
 }
 
 #[test]
-fn a_broker_is_forgotten_once_it_has_neither_replicas_nor_a_pod() {
+fn broker_is_unregistered_once_it_has_neither_replicas_nor_a_pod() {
     let mut empty = view(4, &[partition("a", &[0, 1, 2])]);
     let step = |view: &ClusterView, pods: &[PodView]| match plan(&cluster(3), view, (pods, FIVE)) {
-        Some(Departure::Going { step, .. }) => step,
+        Some(ScaleDown::InProgress { step, .. }) => step,
         other => panic!("{other:?}"),
     };
     assert_eq!(step(&empty, &[]), None, "the broker is not fenced yet");
@@ -81,19 +82,19 @@ fn a_broker_is_forgotten_once_it_has_neither_replicas_nor_a_pod() {
 }
 
 #[test]
-fn topics_with_too_many_replicas_hold_everything() {
+fn topics_with_too_many_replicas_block_the_scale_down() {
     let wide = view(5, &[partition("wide", &[0, 1, 2, 3]), partition("a", &[4])]);
     let reason = "wide: more replicas than the 3 brokers that would remain".to_owned();
-    assert_eq!(plan(&cluster(3), &wide, (&[], FIVE)), Some(Departure::Refused(reason)));
+    assert_eq!(plan(&cluster(3), &wide, (&[], FIVE)), Some(ScaleDown::Blocked(reason)));
 }
 
 #[test]
-fn topics_of_kafka_itself_get_fewer_replicas_with_fewer_brokers() {
-    let three = Present { pods: 3, volumes: 3, ..FIVE };
+fn internal_topics_get_fewer_replicas_with_fewer_brokers() {
+    let three = CurrentNodes { pods: 3, volumes: 3, ..FIVE };
     let mut view = view(3, &[partition("__consumer_offsets", &[1, 2, 0]), partition("a", &[2])]);
     view.min_in_sync = Some(2);
     let step = |view: &ClusterView| match plan(&cluster(1), view, (&[], three)) {
-        Some(Departure::Going { step, .. }) => step,
+        Some(ScaleDown::InProgress { step, .. }) => step,
         other => panic!("{other:?}"),
     };
     assert_eq!(step(&view), Some(Step::SetMinInSync(1)));
@@ -105,11 +106,11 @@ fn topics_of_kafka_itself_get_fewer_replicas_with_fewer_brokers() {
 
 #[test]
 fn brokers_that_leave_stop_voting_before_they_stop() {
-    let three = Present { pods: 3, volumes: 3, ..FIVE };
+    let three = CurrentNodes { pods: 3, volumes: 3, ..FIVE };
     let mut view = view(3, &[partition("a", &[0])]);
     view.voters =
         [0, 1, 2].map(|id| (NodeId(id), MetadataReplica { caught_up: true, ..Default::default() })).into();
-    let Some(Departure::Going { step, message }) = plan(&cluster(1), &view, (&[], three)) else {
+    let Some(ScaleDown::InProgress { step, message }) = plan(&cluster(1), &view, (&[], three)) else {
         panic!("expected a scale-down in progress")
     };
     assert_eq!(message, "node 1 stops voting");
@@ -125,7 +126,7 @@ fn brokers_that_leave_take_no_new_partitions_until_they_are_empty() {
         view
     };
     let step = |view: &ClusterView| match plan(&cluster(3), view, (&[pod(3)], FIVE)) {
-        Some(Departure::Going { step, .. }) => step,
+        Some(ScaleDown::InProgress { step, .. }) => step,
         other => panic!("{other:?}"),
     };
     let cordon = |on| Some(Step::Cordon { brokers: ids(&[3]), on });
@@ -133,17 +134,17 @@ fn brokers_that_leave_take_no_new_partitions_until_they_are_empty() {
     assert!(matches!(step(&full(true, 3)), Some(Step::Move(_))));
     assert_eq!(step(&full(true, 0)), cordon(false));
     assert_eq!(step(&full(false, 0)), None, "its pod stops");
-    let stays = Present { leaving_from: Some(3), ..FIVE };
-    assert_eq!(take_back(&cluster(4), &full(true, 3), stays), cordon(false));
-    assert_eq!(take_back(&cluster(4), &full(true, 3), FIVE), None, "the operator did not cordon it");
+    let stays = CurrentNodes { leaving_from: Some(3), ..FIVE };
+    assert_eq!(uncordon_retained(&cluster(4), &full(true, 3), stays), cordon(false));
+    assert_eq!(uncordon_retained(&cluster(4), &full(true, 3), FIVE), None, "the operator did not cordon it");
 }
 
 #[test]
-fn disks_without_room_hold_everything() {
+fn insufficient_disk_space_blocks_the_scale_down() {
     let mut view = view(4, &[partition("a", &[3])]);
     let sizes = [(partition("a", &[]).key(), 5 << 30)].into();
     view.disks = (0..3).map(|id| (NodeId(id), Disk { free: Some(1 << 30), ..Disk::default() })).collect();
     view.disks.insert(NodeId(3), Disk { sizes, ..Disk::default() });
     let reason = "brokers 3 have 5.0 GiB of records, and the others room for 3.0 GiB".to_owned();
-    assert_eq!(plan(&cluster(3), &view, (&[], FIVE)), Some(Departure::Refused(reason)));
+    assert_eq!(plan(&cluster(3), &view, (&[], FIVE)), Some(ScaleDown::Blocked(reason)));
 }

@@ -17,8 +17,8 @@ fn cluster(spec: &str) -> ValidatedCluster {
     validate(&cluster, "image", Layout::FIRST).unwrap()
 }
 
-fn plan(cluster: &ValidatedCluster, view: &ClusterView) -> Growth {
-    plan_beside(cluster, view, (&[], Present::default()))
+fn plan(cluster: &ValidatedCluster, view: &ClusterView) -> ScalingPlan {
+    plan_beside(cluster, view, (&[], CurrentNodes::default()))
 }
 
 fn replicas(ids: &[i32]) -> BTreeMap<NodeId, MetadataReplica> {
@@ -51,16 +51,19 @@ fn partition(topic: &str, index: i32, replicas: &[i32]) -> PartitionView {
 }
 
 #[test]
-fn nothing_grows_while_pods_stop() {
+fn no_scaling_step_runs_while_pods_stop() {
     let scaling = plan(&cluster("brokers: 3"), &view(&[0], &[1, 2], 3));
-    assert!(scaling.step_beside(&Roll::Settled).is_some());
+    assert!(scaling.step_during(&Roll::Settled).is_some());
     let waiting = Roll::Waiting { reason: "Rolling", message: String::new() };
-    assert!(scaling.step_beside(&waiting).is_some(), "otherwise a roll that waits for scaling would never continue");
-    assert_eq!(scaling.step_beside(&Roll::Stop { pods: vec!["demo-broker-0".to_owned()] }), None);
+    assert!(
+        scaling.step_during(&waiting).is_some(),
+        "otherwise a roll that waits for scaling would never continue"
+    );
+    assert_eq!(scaling.step_during(&Roll::Stop { pods: vec!["demo-broker-0".to_owned()] }), None);
 }
 
 #[test]
-fn what_must_be_in_sync_follows_the_spec_where_the_cluster_keeps_it() {
+fn cluster_wide_min_insync_replicas_follows_the_spec() {
     let step = |spec: &str, min_in_sync| {
         plan(&cluster(spec), &ClusterView { min_in_sync, ..view(&[0, 1, 2], &[], 3) }).step
     };
@@ -97,7 +100,7 @@ fn internal_topics_grow_with_the_brokers_and_never_shrink() {
 }
 
 #[test]
-fn a_move_of_replicas_is_offered_and_made_where_the_spec_says_so() {
+fn rebalance_is_offered_and_runs_only_if_enabled() {
     let mut view = view(&[0, 1, 2], &[3, 4], 5);
     view.partitions = (0..10).map(|index| partition("orders", index, &[0, 1, 2])).collect();
     let offered = plan(&cluster("brokers: 5"), &view);
@@ -111,7 +114,7 @@ fn a_move_of_replicas_is_offered_and_made_where_the_spec_says_so() {
 }
 
 #[test]
-fn only_so_many_partitions_move_at_a_time() {
+fn concurrent_reassignments_are_limited() {
     let mut view = view(&[0], &[1], 2);
     view.partitions = (0..500).map(|index| partition("orders", index, &[0])).collect();
     let desired = cluster("brokers: 2, rebalance: true");
@@ -128,7 +131,7 @@ fn only_so_many_partitions_move_at_a_time() {
 }
 
 #[test]
-fn a_limit_ends_with_the_moves_that_it_was_for() {
+fn throttle_is_removed_when_the_reassignments_finish() {
     let mut view = view(&[0], &[1], 2);
     view.partitions = vec![partition("still", 0, &[0]), partition("moving", 0, &[0])];
     view.partitions[1].adding = vec![NodeId(1)];

@@ -20,7 +20,7 @@ const STORES: [&str; 6] = [
     "ssl.truststore.location=/etc/milena-certificates",
     "ssl.truststore.type=PEM",
 ];
-const INNER: [&str; 4] = [
+const INTERNAL_LISTENER_KEYS: [&str; 4] = [
     "listener.name.controller.ssl.client.auth=required",
     "listener.name.controller.ssl.endpoint.identification.algorithm=",
     "listener.name.replication.ssl.client.auth=required",
@@ -28,7 +28,7 @@ const INNER: [&str; 4] = [
 ];
 
 #[test]
-fn three_lines_close_a_cluster() {
+fn spec_enables_tls_authentication_and_authorization() {
     let secured = cluster(
         "listeners: [{name: tls, port: 9093, tls: true, authentication: {type: tls}}, \
                      {name: word, port: 9094, tls: true, authentication: {type: scram-sha-512}}], \
@@ -41,13 +41,13 @@ fn three_lines_close_a_cluster() {
         "listener.security.protocol.map=REPLICATION:SSL,CONTROLLER:SSL,TLS:SSL,WORD:SASL_SSL",
         "super.users=User:CN=demo,O=kafka.milena.dev;User:CN=milena-operator,O=kafka.milena.dev;User:CN=root;User:admin",
     ];
-    expected.extend(STORES.iter().chain(&INNER));
+    expected.extend(STORES.iter().chain(&INTERNAL_LISTENER_KEYS));
     expected.sort_unstable();
     assert_eq!(keys(&secured), expected);
 }
 
 #[test]
-fn nodes_get_from_plain_text_to_tls_without_losing_each_other() {
+fn tls_migration_stages_are_compatible() {
     let stage = |encryption| {
         let spec = cluster("authorization: {type: simple}");
         let keys = keys(&ValidatedCluster { encryption, ..spec });
@@ -73,7 +73,7 @@ fn nodes_get_from_plain_text_to_tls_without_losing_each_other() {
 }
 
 #[test]
-fn certificates_are_mounted_as_folders_and_their_pods_say_so() {
+fn certificates_are_mounted_as_directories_and_pods_are_annotated() {
     let built = built("controllers: {storage: {size: 1Gi}}");
     for set in ["demo-broker", "demo-controller"] {
         let template = &find(&built, Kind::StatefulSet, set)["spec"]["template"];
@@ -89,7 +89,7 @@ fn certificates_are_mounted_as_folders_and_their_pods_say_so() {
 }
 
 #[test]
-fn a_listener_can_have_a_certificate_from_elsewhere() {
+fn listener_can_have_an_externally_provided_certificate() {
     let listener = "listeners: [{name: outer, port: 9094, tls: true, alternativeNames: [kafka.example.org]";
     let own = built(&format!("{listener}, certificate: {{secretName: mine}}}}]"));
     let key = "listener.name.outer.ssl.keystore.location=/etc/milena-certificates-outer";
@@ -112,7 +112,7 @@ fn a_listener_can_have_a_certificate_from_elsewhere() {
 
 /// Existing clusters are not changed unless their spec enables TLS.
 #[test]
-fn clusters_of_the_first_version_stay_plain_until_somebody_asks() {
+fn first_layout_clusters_stay_plaintext_unless_tls_is_enabled() {
     let first = |spec: &str| keys(&cluster_of(spec, Layout::FIRST));
     assert_eq!(
         first(""),
@@ -132,7 +132,7 @@ fn clusters_of_the_first_version_stay_plain_until_somebody_asks() {
 }
 
 #[test]
-fn a_gateway_leads_to_each_broker_by_its_name() {
+fn gateway_routes_to_each_broker_by_its_host_name() {
     let built = built(
         "listeners: [{name: outer, port: 9094, type: TLSRoute, tls: true, service: {host: 'b-{id}.example.org'}, \
                       gateway: {name: edge, namespace: web}}]",

@@ -28,7 +28,7 @@ pub(super) struct Selector {
 
 impl Selector {
     /// Returns `None` if the consumer must read from the leader.
-    pub(super) fn of(broker: &Broker, context: &RequestContext, rack: &ByteString) -> Option<Self> {
+    pub(super) fn for_request(broker: &Broker, context: &RequestContext, rack: &ByteString) -> Option<Self> {
         let class = || broker.config.properties.text(&server::REPLICA_SELECTOR_CLASS);
         if rack.is_empty() || class() != Some(RACK_AWARE) {
             return None;
@@ -39,21 +39,27 @@ impl Selector {
 
     /// Reads from the partition, or returns the preferred read replica without records.
     pub(super) fn read(&self, partition: &Partition, request: &ReadRequest) -> Result<Read, ErrorCode> {
-        let Some(preferred) = self.prefers(partition, request.offset) else { return partition.read(request) };
+        let Some(preferred) = self.preferred_replica(partition, request.offset) else {
+            return partition.read(request);
+        };
         let read = partition.read(&ReadRequest { bytes_max: 0, at_least_one: false, ..*request })?;
         Ok(Read { preferred: Some(preferred), ..read })
     }
 
-    fn prefers(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
-        if !partition.progress().is_leader || self.is_near(self.node_id) {
+    fn preferred_replica(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
+        if !partition.progress().is_leader || self.is_in_client_rack(self.node_id) {
             return None;
         }
-        let in_rack = partition.candidates(offset).into_iter().filter(|candidate| self.is_near(candidate.node));
-        in_rack.max_by_key(|candidate| (candidate.log_end, std::cmp::Reverse(candidate.node)))
+        let in_rack = partition
+            .candidates(offset)
+            .into_iter()
+            .filter(|candidate| self.is_in_client_rack(candidate.node));
+        in_rack
+            .max_by_key(|candidate| (candidate.log_end, std::cmp::Reverse(candidate.node)))
             .map(|candidate| candidate.node)
     }
 
-    fn is_near(&self, node: NodeId) -> bool {
+    fn is_in_client_rack(&self, node: NodeId) -> bool {
         let broker = self.image.broker(node).filter(|broker| !broker.fenced);
         broker.is_some_and(|broker| {
             broker.rack.as_ref() == Some(&self.rack) && broker.endpoint(&self.listener).is_some()

@@ -4,7 +4,9 @@
 use std::sync::{MutexGuard, PoisonError};
 
 use bytestring::ByteString;
-use milena_core::fetch_session::{Finished, Outcome, PartitionKey, SessionRequest, Sessions, Turn};
+use milena_core::fetch_session::{
+    Outcome, PartitionKey, SessionFetch, SessionRequest, SessionResponse, Sessions,
+};
 use milena_protocol::messages::fetch::{FetchRequest, FetchTopic};
 use milena_protocol::{ErrorCode, Offset, PartitionIndex, TopicId, Uuid};
 
@@ -22,7 +24,7 @@ pub(super) fn begin(
     broker: &Broker,
     context: &RequestContext,
     request: &FetchRequest,
-) -> Result<Turn, ErrorCode> {
+) -> Result<SessionFetch, ErrorCode> {
     let request = session_request(context.version, request);
     let image = broker.image();
     let name_of = |id| image.topic_by_id(id).map(|topic| topic.name.clone());
@@ -30,13 +32,17 @@ pub(super) fn begin(
 }
 
 /// Updates the session and decides which of the results the response includes.
-pub(super) fn finish(broker: &Broker, session_fetch: &Turn, results: &[Result<Read, ErrorCode>]) -> Finished {
+pub(super) fn finish(
+    broker: &Broker,
+    session_fetch: &SessionFetch,
+    results: &[Result<Read, ErrorCode>],
+) -> SessionResponse {
     let outcomes: Vec<Outcome> = results.iter().map(outcome).collect();
     sessions(broker).finish(now(), rand::random(), session_fetch, &outcomes)
 }
 
 /// Ends a throttled fetch without results. A later fetch of the session returns them.
-pub(super) fn postpone(broker: &Broker, session_fetch: &Turn) -> Finished {
+pub(super) fn postpone(broker: &Broker, session_fetch: &SessionFetch) -> SessionResponse {
     sessions(broker).postpone(session_fetch)
 }
 

@@ -25,9 +25,14 @@ impl Fetch<'_> {
         let mut is_stale = false;
         let mut changes: FuturesUnordered<_> = FuturesUnordered::new();
         for (index, watch) in self.watches() {
-            let now = self.seen(&watch.borrow());
-            let read = results[index].as_ref().map(|read| self.reach(read.high_watermark, read.log_end));
-            changes.push(self.changed(index, watch, Seen { reach: read.unwrap_or(now.reach), ..now }));
+            let now = self.view(&watch.borrow());
+            let read =
+                results[index].as_ref().map(|read| self.readable_end(read.high_watermark, read.log_end));
+            changes.push(self.changed(
+                index,
+                watch,
+                ReaderView { readable_end: read.unwrap_or(now.readable_end), ..now },
+            ));
         }
         while let Ok(Some((index, watch))) = timeout_at(deadline, changes.next()).await {
             is_stale = true;
@@ -39,20 +44,20 @@ impl Fetch<'_> {
             }
             // The watch closes when the partition is removed, and the partition reports an error before that.
             let Some(watch) = watch else { break };
-            let last_view = self.seen(&watch.borrow());
+            let last_view = self.view(&watch.borrow());
             changes.push(self.changed(index, watch, last_view));
         }
         if is_stale { self.read(false) } else { results }
     }
 
     /// Returns the offset up to which the reader can read.
-    fn reach(&self, high_watermark: Offset, log_end: Offset) -> Offset {
+    fn readable_end(&self, high_watermark: Offset, log_end: Offset) -> Offset {
         if matches!(self.reader, Reader::Follower(_)) { log_end } else { high_watermark }
     }
 
-    fn seen(&self, progress: &Progress) -> Seen {
-        Seen {
-            reach: self.reach(progress.high_watermark, progress.log_end),
+    fn view(&self, progress: &Progress) -> ReaderView {
+        ReaderView {
+            readable_end: self.readable_end(progress.high_watermark, progress.log_end),
             leader_epoch: progress.leader_epoch,
             is_leader: progress.is_leader,
         }
@@ -63,22 +68,24 @@ impl Fetch<'_> {
         &self,
         index: usize,
         mut watch: watch::Receiver<Progress>,
-        last_view: Seen,
+        last_view: ReaderView,
     ) -> (usize, Option<watch::Receiver<Progress>>) {
-        let is_here = watch.wait_for(|now| self.seen(now) != last_view).await.is_ok();
+        let is_here = watch.wait_for(|now| self.view(now) != last_view).await.is_ok();
         (index, is_here.then_some(watch))
     }
 
     fn watches(&self) -> impl Iterator<Item = (usize, watch::Receiver<Progress>)> {
-        let here = |target: &super::Wanted| target.found.as_ref().ok().map(|partition| partition.watch());
-        self.wanted.iter().enumerate().filter_map(move |(index, target)| Some((index, here(target)?)))
+        let here = |target: &super::ResolvedTarget| {
+            target.partition.as_ref().ok().map(|partition| partition.watch())
+        };
+        self.targets.iter().enumerate().filter_map(move |(index, target)| Some((index, here(target)?)))
     }
 
     /// Returns the bytes that the partition would add to the response, or `None` if its result must be returned immediately.
     fn readable(&self, index: usize) -> Option<usize> {
-        let target = &self.wanted[index];
-        let partition = target.found.as_ref().ok()?;
-        if self.is_held(partition) {
+        let target = &self.targets[index];
+        let partition = target.partition.as_ref().ok()?;
+        if self.is_throttled(partition) {
             return Some(0);
         }
         let result = partition.read(&ReadRequest { at_least_one: true, ..target.read });
@@ -86,7 +93,7 @@ impl Fetch<'_> {
     }
 
     fn is_enough(&self, results: &Results) -> bool {
-        let is_known = |index: usize| !matches!(self.wanted[index].found, Err(code) if is_unknown(code));
+        let is_known = |index: usize| !matches!(self.targets[index].partition, Err(code) if is_unknown(code));
         let mut known = results.iter().enumerate().filter(|(index, _)| is_known(*index)).peekable();
         let total: usize = results.iter().map(bytes).sum();
         total >= self.bytes_min || known.peek().is_none() || known.any(|(_, result)| cannot_wait(result))
@@ -95,8 +102,8 @@ impl Fetch<'_> {
 
 /// The part of a partition's state that affects a reader.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Seen {
-    reach: Offset,
+struct ReaderView {
+    readable_end: Offset,
     leader_epoch: LeaderEpoch,
     is_leader: bool,
 }

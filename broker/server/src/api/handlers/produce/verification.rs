@@ -8,11 +8,11 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest};
 use milena_protocol::records::{BatchHeader, Rejection};
 
-use super::{TriedTopic, header};
+use super::{TopicAttempt, header};
 use crate::broker::Broker;
 use crate::replica::partition::Partition;
 use crate::request::RequestContext;
-use crate::transactions::{Asked, verify};
+use crate::transactions::{VerificationRequest, verify};
 
 /// The first version in which Produce adds partitions to the transaction.
 pub(super) const ADDS_VERSION: i16 = 12;
@@ -20,33 +20,37 @@ pub(super) const ADDS_VERSION: i16 = 12;
 const ABORTABLE_VERSION: i16 = 11;
 
 /// For each partition, the verification guard to pass to the append, or the coordinator's rejection.
-pub(super) type Agreements = BTreeMap<TopicPartition, Result<u64, Rejection>>;
+pub(super) type Verifications = BTreeMap<TopicPartition, Result<u64, Rejection>>;
 
 /// Verifies each rejected partition whose batch would start a transaction in that partition.
-pub(super) async fn seek(
+pub(super) async fn verify_rejected(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &ProduceRequest,
-    topic_attempt: &[TriedTopic],
-) -> Agreements {
-    let Some(id) = &request.transactional_id else { return Agreements::new() };
+    topic_attempt: &[TopicAttempt],
+) -> Verifications {
+    let Some(id) = &request.transactional_id else { return Verifications::new() };
     let (mut producer, mut guards) = (None, BTreeMap::new());
     for (topic, topic_attempt) in request.topic_data.iter().zip(topic_attempt) {
-        let rejected = topic.partition_data.iter().zip(&topic_attempt.partitions).filter(|(_, it)| it.result.is_err());
+        let rejected =
+            topic.partition_data.iter().zip(&topic_attempt.partitions).filter(|(_, it)| it.result.is_err());
         for (data, topic_attempt) in rejected {
-            let (Some(partition), Some(header)) = (&topic_attempt.partition, transactional(data)) else { continue };
+            let (Some(partition), Some(header)) = (&topic_attempt.partition, transactional(data)) else {
+                continue;
+            };
             let Ok(Some(guard)) = guard(partition, &header) else { continue };
             producer = Some(Producer { id: header.producer_id, epoch: header.producer_epoch });
             guards.insert((partition.topic.clone(), partition.index.0), guard);
         }
     }
-    let Some(producer) = producer else { return Agreements::new() };
+    let Some(producer) = producer else { return Verifications::new() };
     let partitions: BTreeSet<_> = guards.keys().cloned().collect();
     let adds = context.version >= ADDS_VERSION;
-    let codes = verify(broker, &Asked { id: id.clone(), producer, partitions, adds }).await;
+    let codes = verify(broker, &VerificationRequest { id: id.clone(), producer, partitions, adds }).await;
     let verification_result = |(partition, guard)| {
         let code = codes.get(&partition).copied().unwrap_or(ErrorCode::NetworkException);
-        let verification_result = if code.is_none() { Ok(guard) } else { Err(refusal(code, context.version)) };
+        let verification_result =
+            if code.is_none() { Ok(guard) } else { Err(producer_error(code, context.version)) };
         (partition, verification_result)
     };
     guards.into_iter().map(verification_result).collect()
@@ -63,7 +67,7 @@ pub(super) fn transactional(data: &PartitionProduceData) -> Option<BatchHeader> 
 }
 
 /// Converts a coordinator error for the producer, whose version may not retry the original error.
-fn refusal(code: ErrorCode, version: i16) -> Rejection {
+fn producer_error(code: ErrorCode, version: i16) -> Rejection {
     let unverified = || {
         format!(
             "Unable to verify the partition has been added to the transaction. Underlying error: {}",

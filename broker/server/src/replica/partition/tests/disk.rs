@@ -16,7 +16,7 @@ fn values_after_power_loss(disk: &MemDisk) -> Vec<String> {
 }
 
 #[test]
-fn one_sync_serves_all_who_wait_and_nothing_counts_before_it() {
+fn one_sync_completes_all_waiting_appends_and_none_completes_before_it() {
     let one_thread = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
     one_thread.block_on(async {
         let (release, gate) = std::sync::mpsc::channel::<()>();
@@ -37,14 +37,18 @@ fn one_sync_serves_all_who_wait_and_nothing_counts_before_it() {
             partition.durable(appended).await.unwrap();
             partition.committed(appended).await.unwrap();
         }
-        assert_eq!(disk.changes() - before - writes, 3, "one sync each for the segment, its directory and the parent directory");
+        assert_eq!(
+            disk.changes() - before - writes,
+            3,
+            "one sync each for the segment, its directory and the parent directory"
+        );
         assert_eq!(partition.high_watermark(), Offset(20));
         assert_eq!(values_after_power_loss(&disk).len(), 20);
     });
 }
 
 #[tokio::test]
-async fn flush_messages_lets_fewer_unsynced_records_count() {
+async fn records_below_flush_messages_are_committed_without_a_sync() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |config| config.flush_messages = 3);
     for sequence in 0..2 {
@@ -62,12 +66,16 @@ async fn failed_sync_is_an_error_to_all_who_wait_and_ends_the_partition() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |config| config.flush_messages = 1);
     partition.committed(&append(&partition, 0, "a").unwrap()).await.unwrap();
-    disk.refuse(Call::Sync, Some(Errno::IO.raw_os_error()));
+    disk.inject_error(Call::Sync, Some(Errno::IO.raw_os_error()));
     let waiting = append(&partition, 1, "b").unwrap();
     assert_eq!(partition.durable(&waiting).await, Err(ErrorCode::KafkaStorageError));
     assert_eq!(partition.committed(&waiting).await, Err(ErrorCode::KafkaStorageError));
-    disk.refuse(Call::Sync, None);
-    assert_eq!(append(&partition, 1, "b"), Err(ErrorCode::KafkaStorageError), "a later successful sync does not undo the failure");
+    disk.inject_error(Call::Sync, None);
+    assert_eq!(
+        append(&partition, 1, "b"),
+        Err(ErrorCode::KafkaStorageError),
+        "a later successful sync does not undo the failure"
+    );
     assert_eq!(partition.high_watermark(), Offset(1));
     assert_eq!(values_after_power_loss(&disk), ["a"]);
 }
@@ -80,12 +88,12 @@ fn records_that_a_checkpoint_made_durable_do_not_wait_for_another_append() {
         let partition = mk_partition(&disk, |config| config.flush_messages = 1);
         // Syncing the first record also syncs the topic id file.
         partition.durable(&append(&partition, 0, "a").unwrap()).await.unwrap();
-        disk.refuse(Call::Sync, Some(Errno::MFILE.raw_os_error()));
+        disk.inject_error(Call::Sync, Some(Errno::MFILE.raw_os_error()));
         let waiting = append(&partition, 1, "b").unwrap();
         // Runs after the flush, because there is only one blocking thread.
         tokio::task::spawn_blocking(|| ()).await.unwrap();
         assert!(partition.durable(&waiting).now_or_never().is_none(), "the flush could not open a file");
-        disk.refuse(Call::Sync, None);
+        disk.inject_error(Call::Sync, None);
         partition.change_log(Log::checkpoint).unwrap();
         partition.flush_if_old().unwrap();
         assert_eq!(partition.durable(&waiting).now_or_never(), Some(Ok(())));
@@ -94,14 +102,14 @@ fn records_that_a_checkpoint_made_durable_do_not_wait_for_another_append() {
 }
 
 #[tokio::test]
-async fn full_disk_refuses_appends_keeps_what_was_acknowledged_and_goes_on() {
+async fn full_disk_rejects_appends_keeps_acknowledged_records_and_recovers() {
     for call in [Call::Write, Call::Open, Call::Rename] {
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new("/data")).unwrap();
         let partition = mk_partition(&disk, |config| config.segment_bytes = 200);
         let mut acknowledged = vec!["first".to_owned()];
         append(&partition, 0, "first").unwrap();
-        disk.refuse(call, Some(Errno::NOSPC.raw_os_error()));
+        disk.inject_error(call, Some(Errno::NOSPC.raw_os_error()));
         // Not every append opens or renames a file.
         let mut sequence = 1;
         while let Ok(appended) = append(&partition, sequence, "more") {
@@ -113,8 +121,11 @@ async fn full_disk_refuses_appends_keeps_what_was_acknowledged_and_goes_on() {
             }
         }
         assert!(partition.dir().health.is_full() && partition.close_cause().is_none(), "{call:?}");
-        disk.refuse(call, None);
-        assert!(append(&partition, sequence, "early").is_err(), "appends fail until a probe finds free space");
+        disk.inject_error(call, None);
+        assert!(
+            append(&partition, sequence, "early").is_err(),
+            "appends fail until a probe finds free space"
+        );
         assert!(partition.dir().health.probe(&disk));
         append(&partition, sequence, "last").unwrap();
         acknowledged.push("last".to_owned());
@@ -148,7 +159,7 @@ fn all_values(partition: &Partition) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn error_of_the_disk_refuses_everything_and_loses_nothing() {
+async fn disk_error_rejects_all_requests_and_loses_nothing() {
     for (call, errno) in [
         (Call::Write, Errno::IO),
         (Call::Write, Errno::ROFS),
@@ -161,7 +172,7 @@ async fn error_of_the_disk_refuses_everything_and_loses_nothing() {
         let mut acknowledged = Vec::new();
         for sequence in 0..10 {
             if sequence == 3 {
-                disk.refuse(call, Some(errno.raw_os_error()));
+                disk.inject_error(call, Some(errno.raw_os_error()));
             }
             let Ok(appended) = append(&partition, sequence, &sequence.to_string()) else { break };
             if partition.committed(&appended).await.is_err() {
@@ -170,7 +181,7 @@ async fn error_of_the_disk_refuses_everything_and_loses_nothing() {
             acknowledged.push(sequence.to_string());
         }
         assert!((3..10).contains(&acknowledged.len()), "{call:?} {errno}");
-        disk.refuse(call, None);
+        disk.inject_error(call, None);
         assert_eq!(append(&partition, 10, "x"), Err(ErrorCode::KafkaStorageError));
         let request = ReadRequest {
             offset: Offset(0),
@@ -191,12 +202,12 @@ async fn error_of_the_disk_refuses_everything_and_loses_nothing() {
 }
 
 #[test]
-fn flush_of_a_deleted_partition_says_nothing_about_the_disk() {
+fn failed_flush_of_a_deleted_partition_does_not_fail_the_directory() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |_| {});
     append(&partition, 0, "value").unwrap();
     partition.retire(|_| ());
-    disk.refuse(Call::Sync, Some(Errno::NOENT.raw_os_error()));
+    disk.inject_error(Call::Sync, Some(Errno::NOENT.raw_os_error()));
     partition.flush().unwrap_err();
     assert!(partition.dir().is_online() && partition.close_cause().is_none());
 }
@@ -207,14 +218,14 @@ fn retry_of_a_deleted_record_is_a_duplicate_after_a_crash() {
     let partition = mk_partition(&disk, |_| {});
     assert_eq!(append(&partition, 0, "value").unwrap().base_offset, Offset(0));
     partition.move_start(partition.plan_new_start(Offset(1)).unwrap()).unwrap();
-    let opening = Opening { start_offset: Some(Offset(1)), ..Opening::default() };
+    let opening = LogOpenOptions { start_offset: Some(Offset(1)), ..LogOpenOptions::default() };
     let again = open(&disk, |_| {}, opening);
     assert_eq!(again.log_start_offset(), Offset(1));
     assert_eq!(append(&again, 0, "value").unwrap().base_offset, Offset(0));
 }
 
 #[test]
-fn who_waits_for_a_partition_that_is_deleted_hears_that_nobody_leads_it() {
+fn waiting_on_a_deleted_partition_returns_not_leader() {
     let partition = mk_partition(&MemDisk::new(), |_| {});
     let appended = append(&partition, 0, "value").unwrap();
     partition.retire(|_| ());
@@ -222,11 +233,11 @@ fn who_waits_for_a_partition_that_is_deleted_hears_that_nobody_leads_it() {
 }
 
 fn fill_up(disk: &MemDisk) {
-    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    disk.inject_error(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
 }
 
 fn make_room(disk: &MemDisk, partition: &Partition) {
-    disk.refuse(Call::Rename, None);
+    disk.inject_error(Call::Rename, None);
     assert!(partition.dir().health.probe(disk), "the directory was full");
 }
 
@@ -240,54 +251,61 @@ fn follower_whose_truncation_fails_halfway_is_closed() {
     append(&partition, 1, "b").unwrap();
     partition.follow(LeaderEpoch(2), 2);
     fill_up(&disk);
-    assert_eq!(partition.cut(LeaderEpoch(2), Cut::At(Offset(1))), Err(StepError::Failed));
+    assert_eq!(
+        partition.truncate_as_follower(LeaderEpoch(2), TruncationTarget::At(Offset(1))),
+        Err(StepError::Failed)
+    );
     make_room(&disk, &partition);
     lead(&partition, 3, &[1]);
     assert_eq!(append(&partition, 1, "b"), Err(ErrorCode::KafkaStorageError));
-    let partition = open_unled(&disk, |_| {}, Opening::default(), None);
+    let partition = open_without_leadership(&disk, |_| {}, LogOpenOptions::default(), None);
     lead(&partition, 3, &[1]);
     let partition = Arc::new(partition);
     assert_eq!(append(&partition, 0, "a").unwrap().base_offset, Offset(0), "a retry");
-    assert_eq!(append(&partition, 1, "b").unwrap().base_offset, Offset(1), "a truncated record is not treated as a duplicate");
+    assert_eq!(
+        append(&partition, 1, "b").unwrap().base_offset,
+        Offset(1),
+        "a truncated record is not treated as a duplicate"
+    );
     assert_eq!(values(&partition), ["a", "b"]);
 }
 
 #[test]
-fn follower_that_finds_no_room_in_between_says_what_it_has() {
+fn follower_on_a_full_disk_reports_its_position() {
     let disk = MemDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
     let partition = mk_partition(&disk, |_| {});
     partition.follow(LeaderEpoch(2), 2);
     let fetch = |offset, log_start| {
-        let fetched = Fetched { log_start: Offset(log_start), ..mk_fetched(offset, 2, "x") };
+        let fetched = FetchedRecords { log_start: Offset(log_start), ..mk_fetched(offset, 2, "x") };
         partition.append_fetched(fetched, LeaderEpoch(2))
     };
     let at = |end| Position { log_end: Offset(end), last_epoch: LeaderEpoch(2) };
     assert_eq!(fetch(0, 0), Ok(at(1)));
     fill_up(&disk);
     assert_eq!(fetch(1, 1), Ok(at(2)), "a new log start needs no space");
-    disk.refuse(Call::Write, Some(Errno::NOSPC.raw_os_error()));
-    assert_eq!(fetch(2, 1), Err(StepError::Refused(at(2))));
-    disk.refuse(Call::Write, None);
+    disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+    assert_eq!(fetch(2, 1), Err(StepError::Rejected(at(2))));
+    disk.inject_error(Call::Write, None);
     make_room(&disk, &partition);
     assert_eq!(fetch(2, 1), Ok(at(3)));
     assert_eq!(partition.log_start_offset(), Offset(1));
 }
 
 #[test]
-fn follower_claims_no_record_that_it_could_not_sync() {
+fn follower_reports_no_record_that_it_could_not_sync() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |config| config.flush_messages = 1);
     partition.follow(LeaderEpoch(2), 2);
     let fetch = |offset| partition.append_fetched(mk_fetched(offset, 2, "x"), LeaderEpoch(2));
     let at = |end| Position { log_end: Offset(end), last_epoch: LeaderEpoch(2) };
     assert_eq!(fetch(0), Ok(at(1)));
-    disk.refuse(Call::Sync, Some(Errno::MFILE.raw_os_error()));
-    assert_eq!(fetch(1), Err(StepError::Refused(at(1))));
-    assert_eq!(fetch(1), Err(StepError::Refused(at(1))), "the record is appended but not synced");
-    disk.refuse(Call::Sync, None);
-    assert_eq!(fetch(1), Err(StepError::Refused(at(2))));
+    disk.inject_error(Call::Sync, Some(Errno::MFILE.raw_os_error()));
+    assert_eq!(fetch(1), Err(StepError::Rejected(at(1))));
+    assert_eq!(fetch(1), Err(StepError::Rejected(at(1))), "the record is appended but not synced");
+    disk.inject_error(Call::Sync, None);
+    assert_eq!(fetch(1), Err(StepError::Rejected(at(2))));
     assert_eq!(fetch(2), Ok(at(3)));
-    disk.refuse(Call::Sync, Some(Errno::IO.raw_os_error()));
+    disk.inject_error(Call::Sync, Some(Errno::IO.raw_os_error()));
     assert_eq!(fetch(3), Err(StepError::Failed));
 }

@@ -11,13 +11,13 @@
 use std::collections::BTreeMap;
 
 use milena_core::fetcher::{Action, Fetcher, FetcherSettings, Key, Logs, Step};
-use milena_core::partition::{IsrAnswer, IsrProposal};
+use milena_core::partition::{IsrProposal, IsrResponse};
 use milena_protocol::messages::fetch::{
     EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
 
 use super::*;
-use crate::replica::partition::{Cut, FollowerId};
+use crate::replica::partition::{FollowerId, TruncationTarget};
 
 mod controller;
 
@@ -75,7 +75,7 @@ struct Cluster {
     /// Acknowledged values, each with the end offset of its batch.
     acknowledged: Vec<(String, Offset)>,
     /// A machine lost unsynced bytes and its replica is not back in the ISR.
-    is_weak: bool,
+    has_unrepaired_loss: bool,
     /// Number of occurrences of each event.
     counts: BTreeMap<&'static str, usize>,
 }
@@ -103,10 +103,10 @@ fn start(node: usize, disk: &MemDisk, files: [Offset; 3]) -> Arc<Partition> {
     (config.min_insync_replicas, config.segment_bytes) = (2, 700);
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let (recovery_point, start_offset) = (Some(recovery_point), Some(start_offset));
-    let opening = Opening { recovery_point, start_offset, ..Opening::default() };
-    let partition = Partition::open(Opened {
+    let opening = LogOpenOptions { recovery_point, start_offset, ..LogOpenOptions::default() };
+    let partition = Partition::open(PartitionParams {
         disk: &disk,
-        folder: Path::new("/data/truck_gps-0"),
+        path: Path::new("/data/truck_gps-0"),
         node_id: id(node),
         topic: "truck_gps".into(),
         topic_id: TOPIC_ID,
@@ -166,7 +166,7 @@ impl Cluster {
             next_value: 0,
             waiting: Vec::new(),
             acknowledged: Vec::new(),
-            is_weak: false,
+            has_unrepaired_loss: false,
             counts: BTreeMap::new(),
         };
         (0..NODES).for_each(|node| cluster.publish(node));
@@ -189,7 +189,7 @@ impl Cluster {
             });
         }
         let options =
-            ProduceTerms { acks_all: !self.random.one_in(4), zstd_allowed: true, transaction: UNCHECKED };
+            ProduceOptions { acks_all: !self.random.one_in(4), zstd_allowed: true, transaction: UNCHECKED };
         let produced = self.nodes[leader].partition.produce(batch.build().into_bytes(), options);
         self.next_value += 1;
         if let Ok(appended) = produced {
@@ -216,7 +216,7 @@ impl Cluster {
             node.fetcher.on_lost();
             return;
         }
-        let steps = node.fetcher.on_answer(now(), response);
+        let steps = node.fetcher.on_response(now(), response);
         steps.into_iter().for_each(|step| self.do_step(index, step));
         self.reset(index, leader);
     }
@@ -251,9 +251,9 @@ impl Cluster {
 
     /// Simulates a killed process or a machine failure, and restarts the broker as a new incarnation.
     fn crash(&mut self, index: usize) {
-        let is_full = self.metadata.isr.len() == NODES && !self.is_weak;
+        let is_full = self.metadata.isr.len() == NODES && !self.has_unrepaired_loss;
         let survival = if is_full && self.random.one_in(2) {
-            self.is_weak = true;
+            self.has_unrepaired_loss = true;
             self.count("lost unsynced");
             Survival::Some(self.random.below(1 << 20) as u64)
         } else {
@@ -295,7 +295,7 @@ impl Cluster {
         let Some((key, _, epoch)) = self.nodes[index].fetcher.resetting(now()).pop() else { return };
         let log = &self.nodes[leader].partition;
         let ends = log.check_leader(epoch).map(|()| log.log_start_offset()..log.log_end_offset());
-        if let Some(step) = self.nodes[index].fetcher.on_ends(now(), (key, epoch), ends) {
+        if let Some(step) = self.nodes[index].fetcher.on_leader_offsets(now(), (key, epoch), ends) {
             self.do_step(index, step);
         }
     }
@@ -308,11 +308,11 @@ impl Cluster {
                 node.fetcher.on_position(now(), (key, leader_epoch), position);
                 return;
             }
-            Action::Diverged(end) => ("diverged", Cut::Diverged(end)),
-            Action::Truncate(offset) => ("truncated", Cut::At(offset)),
-            Action::Restart(offset) => ("restarted", Cut::All(offset)),
+            Action::Diverged(end) => ("diverged", TruncationTarget::Diverged(end)),
+            Action::Truncate(offset) => ("truncated", TruncationTarget::At(offset)),
+            Action::Restart(offset) => ("restarted", TruncationTarget::All(offset)),
         };
-        let position = node.partition.cut(leader_epoch, target);
+        let position = node.partition.truncate_as_follower(leader_epoch, target);
         node.seen_high_watermark = node.seen_high_watermark.min(node.partition.log_end_offset());
         node.recovery_point = node.partition.recovery_point();
         node.fetcher.on_position(now(), (key, leader_epoch), position);
@@ -363,7 +363,7 @@ impl Cluster {
         }
     }
 
-    fn come_to_rest(&mut self) {
+    fn converge(&mut self) {
         (0..NODES).for_each(|node| self.unfence(node));
         for _ in 0..200 {
             (0..NODES).for_each(|node| self.fetch(node));
@@ -415,7 +415,7 @@ fn replicas_agree_and_keep_what_was_acknowledged() {
         let run = std::panic::catch_unwind(|| {
             let mut cluster = Cluster::new(seed);
             (0..STEPS).for_each(|_| cluster.step());
-            cluster.come_to_rest();
+            cluster.converge();
             let start = cluster.nodes.iter().map(|node| node.partition.log_start_offset()).max().unwrap();
             let logs: Vec<_> = cluster.nodes.iter().map(|node| log_bytes(&node.partition, start)).collect();
             assert!(logs[0] == logs[1] && logs[1] == logs[2], "logs differ at the end");

@@ -9,7 +9,7 @@ use milena_protocol::messages::assign_replicas_to_dirs::{
 
 use super::*;
 
-fn mk_answer(request: &AssignReplicasToDirsRequest, code: ErrorCode) -> AssignReplicasToDirsResponse {
+fn mk_response(request: &AssignReplicasToDirsRequest, code: ErrorCode) -> AssignReplicasToDirsResponse {
     let partition = |partition: &RequestPartitionData| ResponsePartitionData {
         partition_index: partition.partition_index,
         error_code: code.code(),
@@ -31,9 +31,10 @@ fn key(partition: usize) -> Key {
 }
 
 #[tokio::test]
-async fn every_log_is_told_until_it_is_taken_and_the_last_directory_counts() {
-    let (assignments, stop, request_count) = (Assignments::default(), CancellationToken::new(), AtomicUsize::new(0));
-    for partition in 0..PACE.partitions_max + 2 {
+async fn assignments_are_retried_until_accepted_and_the_last_directory_wins() {
+    let (assignments, stop, request_count) =
+        (Assignments::default(), CancellationToken::new(), AtomicUsize::new(0));
+    for partition in 0..BATCH_LIMITS.partitions_max + 2 {
         assignments.submit(key(partition), Uuid::from_u128(100));
     }
     assignments.submit(key(0), Uuid::from_u128(200));
@@ -50,29 +51,32 @@ async fn every_log_is_told_until_it_is_taken_and_the_last_directory_counts() {
                 assigned.insert(partition.partition_index, directory.id);
             }
         }
-        if assigned.len() == PACE.partitions_max + 2 {
+        if assigned.len() == BATCH_LIMITS.partitions_max + 2 {
             stop.cancel();
         }
-        std::future::ready(Ok(mk_answer(&request, code)))
+        std::future::ready(Ok(mk_response(&request, code)))
     };
     assignments.clone().run(send, || (NodeId(1), 7), stop.clone()).await;
     let assigned = assigned.into_inner().unwrap();
     assert_eq!((assigned[&0], assigned[&1]), (Uuid::from_u128(200), Uuid::from_u128(100)));
-    assert!(request_count.into_inner() >= 3, "one request is rejected, and the assignments do not fit into one request");
+    assert!(
+        request_count.into_inner() >= 3,
+        "one request is rejected, and the assignments do not fit into one request"
+    );
 }
 
 #[test]
-fn who_is_no_replica_any_more_has_nothing_to_tell() {
+fn assignment_of_a_removed_replica_is_not_retried() {
     let assigned = BTreeMap::from([(key(0), Uuid::from_u128(100))]);
     for (code, should_retry) in [
         (ErrorCode::NotLeaderOrFollower, false),
         (ErrorCode::UnknownTopicId, false),
         (ErrorCode::NotController, true),
     ] {
-        let response = mk_answer(&request((NodeId(1), 7), &assigned), code);
-        assert_eq!(refused(assigned.clone(), Ok(response)).len(), usize::from(should_retry), "{code}");
+        let response = mk_response(&request((NodeId(1), 7), &assigned), code);
+        assert_eq!(to_retry(assigned.clone(), Ok(response)).len(), usize::from(should_retry), "{code}");
     }
     let as_a_whole =
         AssignReplicasToDirsResponse { error_code: ErrorCode::StaleBrokerEpoch.code(), ..Default::default() };
-    assert_eq!(refused(assigned.clone(), Ok(as_a_whole)), assigned);
+    assert_eq!(to_retry(assigned.clone(), Ok(as_a_whole)), assigned);
 }

@@ -13,7 +13,7 @@ fn mk_health() -> DirHealth {
 }
 
 #[test]
-fn errors_tell_a_full_disk_from_a_failed_one_and_from_none() {
+fn errors_are_classified_as_full_failed_or_unrelated() {
     // The expected value is (readable, writable).
     for (action, errno, expected) in [
         ("append to", Errno::NOSPC, (true, false)),

@@ -31,7 +31,7 @@ pub(super) fn mk_compacted_image(topic_id: u128) -> MetadataImage {
 }
 
 /// The durability guarantees in effect when the disk stopped.
-struct Promise {
+struct Guarantees {
     /// The topic of the committed metadata, 1 or 2.
     topic: u128,
     acknowledged: i64,
@@ -46,17 +46,17 @@ pub(super) fn append(partition: &Arc<Partition>, topic: u128) -> Result<Offset, 
     let timestamp = Timestamp(1_700_000_000_000);
     let (key, value) = (key.to_be_bytes(), Some(value.as_bytes()));
     builder.push(NewRecord { timestamp, key: Some(&key), value, headers: &[] });
-    let options = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+    let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
     let appended =
         partition.produce(builder.build().into_bytes(), options).map_err(|rejection| rejection.code)?;
     Ok(appended.base_offset)
 }
 
 /// Runs the workload until the disk fails.
-async fn live(disk: &MemDisk, guarantees: &mut Promise) -> anyhow::Result<()> {
+async fn run_workload(disk: &MemDisk, guarantees: &mut Guarantees) -> anyhow::Result<()> {
     let (first, second) = (mk_compacted_image(1), mk_compacted_image(2));
     let partitions = try_open(disk, &first).await?;
-    let partition = partitions.of(TOPIC, PartitionIndex(0)).map_err(|code| anyhow::anyhow!("{code}"))?;
+    let partition = partitions.by_name(TOPIC, PartitionIndex(0)).map_err(|code| anyhow::anyhow!("{code}"))?;
     for round in 0..2 {
         for _ in 0..7 + round {
             let offset = append(&partition, 1).map_err(|code| anyhow::anyhow!("{code}"))?;
@@ -69,9 +69,9 @@ async fn live(disk: &MemDisk, guarantees: &mut Promise) -> anyhow::Result<()> {
         partitions.write_high_watermarks()?;
     }
     // The metadata is committed on other nodes, so it survives the crash.
-    *guarantees = Promise { topic: 2, acknowledged: 0, flushed: 0 };
+    *guarantees = Guarantees { topic: 2, acknowledged: 0, flushed: 0 };
     partitions.apply(&second);
-    let partition = partitions.of(TOPIC, PartitionIndex(0)).map_err(|code| anyhow::anyhow!("{code}"))?;
+    let partition = partitions.by_name(TOPIC, PartitionIndex(0)).map_err(|code| anyhow::anyhow!("{code}"))?;
     for _ in 0..4 {
         let offset = append(&partition, 2).map_err(|code| anyhow::anyhow!("{code}"))?;
         guarantees.acknowledged = offset.0 + 1;
@@ -100,26 +100,30 @@ pub(super) fn values(partition: &Partition) -> BTreeSet<String> {
         for record in batches(bytes).flat_map(|batch| batch.unwrap().records().unwrap()) {
             let record = record.unwrap();
             let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
-            assert_eq!(value.split_once('/').unwrap().1, record.offset.to_string(), "the value matches its offset");
+            assert_eq!(
+                value.split_once('/').unwrap().1,
+                record.offset.to_string(),
+                "the value matches its offset"
+            );
             found.insert(value);
         }
     }
 }
 
 #[test]
-fn topics_cut_off_at_any_write_keep_what_was_promised_and_nothing_of_each_other() {
+fn crash_at_any_write_keeps_guaranteed_records_and_does_not_mix_topics() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let scenario = |disk: &MemDisk| {
-        let mut guarantees = Promise { topic: 1, acknowledged: 0, flushed: 0 };
-        let _ = runtime.block_on(live(disk, &mut guarantees));
+        let mut guarantees = Guarantees { topic: 1, acknowledged: 0, flushed: 0 };
+        let _ = runtime.block_on(run_workload(disk, &mut guarantees));
         guarantees
     };
     let crashes = crash_everywhere(MemDisk::new, scenario, |crash, guarantees| {
         let topic = guarantees.topic;
         let partitions = runtime.block_on(open(&crash.disk, &mk_compacted_image(topic)));
-        let found = values(&sole(&partitions));
+        let found = values(&only_partition(&partitions));
         let context = || format!("step {} {:?} topic {topic}: {found:?}", crash.step, crash.survival);
-        let end = if crash.is_of_process() { guarantees.acknowledged } else { guarantees.flushed };
+        let end = if crash.is_process_crash() { guarantees.acknowledged } else { guarantees.flushed };
         // Each key must have its last record, or a later record that was being written.
         for offset in end - KEYS.min(end)..end {
             let later =
@@ -128,7 +132,7 @@ fn topics_cut_off_at_any_write_keep_what_was_promised_and_nothing_of_each_other(
         }
         let prefix = format!("{topic}/");
         assert!(found.iter().all(|value| value.starts_with(&prefix)), "{}", context());
-        append(&sole(&partitions), topic).unwrap();
+        append(&only_partition(&partitions), topic).unwrap();
         partitions.sweep_logs();
         let names = crash.disk.list(Path::new("/memory/data")).unwrap();
         assert!(!names.iter().any(|entry| entry.name.ends_with("-delete")), "{names:?}");

@@ -7,7 +7,7 @@ use milena_storage::dir;
 use super::*;
 
 pub(super) const IDS: [Uuid; 2] = [Uuid::from_u128(1_000), Uuid::from_u128(2_000)];
-pub(super) const FOLDERS: [&str; 2] = ["/memory/data", "/memory/b"];
+pub(super) const DIR_PATHS: [&str; 2] = ["/memory/data", "/memory/b"];
 
 /// Builds an image with one topic whose partitions are assigned to `directories`.
 pub(super) fn mk_image(directories: &[Uuid]) -> MetadataImage {
@@ -62,23 +62,23 @@ pub(super) fn unrecovered(
 ) -> anyhow::Result<Partitions> {
     let settings: Vec<String> = settings.iter().map(|entry| (*entry).to_owned()).collect();
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
-    config.log_dirs = FOLDERS.map(Into::into).to_vec();
-    config.metadata_dir = FOLDERS[0].into();
+    config.log_dirs = DIR_PATHS.map(Into::into).to_vec();
+    config.metadata_dir = DIR_PATHS[0].into();
     let live = LiveProperties::new(&config, image);
-    let directory = |(path, id): (&str, Option<Uuid>)| Directory { folder: path.into(), id };
-    let directories: Vec<_> = FOLDERS.into_iter().zip(ids).map(directory).collect();
-    directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.folder))?;
+    let directory = |(path, id): (&str, Option<Uuid>)| Directory { path: path.into(), id };
+    let directories: Vec<_> = DIR_PATHS.into_iter().zip(ids).map(directory).collect();
+    directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.path))?;
     let disk = Arc::new(disk.clone());
     Partitions::open(&config, &directories, disk, live, StorageMetrics::default())
 }
 
-pub(super) fn of(partitions: &Partitions, index: i32) -> Result<Arc<Partition>, ErrorCode> {
-    partitions.of(TOPIC, PartitionIndex(index))
+pub(super) fn partition_at(partitions: &Partitions, index: i32) -> Result<Arc<Partition>, ErrorCode> {
+    partitions.by_name(TOPIC, PartitionIndex(index))
 }
 
 /// Returns the directory id of each of the first `count` partitions.
-fn places(partitions: &Partitions, count: i32) -> Vec<Uuid> {
-    (0..count).map(|index| of(partitions, index).unwrap().dir().id).collect()
+fn dir_ids(partitions: &Partitions, count: i32) -> Vec<Uuid> {
+    (0..count).map(|index| partition_at(partitions, index).unwrap().dir().id).collect()
 }
 
 pub(super) fn names(disk: &MemDisk, path: &str) -> Vec<String> {
@@ -87,18 +87,18 @@ pub(super) fn names(disk: &MemDisk, path: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn logs_are_spread_told_and_found_again_with_their_offsets() {
+async fn logs_are_spread_reported_and_found_again_with_their_offsets() {
     let (disk, image) = (MemDisk::new(), mk_image(&[UNASSIGNED; 4]));
     let partitions = open(&disk, &MetadataImage::default(), &[]).await;
     partitions.apply(&image);
-    let placed = places(&partitions, 4);
+    let placed = dir_ids(&partitions, 4);
     assert_eq!(placed.iter().filter(|id| **id == IDS[0]).count(), 2, "{placed:?}");
     assert_eq!(partitions.assignments().waiting().len(), 4);
     for index in 0..4 {
-        produce(&of(&partitions, index).unwrap(), crate::replica::partition::now());
+        produce(&partition_at(&partitions, index).unwrap(), crate::replica::partition::now());
     }
     partitions.close(7).await.unwrap();
-    for path in FOLDERS {
+    for path in DIR_PATHS {
         let (points, here) = (
             dir::read_recovery_points(&disk, Path::new(path)).unwrap().unwrap_or_default(),
             names(&disk, path),
@@ -107,12 +107,12 @@ async fn logs_are_spread_told_and_found_again_with_their_offsets() {
     }
     // The logs are found although their directories were never reported to the controller.
     let again = open(&disk, &image, &[]).await;
-    assert_eq!(places(&again, 4), placed);
-    let run = Run { broker_epoch: 7, registers_as: None };
+    assert_eq!(dir_ids(&again, 4), placed);
+    let run = BrokerRun { broker_epoch: 7, registers_as: None };
     assert_eq!(again.last_run(), Some(run));
-    assert_eq!(of(&again, 3).unwrap().log_end_offset(), Offset(1));
+    assert_eq!(partition_at(&again, 3).unwrap().log_end_offset(), Offset(1));
     let crashed = open(&disk.crash(Survival::All), &mk_image(&placed), &[]).await;
-    assert_eq!((places(&crashed, 4), crashed.last_run()), (placed, Some(run)));
+    assert_eq!((dir_ids(&crashed, 4), crashed.last_run()), (placed, Some(run)));
     assert_eq!(crashed.assignments().waiting().len(), 0);
 }
 
@@ -122,7 +122,7 @@ async fn a_run_is_known_whenever_its_process_is_killed() {
     let (disk, image) = (MemDisk::new(), mk_image(&IDS));
     let open = async |disk: &MemDisk| open(disk, &image, &[]).await;
     open(&disk).await.close(7).await.unwrap();
-    let run = |broker_epoch, registers_as| Run { broker_epoch, registers_as };
+    let run = |broker_epoch, registers_as| BrokerRun { broker_epoch, registers_as };
     let ended = run(7, None);
     assert_eq!(open(&disk).await.last_run(), Some(ended), "after a clean shutdown");
     assert_eq!(open(&disk).await.last_run(), Some(ended), "killed before it registers");
@@ -134,13 +134,13 @@ async fn a_run_is_known_whenever_its_process_is_killed() {
         ([registers, registered], registers),
         ([registered, registered], registered),
     ] {
-        for (marker, path) in markers.iter().zip(FOLDERS) {
+        for (marker, path) in markers.iter().zip(DIR_PATHS) {
             marker.write(&disk, Path::new(path)).unwrap();
         }
         assert_eq!(open(&disk).await.last_run(), Some(known), "{markers:?}");
     }
     let stale = [run(3, None), registers];
-    for (marker, path) in stale.iter().zip(FOLDERS) {
+    for (marker, path) in stale.iter().zip(DIR_PATHS) {
         marker.write(&disk, Path::new(path)).unwrap();
     }
     assert_eq!(open(&disk).await.last_run(), None, "one of the directories was not there in the last run");
@@ -148,27 +148,27 @@ async fn a_run_is_known_whenever_its_process_is_killed() {
 }
 
 #[tokio::test]
-async fn a_mark_that_comes_late_does_not_replace_a_newer_one() {
+async fn a_late_run_marker_does_not_replace_a_newer_one() {
     let disk = MemDisk::new();
     let partitions = open(&disk, &mk_image(&IDS), &[]).await;
-    let run = |broker_epoch| Run { broker_epoch, registers_as: None };
+    let run = |broker_epoch| BrokerRun { broker_epoch, registers_as: None };
     for epoch in [7, 12, 7] {
         partitions.mark_run(run(epoch)).await;
     }
-    assert!(FOLDERS.iter().all(|path| Run::read(&disk, Path::new(path)) == Some(run(12))));
+    assert!(DIR_PATHS.iter().all(|path| BrokerRun::read(&disk, Path::new(path)) == Some(run(12))));
 }
 
 #[tokio::test]
-async fn a_rejected_mark_is_written_when_the_disk_has_space_again() {
+async fn a_rejected_run_marker_is_written_when_the_disk_has_space_again() {
     let disk = MemDisk::new();
     let partitions = open(&disk, &mk_image(&IDS), &[]).await;
-    let markers = || FOLDERS.map(|path| Run::read(&disk, Path::new(path)));
-    partitions.mark_run(Run { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
-    disk.refuse(Call::Write, Some(Errno::NOSPC.raw_os_error()));
-    let registered = Run { broker_epoch: 12, registers_as: None };
+    let markers = || DIR_PATHS.map(|path| BrokerRun::read(&disk, Path::new(path)));
+    partitions.mark_run(BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
+    disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+    let registered = BrokerRun { broker_epoch: 12, registers_as: None };
     partitions.mark_run(registered).await;
     assert_eq!(markers(), [None; 2]);
-    disk.refuse(Call::Write, None);
+    disk.inject_error(Call::Write, None);
     partitions.report_failures();
     assert_eq!(markers(), [Some(registered); 2]);
 }
@@ -177,72 +177,75 @@ async fn a_rejected_mark_is_written_when_the_disk_has_space_again() {
 async fn a_full_directory_opens_although_an_unknown_log_cannot_be_renamed() {
     let (disk, image) = (MemDisk::new(), mk_image(&IDS));
     open(&disk, &image, &[]).await.close(7).await.unwrap();
-    disk.create_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-9"))).unwrap();
-    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    disk.create_dir_all(&Path::new(DIR_PATHS[1]).join(format!("{TOPIC}-9"))).unwrap();
+    disk.inject_error(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
     let partitions = open(&disk, &image, &[]).await;
-    assert!(partitions.dirs()[1].is_online() && of(&partitions, 1).is_ok());
-    disk.refuse(Call::Rename, None);
+    assert!(partitions.dirs()[1].is_online() && partition_at(&partitions, 1).is_ok());
+    disk.inject_error(Call::Rename, None);
     open(&disk, &image, &[]).await;
-    assert!(names(&disk, FOLDERS[1]).iter().any(|name| name.ends_with("-stray")));
+    assert!(names(&disk, DIR_PATHS[1]).iter().any(|name| name.ends_with("-stray")));
 }
 
 #[tokio::test]
-async fn a_failed_directory_takes_its_logs_along_and_no_others() {
+async fn a_failed_directory_takes_only_its_own_logs_offline() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0], IDS[1], UNASSIGNED]));
     let partitions = open(&disk, &image, &[]).await;
-    let lost = of(&partitions, 1).unwrap();
+    let lost = partition_at(&partitions, 1).unwrap();
     let appended = produce(&lost, crate::replica::partition::now());
     partitions.dirs()[1].health.fail("it does");
-    partitions.give_up(&partitions.dirs()[1].clone());
-    assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
+    partitions.take_dir_offline(&partitions.dirs()[1].clone());
+    assert_eq!(partition_at(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
     assert!(lost.progress().has_failed && !lost.progress().is_leader, "{appended}");
-    produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
+    produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
     // Logs that were or may have been in the failed directory are not recreated. New logs go to another directory.
     let more = mk_image(&[IDS[0], IDS[1], UNASSIGNED, IDS[1], UNASSIGNED]);
     partitions.apply(&more);
-    assert_eq!(of(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
-    assert_eq!(of(&partitions, 3).err(), Some(ErrorCode::KafkaStorageError));
-    assert_eq!(of(&partitions, 4).unwrap().dir().id, IDS[0]);
+    assert_eq!(partition_at(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
+    assert_eq!(partition_at(&partitions, 3).err(), Some(ErrorCode::KafkaStorageError));
+    assert_eq!(partition_at(&partitions, 4).unwrap().dir().id, IDS[0]);
     partitions.close(7).await.unwrap();
-    let mut names = names(&disk, FOLDERS[1]);
+    let mut names = names(&disk, DIR_PATHS[1]);
     names.sort();
     assert!(names.contains(&format!("{TOPIC}-1")), "{names:?}");
     let again = open(&disk, &more, &[]).await;
     assert_eq!(again.last_run(), None, "one of the directories had no clean shutdown");
-    assert_eq!(of(&again, 1).unwrap().log_end_offset(), Offset(1));
+    assert_eq!(partition_at(&again, 1).unwrap().log_end_offset(), Offset(1));
 }
 
 #[tokio::test]
-async fn of_two_logs_of_a_partition_the_one_that_the_record_names_counts() {
+async fn duplicate_log_in_the_assigned_directory_is_chosen() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     let partitions = open(&disk, &image, &[]).await;
-    produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
-    disk.create_dir_all(&Path::new(FOLDERS[1]).join(format!("{TOPIC}-0"))).unwrap();
+    produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+    disk.create_dir_all(&Path::new(DIR_PATHS[1]).join(format!("{TOPIC}-0"))).unwrap();
     assert!(try_open(&disk, &mk_image(&[UNASSIGNED]), &[]).await.is_err(), "neither log can be chosen");
     let again = open(&disk, &image, &[]).await;
-    assert_eq!(of(&again, 0).unwrap().log_end_offset(), Offset(1));
-    assert!(names(&disk, FOLDERS[1]).iter().all(|name| name.ends_with("-stray")));
+    assert_eq!(partition_at(&again, 0).unwrap().log_end_offset(), Offset(1));
+    assert!(names(&disk, DIR_PATHS[1]).iter().all(|name| name.ends_with("-stray")));
 }
 
 #[tokio::test]
-async fn of_two_logs_of_a_partition_one_of_another_topic_never_counts() {
+async fn duplicate_log_of_another_topic_is_never_chosen() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
-    produce(&of(&open(&disk, &image, &[]).await, 0).unwrap(), crate::replica::partition::now());
-    let other = Path::new(FOLDERS[1]).join(format!("{TOPIC}-0"));
+    produce(&partition_at(&open(&disk, &image, &[]).await, 0).unwrap(), crate::replica::partition::now());
+    let other = Path::new(DIR_PATHS[1]).join(format!("{TOPIC}-0"));
     disk.create_dir_all(&other).unwrap();
     dir::write_topic_id(&disk, &other, milena_protocol::TopicId(Uuid::from_u128(77))).unwrap();
-    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    disk.inject_error(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
     let again = open(&disk, &mk_image(&[UNASSIGNED]), &[]).await;
-    assert_eq!(of(&again, 0).unwrap().log_end_offset(), Offset(1));
+    assert_eq!(partition_at(&again, 0).unwrap().log_end_offset(), Offset(1));
 }
 
 #[tokio::test]
 async fn superseded_log_on_a_full_disk_gives_up_only_files_that_recovery_rebuilds() {
     let disk = MemDisk::new();
-    produce(&of(&open(&disk, &mk_image(&[IDS[0]]), &[]).await, 0).unwrap(), crate::replica::partition::now());
-    let [superseded, current] = FOLDERS.map(|dir| Path::new(dir).join(format!("{TOPIC}-0")));
+    produce(
+        &partition_at(&open(&disk, &mk_image(&[IDS[0]]), &[]).await, 0).unwrap(),
+        crate::replica::partition::now(),
+    );
+    let [superseded, current] = DIR_PATHS.map(|dir| Path::new(dir).join(format!("{TOPIC}-0")));
     disk.create_dir_all(&current).unwrap();
-    disk.refuse(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    disk.inject_error(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
     assert!(try_open(&disk, &mk_image(&[IDS[1]]), &[]).await.is_err(), "the disk is still full");
     let left: Vec<_> = disk.list(&superseded).unwrap().into_iter().map(|entry| entry.name).collect();
     assert_eq!(left, [format!("{:020}.log", 0), "partition.metadata".to_owned()]);
@@ -250,22 +253,26 @@ async fn superseded_log_on_a_full_disk_gives_up_only_files_that_recovery_rebuild
 
 #[tokio::test]
 async fn a_cordoned_directory_gets_no_new_logs() {
-    let cordoned = format!("cordoned.log.dirs={}", FOLDERS[0]);
+    let cordoned = format!("cordoned.log.dirs={}", DIR_PATHS[0]);
     let partitions = open(&MemDisk::new(), &mk_image(&[UNASSIGNED; 3]), &[&cordoned]).await;
-    assert_eq!(places(&partitions, 3), [IDS[1]; 3]);
+    assert_eq!(dir_ids(&partitions, 3), [IDS[1]; 3]);
     assert_eq!(partitions.cordoned(), [IDS[0]]);
     let all = open(&MemDisk::new(), &mk_image(&[UNASSIGNED; 2]), &["cordoned.log.dirs=*"]).await;
-    assert_eq!(places(&all, 2).len(), 2, "an assigned replica is placed even if all directories are cordoned");
+    assert_eq!(
+        dir_ids(&all, 2).len(),
+        2,
+        "an assigned replica is placed even if all directories are cordoned"
+    );
 }
 
 #[tokio::test]
-async fn topic_keeps_what_it_counted_when_a_partition_leaves() {
+async fn topic_keeps_its_traffic_metrics_when_a_partition_leaves() {
     let (disk, both) = (MemDisk::new(), mk_image(&[IDS[0]; 2]));
     let partitions = open(&disk, &both, &[]).await;
-    let traffic = of(&partitions, 0).unwrap().traffic.clone();
+    let traffic = partition_at(&partitions, 0).unwrap().traffic.clone();
     let leaves = PartitionChangeRecord {
         partition_id: 0,
-        topic_id: of(&partitions, 0).unwrap().topic_id.0,
+        topic_id: partition_at(&partitions, 0).unwrap().topic_id.0,
         replicas: Some(vec![2]),
         isr: Some(vec![2]),
         leader: 2,
@@ -275,9 +282,12 @@ async fn topic_keeps_what_it_counted_when_a_partition_leaves() {
     let mut one = both.clone();
     one.replay(Offset(9), &leaves.into()).unwrap();
     partitions.apply(&one);
-    assert!(of(&partitions, 0).is_err());
-    assert!(Arc::ptr_eq(&traffic, &of(&partitions, 1).unwrap().traffic));
+    assert!(partition_at(&partitions, 0).is_err());
+    assert!(Arc::ptr_eq(&traffic, &partition_at(&partitions, 1).unwrap().traffic));
     partitions.apply(&MetadataImage::default());
     partitions.apply(&both);
-    assert!(!Arc::ptr_eq(&traffic, &of(&partitions, 0).unwrap().traffic), "a new topic with the same name has new metrics");
+    assert!(
+        !Arc::ptr_eq(&traffic, &partition_at(&partitions, 0).unwrap().traffic),
+        "a new topic with the same name has new metrics"
+    );
 }

@@ -4,14 +4,14 @@ use milena_core::metadata::directory::UNASSIGNED;
 use milena_core::partition::AppendOrigin;
 use milena_storage::disk::crash_everywhere;
 
-use super::dirs::{FOLDERS, IDS, mk_image, names, of, open};
+use super::dirs::{DIR_PATHS, IDS, mk_image, names, open, partition_at};
 use super::*;
-use crate::replica::partition::{Cut, Step};
+use crate::replica::partition::{Step, TruncationTarget};
 
 /// Advances the moves until nothing is left to copy.
 fn copy(partitions: &Partitions) {
-    while partitions.move_on() {}
-    partitions.move_on();
+    while partitions.advance_moves() {}
+    partitions.advance_moves();
 }
 
 fn begin(partitions: &Partitions, path: &str) -> Result<(), ErrorCode> {
@@ -28,10 +28,10 @@ fn fill(partition: &Arc<Partition>, count: usize) {
 async fn a_replica_moves_once_the_controller_knows_and_keeps_its_records() {
     let (disk, before, after) = (MemDisk::new(), mk_image(&[IDS[0]]), mk_image(&[IDS[1]]));
     let partitions = open(&disk, &before, &[]).await;
-    let partition = of(&partitions, 0).unwrap();
+    let partition = partition_at(&partitions, 0).unwrap();
     fill(&partition, 5);
     let records = read(&partition);
-    assert_eq!(begin(&partitions, FOLDERS[1]), Ok(()));
+    assert_eq!(begin(&partitions, DIR_PATHS[1]), Ok(()));
     assert_eq!(partition.future_log().unwrap().lag, 5);
     copy(&partitions);
     assert_eq!((partition.future_log().unwrap().lag, partition.dir().id), (0, IDS[0]));
@@ -43,12 +43,12 @@ async fn a_replica_moves_once_the_controller_knows_and_keeps_its_records() {
     assert!(partition.future_log().is_none());
     assert!(read(&partition).starts_with(&records));
     fill(&partition, 1);
-    assert_eq!(names(&disk, FOLDERS[1]), [format!("{TOPIC}-0")]);
-    assert!(names(&disk, FOLDERS[0]).iter().all(|name| name.ends_with("-delete")));
+    assert_eq!(names(&disk, DIR_PATHS[1]), [format!("{TOPIC}-0")]);
+    assert!(names(&disk, DIR_PATHS[0]).iter().all(|name| name.ends_with("-delete")));
     let records = read(&partition);
     partitions.close(7).await.unwrap();
     let again = open(&disk, &after, &[]).await;
-    let again = of(&again, 0).unwrap();
+    let again = partition_at(&again, 0).unwrap();
     assert_eq!((again.dir().id, again.log_end_offset()), (IDS[1], Offset(8)));
     assert_eq!(read(&again), records);
 }
@@ -57,12 +57,12 @@ async fn a_replica_moves_once_the_controller_knows_and_keeps_its_records() {
 async fn a_replica_moves_whose_first_records_were_deleted_up_to_the_middle_of_a_batch() {
     let (disk, before, after) = (MemDisk::new(), mk_image(&[IDS[0]]), mk_image(&[IDS[1]]));
     let partitions = open(&disk, &before, &[]).await;
-    let partition = of(&partitions, 0).unwrap();
+    let partition = partition_at(&partitions, 0).unwrap();
     let mut batch = BatchBuilder::default();
     (0..4).for_each(|_| batch.push(NewRecord { value: Some(b"x"), ..NewRecord::default() }));
     partition.append(&batch.build(), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     partition.move_start(Offset(3)).unwrap();
-    begin(&partitions, FOLDERS[1]).unwrap();
+    begin(&partitions, DIR_PATHS[1]).unwrap();
     copy(&partitions);
     partitions.apply(&after);
     copy(&partitions);
@@ -75,8 +75,8 @@ async fn a_replica_moves_while_its_records_are_deleted() {
     const ROUNDS: i64 = 3_000;
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     let partitions = open(&disk, &image, &[]).await;
-    let partition = of(&partitions, 0).unwrap();
-    begin(&partitions, FOLDERS[1]).unwrap();
+    let partition = partition_at(&partitions, 0).unwrap();
+    begin(&partitions, DIR_PATHS[1]).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for _ in 0..ROUNDS {
@@ -94,9 +94,9 @@ async fn a_replica_moves_while_its_records_are_deleted() {
 async fn a_replica_moves_while_records_keep_coming() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     let partitions = open(&disk, &image, &[]).await;
-    let partition = of(&partitions, 0).unwrap();
+    let partition = partition_at(&partitions, 0).unwrap();
     fill(&partition, 5);
-    begin(&partitions, FOLDERS[1]).unwrap();
+    begin(&partitions, DIR_PATHS[1]).unwrap();
     assert!(matches!(partition.copy_some().unwrap(), Step::CaughtUp(bytes) if bytes > 0));
     fill(&partition, 2);
     assert!(partition.promote(&partitions.0.disk, "former-delete").unwrap().is_some());
@@ -107,14 +107,14 @@ async fn a_replica_moves_while_records_keep_coming() {
 async fn a_log_is_not_cleaned_while_it_moves_nor_copied_while_it_is_cleaned() {
     let (disk, before, after) = (MemDisk::new(), mk_image(&[IDS[0]]), mk_image(&[IDS[1]]));
     let partitions = open(&disk, &before, &[]).await;
-    let partition = of(&partitions, 0).unwrap();
+    let partition = partition_at(&partitions, 0).unwrap();
     configure(&partition, |config| {
         (config.cleanup_compact, config.segment_bytes, config.min_cleanable_dirty_ratio) = (true, 250, 0.01);
     });
     (0..20).for_each(|offset| assert_eq!(crashes::append(&partition, 1), Ok(Offset(offset))));
     let plan = partition.plan_cleaning(crate::replica::partition::now()).unwrap().unwrap();
-    let cleaner_guard = partition.claim();
-    begin(&partitions, FOLDERS[1]).unwrap();
+    let cleaner_guard = partition.try_lock_for_cleaning();
+    begin(&partitions, DIR_PATHS[1]).unwrap();
     copy(&partitions);
     assert_eq!(partition.future_log().unwrap().lag, 20, "a cleaning is in progress");
     drop(cleaner_guard);
@@ -129,15 +129,15 @@ async fn a_log_is_not_cleaned_while_it_moves_nor_copied_while_it_is_cleaned() {
 }
 
 #[tokio::test]
-async fn what_a_follower_cuts_off_is_cut_off_the_copy() {
+async fn follower_truncation_also_truncates_the_copy() {
     let (disk, before, after) = (MemDisk::new(), mk_image(&[IDS[0]]), mk_image(&[IDS[1]]));
     let partitions = open(&disk, &before, &[]).await;
-    let partition = of(&partitions, 0).unwrap();
+    let partition = partition_at(&partitions, 0).unwrap();
     fill(&partition, 5);
-    begin(&partitions, FOLDERS[1]).unwrap();
+    begin(&partitions, DIR_PATHS[1]).unwrap();
     copy(&partitions);
     partition.follow(LeaderEpoch(1), 1);
-    partition.cut(LeaderEpoch(1), Cut::At(Offset(2))).unwrap();
+    partition.truncate_as_follower(LeaderEpoch(1), TruncationTarget::At(Offset(2))).unwrap();
     assert_eq!(partition.future_log().unwrap().lag, 0);
     partitions.apply(&after);
     copy(&partitions);
@@ -145,44 +145,47 @@ async fn what_a_follower_cuts_off_is_cut_off_the_copy() {
 }
 
 #[tokio::test]
-async fn a_move_ends_where_the_replica_is_wished_back_and_the_controller_hears_of_it() {
+async fn moving_a_replica_back_cancels_the_move_and_is_reported_to_the_controller() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     let partitions = open(&disk, &image, &[]).await;
-    let partition = of(&partitions, 0).unwrap();
+    let partition = partition_at(&partitions, 0).unwrap();
     fill(&partition, 5);
-    begin(&partitions, FOLDERS[1]).unwrap();
+    begin(&partitions, DIR_PATHS[1]).unwrap();
     copy(&partitions);
-    assert_eq!(begin(&partitions, FOLDERS[0]), Ok(()));
+    assert_eq!(begin(&partitions, DIR_PATHS[0]), Ok(()));
     assert!(partition.future_log().is_none());
     assert_eq!(
         partitions.assignments().waiting(),
         BTreeMap::from([((partition.topic_id, PartitionIndex(0)), IDS[0])])
     );
-    assert!(names(&disk, FOLDERS[1]).iter().all(|name| name.ends_with("-delete")));
+    assert!(names(&disk, DIR_PATHS[1]).iter().all(|name| name.ends_with("-delete")));
     assert_eq!(begin(&partitions, "/nowhere"), Err(ErrorCode::LogDirNotFound));
 }
 
 #[tokio::test]
-async fn a_start_goes_on_with_a_move_and_a_replica_to_come_goes_where_it_is_wished() {
+async fn startup_resumes_a_move_and_a_new_replica_uses_its_preferred_directory() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     let partitions = open(&disk, &image, &[]).await;
-    fill(&of(&partitions, 0).unwrap(), 5);
-    begin(&partitions, FOLDERS[1]).unwrap();
+    fill(&partition_at(&partitions, 0).unwrap(), 5);
+    begin(&partitions, DIR_PATHS[1]).unwrap();
     copy(&partitions);
     partitions.close(7).await.unwrap();
     // The move was reported to the controller, but the broker stopped before the copy replaced the log.
     let assigned = mk_image(&[IDS[1]]);
     let again = open(&disk, &assigned, &[]).await;
-    assert_eq!(of(&again, 0).unwrap().dir().id, IDS[0]);
+    assert_eq!(partition_at(&again, 0).unwrap().dir().id, IDS[0]);
     copy(&again);
-    assert_eq!(of(&again, 0).unwrap().dir().id, IDS[1]);
-    assert_eq!(again.move_replica(TOPIC, PartitionIndex(1), FOLDERS[1]), Err(ErrorCode::ReplicaNotAvailable));
+    assert_eq!(partition_at(&again, 0).unwrap().dir().id, IDS[1]);
+    assert_eq!(
+        again.move_replica(TOPIC, PartitionIndex(1), DIR_PATHS[1]),
+        Err(ErrorCode::ReplicaNotAvailable)
+    );
     again.apply(&mk_image(&[IDS[1], UNASSIGNED]));
-    assert_eq!(of(&again, 1).unwrap().dir().id, IDS[1]);
+    assert_eq!(partition_at(&again, 1).unwrap().dir().id, IDS[1]);
 }
 
 #[test]
-fn a_move_cut_off_at_any_write_loses_nothing() {
+fn a_move_interrupted_at_any_write_loses_nothing() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (before, after) = (mk_image(&[IDS[0]]), mk_image(&[IDS[1]]));
     // Returns the end of the synced records, and whether the metadata has the new directory.
@@ -190,7 +193,7 @@ fn a_move_cut_off_at_any_write_loses_nothing() {
         let (mut durable_end, mut is_reported) = (Offset(0), false);
         let live = async {
             let partitions = super::dirs::try_open(disk, &before, &[]).await?;
-            let partition = of(&partitions, 0).map_err(|code| anyhow::anyhow!("{code}"))?;
+            let partition = partition_at(&partitions, 0).map_err(|code| anyhow::anyhow!("{code}"))?;
             for round in 0..3 {
                 for _ in 0..3 {
                     crashes::append(&partition, 1).map_err(|code| anyhow::anyhow!("{code}"))?;
@@ -198,7 +201,7 @@ fn a_move_cut_off_at_any_write_loses_nothing() {
                 partition.prepare_cleaning()?;
                 durable_end = partition.log_end_offset();
                 match round {
-                    0 => begin(&partitions, FOLDERS[1]).map_err(|code| anyhow::anyhow!("{code}"))?,
+                    0 => begin(&partitions, DIR_PATHS[1]).map_err(|code| anyhow::anyhow!("{code}"))?,
                     1 => {
                         is_reported = true;
                         partitions.apply(&after);
@@ -215,7 +218,7 @@ fn a_move_cut_off_at_any_write_loses_nothing() {
     let crashes = crash_everywhere(MemDisk::new, scenario, |crash, (durable_end, is_reported)| {
         let image = if *is_reported { &after } else { &before };
         let partitions = runtime.block_on(open(&crash.disk, image, &[]));
-        let partition = of(&partitions, 0).unwrap();
+        let partition = partition_at(&partitions, 0).unwrap();
         let found = partition.log_end_offset();
         assert!(found >= *durable_end, "step {} {:?}: {found} of {durable_end}", crash.step, crash.survival);
         copy(&partitions);

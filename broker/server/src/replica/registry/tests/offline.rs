@@ -3,34 +3,34 @@
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
 use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use milena_protocol::messages::metadata_records::{FeatureLevelRecord, PartitionChangeRecord};
-use milena_storage::{Open, Run};
+use milena_storage::{BrokerRun, Open};
 
-use super::dirs::{FOLDERS, IDS, mk_image, names, of, open, try_open_with, unrecovered};
-use super::lost::{NOBODY, led, mk_written, reported};
+use super::dirs::{DIR_PATHS, IDS, mk_image, names, open, partition_at, try_open_with, unrecovered};
+use super::lost::{NO_LEADER, mk_written, reported, with_leader};
 use super::*;
 
 /// Runs one round of the periodic tasks. Returns true if partition 0 serves afterwards.
-fn turn(partitions: &Partitions) -> bool {
+fn run_round(partitions: &Partitions) -> bool {
     partitions.report_failures();
     partitions.reopen_logs();
-    of(partitions, 0).is_ok()
+    partition_at(partitions, 0).is_ok()
 }
 
 #[tokio::test]
 async fn incomplete_log_waits_for_a_leader_also_after_a_restart() {
     let (disk, image) = mk_written().await;
-    let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+    let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
     disk.open(&segment, Open::Existing).unwrap().set_len(0).unwrap();
     let partitions = open(&disk, &image, &[]).await;
     assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
-    let known = led(&image, 0, NOBODY, INCOMPLETE);
+    let known = with_leader(&image, 0, NO_LEADER, INCOMPLETE);
     partitions.apply(&known);
-    assert!(!turn(&partitions), "broker 2 can have the record");
+    assert!(!run_round(&partitions), "broker 2 can have the record");
     partitions.close(8).await.unwrap();
     let partitions = open(&disk, &known, &[]).await;
-    assert!(!turn(&partitions));
-    partitions.apply(&led(&known, 0, 2, INCOMPLETE));
-    assert!(turn(&partitions));
+    assert!(!run_round(&partitions));
+    partitions.apply(&with_leader(&known, 0, 2, INCOMPLETE));
+    assert!(run_round(&partitions));
     assert_eq!(reported(&partitions), [(0, IDS[0])]);
 }
 
@@ -38,10 +38,10 @@ async fn incomplete_log_waits_for_a_leader_also_after_a_restart() {
 async fn log_that_is_closed_again_and_again_waits_longer_each_time() {
     let (disk, image) = mk_written().await;
     let partitions = open(&disk, &image, &[]).await;
-    partitions.apply(&led(&image, 0, 2, CLOSED));
+    partitions.apply(&with_leader(&image, 0, 2, CLOSED));
     let rounds = [(); 5].map(|()| {
-        of(&partitions, 0).unwrap().close_for("a test");
-        (1..100).find(|_| turn(&partitions)).unwrap()
+        partition_at(&partitions, 0).unwrap().close_for("a test");
+        (1..100).find(|_| run_round(&partitions)).unwrap()
     });
     assert_eq!(rounds, [1, 1, 2, 4, 8]);
 }
@@ -50,30 +50,30 @@ async fn log_that_is_closed_again_and_again_waits_longer_each_time() {
 async fn only_copy_of_a_closed_log_is_kept() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     let partitions = open(&disk, &image, &[]).await;
-    produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
-    partitions.move_replica(TOPIC, PartitionIndex(0), FOLDERS[1]).unwrap();
-    while partitions.move_on() {}
-    partitions.mark_run(Run { broker_epoch: 7, registers_as: None }).await;
+    produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+    partitions.move_replica(TOPIC, PartitionIndex(0), DIR_PATHS[1]).unwrap();
+    while partitions.advance_moves() {}
+    partitions.mark_run(BrokerRun { broker_epoch: 7, registers_as: None }).await;
     let disk = disk.crash(Survival::All);
-    disk.remove_dir_all(&Path::new(FOLDERS[0]).join(format!("{TOPIC}-0"))).unwrap();
-    let partitions = open(&disk, &led(&image, 0, NOBODY, CLOSED), &[]).await;
-    assert_eq!(names(&disk, FOLDERS[1]), [format!("{TOPIC}-0")]);
+    disk.remove_dir_all(&Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0"))).unwrap();
+    let partitions = open(&disk, &with_leader(&image, 0, NO_LEADER, CLOSED), &[]).await;
+    assert_eq!(names(&disk, DIR_PATHS[1]), [format!("{TOPIC}-0")]);
     assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
-    partitions.apply(&led(&image, 0, NOBODY, INCOMPLETE));
-    assert!(!turn(&partitions), "broker 2 can have more records than the copy");
+    partitions.apply(&with_leader(&image, 0, NO_LEADER, INCOMPLETE));
+    assert!(!run_round(&partitions), "broker 2 can have more records than the copy");
 }
 
 #[tokio::test]
 async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
-    produce(&of(&open(&disk, &image, &[]).await, 0).unwrap(), crate::replica::partition::now());
-    let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+    produce(&partition_at(&open(&disk, &image, &[]).await, 0).unwrap(), crate::replica::partition::now());
+    let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
     disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
-    Run { broker_epoch: 7, registers_as: None }.write_as(&disk, Path::new(FOLDERS[0]), true).unwrap();
+    BrokerRun { broker_epoch: 7, registers_as: None }.write_as(&disk, Path::new(DIR_PATHS[0]), true).unwrap();
     for (feature_level, leader, report) in
-        [(1, NOBODY, vec![(0, INCOMPLETE)]), (1, 2, vec![]), (0, NOBODY, vec![])]
+        [(1, NO_LEADER, vec![(0, INCOMPLETE)]), (1, 2, vec![]), (0, NO_LEADER, vec![])]
     {
-        let mut image = led(&image, 0, leader, IDS[0]);
+        let mut image = with_leader(&image, 0, leader, IDS[0]);
         let level = FeatureLevelRecord { name: ELIGIBLE_LEADER_REPLICAS_VERSION.into(), feature_level };
         image.replay(image.next_offset(), &level.into()).unwrap();
         assert_eq!(reported(&open(&disk.crash(Survival::All), &image, &[]).await), report);
@@ -83,10 +83,10 @@ async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
 #[tokio::test]
 async fn power_loss_is_remembered_until_the_start_has_opened_every_log() {
     let (disk, image) = (MemDisk::new(), mk_image(&IDS));
-    open(&disk, &image, &[]).await.mark_run(Run { broker_epoch: 7, registers_as: None }).await;
+    open(&disk, &image, &[]).await.mark_run(BrokerRun { broker_epoch: 7, registers_as: None }).await;
     let partitions = unrecovered(&disk.crash(Survival::None), &image, &[], IDS.map(Some)).unwrap();
     partitions.dirs()[1].health.fail("a test");
-    partitions.give_up(&partitions.dirs()[1].clone());
+    partitions.take_dir_offline(&partitions.dirs()[1].clone());
     assert!(partitions.dirs()[0].has_power_loss());
     partitions.recover(&image).await.unwrap();
     assert!(!partitions.dirs()[0].has_power_loss());
@@ -97,20 +97,23 @@ async fn batches_after_damage_are_a_loss_also_above_the_stored_high_watermark() 
     for is_killed in [true, false] {
         let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
         let mut partitions = open(&disk, &image, &[]).await;
-        (0..3).for_each(|_| _ = produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now()));
-        let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+        (0..3).for_each(|_| {
+            _ = produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now())
+        });
+        let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
         disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
         if is_killed {
-            Run { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(FOLDERS[0])).unwrap();
-            partitions = open(&disk.crash(Survival::All), &led(&image, 0, NOBODY, IDS[0]), &[]).await;
+            BrokerRun { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(DIR_PATHS[0])).unwrap();
+            partitions =
+                open(&disk.crash(Survival::All), &with_leader(&image, 0, NO_LEADER, IDS[0]), &[]).await;
         } else {
-            of(&partitions, 0).unwrap().close_for("a test");
-            partitions.apply(&led(&image, 0, NOBODY, CLOSED));
-            assert!(!turn(&partitions));
+            partition_at(&partitions, 0).unwrap().close_for("a test");
+            partitions.apply(&with_leader(&image, 0, NO_LEADER, CLOSED));
+            assert!(!run_round(&partitions));
         }
         assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
-        partitions.apply(&led(&image, 0, NOBODY, INCOMPLETE));
-        assert!(!turn(&partitions), "broker 2 can have the records");
+        partitions.apply(&with_leader(&image, 0, NO_LEADER, INCOMPLETE));
+        assert!(!run_round(&partitions), "broker 2 can have the records");
     }
 }
 
@@ -118,18 +121,18 @@ async fn batches_after_damage_are_a_loss_also_above_the_stored_high_watermark() 
 async fn log_in_a_failed_directory_is_not_replaced_in_the_target_of_its_move() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[1]]));
     let partitions = open(&disk, &image, &[]).await;
-    produce(&of(&partitions, 0).unwrap(), crate::replica::partition::now());
+    produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
     partitions.close(7).await.unwrap();
-    let image = led(&led(&image, 0, 1, IDS[0]), 0, NOBODY, IDS[0]);
+    let image = with_leader(&with_leader(&image, 0, 1, IDS[0]), 0, NO_LEADER, IDS[0]);
     let partitions = try_open_with(&disk, &image, &[], [Some(IDS[0]), None]).await.unwrap();
-    assert!(!turn(&partitions));
-    assert_eq!(of(&open(&disk, &image, &[]).await, 0).unwrap().log_end_offset(), Offset(1));
+    assert!(!run_round(&partitions));
+    assert_eq!(partition_at(&open(&disk, &image, &[]).await, 0).unwrap().log_end_offset(), Offset(1));
 }
 
 #[tokio::test]
 async fn only_the_last_leader_returns_when_every_replica_is_incomplete() {
     let (disk, image) = mk_written().await;
-    let segment = Path::new(FOLDERS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
+    let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
     disk.open(&segment, Open::Existing).unwrap().set_len(0).unwrap();
     // Without eligible leader replicas, the last leader stays in the ISR.
     for (isr, last_known_elr, returns) in
@@ -145,6 +148,6 @@ async fn only_the_last_leader_returns_when_every_replica_is_incomplete() {
             ..PartitionChangeRecord::default()
         };
         image.replay(image.next_offset(), &change.clone().into()).unwrap();
-        assert_eq!(turn(&open(&disk.crash(Survival::All), &image, &[]).await), returns, "{change:?}");
+        assert_eq!(run_round(&open(&disk.crash(Survival::All), &image, &[]).await), returns, "{change:?}");
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::mpsc;
 
-use milena_core::fetcher::Fetched;
+use milena_core::fetcher::FetchedRecords;
 use milena_core::metadata::MetadataImage;
 use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 use milena_protocol::records::{BatchBuilder, NewRecord};
@@ -109,7 +109,7 @@ fn mk_image() -> MetadataImage {
 fn mk_step() -> Step {
     let mut batch = BatchBuilder::default().leader_epoch(LeaderEpoch(0));
     batch.push(NewRecord { value: Some(b"x"), ..NewRecord::default() });
-    let fetched = Fetched {
+    let fetched = FetchedRecords {
         offset: Offset(0),
         records: Records::Bytes(batch.build().into_bytes()),
         high_watermark: Offset(1),
@@ -128,14 +128,14 @@ async fn others_run_while_a_follower_waits_for_its_disk() {
     let (closed, gate) = mpsc::channel();
     let disk = Arc::new(SlowDisk { disk: MemDisk::new(), gate: Mutex::new(gate) });
     disk.create_dir_all(Path::new(DATA)).unwrap();
-    let directory = Directory { folder: DATA.into(), id: Some(Uuid::from_u128(1)) };
+    let directory = Directory { path: DATA.into(), id: Some(Uuid::from_u128(1)) };
     let throttle = Throttles::new(&live).follower;
     let partitions = Partitions::open(&config, &[directory], disk, live, StorageMetrics::default()).unwrap();
     partitions.recover(&none).await.unwrap();
     partitions.apply(&image);
-    let partition = partitions.of_id(KEY.topic_id, KEY.partition).unwrap();
+    let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
 
-    let fetching = Fetching::new(NodeId(2), SETTINGS, throttle);
+    let fetching = FetcherTask::new(NodeId(2), SETTINGS, throttle);
     fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
     let done = tokio::spawn(async move {
         // The spawned task can run only if `do_steps` releases the only worker thread.
@@ -152,12 +152,12 @@ async fn log_that_was_opened_again_is_fetched_in_the_same_epoch() {
     let (image, epoch) = (mk_image(), LeaderEpoch(0));
     let config = Config::load(None, &[], std::iter::empty()).unwrap();
     let fetching =
-        Fetching::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
+        FetcherTask::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
     let open = async || {
         let partitions =
             crate::replica::registry::tests::open(&MemDisk::new(), &MetadataImage::default()).await;
         partitions.apply(&image);
-        partitions.of_id(KEY.topic_id, KEY.partition).unwrap()
+        partitions.by_id(KEY.topic_id, KEY.partition).unwrap()
     };
     let (closed, reopened) = (open().await, open().await);
     fetching.follow(KEY, closed.clone(), epoch);

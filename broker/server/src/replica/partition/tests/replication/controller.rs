@@ -16,20 +16,25 @@ impl Cluster {
                 (!fenced.contains(&node_id)).then_some(live)
             };
             node.partition.lead(Leadership { epoch, partition_epoch, replicas, isr }, &live);
-            node.fetcher.forget(KEY);
+            node.fetcher.unfollow(KEY);
         } else if leader.is_some() {
             node.partition.follow(epoch, partition_epoch);
             if node.fetcher.follows(KEY, epoch) {
                 return;
             }
             let position = node.partition.position();
-            if position.last_epoch == LeaderEpoch::NONE && node.partition.cut(epoch, Cut::Unproven).is_ok() {
+            if position.last_epoch == LeaderEpoch::NONE
+                && node
+                    .partition
+                    .truncate_as_follower(epoch, TruncationTarget::ToHighWatermarkIfNoEpochs)
+                    .is_ok()
+            {
                 node.recovery_point = node.recovery_point.min(node.partition.recovery_point());
             }
             node.fetcher.follow(KEY, "truck_gps".into(), epoch, node.partition.position());
         } else {
             node.partition.resign(epoch);
-            node.fetcher.forget(KEY);
+            node.fetcher.unfollow(KEY);
         }
     }
 
@@ -54,16 +59,16 @@ impl Cluster {
             metadata.partition_epoch += 1;
             let isr = metadata.isr.iter().copied().map(id).collect();
             let (leader_epoch, partition_epoch) = (LeaderEpoch(metadata.epoch), metadata.partition_epoch);
-            Ok(IsrAnswer { leader_epoch, partition_epoch, isr })
+            Ok(IsrResponse { leader_epoch, partition_epoch, isr })
         };
         if response.is_ok() {
             self.count("expanded");
-            self.is_weak &= self.metadata.isr.len() < NODES;
+            self.has_unrepaired_loss &= self.metadata.isr.len() < NODES;
         }
         if self.random.one_in(3) {
             self.publish_to_all();
         }
-        self.nodes[leader].partition.on_isr_answer(proposal, response);
+        self.nodes[leader].partition.on_isr_response(proposal, response);
         self.publish_to_all();
     }
 

@@ -11,7 +11,7 @@ use milena_protocol::messages::metadata_records::{
 use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{NodeId, PartitionIndex, Uuid};
 use milena_storage::dir::Offsets;
-use milena_storage::{Disk, MemDisk, PartitionKey, Run, StorageError};
+use milena_storage::{BrokerRun, Disk, MemDisk, PartitionKey, StorageError};
 
 use super::disk;
 use super::steps::Topic;
@@ -21,7 +21,7 @@ use crate::quorum::Directory;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::replica::registry::tests::TOPIC;
-use crate::replica::registry::tests::dirs::{FOLDERS, IDS};
+use crate::replica::registry::tests::dirs::{DIR_PATHS, IDS};
 
 pub(super) const THIS: NodeId = NodeId(1);
 pub(super) const OTHER: NodeId = NodeId(2);
@@ -31,8 +31,8 @@ const BROKER_EPOCH: i64 = 7;
 static CONFIG: LazyLock<Config> = LazyLock::new(|| {
     let settings = ["num.recovery.threads.per.data.dir=1".to_owned()];
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
-    config.log_dirs = FOLDERS.map(Into::into).to_vec();
-    config.metadata_dir = FOLDERS[0].into();
+    config.log_dirs = DIR_PATHS.map(Into::into).to_vec();
+    config.metadata_dir = DIR_PATHS[0].into();
     config
 });
 
@@ -58,7 +58,7 @@ pub(super) struct SegmentFile {
 impl Node {
     pub(super) fn new(topic: Topic) -> Self {
         let (memory, image) = (MemDisk::new(), MetadataImage::default());
-        FOLDERS.iter().for_each(|path| memory.create_dir_all(Path::new(path)).unwrap());
+        DIR_PATHS.iter().for_each(|path| memory.create_dir_all(Path::new(path)).unwrap());
         let mut node =
             Self { memory, partitions: None, topic, topics_created: 0, image, reported: Vec::new() };
         assert!(node.start(false));
@@ -69,12 +69,12 @@ impl Node {
     /// Starts the broker in the same way as `Broker::join`. Returns true on success.
     pub(super) fn start(&mut self, recreates_topic_during_recovery: bool) -> bool {
         self.partitions = None;
-        let directory = |(path, id): (&str, Uuid)| Directory { folder: path.into(), id: Some(id) };
-        let directories: Vec<_> = FOLDERS.into_iter().zip(IDS).map(directory).collect();
+        let directory = |(path, id): (&str, Uuid)| Directory { path: path.into(), id: Some(id) };
+        let directories: Vec<_> = DIR_PATHS.into_iter().zip(IDS).map(directory).collect();
         let (disk, live) = (disk::hooked(&self.memory), LiveProperties::new(&CONFIG, &self.image));
         let opened = Partitions::open(&CONFIG, &directories, disk, live, StorageMetrics::default());
         let recovered = opened.and_then(|partitions| {
-            let run = Run { broker_epoch: BROKER_EPOCH, registers_as: None };
+            let run = BrokerRun { broker_epoch: BROKER_EPOCH, registers_as: None };
             partitions.0.dirs.mark_run(&*partitions.0.disk, run);
             partitions.0.recover(&self.image).map(|()| partitions)
         });
@@ -96,7 +96,7 @@ impl Node {
     }
 
     pub(super) fn partition(&self) -> Option<Arc<Partition>> {
-        self.partitions.as_ref()?.of(TOPIC, INDEX).ok()
+        self.partitions.as_ref()?.by_name(TOPIC, INDEX).ok()
     }
 
     pub(super) fn assigned(&self) -> &PartitionImage {

@@ -20,7 +20,7 @@ use crate::replica::partition::{Isolation, Partition};
 mod operations;
 
 /// Maximum number of rounds of the periodic tasks before a replica on a healthy disk must serve again.
-const TURNS_MAX: usize = 40;
+const ROUNDS_MAX: usize = 40;
 
 /// Clones share the state, so that a hook can run an operation inside another one.
 #[derive(Clone)]
@@ -93,7 +93,7 @@ impl Run {
                 node.elect(leader);
             }
         }
-        self.log_dir.replace(self.partition().dir().folder.clone());
+        self.log_dir.replace(self.partition().dir().path.clone());
         match disturbance.clone() {
             None => self.operate(operation),
             Some(Disturbance::Fail { call, errno }) => self.failing(operation, call..call + 1, errno),
@@ -102,7 +102,9 @@ impl Run {
                 self.failing(operation, call..u32::MAX, Errno::IO);
                 self.crash(stop);
             }
-            Some(Disturbance::Concurrent { call, operation: other }) => self.beside(operation, call, *other),
+            Some(Disturbance::Concurrent { call, operation: other }) => {
+                self.run_concurrently(operation, call, *other)
+            }
         }
         let has_restarted = matches!(operation, Operation::Restart { .. })
             || matches!(disturbance, Some(Disturbance::Crash { .. }));
@@ -137,7 +139,7 @@ impl Run {
 
     /// Runs `other` during a disk call of `operation`. A read can run inside background work, and background work inside a read.
     /// An append can run inside both.
-    fn beside(&self, operation: &Operation, first_call: u32, other: Operation) {
+    fn run_concurrently(&self, operation: &Operation, first_call: u32, other: Operation) {
         let is_background = |operation: &Operation| {
             use Operation::{Compact, DeleteRecords, Flush, Maintain, Move, Retention};
             matches!(operation, Compact | DeleteRecords(_) | Flush | Maintain | Move | Retention)
@@ -175,11 +177,11 @@ impl Run {
         }
         self.node.borrow_mut().start(recreate == Some(Recreate::DuringRecovery));
         if recreate.is_some() {
-            self.forget_topic();
+            self.reset_model();
         }
     }
 
-    fn forget_topic(&self) {
+    fn reset_model(&self) {
         let next_value = self.expected.borrow().next_value;
         self.expected.replace(Expected { next_value, ..Expected::default() });
         self.end_min.set(None);
@@ -191,7 +193,7 @@ impl Run {
     fn crash(&self, stop: Stop) {
         let (mut node, log_dir) = (self.node.borrow_mut(), self.log_dir.borrow());
         let is_in_place =
-            node.partition().is_some_and(|it| it.dir().folder == *log_dir && it.future_dir().is_none());
+            node.partition().is_some_and(|it| it.dir().path == *log_dir && it.future_dir().is_none());
         let is_same_topic = self.expected.borrow().end() > 0;
         node.partitions = None;
         if is_in_place && is_same_topic {
@@ -218,7 +220,8 @@ impl Run {
                         end_before = batch.header().next_offset().0;
                     }
                 }
-                let location = positions.iter().rev().nth(from_end).filter(|(.., end)| *end >= recovery_point);
+                let location =
+                    positions.iter().rev().nth(from_end).filter(|(.., end)| *end >= recovery_point);
                 if let Some((path, position, end)) = location.filter(|_| is_in_place) {
                     let file = node.memory.open(path, Open::Existing).unwrap();
                     file.write_all_at(&[&[0xff]], *position).unwrap();
@@ -236,7 +239,7 @@ impl Run {
     /// Waits until the replica serves again on the now healthy disk. Restarts the broker if a log directory has failed.
     fn await_replica(&self) {
         let mut node = self.node.borrow_mut();
-        for _ in 0..TURNS_MAX {
+        for _ in 0..ROUNDS_MAX {
             let has_failed_dir = |node: &Node| node.partitions().dirs().iter().any(|dir| !dir.is_online());
             if node.partitions.is_none() || has_failed_dir(&node) {
                 assert!(node.start(false), "the broker does not start");

@@ -1,22 +1,22 @@
 //! The operations of the model test. Each one acts on the replica as the broker does, and updates the model.
 
-use milena_core::fetcher::Fetched;
+use milena_core::fetcher::FetchedRecords;
 use milena_core::partition::Marker;
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, Offset, Records};
 
 use super::Run;
 use crate::replica::partition::tests::UNCHECKED;
-use crate::replica::partition::{Cut, Isolation, ProduceTerms};
+use crate::replica::partition::{Isolation, ProduceOptions, TruncationTarget};
 use crate::replica::registry::tests::TOPIC;
-use crate::replica::registry::tests::dirs::FOLDERS;
+use crate::replica::registry::tests::dirs::DIR_PATHS;
 use crate::replica::registry::tests::model::expected::{Batch, OLD};
 use crate::replica::registry::tests::model::node::SegmentFile;
 use crate::replica::registry::tests::model::read::consume;
 use crate::replica::registry::tests::model::steps::{Kind, NewBatch, Operation};
 use crate::replica::registry::{NewStart, Truncation};
 
-const TERMS: ProduceTerms = ProduceTerms { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+const OPTIONS: ProduceOptions = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
 
 impl Run {
     pub(super) fn operate(&self, operation: &Operation) {
@@ -55,18 +55,18 @@ impl Run {
             }
             Operation::Move if partition.future_dir().is_some() => {
                 self.expected.borrow_mut().has_rebuilt_producers = true;
-                partitions.move_on();
+                partitions.advance_moves();
             }
             Operation::Move => {
                 let target =
-                    FOLDERS.into_iter().find(|path| !partition.dir().folder.ends_with(path)).unwrap();
+                    DIR_PATHS.into_iter().find(|path| !partition.dir().path.ends_with(path)).unwrap();
                 if self.succeeded(partitions.move_replica(TOPIC, partition.index, target)).is_some() {
-                    while partitions.move_on() {}
+                    while partitions.advance_moves() {}
                 }
             }
             Operation::Recreate => {
                 self.node.borrow_mut().recreate_topic();
-                self.forget_topic();
+                self.reset_model();
             }
             Operation::Read => self.read(),
             Operation::Restart { stop, recreate } => self.restart(*stop, *recreate),
@@ -83,7 +83,7 @@ impl Run {
         let batch = self.expected.borrow_mut().push(new, 0, partition.progress().leader_epoch);
         let appended = match new.kind {
             Kind::Marker { .. } => {
-                partition.mark(&batch.bytes, Marker { coordinator_epoch: 0, has_own_epoch: false })
+                partition.append_marker(&batch.bytes, Marker { coordinator_epoch: 0, has_own_epoch: false })
             }
             _ => self.send(&batch.bytes),
         };
@@ -114,7 +114,7 @@ impl Run {
 
     fn send(&self, batch: &RecordBatch) -> Result<crate::replica::partition::Appended, ErrorCode> {
         let records = batch.stamped(Offset::ZERO, batch.header().leader_epoch).into_bytes();
-        self.partition().produce(records, TERMS).map_err(|rejection| rejection.code)
+        self.partition().produce(records, OPTIONS).map_err(|rejection| rejection.code)
     }
 
     fn retry(&self, producer: u8) {
@@ -137,7 +137,7 @@ impl Run {
         let high_watermark = Offset(expected.batches.iter().rev().nth(lag).map_or(0, |batch| batch.end()));
         drop(expected);
         let records = Records::Bytes(bytes.concat().into());
-        let fetched = Fetched { offset, records, high_watermark, log_start: Offset::ZERO };
+        let fetched = FetchedRecords { offset, records, high_watermark, log_start: Offset::ZERO };
         if self.succeeded(partition.append_fetched(fetched, epoch)).is_none() {
             self.allow_end(offset.0);
         }
@@ -149,8 +149,8 @@ impl Run {
         let floor = expected.cleaned_end.max(expected.start_max);
         let ends = expected.batches.iter().rev().map(|batch| batch.end()).chain([0]).take(count + 1);
         let Some(end) = ends.filter(|end| *end >= floor).last() else { return };
-        let (leader_epoch, target) = (partition.progress().leader_epoch, Cut::At(Offset(end)));
-        let truncated = partitions.truncate(&[Truncation { partition, leader_epoch, cut: target }]).remove(0);
+        let (leader_epoch, target) = (partition.progress().leader_epoch, TruncationTarget::At(Offset(end)));
+        let truncated = partitions.truncate(&[Truncation { partition, leader_epoch, target }]).remove(0);
         expected.has_rebuilt_producers = true;
         match self.succeeded(truncated) {
             Some(position) => expected.end_at(position.log_end.0, end..=end),
@@ -181,7 +181,7 @@ impl Run {
             return 0;
         }
         let partition = self.partition();
-        let mut segments = self.node.borrow().segments(&partition.dir().folder);
+        let mut segments = self.node.borrow().segments(&partition.dir().path);
         let listed = partition.segment_count();
         segments.drain(..segments.len().saturating_sub(listed));
         let size =
