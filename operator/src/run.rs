@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::Instrument as _;
 
 use crate::cache::{Queues, Watches};
 use crate::cli::RunOptions;
@@ -162,11 +163,16 @@ impl Process {
     }
 }
 
+/// The span of one reconcile.
+fn span(kind: &'static str, key: &ClusterKey) -> tracing::Span {
+    tracing::info_span!("reconcile", kind, cluster = %key)
+}
+
 async fn work_on_clusters(operator: Arc<Operator>, stop: CancellationToken) {
     let queue = &operator.queues.clusters;
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
         let started_at = Instant::now();
-        let result = cluster::reconcile(&operator, &key).await;
+        let result = cluster::reconcile(&operator, &key).instrument(span("cluster", &key)).await;
         operator.metrics.record_reconcile("cluster", started_at.elapsed());
         let requeue =
             result.unwrap_or_else(|error| failed(&operator, "cluster", &key, (error.reason(), &error)));
@@ -178,7 +184,7 @@ async fn work_on_topics(operator: Arc<Operator>, stop: CancellationToken) {
     let queue = &operator.queues.topics;
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
         let started_at = Instant::now();
-        let result = topic::reconcile(&operator, &key).await;
+        let result = topic::reconcile(&operator, &key).instrument(span("topic", &key)).await;
         operator.metrics.record_reconcile("topic", started_at.elapsed());
         let requeue =
             result.unwrap_or_else(|error| failed(&operator, "topic", &key, (error.reason(), &error)));
@@ -190,7 +196,7 @@ async fn work_on_users(operator: Arc<Operator>, stop: CancellationToken) {
     let queue = &operator.queues.users;
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
         let started_at = Instant::now();
-        let result = user::reconcile(&operator, &key).await;
+        let result = user::reconcile(&operator, &key).instrument(span("user", &key)).await;
         operator.metrics.record_reconcile("user", started_at.elapsed());
         let requeue =
             result.unwrap_or_else(|error| failed(&operator, "user", &key, (error.reason(), &error)));

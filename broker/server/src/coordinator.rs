@@ -22,6 +22,7 @@ use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 pub(crate) use context::CoordinatorContext;
 use context::Term;
@@ -268,7 +269,8 @@ impl<K: Kind> Coordinators<K> {
             image: self.context.image.clone(),
             epoch: term.1,
         };
-        let run = task::run(coordinator_log, context, received, serves, stop.clone());
+        let span = tracing::info_span!(parent: None, "coordinator", topic = K::TOPIC, partition = index.0);
+        let run = task::run(coordinator_log, context, received, serves, stop.clone()).instrument(span);
         let reached = stop.clone().run_until_cancelled_owned(self.context.clone().wait_for_term(index, term));
         let task = crate::runtime::task::spawn_essential("coordinator", async move {
             if reached.await.is_some() {

@@ -56,6 +56,11 @@ pub fn is_group_default_or_bound(key: &Key) -> bool {
     group::key(&format!("{kind}.{}", rest.trim_start_matches("min.").trim_start_matches("max."))).is_some()
 }
 
+/// Returns the effect of setting a group key. Streams groups are not implemented.
+pub fn for_group_key(key: &Key) -> Effect {
+    if key.name.starts_with("streams.") { Effect::Unimplemented } else { Effect::Supported }
+}
+
 /// Returns the effect of setting a topic key.
 pub fn for_topic_key(key: &Key) -> Effect {
     match key.name {

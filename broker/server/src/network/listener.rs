@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::Instrument as _;
 
 use crate::broker::Broker;
 use crate::config::{Config, Listener};
@@ -83,8 +84,9 @@ pub(crate) fn accept(
                     (slot, origin, stream) = next(&broker, &bound) => {
                         let (broker, stop) = (broker.clone(), stop.clone());
                         let open = broker.metrics.connections.accepted(&bound.listener.name);
+                        let span = tracing::info_span!("connection", listener = %bound.listener.name, peer = %origin.peer);
                         task::spawn(connections.track_future(async move {
-                            connection::serve(broker, origin, stream, &slot, stop).await;
+                            connection::serve(broker, origin, stream, &slot, stop).instrument(span).await;
                             drop(open);
                         }));
                     }

@@ -14,6 +14,7 @@ use milena_core::fetcher::{FetcherSettings, Key};
 use milena_core::metadata::{MetadataDelta, MetadataImage, TopicImage};
 use milena_protocol::{LeaderEpoch, NodeId, Offset};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use crate::config::Config;
 use crate::membership::lifecycle::Lifecycle;
@@ -174,8 +175,9 @@ impl Followers {
         fetching.follow(key, partition.clone(), epoch);
         table.fetchers.insert(id, fetching.clone());
         let (shared, run) = (self.0.clone(), fetching);
+        let span = tracing::info_span!(parent: None, "fetcher", leader = leader.0);
         task::spawn_essential("fetcher", async move {
-            run.run(&shared.links, &shared.partitions, &shared.stop).await
+            run.run(&shared.links, &shared.partitions, &shared.stop).instrument(span).await
         });
     }
 
