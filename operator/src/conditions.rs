@@ -53,7 +53,7 @@ impl Health {
         now: Timestamp,
     ) -> Vec<Condition> {
         let make = |kind: &str, status: bool, reason: &str, message: &str| {
-            condition(before, kind, status, (reason, message), (generation, now))
+            condition(before, kind, status, reason, message, generation, now)
         };
         match self {
             Self::Ready { message } => vec![
@@ -96,8 +96,10 @@ pub(crate) fn condition(
     before: &[Condition],
     kind: &str,
     status: bool,
-    (reason, message): (&str, &str),
-    (generation, now): (Option<i64>, Timestamp),
+    reason: &str,
+    message: &str,
+    generation: Option<i64>,
+    now: Timestamp,
 ) -> Condition {
     let status = if status { "True" } else { "False" };
     let transition_time =

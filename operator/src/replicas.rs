@@ -140,7 +140,7 @@ pub(crate) fn rebalance(brokers: &BTreeMap<NodeId, BrokerView>, partitions: &[Pa
     {
         let found = from.into_iter().find_map(|from| {
             let leads = spread.leaders.get(&from) > spread.leaders.get(&to);
-            pick(&spread, partitions, &targets, (from, to), leads)
+            pick(&spread, partitions, &targets, from, to, leads)
         });
         let Some((at, replicas)) = found else { break };
         spread.count(&targets[at], -1);
@@ -156,7 +156,8 @@ fn pick(
     spread: &Spread,
     partitions: &[PartitionView],
     targets: &[Vec<NodeId>],
-    (from, to): (NodeId, NodeId),
+    from: NodeId,
+    to: NodeId,
     leads: bool,
 ) -> Option<(usize, Vec<NodeId>)> {
     let moved = |at: usize| {

@@ -171,7 +171,7 @@ where
         return;
     }
     tracing::warn!(kind = %K::kind(&()), name = resource.meta().name, reason, message, "resource is degraded");
-    publish(operator, resource, EventType::Warning, (reason, message)).await;
+    publish(operator, resource, EventType::Warning, reason, message).await;
 }
 
 /// Publishes an Event when a rebalance first becomes possible.
@@ -180,7 +180,7 @@ pub(crate) async fn offer(operator: &Operator, cluster: &KafkaCluster, message: 
     let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
     let is_reported = conditions.into_iter().any(|condition| condition.reason == REASON);
     if let Some(message) = message.filter(|_| !is_reported) {
-        publish(operator, cluster, EventType::Normal, (REASON, &message)).await;
+        publish(operator, cluster, EventType::Normal, REASON, &message).await;
     }
 }
 
@@ -188,16 +188,16 @@ pub(crate) async fn offer(operator: &Operator, cluster: &KafkaCluster, message: 
 pub(crate) async fn topic_kept(operator: &Operator, topic: &KafkaTopic) {
     let message =
         format!("Kafka keeps the topic {} and its records: delete.topic.enable is false", topic.topic());
-    publish(operator, topic, EventType::Warning, ("TopicKept", &message)).await;
+    publish(operator, topic, EventType::Warning, "TopicKept", &message).await;
 }
 
 /// Publishes an Event for ACLs that stay in Kafka although the user's resource is deleted.
 pub(crate) async fn acls_kept(operator: &Operator, user: &KafkaUser, message: &str) {
-    publish(operator, user, EventType::Warning, ("RulesKept", message)).await;
+    publish(operator, user, EventType::Warning, "RulesKept", message).await;
 }
 
 /// Publishes an Event. A failure is not retried, because a condition has the same information.
-async fn publish<K>(operator: &Operator, resource: &K, kind: EventType, (reason, message): (&str, &str))
+async fn publish<K>(operator: &Operator, resource: &K, kind: EventType, reason: &str, message: &str)
 where
     K: Resource<DynamicType = ()>,
 {

@@ -175,7 +175,7 @@ async fn work_on_clusters(operator: Arc<Operator>, stop: CancellationToken) {
         let result = cluster::reconcile(&operator, &key).instrument(span("cluster", &key)).await;
         operator.metrics.record_reconcile("cluster", started_at.elapsed());
         let requeue =
-            result.unwrap_or_else(|error| failed(&operator, "cluster", &key, (error.reason(), &error)));
+            result.unwrap_or_else(|error| failed(&operator, "cluster", &key, error.reason(), &error));
         queue.done(&key, requeue);
     }
 }
@@ -186,8 +186,7 @@ async fn work_on_topics(operator: Arc<Operator>, stop: CancellationToken) {
         let started_at = Instant::now();
         let result = topic::reconcile(&operator, &key).instrument(span("topic", &key)).await;
         operator.metrics.record_reconcile("topic", started_at.elapsed());
-        let requeue =
-            result.unwrap_or_else(|error| failed(&operator, "topic", &key, (error.reason(), &error)));
+        let requeue = result.unwrap_or_else(|error| failed(&operator, "topic", &key, error.reason(), &error));
         queue.done(&key, requeue);
     }
 }
@@ -198,8 +197,7 @@ async fn work_on_users(operator: Arc<Operator>, stop: CancellationToken) {
         let started_at = Instant::now();
         let result = user::reconcile(&operator, &key).instrument(span("user", &key)).await;
         operator.metrics.record_reconcile("user", started_at.elapsed());
-        let requeue =
-            result.unwrap_or_else(|error| failed(&operator, "user", &key, (error.reason(), &error)));
+        let requeue = result.unwrap_or_else(|error| failed(&operator, "user", &key, error.reason(), &error));
         queue.done(&key, requeue);
     }
 }
@@ -208,7 +206,8 @@ fn failed(
     operator: &Operator,
     kind: &'static str,
     key: &ClusterKey,
-    (reason, error): (&'static str, &dyn std::error::Error),
+    reason: &'static str,
+    error: &dyn std::error::Error,
 ) -> Requeue {
     tracing::warn!(kind, cluster = %key, reason, %error, "reconcile failed; will retry");
     operator.metrics.record_failure(kind, reason);

@@ -63,7 +63,8 @@ impl Fixture {
     async fn connect_with_token(
         &self,
         mechanism: &str,
-        (id, secret): (&str, &Bytes),
+        id: &str,
+        secret: &Bytes,
     ) -> Result<Connection, ClientError> {
         use base64::Engine as _;
         let password = base64::prelude::BASE64_STANDARD.encode(secret);
@@ -75,7 +76,7 @@ impl Fixture {
     }
 
     fn connect_with_new_token(&self, mechanism: &str, token: &CreateDelegationTokenResponse) -> Connection {
-        let connect = async || self.connect_with_token(mechanism, (&token.token_id, &token.hmac)).await;
+        let connect = async || self.connect_with_token(mechanism, &token.token_id, &token.hmac).await;
         wait_for("authentication with a token", connect, Result::is_ok).unwrap()
     }
 
@@ -140,7 +141,7 @@ async fn a_token_authenticates_its_owner_until_it_expires() {
         let rejected = create(&by_token, None).await;
         assert_eq!(rejected.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code(), "{mechanism}");
         assert_eq!(&*rejected.principal_name, "alice");
-        let wrong = fixture.connect_with_token(mechanism, (id, &Bytes::from_static(b"wrong"))).await;
+        let wrong = fixture.connect_with_token(mechanism, id, &Bytes::from_static(b"wrong")).await;
         assert!(wrong.unwrap_err().to_string().contains("SASL_AUTHENTICATION_FAILED"));
     }
     let listings =
@@ -160,7 +161,7 @@ async fn a_token_authenticates_its_owner_until_it_expires() {
     wait_for("token expiry", async || expire(&alice, secret, -1).await, gone);
     wait_for(
         "authentication to fail",
-        async || fixture.connect_with_token(SCRAM[0], (id, secret)).await,
+        async || fixture.connect_with_token(SCRAM[0], id, secret).await,
         Result::is_err,
     )
     .unwrap_err();
@@ -221,7 +222,7 @@ async fn tokens_work_after_migration_from_and_to_apache_kafka() {
         assert_eq!(token.error_code, 0, "{from:?}");
         fixture.broker.stop();
         fixture.broker.restart_as(to).unwrap();
-        let connection = fixture.connect_with_token(SCRAM[0], (&token.token_id, &token.hmac)).await;
+        let connection = fixture.connect_with_token(SCRAM[0], &token.token_id, &token.hmac).await;
         assert!(connection.is_ok(), "{from:?}: {connection:?}");
         assert_eq!(describe(&fixture.connect_as("alice").await, None).await[0].hmac, token.hmac);
     }

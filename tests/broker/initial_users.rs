@@ -21,7 +21,7 @@ fn start(mut command: Command) -> Process {
     process
 }
 
-async fn can_authenticate(address: &str, mechanism: Mechanism, (user, password): (&str, &str)) -> bool {
+async fn can_authenticate(address: &str, mechanism: Mechanism, user: &str, password: &str) -> bool {
     let login = Some(Login::new(mechanism, user.to_owned(), password.to_owned()));
     let options = Options { security: Security { login, ..Security::default() }, ..Options::default() };
     Connection::dial(address, options).await.is_ok()
@@ -50,8 +50,8 @@ async fn users_of_bitnamis_variables_log_in() {
     ]);
     let _process = start(command);
     for mechanism in [Mechanism::Plain, Mechanism::Scram(Hash::Sha256), Mechanism::Scram(Hash::Sha512)] {
-        assert!(can_authenticate(&clients, mechanism, ("bob", "secret-of-bob")).await, "{mechanism:?}");
-        assert!(!can_authenticate(&clients, mechanism, ("bob", "secret-of-alice")).await, "{mechanism:?}");
+        assert!(can_authenticate(&clients, mechanism, "bob", "secret-of-bob").await, "{mechanism:?}");
+        assert!(!can_authenticate(&clients, mechanism, "bob", "secret-of-alice").await, "{mechanism:?}");
     }
 }
 
@@ -89,14 +89,8 @@ async fn users_of_a_formatted_directory_log_in() {
         command.arg(&path);
         let _process = start(command);
         let mechanism = Mechanism::Scram(Hash::Sha512);
-        assert!(
-            can_authenticate(&clients, mechanism, ("alice", "secret")).await,
-            "formatted by us: {is_ours}"
-        );
-        assert!(
-            !can_authenticate(&clients, mechanism, ("alice", "wrong")).await,
-            "formatted by us: {is_ours}"
-        );
+        assert!(can_authenticate(&clients, mechanism, "alice", "secret").await, "formatted by us: {is_ours}");
+        assert!(!can_authenticate(&clients, mechanism, "alice", "wrong").await, "formatted by us: {is_ours}");
     }
 }
 
@@ -116,6 +110,6 @@ async fn jaas_entry_of_a_client_listener_is_not_a_scram_user() {
         ("create.users", "alice:secret"),
     ];
     let _broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
-    assert!(can_authenticate(&address, mechanism, ("alice", "secret")).await);
-    assert!(!can_authenticate(&address, mechanism, ("admin", "admin-secret")).await);
+    assert!(can_authenticate(&address, mechanism, "alice", "secret").await);
+    assert!(!can_authenticate(&address, mechanism, "admin", "admin-secret").await);
 }

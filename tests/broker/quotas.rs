@@ -135,7 +135,7 @@ fn administer<T>(broker: &TestBroker, operation: impl AsyncFnOnce(&Admin) -> T) 
 }
 
 /// Sets a quota for a client id or an IP address. `None` removes the quota.
-fn set_quota(broker: &TestBroker, (kind, name): (&str, &str), key: &str, value: Option<f64>) {
+fn set_quota(broker: &TestBroker, kind: &str, name: &str, key: &str, value: Option<f64>) {
     let entity = [(kind.to_owned(), Some(name.to_owned()))].into();
     let change = (entity, [(key.to_owned(), value)].into());
     let results = administer(broker, async |admin| admin.alter_client_quotas(&[change], false).await);
@@ -146,7 +146,7 @@ fn set_quota(broker: &TestBroker, (kind, name): (&str, &str), key: &str, value: 
 #[test]
 fn client_above_its_quota_gets_its_response_at_once_and_is_then_muted() {
     let broker = start(Flavor::from_env(), &[]);
-    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(100.0));
+    set_quota(&broker, "client-id", "slow", PRODUCER_RATE, Some(100.0));
     let (mut slow, mut neighbour) = (Client::new(&broker, "slow"), Client::new(&broker, "neighbour"));
     // If the response came only after the throttle time, this test would time out.
     assert!(slow.produce_until_throttled(100_000) > 900_000);
@@ -161,7 +161,7 @@ fn client_above_its_quota_gets_its_response_at_once_and_is_then_muted() {
     deaf.send(0, &ApiVersionsRequest::default());
     deaf.assert_unread();
     if broker.flavor() == Flavor::Milena {
-        set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, None);
+        set_quota(&broker, "client-id", "slow", PRODUCER_RATE, None);
         for client in [&mut slow, &mut deaf] {
             client.receive::<ApiVersionsRequest>(0).unwrap();
         }
@@ -171,7 +171,7 @@ fn client_above_its_quota_gets_its_response_at_once_and_is_then_muted() {
 #[test]
 fn client_is_unmuted_after_its_throttle_time() {
     let broker = start(Flavor::from_env(), &[]);
-    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(10_000.0));
+    set_quota(&broker, "client-id", "slow", PRODUCER_RATE, Some(10_000.0));
     let mut slow = Client::new(&broker, "slow");
     let pause = loop {
         let started = Instant::now();
@@ -187,7 +187,7 @@ fn client_is_unmuted_after_its_throttle_time() {
 #[test]
 fn muted_client_is_not_idle_and_its_disconnect_is_detected() {
     let broker = start(Flavor::Milena, &[("connections.max.idle.ms", "1000")]);
-    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(10_000.0));
+    set_quota(&broker, "client-id", "slow", PRODUCER_RATE, Some(10_000.0));
     let mut slow = Client::new(&broker, "slow");
     assert!(slow.produce_until_throttled(50_000) > 3_000);
     slow.ping();
@@ -199,7 +199,7 @@ fn muted_client_is_not_idle_and_its_disconnect_is_detected() {
         let page = broker.metrics().unwrap();
         page.lines().find(|line| *line == "milena_connections{listener=\"PLAINTEXT\"} 0").map(drop)
     });
-    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, None);
+    set_quota(&broker, "client-id", "slow", PRODUCER_RATE, None);
     assert_eq!(base_offset(&Client::new(&broker, "after").produce(1)), 4);
 }
 
@@ -254,7 +254,7 @@ fn small_quota_still_gets_every_record() {
     // Apache Kafka never returns a batch that is larger than the quota's burst.
     let largest = if broker.flavor() == Flavor::Milena { 25_000 } else { 9_000 };
     let [.., last] = [9_000, 9_000, largest, 9_000].map(|bytes| base_offset(&writer.produce(bytes)));
-    set_quota(&broker, ("client-id", "reader"), CONSUMER_RATE, Some(10_000.0));
+    set_quota(&broker, "client-id", "reader", CONSUMER_RATE, Some(10_000.0));
     let mut reader = Reader { client: Client::new(&broker, "reader"), session: (0, 0), offset: 0 };
     let mut pauses = 0;
     while reader.offset <= last {
@@ -272,7 +272,7 @@ fn small_quota_still_gets_every_record() {
 #[test]
 fn time_of_requests_is_limited_for_a_window_at_most() {
     let broker = start(Flavor::from_env(), &[]);
-    set_quota(&broker, ("client-id", "busy"), REQUEST_PERCENTAGE, Some(0.01));
+    set_quota(&broker, "client-id", "busy", REQUEST_PERCENTAGE, Some(0.01));
     let mut busy = Client::new(&broker, "busy");
     let pause_ms = eventually("throttling", TIMEOUT, || {
         let response = busy.call(12, &MetadataRequest::default());
@@ -286,7 +286,7 @@ fn time_of_requests_is_limited_for_a_window_at_most() {
 #[test]
 fn replica_id_does_not_exempt_offset_for_leader_epoch_from_the_request_quota() {
     let broker = start(Flavor::from_env(), &[]);
-    set_quota(&broker, ("client-id", "busy"), REQUEST_PERCENTAGE, Some(0.01));
+    set_quota(&broker, "client-id", "busy", REQUEST_PERCENTAGE, Some(0.01));
     let mut busy = Client::new(&broker, "busy");
     let request = OffsetForLeaderEpochRequest { replica_id: 7, topics: Vec::new() };
     eventually("throttling", TIMEOUT, || (busy.call(4, &request).throttle_time_ms > 0).then_some(()));
@@ -296,7 +296,7 @@ fn replica_id_does_not_exempt_offset_for_leader_epoch_from_the_request_quota() {
 fn denied_request_of_a_node_counts_against_the_request_quota() {
     let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
     let broker = start(Flavor::from_env(), &[authorizer, ("allow.everyone.if.no.acl.found", "true")]);
-    set_quota(&broker, ("client-id", "busy"), REQUEST_PERCENTAGE, Some(0.01));
+    set_quota(&broker, "client-id", "busy", REQUEST_PERCENTAGE, Some(0.01));
     // Any ACL on the cluster denies the operations that it does not name.
     let creation = AclCreation {
         resource_type: 4,
@@ -318,7 +318,7 @@ fn denied_request_of_a_node_counts_against_the_request_quota() {
 #[test]
 fn mutations_above_the_quota_are_rejected_and_older_clients_wait() {
     let broker = start(Flavor::from_env(), &[]);
-    set_quota(&broker, ("client-id", "maker"), MUTATIONS, Some(1.0));
+    set_quota(&broker, "client-id", "maker", MUTATIONS, Some(1.0));
     let mut maker = Client::new(&broker, "maker");
     let mut names = (0..).map(|number| format!("made-{number}"));
     let mut rejected = || {
@@ -353,7 +353,7 @@ fn mutations_above_the_quota_are_rejected_and_older_clients_wait() {
 fn connections_of_an_address_are_limited() {
     let broker = start(Flavor::from_env(), &[]);
     let mut admin = Client::new(&broker, "admin");
-    set_quota(&broker, ("ip", "127.0.0.1"), "connection_creation_rate", Some(1.0));
+    set_quota(&broker, "ip", "127.0.0.1", "connection_creation_rate", Some(1.0));
     let is_served = || {
         let mut stream = frame::connect(&broker.bootstrap()).ok()?;
         frame::exchange(&mut stream, 0, &ApiVersionsRequest::default()).ok().map(drop)
@@ -367,8 +367,8 @@ fn connections_of_an_address_are_limited() {
 #[test]
 fn quotas_of_apache_kafka_are_enforced_and_kept() {
     let mut broker = start(Flavor::Kafka, &[]);
-    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(100.0));
-    set_quota(&broker, ("ip", "192.0.2.1"), "connection_creation_rate", Some(7.0));
+    set_quota(&broker, "client-id", "slow", PRODUCER_RATE, Some(100.0));
+    set_quota(&broker, "ip", "192.0.2.1", "connection_creation_rate", Some(7.0));
     let all = |broker: &TestBroker| -> BTreeMap<_, _> {
         let each = ["client-id", "ip"].map(|kind| {
             let filter = [(kind.to_owned(), QuotaMatch::Any)].into();
@@ -382,7 +382,7 @@ fn quotas_of_apache_kafka_are_enforced_and_kept() {
     broker.restart_as(Flavor::Milena).unwrap();
     assert_eq!(all(&broker), set);
     assert!(Client::new(&broker, "slow").produce_until_throttled(100_000) > 900_000);
-    set_quota(&broker, ("client-id", "slow"), PRODUCER_RATE, Some(200.0));
+    set_quota(&broker, "client-id", "slow", PRODUCER_RATE, Some(200.0));
     let set = all(&broker);
     broker.stop();
     broker.restart_as(Flavor::Kafka).unwrap();

@@ -212,7 +212,7 @@ fn partitions_with_late_transactions_are_counted() {
     };
     client.produce(NEW, producer, 0).unwrap();
     assert_eq!(counted(), "0");
-    let long_ago = transactional::produce_at(Timestamp(1), ID, TOPIC, (producer, 1));
+    let long_ago = transactional::produce_at(Timestamp(1), ID, TOPIC, producer, 1);
     assert_eq!(client.call(NEW, &long_ago).responses[0].partition_responses[0].error_code, 0);
     assert_eq!(counted(), "1");
     client.end(5, producer, true).unwrap();

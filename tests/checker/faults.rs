@@ -220,7 +220,7 @@ impl Chaos {
         let Some(network) = self.cluster.network().filter(|_| !up.is_empty()) else { return Vec::new() };
         let hosts = network.hosts();
         let at = random.choose(&up) - 1;
-        let links = links_to_cut(cut, at as usize, (brokers, hosts.len() - brokers), random);
+        let links = links_to_cut(cut, at as usize, brokers, hosts.len() - brokers, random);
         self.cut_links(&links);
         vec![at + 1]
     }

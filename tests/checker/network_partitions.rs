@@ -34,7 +34,8 @@ pub(crate) enum Cut {
 pub(crate) fn links_to_cut(
     cut: Cut,
     at: usize,
-    (brokers, clients): (usize, usize),
+    brokers: usize,
+    clients: usize,
     random: &mut Random,
 ) -> Vec<Link> {
     let others = |end: usize| (0..end).filter(move |host| *host != at);
@@ -67,7 +68,7 @@ fn split(at: usize, brokers: usize, random: &mut Random) -> Vec<Link> {
 #[test]
 fn cuts_are_of_their_kind() {
     let links_for = |cut| {
-        let mut links = links_to_cut(cut, 1, (3, 2), &mut Random::new(1, 1));
+        let mut links = links_to_cut(cut, 1, 3, 2, &mut Random::new(1, 1));
         links.sort_unstable();
         links
     };

@@ -65,10 +65,10 @@ fn directory_id(cluster: &TestCluster, id: i32) -> String {
 
 /// Removes the node `id` from the voters, sending the request to `broker`.
 fn remove(cluster: &TestCluster, id: i32, broker: i32) {
-    remove_directory(cluster, (id, &directory_id(cluster, id)), broker);
+    remove_directory(cluster, id, &directory_id(cluster, id), broker);
 }
 
-fn remove_directory(cluster: &TestCluster, (id, directory): (i32, &str), broker: i32) {
+fn remove_directory(cluster: &TestCluster, id: i32, directory: &str, broker: i32) {
     let bootstrap = cluster.node(broker).bootstrap();
     let (to, voter) = (["--bootstrap-server", &bootstrap, "remove-controller"], id.to_string());
     let voter = ["--controller-id", &voter, "--controller-directory-id", directory];
@@ -111,7 +111,7 @@ fn a_voter_that_lost_its_directory_is_an_observer_until_it_is_added() {
     cluster.restart(1).unwrap();
     let both = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1]));
     eventually("node 1 as an observer", TIMEOUT, || replicas(&cluster, 2).filter(|found| *found == both));
-    remove_directory(&cluster, (1, &former), 2);
+    remove_directory(&cluster, 1, &former, 2);
     add(&cluster, 1);
     await_voters(&cluster, 2, &[1, 2, 3]);
 }

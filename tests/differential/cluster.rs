@@ -49,7 +49,7 @@ pub(crate) fn update_features(lockstep: &mut Lockstep, random: &mut Random) {
         }),
         validate_only: true,
     };
-    lockstep.compare_at((version, Effect::Reads), random, make, |_, response| {
+    lockstep.compare_at(version, Effect::Reads, random, make, |_, response| {
         response.results.sort_by(|a, b| a.feature.cmp(&b.feature));
     });
 }

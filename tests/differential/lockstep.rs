@@ -124,7 +124,7 @@ impl Lockstep {
         tidy: impl Fn(&Side, &mut R::Response),
     ) -> Option<(R::Response, R::Response)> {
         let version = self.version::<R>(random);
-        self.compare_at((version, effect), random, make, tidy)
+        self.compare_at(version, effect, random, make, tidy)
     }
 
     /// Returns a random version of `R` that both brokers advertise and that the message type supports.
@@ -143,7 +143,8 @@ impl Lockstep {
 
     pub(crate) fn compare_at<R: DebugRequest>(
         &mut self,
-        (version, effect): (i16, Effect),
+        version: i16,
+        effect: Effect,
         random: &mut Random,
         make: impl Fn(&mut Random, &Side) -> R,
         tidy: impl Fn(&Side, &mut R::Response),

@@ -55,7 +55,7 @@ pub(crate) fn fetch(lockstep: &mut Lockstep, random: &mut Random) {
         ..FetchRequest::default()
     };
     // The request advances the session epoch, so it cannot be repeated.
-    let responses = lockstep.compare_at((version, Effect::Writes), random, make, records::tidy_fetched);
+    let responses = lockstep.compare_at(version, Effect::Writes, random, make, records::tidy_fetched);
     let Some((theirs, ours)) = responses else { return };
     for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
         if response.error_code == 0 {

@@ -164,7 +164,7 @@ pub(crate) fn metadata(lockstep: &mut Lockstep, random: &mut Random) {
         // These versions auto-create the requested topics.
         return create_by_name(lockstep, random);
     }
-    lockstep.compare_at((version, Effect::Reads), random, make, tidy_metadata);
+    lockstep.compare_at(version, Effect::Reads, random, make, tidy_metadata);
 }
 
 fn tidy_metadata(side: &Side, response: &mut MetadataResponse) {

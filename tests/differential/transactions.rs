@@ -86,7 +86,7 @@ pub(crate) fn add(lockstep: &mut Lockstep, random: &mut Random) {
         }
     };
     let version = random.between(0, 3) as i16;
-    lockstep.compare_at((version, Effect::Writes), random, make, |_, response| {
+    lockstep.compare_at(version, Effect::Writes, random, make, |_, response| {
         for topic in &mut response.results_by_topic_v3_and_below {
             topic.results_by_partition.sort_by_key(|partition| partition.partition_index);
         }
@@ -132,7 +132,7 @@ pub(crate) fn produce(lockstep: &mut Lockstep, random: &mut Random) {
         }
     };
     let version = if uses_version_2(id) { random.choose(&[12, 13]) } else { random.choose(&[9, 11]) };
-    let responses = lockstep.compare_at((version, Effect::Writes), random, make, records::tidy_produced);
+    let responses = lockstep.compare_at(version, Effect::Writes, random, make, records::tidy_produced);
     if let Some((theirs, ours)) = responses {
         for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
             let partition = &response.responses[0].partition_responses[0];
@@ -169,7 +169,7 @@ pub(crate) fn commit_offsets(lockstep: &mut Lockstep, random: &mut Random) {
         }
     };
     let version = if uses_version_2(txn_id) { 5 } else { random.between(0, 4) as i16 };
-    lockstep.compare_at((version, Effect::Writes), random, make, |_, _| {});
+    lockstep.compare_at(version, Effect::Writes, random, make, |_, _| {});
 }
 
 /// Commits or aborts.
@@ -189,7 +189,7 @@ pub(crate) fn end(lockstep: &mut Lockstep, random: &mut Random) {
         }
     };
     let version = if uses_version_2(id) { 5 } else { random.between(0, 4) as i16 };
-    let responses = lockstep.compare_at((version, Effect::Writes), random, make, |_, _| {});
+    let responses = lockstep.compare_at(version, Effect::Writes, random, make, |_, _| {});
     if let Some((theirs, ours)) = responses {
         for (side, response) in [(&mut lockstep.theirs, theirs), (&mut lockstep.ours, ours)] {
             if response.error_code == 0 && version >= 5 {

@@ -20,7 +20,7 @@ pub(crate) struct Damage {
 }
 
 impl Damage {
-    pub(crate) fn new(cluster: &TestCluster, node: i32, (dir, loss): (LogDir, Loss)) -> Self {
+    pub(crate) fn new(cluster: &TestCluster, node: i32, dir: LogDir, loss: Loss) -> Self {
         let path = cluster.node(node).dir().join(dir.name());
         Self { node, dir, loss, path }
     }

@@ -44,7 +44,7 @@ pub(crate) struct Fixture {
 /// Runs one case and returns its outcome.
 pub(crate) fn run(case: Case, flavor: Flavor) -> Outcome {
     let mut fixture = Fixture::start(flavor, case.extent == Extent::Alone, (case.dir, case.loss));
-    let damage = Damage::new(&fixture.cluster, DAMAGED, (case.dir, case.loss));
+    let damage = Damage::new(&fixture.cluster, DAMAGED, case.dir, case.loss);
     fixture.write();
     damage.prepare();
     fixture.write();

@@ -129,7 +129,7 @@ impl Node {
             };
             let is_ready = !running.is_stopping && is_ready(&address);
             if is_ready != running.is_ready {
-                report(&self.pods, &name, (&address, is_ready)).await?;
+                report(&self.pods, &name, &address, is_ready).await?;
                 running.is_ready = is_ready;
             }
         }
@@ -219,7 +219,7 @@ impl Node {
     }
 }
 
-async fn report(pods: &kube::Api<DynamicObject>, pod: &str, (address, is_ready): (&str, bool)) -> Result<()> {
+async fn report(pods: &kube::Api<DynamicObject>, pod: &str, address: &str, is_ready: bool) -> Result<()> {
     let (now, ready) = ("2026-01-01T00:00:00Z", if is_ready { "True" } else { "False" });
     let conditions = ["Ready", "ContainersReady"]
         .map(|kind| json!({"type": kind, "status": ready, "lastTransitionTime": now}));

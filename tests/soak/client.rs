@@ -131,7 +131,7 @@ impl Client {
     }
 
     /// Sets a key of a topic's configuration.
-    pub(crate) fn configure(&mut self, topic: &str, (name, value): (&str, &str)) -> io::Result<()> {
+    pub(crate) fn configure(&mut self, topic: &str, name: &str, value: &str) -> io::Result<()> {
         let configs =
             vec![AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) }];
         let resource = AlterConfigsResource { resource_type: TOPIC, resource_name: topic.into(), configs };

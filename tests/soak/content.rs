@@ -66,7 +66,8 @@ impl Content {
     pub(crate) fn new(
         random: &mut Random,
         policy: &LogPolicy,
-        (writer, number): (u32, u64),
+        writer: u32,
+        number: u64,
         (is_heavy, now_ms): (bool, i64),
     ) -> Self {
         let mark = format!("{writer} {number} ");

@@ -30,7 +30,8 @@ impl ExternalProducers {
     /// Starts producing to `targets`. `incarnation` distinguishes successive processes.
     pub(crate) fn start(
         address: &str,
-        (seed, incarnation): (u64, u32),
+        seed: u64,
+        incarnation: u32,
         targets: &[String],
         (model, events): (Arc<Model>, Arc<Events>),
     ) -> Self {

@@ -178,7 +178,7 @@ impl SoakRun {
         let (address, targets) = (self.broker.bootstrap(), self.model.external_targets());
         let shared = (self.model.clone(), self.events.clone());
         let producers = self.external_producers.get_or_insert_with(|| {
-            ExternalProducers::start(&address, (self.seed, incarnation as u32), &targets, shared)
+            ExternalProducers::start(&address, self.seed, incarnation as u32, &targets, shared)
         });
         producers.assert_alive();
         producers.signal("CONT");

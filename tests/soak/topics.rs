@@ -288,7 +288,7 @@ impl Model {
     /// Changes a topic's configuration.
     pub(crate) fn reconfigure(random: &mut Random, client: &mut Client) -> io::Result<bool> {
         let (topic, name, values) = random.choose(CHANGES);
-        client.configure(topic, (name, random.choose(values)))?;
+        client.configure(topic, name, random.choose(values))?;
         Ok(true)
     }
 

@@ -92,7 +92,7 @@ impl Writer {
         let (partition, ledger) = fixture.model.any(random, |_| true);
         let sequence = self.sequences.entry(partition).or_default();
         let builder = BatchBuilder::default().producer(producer, ProducerEpoch(0), *sequence);
-        let (batch_id, batch, count) = self.fill(builder, random, (&ledger, true));
+        let (batch_id, batch, count) = self.fill(builder, random, &ledger, true);
         self.sequences.entry(partition).and_modify(|sequence| *sequence += count);
         self.pending = Some(Pending { partition, ledger, batch_id, batch: batch.clone() });
         let base = self.send_pending(fixture, client)?;
@@ -138,7 +138,7 @@ impl Writer {
         if ledger.policy().compacts && random.percent(5) {
             return assert_rejected_without_key(fixture, partition, client);
         }
-        let (batch_id, batch, _) = self.fill(BatchBuilder::default(), random, (&ledger, false));
+        let (batch_id, batch, _) = self.fill(BatchBuilder::default(), random, &ledger, false);
         if acks == 0 {
             return client.produce_without_ack(partition, batch);
         }
@@ -159,13 +159,14 @@ impl Writer {
         &mut self,
         builder: BatchBuilder,
         random: &mut Random,
-        (ledger, is_retried): (&Ledger, bool),
+        ledger: &Ledger,
+        is_retried: bool,
     ) -> (BatchId, Bytes, i32) {
         let (mut builder, now_ms) = (builder.compression(random.choose(&CODECS)), now_ms());
         let (mut sent, options) = (Vec::new(), (random.percent(2), now_ms));
         for _ in 0..content::batch_size(random) {
             self.number += 1;
-            let content = Content::new(random, &ledger.policy(), (self.id, self.number), options);
+            let content = Content::new(random, &ledger.policy(), self.id, self.number, options);
             content.push_to(&mut builder);
             sent.push(content.sent(self.id, self.number));
             if content::is_full(&builder, &ledger.policy()) {

@@ -97,11 +97,11 @@ impl TestBroker {
             SETTINGS.iter().chain(settings).map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let settings: Vec<_> = settings.collect();
         let (port, controller_port) = free_ports()?;
-        write_properties(directory.path(), &settings, (port, controller_port))?;
+        write_properties(directory.path(), &settings, port, controller_port)?;
         if flavor == Flavor::Kafka {
             format(directory.path(), features)?;
         }
-        let process = spawn(flavor, directory.path(), (&[], None))?;
+        let process = spawn(flavor, directory.path(), &[], None)?;
         let mut broker = Self { flavor, directory, settings, port, controller_port, http: None, process };
         broker.await_ready();
         Ok(broker)
@@ -161,11 +161,11 @@ impl TestBroker {
         self.process.kill();
         let settings = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         self.settings.extend(settings);
-        write_properties(self.directory.path(), &self.settings, (self.port, self.controller_port))?;
+        write_properties(self.directory.path(), &self.settings, self.port, self.controller_port)?;
         // While Kafka replays a log, it can register with its own controller before that controller is active, and then logs an
         // error. The faster startup from the class data archive exposes this race, so restarts do not use the archive.
         let variables = [("_JAVA_OPTIONS", "-XX:SharedArchiveFile=")];
-        self.process = spawn(self.flavor, self.directory.path(), (&variables, None))?;
+        self.process = spawn(self.flavor, self.directory.path(), &variables, None)?;
         self.await_ready();
         Ok(())
     }
@@ -173,7 +173,7 @@ impl TestBroker {
     /// Restarts the broker without waiting until it is ready.
     pub fn launch(&mut self) -> io::Result<()> {
         self.process.kill();
-        self.process = spawn(self.flavor, self.directory.path(), (&[], None))?;
+        self.process = spawn(self.flavor, self.directory.path(), &[], None)?;
         Ok(())
     }
 
@@ -217,7 +217,8 @@ fn free_ports() -> io::Result<(u16, u16)> {
 fn write_properties(
     directory: &Path,
     settings: &[(String, String)],
-    (port, controller_port): (u16, u16),
+    port: u16,
+    controller_port: u16,
 ) -> io::Result<()> {
     let (client, controller) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{controller_port}"));
     let mut text = format!(
@@ -260,7 +261,8 @@ fn allowed_urls(directory: &Path) -> io::Result<String> {
 pub(crate) fn spawn(
     flavor: Flavor,
     directory: &Path,
-    (variables, host): (&[(&str, &str)], Option<&Host>),
+    variables: &[(&str, &str)],
+    host: Option<&Host>,
 ) -> io::Result<Process> {
     let mut command = match flavor {
         Flavor::Milena => Command::new(paths::binary("milena-broker")),

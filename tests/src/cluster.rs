@@ -94,7 +94,7 @@ impl TestCluster {
         nodes: &[(Role, Flavor)],
         settings: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        Self::prepare_with((first, None), nodes, settings, None)
+        Self::prepare_with(first, None, nodes, settings, None)
     }
 
     /// Like `prepare`, but the nodes run on the first hosts of `network`.
@@ -103,7 +103,7 @@ impl TestCluster {
         nodes: &[(Role, Flavor)],
         settings: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        Self::prepare_with((1, None), nodes, settings, Some(network))
+        Self::prepare_with(1, None, nodes, settings, Some(network))
     }
 
     /// Like `prepare`, with Milena nodes and dynamic voters.
@@ -114,11 +114,12 @@ impl TestCluster {
     /// Like `prepare_dynamic`, but only the first `voters` controllers are voters until others are added.
     pub fn prepare_growing(voters: usize, roles: &[Role], settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let nodes: Vec<_> = roles.iter().map(|role| (*role, Flavor::Milena)).collect();
-        Self::prepare_with((1, Some(voters)), &nodes, settings, None)
+        Self::prepare_with(1, Some(voters), &nodes, settings, None)
     }
 
     fn prepare_with(
-        (first, recorded_voters): (i32, Option<usize>),
+        first: i32,
+        recorded_voters: Option<usize>,
         nodes: &[(Role, Flavor)],
         settings: &[(&str, &str)],
         network: Option<Network>,

@@ -25,7 +25,7 @@ pub fn init(id: &'static str, transaction_timeout_ms: i32) -> InitProducerIdRequ
 pub fn produce(id: &'static str, topic: &'static str, producer: Producer, sequence: i32) -> ProduceRequest {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is set").as_millis();
     let timestamp = Timestamp(i64::try_from(now).unwrap_or(i64::MAX));
-    produce_at(timestamp, id, topic, (producer, sequence))
+    produce_at(timestamp, id, topic, producer, sequence)
 }
 
 /// Builds a Produce request with one record for partition 0, with the given timestamp.
@@ -33,7 +33,8 @@ pub fn produce_at(
     timestamp: Timestamp,
     id: &'static str,
     topic: &'static str,
-    (producer, sequence): (Producer, i32),
+    producer: Producer,
+    sequence: i32,
 ) -> ProduceRequest {
     let mut batch = BatchBuilder::default().producer(producer.0, producer.1, sequence).transactional();
     batch.push(NewRecord { timestamp, value: Some(b"10"), ..NewRecord::default() });

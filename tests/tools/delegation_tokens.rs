@@ -55,7 +55,7 @@ impl Fixture {
     }
 
     /// Runs a tool and returns its output, or an error if it fails.
-    fn run(&self, flavor: Flavor, (tool, class): (&str, &str), arguments: &[&str]) -> anyhow::Result<String> {
+    fn run(&self, flavor: Flavor, tool: &str, class: &str, arguments: &[&str]) -> anyhow::Result<String> {
         let arguments = [&["--bootstrap-server", &self.address], arguments].concat();
         if flavor == Flavor::Kafka {
             return java::tool(class, &arguments);
@@ -68,7 +68,7 @@ impl Fixture {
     fn tokens(&self, flavor: Flavor, config: &str, arguments: &str) -> anyhow::Result<String> {
         let arguments: Vec<&str> =
             ["--command-config", config].into_iter().chain(arguments.split(' ')).collect();
-        self.run(flavor, ("kafka-delegation-tokens", CLASS), &arguments)
+        self.run(flavor, "kafka-delegation-tokens", CLASS, &arguments)
     }
 }
 

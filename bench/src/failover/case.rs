@@ -54,25 +54,21 @@ const SILENT: [Goal; 2] = [Goal::AtMostTimesKafka(1.1); 2];
 
 /// All cases, in the order in which they run.
 pub(super) const CASES: [Case; 7] = [
-    case("stop", "clean shutdown of a leader", (Fault::Stop, Victim::Leader), CLEAN_SHUTDOWN),
+    case("stop", "clean shutdown of a leader", Fault::Stop, Victim::Leader, CLEAN_SHUTDOWN),
     case(
         "stop-both",
         "clean shutdown of leader and active controller",
-        (Fault::Stop, Victim::Both),
+        Fault::Stop,
+        Victim::Both,
         CLEAN_SHUTDOWN,
     ),
-    case("kill", "SIGKILL of a leader", (Fault::Kill, Victim::Leader), KILLED),
-    case("kill-controller", "SIGKILL of the active controller", (Fault::Kill, Victim::Controller), KILLED),
-    case("kill-both", "SIGKILL of leader and active controller", (Fault::Kill, Victim::Both), BOTH_KILLED),
-    case("pause", "SIGSTOP of a leader for 20 s", (Fault::Pause, Victim::Leader), SILENT),
-    case("cut", "network cut of a leader for 20 s", (Fault::Cut, Victim::Leader), SILENT),
+    case("kill", "SIGKILL of a leader", Fault::Kill, Victim::Leader, KILLED),
+    case("kill-controller", "SIGKILL of the active controller", Fault::Kill, Victim::Controller, KILLED),
+    case("kill-both", "SIGKILL of leader and active controller", Fault::Kill, Victim::Both, BOTH_KILLED),
+    case("pause", "SIGSTOP of a leader for 20 s", Fault::Pause, Victim::Leader, SILENT),
+    case("cut", "network cut of a leader for 20 s", Fault::Cut, Victim::Leader, SILENT),
 ];
 
-const fn case(
-    key: &'static str,
-    name: &'static str,
-    (fault, victim): (Fault, Victim),
-    goals: [Goal; 2],
-) -> Case {
+const fn case(key: &'static str, name: &'static str, fault: Fault, victim: Victim, goals: [Goal; 2]) -> Case {
     Case { key, name, fault, victim, goals }
 }

@@ -22,19 +22,14 @@ struct ConsumeResults {
 }
 
 pub(super) fn one_kilobyte(bench: &mut Bench) -> anyhow::Result<()> {
-    consume(bench, "1 KB", (Shape::new(1024, 64 << 10), 24_000), 0.5)
+    consume(bench, "1 KB", Shape::new(1024, 64 << 10), 24_000, 0.5)
 }
 
 pub(super) fn hundred_kilobytes(bench: &mut Bench) -> anyhow::Result<()> {
-    consume(bench, "100 KB", (Shape::new(100_000, 1), 16_000), 0.4)
+    consume(bench, "100 KB", Shape::new(100_000, 1), 16_000, 0.4)
 }
 
-fn consume(
-    bench: &mut Bench,
-    size: &str,
-    (shape, requests): (Shape, u64),
-    cpu_goal: f64,
-) -> anyhow::Result<()> {
+fn consume(bench: &mut Bench, size: &str, shape: Shape, requests: u64, cpu_goal: f64) -> anyhow::Result<()> {
     let (records, bytes) =
         (requests * shape.batch_records, requests * shape.batch_records * shape.record_bytes as u64);
     let load =

@@ -62,7 +62,8 @@ impl SecuredBroker {
     fn start(
         peer: Peer,
         data: &Path,
-        (ca, node): (&TestCa, &IssuedCert),
+        ca: &TestCa,
+        node: &IssuedCert,
         protocol: &str,
     ) -> anyhow::Result<Self> {
         let address = format!("localhost:{}", free_port()?);
@@ -133,7 +134,7 @@ impl Keys {
         work: impl Fn(&SecuredBroker) -> anyhow::Result<T>,
     ) -> anyhow::Result<Vec<(Peer, T)>> {
         let with = |peer: Peer| {
-            let broker = SecuredBroker::start(peer, &bench.data, (&self.ca, &self.node), protocol)?;
+            let broker = SecuredBroker::start(peer, &bench.data, &self.ca, &self.node, protocol)?;
             broker.server.create_topic("secured", PARTITIONS)?;
             let result = work(&broker).with_context(|| format!("with {}", peer.name()))?;
             Ok((peer, result))

@@ -289,7 +289,7 @@ impl Consumer {
                 else {
                     continue;
                 };
-                records.extend(self.handle_partition(&topic.topic, partition, (offset, data))?);
+                records.extend(self.handle_partition(&topic.topic, partition, offset, data)?);
             }
         }
         Ok(records)
@@ -299,7 +299,8 @@ impl Consumer {
         &mut self,
         topic: &ByteString,
         partition: TopicPartition,
-        (offset, data): (Offset, PartitionData),
+        offset: Offset,
+        data: PartitionData,
     ) -> Result<Vec<ConsumerRecord>, ClientError> {
         match ErrorCode::from(data.error_code) {
             ErrorCode::None => {}

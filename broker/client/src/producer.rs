@@ -180,7 +180,7 @@ impl Producer {
             Some(partition) => partition,
             None => options.partitioner.partition(&record, leaders.len()).unwrap_or_else(|| {
                 let mut sticky = self.sticky.lock().unwrap_or_else(PoisonError::into_inner);
-                sticky.partition(&record.topic, &leaders, (size_bytes, options.batch_bytes))
+                sticky.partition(&record.topic, &leaders, size_bytes, options.batch_bytes)
             }),
         };
         if usize::try_from(partition.0).ok().is_none_or(|index| index >= leaders.len()) {

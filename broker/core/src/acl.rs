@@ -216,9 +216,11 @@ impl Acls {
     /// denied because no ACL allows it.
     pub fn denied_by(
         &self,
-        (principal, address): (&ByteString, IpAddr),
+        principal: &ByteString,
+        address: IpAddr,
         operation: Operation,
-        (kind, name): (Kind, &ByteString),
+        kind: Kind,
+        name: &ByteString,
     ) -> Option<String> {
         let address = address.to_canonical();
         let denies = |acl: &&AclEntry| {

@@ -369,7 +369,8 @@ impl Fetcher {
     pub fn on_leader_offsets(
         &mut self,
         now: Timestamp,
-        (key, leader_epoch): (Key, LeaderEpoch),
+        key: Key,
+        leader_epoch: LeaderEpoch,
         ends: Result<std::ops::Range<Offset>, ErrorCode>,
     ) -> Option<Step> {
         let followed = self.partitions.get_mut(&key)?;

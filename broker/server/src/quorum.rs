@@ -149,7 +149,7 @@ fn open(
         node_id: config.node_id,
         directories: dir.directories.clone(),
     };
-    let mut node = Node::open(config, disk, dir, (seed, worker::now()))?;
+    let mut node = Node::open(config, disk, dir, seed, worker::now())?;
     node.step(worker::now(), Input::Start)?;
     let mut worker = worker::Worker::new(node, publishers);
     worker.execute_actions();
@@ -161,14 +161,15 @@ fn open(
 pub(crate) fn format(
     config: &Config,
     disk: &Arc<dyn Disk>,
-    (levels, credentials): (&[(String, i16)], Vec<UserScramCredentialRecord>),
+    levels: &[(String, i16)],
+    credentials: Vec<UserScramCredentialRecord>,
 ) -> anyhow::Result<()> {
     let now = worker::now();
     let dir = LogDir::open(config, disk, now)?;
     if levels.is_empty() && credentials.is_empty() {
         return Ok(());
     }
-    format::write_bootstrap(&**disk, &dir, (levels, credentials), now)
+    format::write_bootstrap(&**disk, &dir, levels, credentials, now)
 }
 
 /// Returns true if the file may use the reserved disk space, because the process would exit if it could not write it. A failure

@@ -81,7 +81,8 @@ pub(crate) struct RequestContext {
 impl RequestContext {
     pub(crate) fn new(
         origin: &Origin,
-        (version, client_id): (i16, ByteString),
+        version: i16,
+        client_id: ByteString,
         position: PipelinePosition,
     ) -> Self {
         Self {

@@ -69,7 +69,7 @@ pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
     if new.is_empty() {
         return Ok(vec!["All of the log directories are already formatted.".to_owned()]);
     }
-    quorum::format(&config, &disk, (&request.features, request.credentials.clone()))?;
+    quorum::format(&config, &disk, &request.features, request.credentials.clone())?;
     let line = |directory: &&PathBuf| {
         let kind = if **directory == config.metadata_dir { "metadata" } else { "data" };
         format!("Formatting {kind} directory {} with metadata.version 4.3-IV0.", directory.display())

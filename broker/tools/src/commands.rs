@@ -101,7 +101,8 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
             ready::wait_for(
                 &brokers,
                 &std::collections::BTreeMap::new(),
-                (1, std::time::Duration::from_secs(wait)),
+                1,
+                std::time::Duration::from_secs(wait),
             )
             .await
         }

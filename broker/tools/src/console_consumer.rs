@@ -65,10 +65,10 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let limits = Limits::from_options(&options, "skip-message-on-error")?;
     // Fail if no broker is reachable. Apache Kafka's tool waits forever instead.
     cluster.retry(async || cluster.admin.connection().await).await?;
-    let mut reader = Reader::new(&cluster.admin, source, (consumer, group));
+    let mut reader = Reader::new(&cluster.admin, source, consumer, group);
     let mut progress = Progress::default();
     let result = tokio::select! {
-        result = print(&mut reader, &format, &limits, (&mut progress, out)) => result,
+        result = print(&mut reader, &format, &limits, &mut progress, out) => result,
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
     out.flush().ok();
@@ -159,7 +159,8 @@ async fn print(
     reader: &mut Reader,
     format: &Format,
     limits: &Limits,
-    (progress, out): (&mut Progress, &mut Out),
+    progress: &mut Progress,
+    out: &mut Out,
 ) -> Result<(), Failure> {
     let mut last = Instant::now();
     loop {

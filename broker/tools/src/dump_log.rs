@@ -49,7 +49,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         let bytes = file.metadata().map_err(failed)?.len();
         let mut reader = BufReader::new(file);
         match path.extension().and_then(|extension| extension.to_str()) {
-            Some("log" | "checkpoint") => dump_batches(path, &mut reader, (bytes, max_bytes), view, out)?,
+            Some("log" | "checkpoint") => dump_batches(path, &mut reader, bytes, max_bytes, view, out)?,
             Some(kind @ ("index" | "timeindex")) => {
                 if options.has("index-sanity-check") {
                     writeln!(out, "{name} passed sanity check.")?;
@@ -74,7 +74,8 @@ fn base_offset(path: &Path) -> i64 {
 fn dump_batches(
     path: &Path,
     reader: &mut impl Read,
-    (file_bytes, max_bytes): (u64, u64),
+    file_bytes: u64,
+    max_bytes: u64,
     view: View,
     out: &mut Out,
 ) -> Result<(), Failure> {

@@ -46,7 +46,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         (_, false) => 2,
         (_, true) => 3,
     };
-    update(&options, &cluster, (command, kind), out).await
+    update(&options, &cluster, command, kind, out).await
 }
 
 async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
@@ -117,7 +117,8 @@ fn requested_levels(options: &Options, command: &str) -> Result<BTreeMap<String,
 async fn update(
     options: &Options,
     cluster: &Cluster,
-    (command, upgrade_type): (&str, i8),
+    command: &str,
+    upgrade_type: i8,
     out: &mut Out,
 ) -> Result<(), Failure> {
     let requested = requested_levels(options, command)?;

@@ -45,7 +45,8 @@ impl Reader {
     pub(crate) fn new(
         admin: &Arc<Admin>,
         source: Source,
-        (options, group): (ConsumerOptions, Option<GroupOptions>),
+        options: ConsumerOptions,
+        group: Option<GroupOptions>,
     ) -> Self {
         let subscription = match (source, group) {
             (Source::Topic(topic), Some(group)) => (Subscription::Topics(vec![topic]), group),
@@ -62,7 +63,7 @@ impl Reader {
             }
         };
         let (subscription, group) = subscription;
-        Self::Member(Box::new(GroupConsumer::new(admin.clone(), subscription, (group, options))))
+        Self::Member(Box::new(GroupConsumer::new(admin.clone(), subscription, group, options)))
     }
 
     pub(crate) async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {

@@ -26,14 +26,15 @@ pub(crate) async fn cub(arguments: &[String]) -> Result<(), Failure> {
         }
     }
     let (Some(bootstrap), [brokers, seconds]) = (bootstrap, &*numbers) else { return Err(usage()) };
-    wait_for(bootstrap, &properties, (*brokers, Duration::from_secs(u64::from(*seconds)))).await
+    wait_for(bootstrap, &properties, *brokers, Duration::from_secs(u64::from(*seconds))).await
 }
 
 /// Waits until at least `brokers` brokers are unfenced.
 pub(crate) async fn wait_for(
     bootstrap: &str,
     properties: &Properties,
-    (brokers, timeout): (u32, Duration),
+    brokers: u32,
+    timeout: Duration,
 ) -> Result<(), Failure> {
     let mut properties = properties.clone();
     for name in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {

@@ -133,7 +133,7 @@ async fn execute(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<
     let dirs = dirs::current_dirs(cluster, &current).await?;
     writeln!(out, "Current partition replica assignment\n\n{}\n", file::json(&current, &dirs))?;
     writeln!(out, "Save this to use as the --reassignment-json-file option during rollback")?;
-    throttles::set(cluster, options, &requested, (&moving, &current), out).await?;
+    throttles::set(cluster, options, &requested, &moving, &current, out).await?;
     let may_change = !options.has("disallow-replication-factor-change");
     let replicas =
         requested.replicas.iter().map(|(partition, replicas)| (partition.clone(), Some(replicas.clone())));

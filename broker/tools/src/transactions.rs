@@ -191,7 +191,8 @@ async fn leader(cluster: &Cluster, (topic, partition): &(String, i32)) -> Result
 async fn producers(
     cluster: &Cluster,
     node: NodeId,
-    (topic, partitions): (&str, Vec<i32>),
+    topic: &str,
+    partitions: Vec<i32>,
 ) -> Result<Vec<PartitionResponse>, ClientError> {
     let topic = TopicRequest { name: topic.into(), partition_indexes: partitions };
     let request = DescribeProducersRequest { topics: vec![topic] };
@@ -211,7 +212,7 @@ async fn describe_producers(options: &Options, cluster: &Cluster, out: &mut Out)
             Some(broker) => NodeId(broker),
             None => leader(cluster, &partition).await?,
         };
-        producers(cluster, node, (&partition.0, vec![partition.1])).await
+        producers(cluster, node, &partition.0, vec![partition.1]).await
     };
     let target = broker.map_or("leader".to_owned(), |broker| format!("broker {broker}"));
     let action =
@@ -246,7 +247,7 @@ async fn abort(options: &Options, cluster: &Cluster) -> Result<(), Failure> {
     let leader = leader(cluster, &partition).await.map_err(|error| failed(&action, &error))?;
     let (producer_id, epoch, coordinator_epoch) = match options.number::<i64>("start-offset")? {
         Some(start) => {
-            let producers = producers(cluster, leader, (&partition.0, vec![partition.1]));
+            let producers = producers(cluster, leader, &partition.0, vec![partition.1]);
             let producers = producers.await.map_err(|error| failed(&action, &error))?;
             let mut active = producers.into_iter().flat_map(|partition| partition.active_producers);
             let found = active.find(|producer| producer.current_txn_start_offset == start);

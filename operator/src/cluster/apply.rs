@@ -197,7 +197,8 @@ fn check_owner(manifest: &Manifest, found: &Value) -> Result<(), ApplyError> {
 
 /// Checks that a Secret is owned by this cluster.
 pub(crate) fn check_secret(
-    (key, uid): (&ClusterKey, &str),
+    key: &ClusterKey,
+    uid: &str,
     name: &str,
     owners: &[OwnerReference],
 ) -> Result<(), ApplyError> {

@@ -35,7 +35,8 @@ pub(crate) const VOLUME: &str = "certificates";
 pub(super) async fn ensure_secrets(
     operator: &Operator,
     desired: &DesiredCerts<'_>,
-    (uid, observed): (&str, &ObservedCluster),
+    uid: &str,
+    observed: &ObservedCluster,
 ) -> Result<CertificatePlan, ApplyError> {
     let now = Timestamp::now();
     let name = desired.key.ca_secret();
@@ -53,7 +54,7 @@ pub(super) async fn ensure_secrets(
         return Ok(certificate_plan);
     }
     let api: Api<Secret> = Api::namespaced(operator.client.clone(), &desired.key.namespace);
-    let present = read(&api, (desired.key, uid), certificate_plan.secrets.keys()).await?;
+    let present = read(&api, desired.key, uid, certificate_plan.secrets.keys()).await?;
     let contents = present.iter().map(|(name, secret)| (name.clone(), files(secret))).collect();
     let certificate_plan = plan::plan(desired, &contents, reports.as_ref(), now).map_err(unusable)?;
     // Write the CA Secret first, because a certificate is useless without the CA that signed it.
@@ -61,7 +62,7 @@ pub(super) async fn ensure_secrets(
     order.sort_by_key(|(secret, _)| **secret != name);
     for (name, desired_files) in order.into_iter().filter(|(name, files)| contents.get(*name) != Some(files))
     {
-        write(&api, (desired.key, uid), (name, desired_files), present.get(name)).await?;
+        write(&api, desired.key, uid, name, desired_files, present.get(name)).await?;
     }
     Ok(certificate_plan)
 }
@@ -86,13 +87,14 @@ pub(crate) fn files(secret: &Secret) -> Files {
 /// Reads the existing Secrets from the API server. Fails if the cluster does not own one of them.
 async fn read(
     api: &Api<Secret>,
-    (key, uid): (&ClusterKey, &str),
+    key: &ClusterKey,
+    uid: &str,
     names: impl Iterator<Item = &String>,
 ) -> Result<BTreeMap<String, Secret>, ApplyError> {
     let mut present = BTreeMap::new();
     for name in names {
         let Some(secret) = api.get_opt(name).await.map_err(|source| failed(name, source))? else { continue };
-        apply::check_secret((key, uid), name, secret.owner_references())?;
+        apply::check_secret(key, uid, name, secret.owner_references())?;
         present.insert(name.clone(), secret);
     }
     Ok(present)
@@ -104,8 +106,10 @@ fn failed(name: &str, source: kube::Error) -> ApplyError {
 
 async fn write(
     api: &Api<Secret>,
-    (key, uid): (&ClusterKey, &str),
-    (name, files): (&String, &Files),
+    key: &ClusterKey,
+    uid: &str,
+    name: &String,
+    files: &Files,
     present: Option<&Secret>,
 ) -> Result<(), ApplyError> {
     let data = |files: &Files| -> BTreeMap<String, ByteString> {
@@ -126,7 +130,7 @@ async fn write(
         None => {
             let role = if *name == key.pods(Role::Controller) { Role::Controller } else { Role::Broker };
             let kind = if files.contains_key(CERTIFICATE) { "kubernetes.io/tls" } else { "Opaque" };
-            let metadata = resources::metadata((key, uid), role, name);
+            let metadata = resources::metadata(key, uid, role, name);
             let secret = json!({"metadata": metadata, "type": kind, "data": data(files)});
             let secret = serde_json::from_value(secret).unwrap_or_default();
             let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };

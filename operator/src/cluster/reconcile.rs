@@ -198,7 +198,7 @@ impl<'a> Reconciler<'a> {
     /// Decides which nodes run, which pods restart next, and the next steps of scaling and volume migration.
     fn plan(&self) -> Changes {
         let (cluster, observed, view) = (self.cluster, self.observed, self.view());
-        let scaling = view.map(|view| scale_up::plan(cluster, view, (&self.pods, self.current)));
+        let scaling = view.map(|view| scale_up::plan(cluster, view, &self.pods, self.current));
         let blocker = scaling.as_ref().and_then(ScalingPlan::blocks_roll);
         let roll = self
             .applying
@@ -307,7 +307,7 @@ impl<'a> Reconciler<'a> {
         let (operator, cluster, observed, view) = (self.operator, self.cluster, self.observed, self.view());
         let progress =
             approval::Progress { view, scaling: applied.scaling.as_ref(), migration: &applied.migration };
-        let plan = approval::plan(cluster, observed, (&self.pods, self.current), progress);
+        let plan = approval::plan(cluster, observed, &self.pods, self.current, progress);
         let inputs = StatusInputs {
             roll: &applied.roll,
             view: self.response.as_ref(),
@@ -326,7 +326,7 @@ impl<'a> Reconciler<'a> {
         let before = self.resource.status.as_ref().and_then(|status| status.leaving.as_ref());
         let leaving = applied.scaling.as_ref().and(view);
         let leaving = leaving
-            .and_then(|view| scale_down::status(cluster, view, self.current, (before, Timestamp::now())));
+            .and_then(|view| scale_down::status(cluster, view, self.current, before, Timestamp::now()));
         let is_settled = health.is_ready() && applied.scaling.as_ref().is_none_or(ScalingPlan::is_done);
         let is_settled = is_settled || inputs.pending_approval.is_some();
         let soon = (started_at.elapsed() * REQUEUE_DELAY_FACTOR).clamp(REQUEUE_DELAY_MIN, REQUEUE_DELAY);

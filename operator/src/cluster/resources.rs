@@ -183,13 +183,13 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Ve
         parts.push((kind, Role::Broker, key.console(), body));
     }
     let owner = (key, cluster.uid.as_str());
-    parts.into_iter().map(|(kind, role, name, body)| manifest(owner, kind, (role, name), body)).collect()
+    parts.into_iter().map(|(kind, role, name, body)| manifest(owner, kind, role, name, body)).collect()
 }
 
 /// Builds the PodDisruptionBudget of a role. It does not depend on the spec.
 pub(crate) fn disruption_budget(owner: (&ClusterKey, &str), role: Role, budget: Budget) -> Manifest {
     let body = policies::disruption_budget(owner.0, role, budget.for_role(role));
-    manifest(owner, Kind::PodDisruptionBudget, (role, owner.0.pods(role)), body)
+    manifest(owner, Kind::PodDisruptionBudget, role, owner.0.pods(role), body)
 }
 
 /// Returns the bootstrap servers of each listener, for the status.
@@ -209,14 +209,15 @@ pub(crate) fn bootstrap_servers(cluster: &ValidatedCluster, external: &Addresses
 fn manifest(
     (key, uid): (&ClusterKey, &str),
     kind: Kind,
-    (role, name): (Role, String),
+    role: Role,
+    name: String,
     mut body: Value,
 ) -> Manifest {
     let resource = kind.resource();
     body["apiVersion"] = json!(resource.api_version);
     body["kind"] = json!(resource.kind);
     let annotations = body["metadata"]["annotations"].take();
-    body["metadata"] = metadata((key, uid), role, &name);
+    body["metadata"] = metadata(key, uid, role, &name);
     if annotations.is_object() {
         body["metadata"]["annotations"] = annotations;
     }
@@ -226,7 +227,7 @@ fn manifest(
 }
 
 /// Builds the name, labels and owner reference of an object.
-pub(crate) fn metadata((key, uid): (&ClusterKey, &str), role: Role, name: &str) -> Value {
+pub(crate) fn metadata(key: &ClusterKey, uid: &str, role: Role, name: &str) -> Value {
     json!({
         "name": name,
         "namespace": key.namespace,

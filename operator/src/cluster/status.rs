@@ -196,7 +196,7 @@ pub(crate) fn balanced(
         }
         Balance::Offered(count) => (false, "RebalanceOffered", offered(*count)),
     };
-    conditions::condition(before, BALANCED, is_even, (reason, &message), (generation, now))
+    conditions::condition(before, BALANCED, is_even, reason, &message, generation, now)
 }
 
 /// Returns the message that is reported once when a rebalance is possible.

@@ -58,7 +58,7 @@ fn end_offset(watcher: &mut Client) -> i64 {
 fn java_producer_is_held_to_its_bytes() {
     const LIMIT: f64 = 500_000.0;
     let broker = start(Flavor::from_env(), &[]);
-    set_quota(&broker, ("client-id", "writer"), PRODUCER_RATE, Some(LIMIT));
+    set_quota(&broker, "client-id", "writer", PRODUCER_RATE, Some(LIMIT));
     let arguments = ["--num-records", "1000000", "--record-size", "1000", "--throughput", "-1"];
     let client = ["--command-property", "client.id=writer"];
     let _producer = performance(&broker, "Producer", &[&arguments[..], &client].concat());
@@ -76,7 +76,7 @@ fn java_consumer_is_held_to_its_bytes() {
     while end_offset(&mut writer) as f64 * 50_000.0 < needed {
         writer.produce(50_000);
     }
-    set_quota(&broker, ("client-id", "reader"), CONSUMER_RATE, Some(LIMIT));
+    set_quota(&broker, "client-id", "reader", CONSUMER_RATE, Some(LIMIT));
     let arguments = ["--num-records", "1000000", "--timeout", "100000", "--show-detailed-stats"];
     let client = ["--reporting-interval", "1", "--command-property", "client.id=reader"];
     let size = ["--command-property", "max.partition.fetch.bytes=100000"];
@@ -112,7 +112,7 @@ fn time_of(broker: &TestBroker, series: &str) -> f64 {
 fn requests_are_held_to_their_time() {
     const LIMIT: f64 = 20.0;
     let broker = start(Flavor::Milena, &[("compression.type", "gzip")]);
-    set_quota(&broker, ("client-id", "busy"), REQUEST_PERCENTAGE, Some(LIMIT));
+    set_quota(&broker, "client-id", "busy", REQUEST_PERCENTAGE, Some(LIMIT));
     let busy = |is_over: &AtomicBool| {
         let mut client = Client::new(&broker, "busy");
         while !is_over.load(Ordering::Relaxed) {
@@ -132,7 +132,7 @@ fn requests_are_held_to_their_time() {
 fn changes_are_held_to_their_rate() {
     const LIMIT: f64 = 5.0;
     let broker = start(Flavor::from_env(), &[]);
-    set_quota(&broker, ("client-id", "maker"), MUTATIONS, Some(LIMIT));
+    set_quota(&broker, "client-id", "maker", MUTATIONS, Some(LIMIT));
     let created = AtomicU64::new(0);
     let maker = |is_over: &AtomicBool| {
         let mut client = Client::new(&broker, "maker");
@@ -149,7 +149,7 @@ fn changes_are_held_to_their_rate() {
 fn connections_are_held_to_their_rate() {
     const LIMIT: f64 = 20.0;
     let broker = start(Flavor::from_env(), &[]);
-    set_quota(&broker, ("ip", "127.0.0.1"), "connection_creation_rate", Some(LIMIT));
+    set_quota(&broker, "ip", "127.0.0.1", "connection_creation_rate", Some(LIMIT));
     let served = AtomicU64::new(0);
     let connect_loop = |is_over: &AtomicBool| {
         while !is_over.load(Ordering::Relaxed) {

@@ -299,7 +299,7 @@ pub(crate) async fn administrate(
         match random.below(6) {
             0 | 1 => {
                 let factor = i16::try_from(random.between(1, 3)).unwrap_or(1);
-                create(&client, &admin, (&mut created, factor), &mut random).await;
+                create(&client, &admin, &mut created, factor, &mut random).await;
                 singles.extend(created.last().filter(|_| factor == 1).cloned());
             }
             2 => delete(&client, &admin, &mut created, &mut random).await,
@@ -314,12 +314,7 @@ pub(crate) async fn administrate(
     }
 }
 
-async fn create(
-    client: &Client,
-    admin: &Admin,
-    (created, factor): (&mut Vec<String>, i16),
-    random: &mut Random,
-) {
+async fn create(client: &Client, admin: &Admin, created: &mut Vec<String>, factor: i16, random: &mut Random) {
     let name = format!("extra-{}", created.len());
     let topic = NewTopic {
         name: name.clone(),

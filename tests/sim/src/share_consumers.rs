@@ -65,7 +65,7 @@ pub(crate) async fn member(client: Client, finished: Finished, number: u64, part
         {
             let ack_types = choose_acknowledgements(&acquired, &finished, &mut random);
             if member.acknowledge(&acquired, &ack_types).await.is_ok() {
-                confirm(&client, &finished, (&acquired, &ack_types), polled_at);
+                confirm(&client, &finished, &acquired, &ack_types, polled_at);
             }
         }
         sleep(Duration::from_millis(random.between(1, if client.stop.is_cancelled() { 20 } else { 600 })))
@@ -102,7 +102,8 @@ fn choose_acknowledgements(
 fn confirm(
     client: &Client,
     finished: &Finished,
-    (acquired, ack_types): (&Acquired, &[AcknowledgeType]),
+    acquired: &Acquired,
+    ack_types: &[AcknowledgeType],
     polled_at: Instant,
 ) {
     for (it, _) in

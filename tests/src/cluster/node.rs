@@ -133,7 +133,7 @@ impl Node {
 
     pub(super) fn launch(&mut self, variables: &[(&str, &str)]) -> io::Result<()> {
         self.end(Process::kill);
-        self.process = Some(spawn(self.flavor, &self.dir, (variables, self.host.as_ref()))?);
+        self.process = Some(spawn(self.flavor, &self.dir, variables, self.host.as_ref())?);
         Ok(())
     }
 

@@ -44,7 +44,8 @@ impl Sticky {
         &mut self,
         topic: &str,
         leaders: &[Option<NodeId>],
-        (size_bytes, batch_bytes): (usize, usize),
+        size_bytes: usize,
+        batch_bytes: usize,
     ) -> PartitionIndex {
         if let Some((partition, used_bytes)) = self.0.get_mut(topic)
             && *used_bytes + size_bytes <= batch_bytes
@@ -123,12 +124,12 @@ mod tests {
     fn records_without_a_key_share_a_partition_for_a_batch() {
         let mut sticky = Sticky::default();
         let leaders = [None, Some(NodeId(1)), Some(NodeId(2)), None];
-        let chosen: Vec<_> = (0..400).map(|_| sticky.partition("t", &leaders, (10, 40)).0).collect();
+        let chosen: Vec<_> = (0..400).map(|_| sticky.partition("t", &leaders, 10, 40).0).collect();
         assert!(chosen.chunks(4).all(|batch| batch.iter().all(|index| *index == batch[0])), "{chosen:?}");
         assert!(
             chosen.contains(&1) && chosen.contains(&2) && chosen.iter().all(|index| [1, 2].contains(index))
         );
-        assert!((0..3).contains(&sticky.partition("u", &[None; 3], (10, 40)).0));
+        assert!((0..3).contains(&sticky.partition("u", &[None; 3], 10, 40).0));
     }
 
     #[test]

@@ -120,7 +120,7 @@ impl AccessTokens {
         if let Some((token, _)) = fetched().as_ref().filter(|(_, end)| *end > Instant::now()) {
             return Ok(token.clone());
         }
-        let response = endpoint.post((user, password), form.clone()).await?;
+        let response = endpoint.post(user, password, form.clone()).await?;
         let token = parse_token(&response).ok_or_else(|| NoDocument {
             reason: "the response of the token endpoint has no access_token".to_owned(),
             may_pass: false,

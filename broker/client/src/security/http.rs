@@ -131,11 +131,7 @@ impl Endpoint {
     }
 
     /// Posts a form with basic authentication and returns the response body.
-    pub(super) async fn post(
-        &self,
-        (user, password): (&str, &str),
-        form: String,
-    ) -> Result<Bytes, NoDocument> {
+    pub(super) async fn post(&self, user: &str, password: &str, form: String) -> Result<Bytes, NoDocument> {
         let credentials = BASE64_STANDARD.encode(format!("{user}:{password}"));
         let request = Request::builder()
             .method(Method::POST)

@@ -68,7 +68,7 @@ impl Controller {
         }
         let view = self.view();
         let rules = view.election_policy(topic);
-        let mut change = Change::new(view, (topic.id, index), partition, rules);
+        let mut change = Change::new(view, topic.id, index, partition, rules);
         change.election = rules.election();
         change.isr = isr(requested);
         change.recovery = requested.leader_recovery_state;

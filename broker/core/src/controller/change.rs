@@ -80,7 +80,8 @@ struct ElectionResult {
 impl<'a> Change<'a> {
     pub(super) fn new(
         view: View<'a>,
-        (topic, index): (TopicId, PartitionIndex),
+        topic: TopicId,
+        index: PartitionIndex,
         before: &'a PartitionImage,
         policy: ElectionPolicy,
     ) -> Self {

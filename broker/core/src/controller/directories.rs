@@ -58,7 +58,7 @@ impl Controller {
     ) -> TopicIdResults<(), ErrorCode> {
         let topic = TopicId(requested.topic_id);
         let mut assign = |index| {
-            let record = self.assign_replica(id, directory, (topic, index))?;
+            let record = self.assign_replica(id, directory, topic, index)?;
             records.extend(record);
             Ok(())
         };
@@ -70,7 +70,8 @@ impl Controller {
         &self,
         id: NodeId,
         directory: Uuid,
-        (topic, index): (TopicId, PartitionIndex),
+        topic: TopicId,
+        index: PartitionIndex,
     ) -> Result<Option<MetadataRecord>, ErrorCode> {
         let topic = self.image.topic_by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;
         let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -80,7 +81,7 @@ impl Controller {
         let present = self.image.broker(id).map_or(&[][..], |broker| &broker.log_dirs);
         let is_behind = !partition.isr.contains(&id) && partition.is_lost_without(id, present);
         let view = self.view();
-        let mut change = Change::new(view, (topic.id, index), partition, view.election_policy(topic));
+        let mut change = Change::new(view, topic.id, index, partition, view.election_policy(topic));
         change.new_directory = Some((id, if is_behind { LOST } else { directory }));
         Ok(change.build().map(MetadataRecord::from))
     }

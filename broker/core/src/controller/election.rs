@@ -147,7 +147,7 @@ impl Controller {
             return Err(Rejection::new(ErrorCode::ElectionNotNeeded, message));
         }
         let view = self.view();
-        let mut change = Change::new(view, (topic.id, index), partition, view.election_policy(topic));
+        let mut change = Change::new(view, topic.id, index, partition, view.election_policy(topic));
         change.election = election;
         change.build().ok_or(failed)
     }

@@ -58,14 +58,14 @@ impl Controller {
         let partition =
             partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
         match &requested.replicas {
-            None => self.cancel(topic, (index, partition)),
+            None => self.cancel(topic, index, partition),
             Some(replicas) => {
                 let target: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
                 check_manual(&self.image, &target, None)?;
                 if !may_resize {
                     check_size(partition, &target)?;
                 }
-                Ok(self.begin(topic, (index, partition), target))
+                Ok(self.begin(topic, index, partition, target))
             }
         }
     }
@@ -73,11 +73,12 @@ impl Controller {
     fn begin(
         &self,
         topic: &TopicImage,
-        (index, partition): (PartitionIndex, &PartitionImage),
+        index: PartitionIndex,
+        partition: &PartitionImage,
         target: Vec<NodeId>,
     ) -> Option<PartitionChangeRecord> {
         let view = self.view();
-        let mut change = Change::new(view, (topic.id, index), partition, view.election_policy(topic));
+        let mut change = Change::new(view, topic.id, index, partition, view.election_policy(topic));
         change.removing = sorted(partition.replicas.iter().copied().filter(|node| !target.contains(node)));
         // Replicas that an earlier reassignment was adding may not have caught up yet.
         let is_new =
@@ -91,7 +92,8 @@ impl Controller {
     fn cancel(
         &self,
         topic: &TopicImage,
-        (index, partition): (PartitionIndex, &PartitionImage),
+        index: PartitionIndex,
+        partition: &PartitionImage,
     ) -> Result<Option<PartitionChangeRecord>, Rejection> {
         if !partition.is_reassigning() {
             return Err(ErrorCode::NoReassignmentInProgress.into());
@@ -99,7 +101,7 @@ impl Controller {
         let invalid = |message: String| Rejection::new(ErrorCode::InvalidReplicaAssignment, message);
         let view = self.view();
         let policy = view.election_policy(topic);
-        let mut change = Change::new(view, (topic.id, index), partition, policy);
+        let mut change = Change::new(view, topic.id, index, partition, policy);
         change.election = policy.election();
         change.replicas.retain(|node| !partition.adding_replicas.contains(node));
         change.isr.retain(|node| !partition.adding_replicas.contains(node));

@@ -115,7 +115,7 @@ impl<'a> View<'a> {
             let mut policy = None;
             for (index, partition) in topic.partitions().filter(|(_, partition)| select(partition)) {
                 let policy = *policy.get_or_insert_with(|| self.election_policy(topic));
-                let change = self.transition_change(transition, topic, (index, partition), policy);
+                let change = self.transition_change(transition, topic, index, partition, policy);
                 records.extend(change.build().map(MetadataRecord::from));
             }
         }
@@ -126,10 +126,11 @@ impl<'a> View<'a> {
         self,
         transition: BrokerTransition,
         topic: &'a TopicImage,
-        (index, partition): (PartitionIndex, &'a PartitionImage),
+        index: PartitionIndex,
+        partition: &'a PartitionImage,
         policy: ElectionPolicy,
     ) -> Change<'a> {
-        let mut change = Change::new(self, (topic.id, index), partition, policy);
+        let mut change = Change::new(self, topic.id, index, partition, policy);
         change.transition = transition;
         change.election = policy.election();
         let leaver = match transition {

@@ -237,7 +237,7 @@ fn log_out_of_range_follows_the_leaders_ends() {
         next(&mut fetcher);
         fetcher.on_response(NOW, mk_response(0, vec![mk_error(0, ErrorCode::OffsetOutOfRange)]));
         assert_eq!(fetcher.resetting(NOW), [(key(0), "truck_gps".into(), EPOCH)]);
-        let step = fetcher.on_leader_offsets(NOW, (key(0), EPOCH), Ok(ends));
+        let step = fetcher.on_leader_offsets(NOW, key(0), EPOCH, Ok(ends));
         assert!(fetcher.resetting(NOW).is_empty());
         step.map(|step| step.action)
     };

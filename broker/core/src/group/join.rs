@@ -116,9 +116,9 @@ fn new_member(
     let id = ByteString::from(format!("{name}-{}", request.random));
     let current = request.instance.as_ref().and_then(|instance| group.static_member(instance)).cloned();
     match (&request.instance, current) {
-        (Some(_), Some(current)) => replace_static(group, context, call_id, (current, id, request)),
+        (Some(_), Some(current)) => replace_static(group, context, call_id, current, id, request),
         (None, _) if request.requires_known_member => {
-            return issue_member_id(group, context, call_id, (id, &request));
+            return issue_member_id(group, context, call_id, id, &request);
         }
         _ => {
             let protocol_type = request.protocol_type.clone();
@@ -132,7 +132,8 @@ fn issue_member_id(
     group: &mut ClassicGroup,
     context: &mut StepContext<'_>,
     call_id: CallId,
-    (id, request): (ByteString, &JoinGroup),
+    id: ByteString,
+    request: &JoinGroup,
 ) -> bool {
     if group.pending.len() >= PENDING_MEMBERS_MAX {
         reject_join(context, call_id, ErrorCode::GroupMaxSizeReached, ByteString::new());
@@ -184,7 +185,9 @@ fn replace_static(
     group: &mut ClassicGroup,
     context: &mut StepContext<'_>,
     call_id: CallId,
-    (current, id, request): (ByteString, ByteString, JoinGroup),
+    current: ByteString,
+    id: ByteString,
+    request: JoinGroup,
 ) {
     let Some(old) = group.members.get_mut(&current) else { return };
     let (awaiting_join, awaiting_sync) = (old.awaiting_join.take(), old.awaiting_sync.take());
@@ -198,12 +201,7 @@ fn replace_static(
     let timer = Timer::Session(group.id.clone(), new.id.clone());
     context.deadlines.set(timer, context.after_ms(new.session_timeout_ms));
     if group.is(State::Stable) && keeps_protocol(group, &current, &new) {
-        return write_static_replacement(
-            group,
-            context,
-            call_id,
-            (&current, new, request.may_skip_assignment),
-        );
+        return write_static_replacement(group, context, call_id, &current, new, request.may_skip_assignment);
     }
     context.deadlines.cancel(&Timer::Session(group.id.clone(), current.clone()));
     group.replace(&current, Member { awaiting_join: Some(call_id), ..new });
@@ -221,7 +219,9 @@ fn write_static_replacement(
     group: &mut ClassicGroup,
     context: &mut StepContext<'_>,
     call_id: CallId,
-    (current, new, may_skip_assignment): (&ByteString, Member, bool),
+    current: &ByteString,
+    new: Member,
+    may_skip_assignment: bool,
 ) {
     let mut after = group.clone();
     after.replace(current, new.clone());

@@ -361,7 +361,7 @@ pub(super) fn commit(
     };
     let (topics, transaction) = (request.topics.iter(), request.transaction);
     Ok(topics
-        .map(|topic| commit_topic(context, &request.caller.group, topic, (expires_at, transaction)))
+        .map(|topic| commit_topic(context, &request.caller.group, topic, expires_at, transaction))
         .collect())
 }
 
@@ -396,7 +396,8 @@ fn commit_topic(
     context: &mut StepContext<'_>,
     group: &ByteString,
     topic: &TopicCommit,
-    (expires_at, transaction): (Timestamp, Option<TransactionPart>),
+    expires_at: Timestamp,
+    transaction: Option<TransactionPart>,
 ) -> TopicErrors {
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {

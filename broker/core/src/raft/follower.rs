@@ -175,7 +175,8 @@ impl Raft {
         context: &mut StepContext<'_>,
         from: &Address,
         response: &ResponseStatus,
-        (high_watermark, content): (Offset, FetchContent),
+        high_watermark: Offset,
+        content: FetchContent,
     ) {
         let epoch = self.election.epoch;
         self.observe_leader(context, response.epoch, response.leader, &response.endpoints);
@@ -247,7 +248,8 @@ impl Raft {
     pub(super) fn on_snapshot_chunk(
         &mut self,
         context: &mut StepContext<'_>,
-        (id, position): (LogEnd, u64),
+        id: LogEnd,
+        position: u64,
         response: &ResponseStatus,
         chunk: Option<SnapshotChunk>,
     ) {

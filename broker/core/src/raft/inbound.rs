@@ -18,7 +18,7 @@ impl Raft {
         let response = match request {
             PeerRequest::Vote(request) => self.vote(context, &request),
             PeerRequest::BeginEpoch { leader, epoch, voter, endpoints } => {
-                PeerResponse::Plain(self.begin_epoch(context, (leader, epoch), voter, &endpoints))
+                PeerResponse::Plain(self.begin_epoch(context, leader, epoch, voter, &endpoints))
             }
             PeerRequest::EndEpoch { leader, epoch, successors, endpoints } => {
                 let response = match self.check_voter_request(leader, epoch) {
@@ -33,7 +33,7 @@ impl Raft {
             }
             PeerRequest::Fetch(request) => return self.on_fetch(context, call_id, request),
             PeerRequest::FetchSnapshot { replica, epoch, id, position } => {
-                self.on_fetch_snapshot(context, (replica, epoch), id, position)
+                self.on_fetch_snapshot(context, replica, epoch, id, position)
             }
             PeerRequest::ApiVersions => {
                 PeerResponse::KraftVersions(Some(self.settings.kraft_versions.clone()))
@@ -94,7 +94,8 @@ impl Raft {
     fn begin_epoch(
         &mut self,
         context: &mut StepContext<'_>,
-        (leader, epoch): (NodeId, LeaderEpoch),
+        leader: NodeId,
+        epoch: LeaderEpoch,
         voter: Option<ReplicaKey>,
         endpoints: &[super::Endpoint],
     ) -> ResponseStatus {
@@ -174,10 +175,10 @@ impl Raft {
                 }
             }
             (PeerRequest::Fetch(_), PeerResponse::Fetch { status: response, high_watermark, content }) => {
-                self.on_fetched(context, &sent.to, &response, (high_watermark, content));
+                self.on_fetched(context, &sent.to, &response, high_watermark, content);
             }
             (PeerRequest::FetchSnapshot { id, position, .. }, PeerResponse::Snapshot(response, chunk)) => {
-                self.on_snapshot_chunk(context, (*id, *position), &response, chunk);
+                self.on_snapshot_chunk(context, *id, *position, &response, chunk);
             }
             (PeerRequest::ApiVersions, PeerResponse::KraftVersions(versions)) => {
                 self.on_kraft_versions(context, &sent.to, Some(versions));

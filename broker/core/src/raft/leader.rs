@@ -326,7 +326,8 @@ impl Raft {
     pub(super) fn on_fetch_snapshot(
         &mut self,
         context: &mut StepContext<'_>,
-        (replica, epoch): (ReplicaKey, LeaderEpoch),
+        replica: ReplicaKey,
+        epoch: LeaderEpoch,
         id: LogEnd,
         position: u64,
     ) -> PeerResponse {

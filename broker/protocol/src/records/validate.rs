@@ -122,7 +122,7 @@ pub fn validate_produced(
     batch.check_crc()?;
     check_header(header)?;
     let max_timestamp = check_records(&batch, source, rules, now)?;
-    apply_topic_settings(batch, source, rules, (max_timestamp, now))
+    apply_topic_settings(batch, source, rules, max_timestamp, now)
 }
 
 /// Checks only the batch framing of a partition's records, not their contents. Apache Kafka reports these errors first.
@@ -208,7 +208,8 @@ fn apply_topic_settings(
     batch: RecordBatch,
     source: Compression,
     rules: &ValidationRules,
-    (max_timestamp, now): (Timestamp, Timestamp),
+    max_timestamp: Timestamp,
+    now: Timestamp,
 ) -> Result<ValidBatch, Rejection> {
     let batch = match rules.compression {
         Some(target) if target.codec != source => recompress(&batch, target, rules.batch_bytes_max)?,

@@ -94,7 +94,8 @@ impl AuditLog {
         &self,
         context: &RequestContext,
         principal: &ByteString,
-        (operation, topic): (Operation, &ByteString),
+        operation: Operation,
+        topic: &ByteString,
     ) {
         if self.is_enabled() && self.is_new((principal.clone(), topic.clone(), operation as i8)) {
             let resources = &[format!("Topic:{topic}")];

@@ -79,7 +79,7 @@ impl Access {
         if !is_allowed {
             self.log_denial(operation, kind, name);
         } else if kind == Kind::Topic && matches!(operation, Operation::Read | Operation::Write) {
-            self.audit.topic_used(&self.context, &self.principal, (operation, name));
+            self.audit.topic_used(&self.context, &self.principal, operation, name);
         }
         is_allowed
     }
@@ -90,7 +90,7 @@ impl Access {
             tracing::info!(target: "audit", principal, %address, ?operation, ?kind, name = &**name, "denied");
             return;
         }
-        let rule = self.image.acls().denied_by((&self.principal, self.address), operation, (kind, name));
+        let rule = self.image.acls().denied_by(&self.principal, self.address, operation, kind, name);
         let denial = Denial { request: self.request, operation, resource: format!("{kind:?}:{name}"), rule };
         self.audit.denied(&self.context, &self.principal, denial);
     }

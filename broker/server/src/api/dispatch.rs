@@ -330,7 +330,7 @@ pub(crate) fn dispatch(
         return Ok(Box::pin(std::future::ready(response)));
     }
     let client_id = frame.client_id.clone().unwrap_or_default();
-    start(broker.clone(), RequestContext::new(origin, (frame.version, client_id), position), frame)
+    start(broker.clone(), RequestContext::new(origin, frame.version, client_id, position), frame)
 }
 
 /// Handles a raw SASL token, which the client sends without a Kafka request header.
@@ -340,7 +340,7 @@ pub(crate) fn raw_sasl_token(
     position: PipelinePosition,
     message: Bytes,
 ) -> ResponseFuture {
-    let context = RequestContext::new(origin, (0, ByteString::new()), position);
+    let context = RequestContext::new(origin, 0, ByteString::new(), position);
     handlers::sasl_authenticate::handle_raw_token(broker.clone(), context, message)
 }
 

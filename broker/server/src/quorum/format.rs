@@ -91,7 +91,7 @@ impl LogDir {
         };
         let mut ids = HashMap::from([(dir, meta.directory_id)]);
         for (other, known) in others {
-            ids.extend(join_or_mark_offline(config, &**disk, &meta, (other, known))?.map(|id| (other, id)));
+            ids.extend(join_or_mark_offline(config, &**disk, &meta, other, known)?.map(|id| (other, id)));
         }
         let directory = |dir: &PathBuf| Directory { path: dir.clone(), id: ids.get(dir.as_path()).copied() };
         let directories = config.log_dirs.iter().map(directory).collect();
@@ -105,9 +105,10 @@ fn join_or_mark_offline(
     config: &Config,
     disk: &dyn Disk,
     meta: &MetaProperties,
-    (dir, known): (&Path, anyhow::Result<Option<MetaProperties>>),
+    dir: &Path,
+    known: anyhow::Result<Option<MetaProperties>>,
 ) -> anyhow::Result<Option<Uuid>> {
-    match known.and_then(|known| join(config, disk, meta, (dir, known))) {
+    match known.and_then(|known| join(config, disk, meta, dir, known)) {
         Ok(id) => Ok(Some(id)),
         // Running out of file descriptors is not a fault of the directory, so it fails the startup instead.
         Err(error) if matches!(error.downcast_ref(), Some(io @ StorageError::Io { .. }) if !io.is_out_of_files()) =>
@@ -136,7 +137,8 @@ fn join(
     config: &Config,
     disk: &dyn Disk,
     meta: &MetaProperties,
-    (dir, known): (&Path, Option<MetaProperties>),
+    dir: &Path,
+    known: Option<MetaProperties>,
 ) -> anyhow::Result<Uuid> {
     ensure!(
         disk.list(&dir.join(METADATA_PARTITION_DIR)).is_err(),
@@ -247,7 +249,8 @@ pub(super) fn first_records(
 pub(super) fn write_bootstrap(
     disk: &dyn Disk,
     dir: &LogDir,
-    (levels, credentials): (&[(String, i16)], Vec<UserScramCredentialRecord>),
+    levels: &[(String, i16)],
+    credentials: Vec<UserScramCredentialRecord>,
     now: Timestamp,
 ) -> anyhow::Result<()> {
     let initial = SUPPORTED.iter().map(|feature| (feature.name, feature.initial));

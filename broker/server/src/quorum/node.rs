@@ -88,7 +88,8 @@ impl Node {
         config: Arc<Config>,
         disk: Arc<dyn Disk>,
         dir: LogDir,
-        (seed, now): (u128, Timestamp),
+        seed: u128,
+        now: Timestamp,
     ) -> anyhow::Result<Self> {
         if !voters::is_alone(&config) {
             new_log::mark_if_new(&*disk, &config, &dir.metadata)?;

@@ -149,11 +149,11 @@ impl Peers {
                 wire::from_vote_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::BeginEpoch { leader, epoch, voter, endpoints } => {
-                let wire_request = wire::begin_request((leader, epoch), voter, &endpoints, cluster);
+                let wire_request = wire::begin_request(leader, epoch, voter, &endpoints, cluster);
                 wire::from_begin_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::EndEpoch { leader, epoch, successors, endpoints } => {
-                let wire_request = wire::end_request((leader, epoch), &successors, &endpoints, cluster);
+                let wire_request = wire::end_request(leader, epoch, &successors, &endpoints, cluster);
                 wire::from_end_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::Fetch(request) => {
@@ -162,7 +162,7 @@ impl Peers {
             }
             PeerRequest::FetchSnapshot { replica, epoch, id, position } => {
                 let bounds = (cluster, self.0.snapshot_bytes_max);
-                let wire_request = wire::snapshot_request((replica, epoch), id, position, bounds);
+                let wire_request = wire::snapshot_request(replica, epoch, id, position, bounds);
                 wire::from_snapshot_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::ApiVersions => {

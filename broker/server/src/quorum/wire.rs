@@ -169,7 +169,8 @@ pub(crate) fn fetch_response(
     response: &ResponseStatus,
     high_watermark: Offset,
     content: FetchContent,
-    (log_start, listener): (Offset, &str),
+    log_start: Offset,
+    listener: &str,
 ) -> fetch::FetchResponse {
     let mut partition = fetch::PartitionData {
         partition_index: 0,
@@ -242,7 +243,8 @@ pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &Byt
 }
 
 pub(super) fn snapshot_request(
-    (key, epoch): (ReplicaKey, LeaderEpoch),
+    key: ReplicaKey,
+    epoch: LeaderEpoch,
     id: LogEnd,
     position: u64,
     (cluster_id, bytes_max): (&ByteString, i32),

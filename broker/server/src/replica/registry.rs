@@ -115,7 +115,7 @@ impl Partitions {
         live: LiveProperties,
         metrics: StorageMetrics,
     ) -> anyhow::Result<Self> {
-        let dirs = LogDirs::open(config, directories, &*disk, (live.clone(), &metrics))?;
+        let dirs = LogDirs::open(config, directories, &*disk, live.clone(), &metrics)?;
         let moves = Moves::new(Throttle::for_moves(&live));
         Ok(Self(Arc::new(Inner {
             node_id: config.node_id,
@@ -250,7 +250,7 @@ impl Partitions {
                 continue;
             }
             let create = || {
-                let dir = self.0.place(topic, (index, image))?;
+                let dir = self.0.place(topic, index, image)?;
                 let log = LogToOpen { topic, index, config: config(), dir, recovery: None };
                 if self.0.is_opening(&log.key()) {
                     return self.0.serve_or_take_offline(

@@ -87,7 +87,7 @@ impl Followers {
         Self(Arc::new(Shared {
             settings,
             per_leader: u64::try_from(properties.int(&server::NUM_REPLICA_FETCHERS)).unwrap_or(1).max(1),
-            links: Links::new(config, (quorum, lifecycle, liveness)),
+            links: Links::new(config, quorum, lifecycle, liveness),
             partitions,
             throttle,
             stop,

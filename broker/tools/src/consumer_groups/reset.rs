@@ -53,7 +53,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
         }
         let offsets = match &plan {
             Some(plan) => clamp_to_logs(cluster, plan.get(group).cloned().unwrap_or_default()).await?,
-            None => offsets(options, cluster, (group, target), out).await?,
+            None => offsets(options, cluster, group, target, out).await?,
         };
         if options.has("execute") && !offsets.is_empty() {
             let set = cluster.retry(async || cluster.admin.alter_group_offsets(group, &offsets).await).await;
@@ -81,7 +81,8 @@ async fn active_state(cluster: &Cluster, group: &str) -> Result<Option<String>, 
 async fn offsets(
     options: &Options,
     cluster: &Cluster,
-    (group, target): (&str, &str),
+    group: &str,
+    target: &str,
     out: &mut Out,
 ) -> Result<Offsets, Failure> {
     let committed =

@@ -65,7 +65,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let reset = if options.has("from-latest") { Reset::Latest } else { Reset::Earliest };
     let group = options.value("group").map(|group| client_options::member(&properties, group)).transpose()?;
     let mut reader =
-        Reader::new(&cluster.admin, source, (client_options::consumer(&properties, reset)?, group));
+        Reader::new(&cluster.admin, source, client_options::consumer(&properties, reset)?, group);
     let timeout = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
     let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5_000).max(1));
     let is_detailed = options.has("show-detailed-stats");

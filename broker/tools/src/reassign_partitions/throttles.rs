@@ -26,7 +26,8 @@ pub(super) async fn set(
     cluster: &Cluster,
     options: &Options,
     requested: &ReassignmentPlan,
-    (moving, current): (&BTreeMap<TopicPartition, Reassignment>, &Assignment),
+    moving: &BTreeMap<TopicPartition, Reassignment>,
+    current: &Assignment,
     out: &mut Out,
 ) -> Result<(), Failure> {
     let limit = |name| Ok::<_, Failure>(options.number::<i64>(name)?.filter(|rate| *rate >= 0));

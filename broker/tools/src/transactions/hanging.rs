@@ -96,7 +96,7 @@ impl Search<'_> {
                 }
             }
             for (node, partitions) in replicas {
-                for partition in producers(cluster, node, (&topic.name, partitions)).await? {
+                for partition in producers(cluster, node, &topic.name, partitions).await? {
                     let late =
                         partition.active_producers.into_iter().filter(|producer| self.is_late(producer));
                     open.extend(

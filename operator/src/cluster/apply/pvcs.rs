@@ -125,7 +125,7 @@ pub(crate) async fn delete_unused(
     for (((role, id), _), pvc) in &observed.pvcs {
         let may_delete = *role == Role::Controller || cluster.delete_claims;
         let is_deletable = may_delete && pvc.metadata.deletion_timestamp.is_none();
-        if !is_deletable || !is_removed((*role, *id), cluster, observed, view) {
+        if !is_deletable || !is_removed(*role, *id, cluster, observed, view) {
             continue;
         }
         let name = pvc.name_any();
@@ -138,7 +138,8 @@ pub(crate) async fn delete_unused(
 
 /// Returns true if the node is permanently removed and the cluster has no replicas on it.
 fn is_removed(
-    (role, id): (Role, i32),
+    role: Role,
+    id: i32,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     view: &ClusterView,

@@ -100,14 +100,14 @@ pub(crate) fn plan(
         .keys()
         .filter_map(|role| Certificate::read(present.get(&key.pods(*role))?.get(CERTIFICATE)?));
     let node_certificates: Vec<_> = node_certificates.collect();
-    let mut waits_for = ca_bundle.advance_rotation(desired, (&node_certificates, reports), now)?;
+    let mut waits_for = ca_bundle.advance_rotation(desired, &node_certificates, reports, now)?;
     let mut secrets = Secrets::new();
     let mut expiries = BTreeMap::from([(name.clone(), ca_bundle.signing.not_after())]);
     let due_at = ca_bundle.due_at(desired.ca);
     let mut next_at = ca_bundle.former_until.map_or(due_at, |until| until.min(due_at));
     for (role, names) in &desired.pools {
         let (name, former) = (key.pods(*role), files(&key.pods(*role)));
-        let pool = pool(&ca_bundle, (key, names.as_deref()), &former, reports, now)?;
+        let pool = pool(&ca_bundle, key, names.as_deref(), &former, reports, now)?;
         waits_for = waits_for.or(pool.waits_for);
         next_at = next_at.min(pool.renewal_at);
         expiries.insert(name.clone(), pool.not_after);
@@ -194,7 +194,8 @@ impl CaBundle {
     fn advance_rotation(
         &mut self,
         desired: &DesiredCerts<'_>,
-        (nodes, reports): (&[Certificate], Option<&Reports>),
+        nodes: &[Certificate],
+        reports: Option<&Reports>,
         now: Timestamp,
     ) -> Result<Option<String>, CaError> {
         if let Some(next) = self.next.take() {
@@ -267,7 +268,8 @@ struct Pool {
 /// certificate that the other nodes do not trust yet.
 fn pool(
     ca_bundle: &CaBundle,
-    (key, names): (&ClusterKey, Option<&[String]>),
+    key: &ClusterKey,
+    names: Option<&[String]>,
     present: &Files,
     reports: Option<&Reports>,
     now: Timestamp,

@@ -63,7 +63,7 @@ pub(crate) async fn reconcile_certificates(
     if desired.pools.is_empty() {
         return CertificatesOutcome { status: Some(Vec::new()), ..CertificatesOutcome::default() };
     }
-    match super::ensure_secrets(operator, &desired, (&cluster.uid, observed)).await {
+    match super::ensure_secrets(operator, &desired, &cluster.uid, observed).await {
         Ok(certificate_plan) => {
             // Changes to an externally provided Secret trigger no reconcile, so poll for them.
             let delay = match (&missing, desired.provided_listeners.is_empty()) {
@@ -76,7 +76,7 @@ pub(crate) async fn reconcile_certificates(
         }
         Err(error) => {
             let mut names = desired.pools.keys().map(|role| cluster.key.pods(*role));
-            let lacking = names.find(|name| !owns_secret(operator, (&cluster.key, &cluster.uid), name));
+            let lacking = names.find(|name| !owns_secret(operator, &cluster.key, &cluster.uid, name));
             let missing =
                 missing.or(lacking.map(|name| format!("the Secret {name} has not been created yet")));
             CertificatesOutcome { missing, failure: Some(error), ..CertificatesOutcome::default() }
@@ -85,7 +85,7 @@ pub(crate) async fn reconcile_certificates(
 }
 
 /// Returns true if the cluster owns a Secret with this name.
-fn owns_secret(operator: &Operator, (key, uid): (&ClusterKey, &str), name: &str) -> bool {
+fn owns_secret(operator: &Operator, key: &ClusterKey, uid: &str, name: &str) -> bool {
     let secret = operator.caches.certificates.get(&key.namespace, name);
     secret.is_some_and(|secret| secret.owner_references().iter().any(|owner| owner.uid == uid))
 }
@@ -98,7 +98,7 @@ pub(crate) async fn renew_existing(
 ) -> Result<Duration, ApplyError> {
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let uid = cluster.uid().unwrap_or_default();
-    let pools = Role::ALL.into_iter().filter(|role| owns_secret(operator, (&key, &uid), &key.pods(*role)));
+    let pools = Role::ALL.into_iter().filter(|role| owns_secret(operator, &key, &uid, &key.pods(*role)));
     let desired = DesiredCerts {
         key: &key,
         ca: &cluster.spec.cluster_ca,
@@ -109,7 +109,7 @@ pub(crate) async fn renew_existing(
     if desired.pools.is_empty() {
         return Ok(REQUEUE_DELAY_MAX);
     }
-    let certificate_plan = super::ensure_secrets(operator, &desired, (&uid, observed)).await?;
+    let certificate_plan = super::ensure_secrets(operator, &desired, &uid, observed).await?;
     Ok(requeue_delay(&certificate_plan))
 }
 

@@ -85,7 +85,8 @@ pub(crate) struct Progress<'a> {
 pub(crate) fn plan(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
-    (pods, current): (&[PodView], CurrentNodes),
+    pods: &[PodView],
+    current: CurrentNodes,
     Progress { view, scaling, migration }: Progress<'_>,
 ) -> Option<Plan> {
     let mut steps = Vec::new();

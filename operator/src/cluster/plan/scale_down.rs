@@ -65,7 +65,8 @@ pub(crate) fn leaving(
 pub(crate) fn plan(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    (pods, current): (&[PodView], CurrentNodes),
+    pods: &[PodView],
+    current: CurrentNodes,
 ) -> Option<ScaleDown> {
     let leaving = leaving(cluster, view, current);
     if leaving.is_empty() {

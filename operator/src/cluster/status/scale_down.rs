@@ -16,7 +16,8 @@ pub(crate) fn status(
     cluster: &ValidatedCluster,
     view: &ClusterView,
     current: CurrentNodes,
-    (before, now): (Option<&Leaving>, Timestamp),
+    before: Option<&Leaving>,
+    now: Timestamp,
 ) -> Option<Leaving> {
     // After a cancelled scale-down, keep the status until the brokers are uncordoned.
     if scale_down::uncordon_retained(cluster, view, current).is_some() {
@@ -88,31 +89,27 @@ mod tests {
             validate(&cluster, "image", Layout::for_new_cluster(&[])).unwrap()
         };
         let at = |second| Timestamp::from_second(second).unwrap();
-        let first = status(&cluster(1), &view(8), PRESENT, (None, at(100))).unwrap();
+        let first = status(&cluster(1), &view(8), PRESENT, None, at(100)).unwrap();
         assert_eq!((first.partitions, first.bytes, first.seconds_left), (8, 8192, None));
-        let half = status(&cluster(1), &view(2), PRESENT, (Some(&first), at(160))).unwrap();
+        let half = status(&cluster(1), &view(2), PRESENT, Some(&first), at(160)).unwrap();
         assert_eq!((half.partitions, half.seconds_left), (2, Some(20)));
-        let same = status(&cluster(1), &view(2), PRESENT, (Some(&half), at(170)));
+        let same = status(&cluster(1), &view(2), PRESENT, Some(&half), at(170));
         assert_eq!(same.as_ref(), Some(&half), "nothing is written while nothing has moved");
         assert_eq!(
-            status(&cluster(2), &view(2), PRESENT, (Some(&half), at(180))),
+            status(&cluster(2), &view(2), PRESENT, Some(&half), at(180)),
             Some(half.clone()),
             "still cordoned"
         );
         let mut wide = view(2);
         wide.partitions[0].replicas.push(NodeId(0));
         assert_eq!(
-            status(&cluster(1), &wide, PRESENT, (Some(&half), at(175))),
+            status(&cluster(1), &wide, PRESENT, Some(&half), at(175)),
             Some(half.clone()),
             "a blocked scale-down keeps its status"
         );
-        assert_eq!(
-            status(&cluster(1), &wide, PRESENT, (None, at(175))),
-            None,
-            "the scale-down never started"
-        );
+        assert_eq!(status(&cluster(1), &wide, PRESENT, None, at(175)), None, "the scale-down never started");
         let mut open = view(2);
         open.disks.clear();
-        assert_eq!(status(&cluster(2), &open, PRESENT, (None, at(190))), None);
+        assert_eq!(status(&cluster(2), &open, PRESENT, None, at(190)), None);
     }
 }

@@ -26,7 +26,7 @@ pub(crate) async fn read(client: Client, txn_log: TransactionHistory, partitions
         partitions.into_iter().map(|partition_key| (partition_key, 0)).collect();
     while !client.stop.is_cancelled() {
         for (partition_key, position) in &mut positions {
-            let _ = poll(&client, (&admin, &txn_log), partition_key, position).await;
+            let _ = poll(&client, &admin, &txn_log, partition_key, position).await;
         }
         sleep(PAUSE).await;
     }
@@ -34,7 +34,8 @@ pub(crate) async fn read(client: Client, txn_log: TransactionHistory, partitions
 
 async fn poll(
     client: &Client,
-    (admin, txn_log): (&Admin, &TransactionHistory),
+    admin: &Admin,
+    txn_log: &TransactionHistory,
     partition_key: &PartitionName,
     position: &mut i64,
 ) -> Option<()> {

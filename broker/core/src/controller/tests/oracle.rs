@@ -59,7 +59,7 @@ fn change(case: &Fields<'_>) -> Option<PartitionChangeRecord> {
     let view = View { image: &controller.image, settings: &controller.settings };
     let before = partition(case);
     let policy = ElectionPolicy { min_isr: case["min"].parse().unwrap(), unclean: false };
-    let mut change = Change::new(view, (TopicId(Uuid::from_u128(1)), 0.into()), &before, policy);
+    let mut change = Change::new(view, TopicId(Uuid::from_u128(1)), 0.into(), &before, policy);
     change.election = match case["election"] {
         "P" => Election::Preferred,
         "O" => Election::Online,

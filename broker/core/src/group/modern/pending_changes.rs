@@ -179,7 +179,7 @@ impl PendingChanges {
             return member.current.clone();
         }
         let topics = context.topics.ids(self.group.topics_of(member));
-        let next = Arc::new(self.group.next_assignment((id, &member.current), &topics, owned));
+        let next = Arc::new(self.group.next_assignment(id, &member.current, &topics, owned));
         if next != member.current {
             self.write(Change::Current(id.clone(), Some(next.clone())));
         }

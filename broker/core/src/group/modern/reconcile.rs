@@ -71,7 +71,8 @@ impl ModernGroup {
     /// as owned. If it is `None`, the member is assumed to still own all of them.
     pub(super) fn next_assignment(
         &self,
-        (id, current): (&ByteString, &CurrentAssignment),
+        id: &ByteString,
+        current: &CurrentAssignment,
         topics: &BTreeSet<TopicId>,
         owned: Option<&Partitions>,
     ) -> CurrentAssignment {

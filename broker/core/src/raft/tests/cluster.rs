@@ -253,7 +253,7 @@ impl Cluster {
                 if let Some((from, incarnation, request)) =
                     self.nodes.get_mut(&id).unwrap().waiting.remove(&call_id)
                 {
-                    self.reply(id, (from, incarnation, request), response);
+                    self.reply(id, from, incarnation, request, response);
                 }
             }
             Output::Lead { epoch, .. } => {
@@ -312,7 +312,7 @@ impl Cluster {
         self.deliver(delay, Event::Request { to, from, incarnation, id, request });
     }
 
-    fn reply(&mut self, from: i32, (to, incarnation, id): (i32, u64, RequestId), response: PeerResponse) {
+    fn reply(&mut self, from: i32, to: i32, incarnation: u64, id: RequestId, response: PeerResponse) {
         let is_lost = self.random(100) < self.lost_percent || self.cut.contains(&(from, to));
         if is_lost {
             self.counters.lost += 1;

@@ -104,12 +104,12 @@ changing! {
     OffsetDeleteRequest: |it| vec![format!("Group:{}", it.group_id)];
     alter_configs::AlterConfigsRequest: |it| {
         it.resources.iter().map(|entry| {
-            config((entry.resource_type, &entry.resource_name), entry.configs.iter().map(|config| &config.name))
+            config(entry.resource_type, &entry.resource_name, entry.configs.iter().map(|config| &config.name))
         }).collect()
     };
     incremental_alter_configs::IncrementalAlterConfigsRequest: |it| {
         it.resources.iter().map(|entry| {
-            config((entry.resource_type, &entry.resource_name), entry.configs.iter().map(|config| &config.name))
+            config(entry.resource_type, &entry.resource_name, entry.configs.iter().map(|config| &config.name))
         }).collect()
     };
     CreateAclsRequest: |it| it.creations.iter().map(|rule| AclText {
@@ -158,7 +158,7 @@ fn topics<'a>(names: impl Iterator<Item = &'a ByteString>) -> Vec<String> {
 }
 
 /// Formats a resource and its configuration keys. The values are omitted because they may be secret.
-fn config<'a>((kind, name): (i8, &str), keys: impl Iterator<Item = &'a ByteString>) -> String {
+fn config<'a>(kind: i8, name: &str, keys: impl Iterator<Item = &'a ByteString>) -> String {
     let kind = ResourceType::from_code(kind).map_or(CLUSTER.to_owned(), |kind| format!("{kind:?}:{name}"));
     let keys: Vec<&str> = keys.map(|key| &**key).collect();
     format!("{kind} {}", keys.join(","))

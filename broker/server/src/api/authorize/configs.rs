@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Returns the authorization error code if the operation on the resource is denied.
-fn denial_code(access: &Access, operation: Operation, (kind, name): (i8, &ByteString)) -> Option<i16> {
+fn denial_code(access: &Access, operation: Operation, kind: i8, name: &ByteString) -> Option<i16> {
     let (is_allowed, code) = match ResourceType::from_code(kind) {
         Some(ResourceType::Topic) => (access.authorize_topic(operation, name), TOPIC_DENIED),
         Some(ResourceType::Group) => (access.authorize_group(operation, name), GROUP_DENIED),
@@ -24,7 +24,7 @@ impl Guard for describe_configs::DescribeConfigsRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<describe_configs::DescribeConfigsResponse> {
         let mut results = Vec::new();
         remove_denied(&mut self.resources, |it| {
-            let code = denial_code(access, Operation::DescribeConfigs, (it.resource_type, &it.resource_name));
+            let code = denial_code(access, Operation::DescribeConfigs, it.resource_type, &it.resource_name);
             results.extend(code.map(|error_code| describe_configs::DescribeConfigsResult {
                 error_code,
                 error_message: message(error_code),
@@ -46,7 +46,7 @@ macro_rules! alter {
             fn guard(&mut self, access: &Access) -> GuardOutcome<$module::$response> {
                 let mut responses = Vec::new();
                 remove_denied(&mut self.resources, |it| {
-                    let code = denial_code(access, Operation::AlterConfigs, (it.resource_type, &it.resource_name));
+                    let code = denial_code(access, Operation::AlterConfigs, it.resource_type, &it.resource_name);
                     responses.extend(code.map(|error_code| $module::AlterConfigsResourceResponse {
                         error_code,
                         error_message: message(error_code),

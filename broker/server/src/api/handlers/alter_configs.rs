@@ -32,7 +32,7 @@ pub(crate) async fn handle(
     for resource in std::mem::take(&mut request.resources) {
         let set = resource.configs.iter();
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
-        match precheck(broker, context, (resource.resource_type, &resource.resource_name), set) {
+        match precheck(broker, context, resource.resource_type, &resource.resource_name, set) {
             None => resources.push(resource),
             Some(rejection) => {
                 responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));

@@ -60,7 +60,7 @@ pub(crate) async fn handle(
             }
         }
     }
-    let (deleted, throttle_time_ms) = delete((broker, context), topics, request.timeout_ms).await;
+    let (deleted, throttle_time_ms) = delete(broker, context, topics, request.timeout_ms).await;
     for deleted in deleted {
         let (name, id) = match (deleted.found, deleted.reference) {
             (Some((name, id)), _) => (Some(name), id.0),
@@ -88,7 +88,8 @@ fn reference(state: &DeleteTopicState) -> Result<TopicReference, Rejection> {
 
 /// Deletes the topics. Returns the results and the throttle time in milliseconds.
 async fn delete(
-    (broker, context): (&Broker, &RequestContext),
+    broker: &Broker,
+    context: &RequestContext,
     topics: Vec<TopicReference>,
     timeout_ms: i32,
 ) -> (Vec<DeletedTopic>, i32) {

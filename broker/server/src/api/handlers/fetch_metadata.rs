@@ -33,11 +33,11 @@ pub(crate) async fn handle(
     let listener = broker.config.controller_listener_name();
     match broker.quorum.handle_peer_request(PeerRequest::Fetch(requested)).await {
         Some(PeerResponse::Fetch { status: response, high_watermark, content }) => {
-            wire::fetch_response(&response, high_watermark, content, (Offset::NONE, &listener))
+            wire::fetch_response(&response, high_watermark, content, Offset::NONE, &listener)
         }
         Some(PeerResponse::Plain(response)) => {
             let empty = FetchContent::Records(bytes::Bytes::new());
-            wire::fetch_response(&response, Offset::NONE, empty, (Offset::NONE, &listener))
+            wire::fetch_response(&response, Offset::NONE, empty, Offset::NONE, &listener)
         }
         _ => failed(ErrorCode::BrokerNotAvailable),
     }

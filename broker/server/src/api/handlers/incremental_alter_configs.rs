@@ -38,7 +38,7 @@ pub(crate) async fn handle(
     for resource in std::mem::take(&mut request.resources) {
         let set = resource.configs.iter().filter(|config| config.config_operation == SET);
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
-        match precheck(broker, context, (resource.resource_type, &resource.resource_name), set) {
+        match precheck(broker, context, resource.resource_type, &resource.resource_name, set) {
             None => resources.push(resource),
             Some(rejection) => {
                 responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));
@@ -65,7 +65,8 @@ pub(crate) async fn handle(
 pub(super) fn precheck<'a>(
     broker: &Broker,
     context: &RequestContext,
-    (resource_type, name): (i8, &str),
+    resource_type: i8,
+    name: &str,
     mut set: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Option<Rejection> {
     if context.listener.is_controller {

@@ -61,7 +61,7 @@ pub(crate) async fn handle(
         let had_to_wait = context.position.wait_until_first().await;
         let verifications = verification::verify_rejected(broker, context, &request, &attempts).await;
         if had_to_wait || !verifications.is_empty() {
-            retry_rejected(broker, context, &request, (&mut attempts, &verifications));
+            retry_rejected(broker, context, &request, &mut attempts, &verifications);
         }
     }
     drop(request);
@@ -94,7 +94,7 @@ struct TopicAttempt {
 fn append_all(broker: &Broker, context: &RequestContext, request: &ProduceRequest) -> Vec<TopicAttempt> {
     let (rejection, none) = (request_error(request), Verifications::new());
     let append_topic = |topic: &TopicProduceData| {
-        let target = Target::new(topic, request.acks, (broker, context), &none);
+        let target = Target::new(topic, request.acks, broker, context, &none);
         let partitions = topic.partition_data.iter().map(|data| target.append(data, rejection)).collect();
         TopicAttempt { name: target.name, id: target.id, partitions }
     };
@@ -106,11 +106,12 @@ fn retry_rejected(
     broker: &Broker,
     context: &RequestContext,
     request: &ProduceRequest,
-    (topic_attempt, verifications): (&mut [TopicAttempt], &Verifications),
+    topic_attempt: &mut [TopicAttempt],
+    verifications: &Verifications,
 ) {
     let rejection = request_error(request);
     for (topic, topic_attempt) in request.topic_data.iter().zip(topic_attempt) {
-        let target = Target::new(topic, request.acks, (broker, context), verifications);
+        let target = Target::new(topic, request.acks, broker, context, verifications);
         let partitions = topic.partition_data.iter().zip(&mut topic_attempt.partitions);
         for (data, topic_attempt) in partitions.filter(|(_, topic_attempt)| topic_attempt.result.is_err()) {
             *topic_attempt = target.append(data, rejection);
@@ -164,7 +165,8 @@ impl<'a> Target<'a> {
     fn new(
         topic: &TopicProduceData,
         acks: i16,
-        (broker, context): (&'a Broker, &'a RequestContext),
+        broker: &'a Broker,
+        context: &'a RequestContext,
         verifications: &'a Verifications,
     ) -> Self {
         let adds = context.version >= verification::ADDS_VERSION;

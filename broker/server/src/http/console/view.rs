@@ -58,7 +58,7 @@ impl View for BrokerView {
             ..Origin::new(peer, self.listener.clone())
         };
         let context =
-            RequestContext::new(&origin, (0, milena_console::CLIENT_ID.into()), PipelinePosition::default());
+            RequestContext::new(&origin, 0, milena_console::CLIENT_ID.into(), PipelinePosition::default());
         Some(Box::new(Access::for_request(&self.broker, &context, "Console")?))
     }
 

@@ -83,7 +83,8 @@ pub(in crate::quorum) fn from_vote_response(
 }
 
 pub(in crate::quorum) fn begin_request(
-    (leader, epoch): (NodeId, LeaderEpoch),
+    leader: NodeId,
+    epoch: LeaderEpoch,
     voter: Option<ReplicaKey>,
     endpoints: &[Endpoint],
     cluster_id: &ByteString,
@@ -118,7 +119,8 @@ pub(crate) fn from_begin_request(request: begin::BeginQuorumEpochRequest) -> Opt
 }
 
 pub(in crate::quorum) fn end_request(
-    (leader, epoch): (NodeId, LeaderEpoch),
+    leader: NodeId,
+    epoch: LeaderEpoch,
     successors: &[ReplicaKey],
     endpoints: &[Endpoint],
     cluster_id: &ByteString,

@@ -90,7 +90,8 @@ impl Inner {
     pub(super) fn place(
         &self,
         topic: &TopicImage,
-        (index, assigned): (PartitionIndex, &PartitionImage),
+        index: PartitionIndex,
+        assigned: &PartitionImage,
     ) -> Option<Arc<LogDir>> {
         if self.offline().contains_key(&(topic.id, index)) || !self.may_create(&(topic.id, index), assigned) {
             return None;

@@ -219,7 +219,8 @@ impl LogDirs {
         config: &Config,
         directories: &[Directory],
         disk: &dyn Disk,
-        (live, metrics): (LiveProperties, &StorageMetrics),
+        live: LiveProperties,
+        metrics: &StorageMetrics,
     ) -> anyhow::Result<Self> {
         let open = |directory| LogDir::open(directory, disk, metrics.clone()).map(Arc::new);
         let all: Vec<_> = directories.iter().map(open).collect::<Result<_, _>>()?;

@@ -74,7 +74,8 @@ impl Inner {
         &self,
         topic: TopicId,
         name: &str,
-        (index, assigned): (PartitionIndex, &PartitionImage),
+        index: PartitionIndex,
+        assigned: &PartitionImage,
     ) {
         let key = PartitionKey { topic: name.to_owned(), index };
         let directory = assigned.directory(self.node_id).unwrap_or_default();

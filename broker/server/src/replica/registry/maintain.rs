@@ -31,9 +31,9 @@ impl Partitions {
         let recovery_points = interval(&log::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
         let start_offsets = interval(&log::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
         let high_watermarks = millis(properties.long(&server::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
-        self.every(("log flush", SCAN_INTERVAL), (tasks, stop), Self::flush_and_sweep);
-        self.every(("offline replicas", RESUME_INTERVAL), (tasks, stop), Self::report_failures);
-        self.every(("log recovery", RESUME_INTERVAL), (tasks, stop), Self::reopen_logs);
+        self.every("log flush", SCAN_INTERVAL, tasks, stop, Self::flush_and_sweep);
+        self.every("offline replicas", RESUME_INTERVAL, tasks, stop, Self::report_failures);
+        self.every("log recovery", RESUME_INTERVAL, tasks, stop, Self::reopen_logs);
         let checkpoints: [(Duration, Write); 3] = [
             (recovery_points, Self::write_recovery_points),
             (start_offsets, Self::write_start_offsets),
@@ -41,11 +41,11 @@ impl Partitions {
         ];
         for (interval, write) in checkpoints {
             // A file that cannot be written stays stale until the next run.
-            self.every(("checkpoints", interval), (tasks, stop), move |partitions| drop(write(partitions)));
+            self.every("checkpoints", interval, tasks, stop, move |partitions| drop(write(partitions)));
         }
-        self.every(("retention", retention), (tasks, stop), Self::clean);
+        self.every("retention", retention, tasks, stop, Self::clean);
         let expiry = millis(properties.int(&coordinators::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS).into());
-        self.every(("producer expiry", expiry), (tasks, stop), Self::expire_producers);
+        self.every("producer expiry", expiry, tasks, stop, Self::expire_producers);
         self.compact_in_background(tasks, stop);
         self.move_in_background(tasks, stop);
     }
@@ -53,8 +53,10 @@ impl Partitions {
     /// Runs `work` periodically. A panic aborts only the current run.
     fn every(
         &self,
-        (name, interval): (&'static str, Duration),
-        (tasks, stop): (&TaskTracker, &CancellationToken),
+        name: &'static str,
+        interval: Duration,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
         work: impl Fn(&Self) + Send + Sync + 'static,
     ) {
         let (partitions, stop) = (self.clone(), stop.clone());

@@ -267,7 +267,7 @@ impl Inner {
         path: &Path,
     ) -> Result<(), StorageError> {
         let begun = partition.begin_move(&self.disk, dir, path);
-        begun.inspect_err(|_| self.delete_copy(&partition.key, dir, (path, 0)))?;
+        begun.inspect_err(|_| self.delete_copy(&partition.key, dir, path, 0))?;
         dir.increment_log_count();
         let moving = Move { partition: partition.clone(), is_reported: false };
         self.moves.moving().insert((partition.topic_id, partition.index), moving);
@@ -282,7 +282,7 @@ impl Inner {
             dir.decrement_log_count();
             dir.checkpoints().remove(&partition.key);
             if dir.is_online() {
-                self.delete_copy(&partition.key, dir, (path, partition.file_delete_delay_ms()));
+                self.delete_copy(&partition.key, dir, path, partition.file_delete_delay_ms());
             }
         });
         if moving.is_some_and(|moving| moving.is_reported) {
@@ -291,7 +291,7 @@ impl Inner {
     }
 
     /// Deletes a copy. Its name is unique, so it can be removed even if it cannot be renamed.
-    fn delete_copy(&self, key: &PartitionKey, dir: &LogDir, (path, delay_ms): (&Path, i64)) {
+    fn delete_copy(&self, key: &PartitionKey, dir: &LogDir, path: &Path, delay_ms: i64) {
         let renamed = dir.path.join(key.deleted_dir_name(Uuid::new_v4()));
         match self.disk.rename(path, &renamed) {
             Ok(()) => self.pending_deletes.add(renamed, delay_ms),
@@ -314,7 +314,7 @@ impl Inner {
                     None if self.may_be_only_copy(hosted, &key, &path) => {
                         dir.has_stale_copy.store(true, Ordering::Relaxed)
                     }
-                    None => self.delete_copy(&key, dir, (&path, 0)),
+                    None => self.delete_copy(&key, dir, &path, 0),
                 }
             }
         }
@@ -339,7 +339,7 @@ impl Inner {
         let mut path = found;
         if !is_consistent {
             // After a crash, the copy may no longer be a prefix of the log.
-            self.delete_copy(&partition.key, dir, (&path, 0));
+            self.delete_copy(&partition.key, dir, &path, 0);
             path = dir.path.join(future_dir_name(&partition.key.to_string(), Uuid::new_v4()));
         }
         if let Err(error) = self.begin_move(partition, dir, &path) {

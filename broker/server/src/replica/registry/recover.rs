@@ -66,7 +66,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    fn ended(&self, (started, clean): (Instant, bool), unopened: usize) {
+    fn ended(&self, started: Instant, clean: bool, unopened: usize) {
         let scanned_bytes = self.state.lock().unwrap_or_else(PoisonError::into_inner).scanned_bytes;
         let (logs, elapsed_ms) = (self.logs, started.elapsed().as_millis());
         tracing::info!(logs, clean, unopened, scanned_bytes, elapsed_ms, "logs opened");
@@ -124,7 +124,7 @@ impl Inner {
         self.is_recovered.store(true, Ordering::Release);
         self.clear_power_losses();
         let clean = self.dirs.all().iter().all(|dir| dir.clean_shutdown.is_some());
-        progress.ended((started, clean), self.offline().len());
+        progress.ended(started, clean, self.offline().len());
         Ok(())
     }
 
@@ -139,9 +139,9 @@ impl Inner {
                 let found =
                     found.get(&key(topic, index)).map(|(dir, recovery)| (dir.clone(), Some(*recovery)));
                 if found.is_none() && !self.offline().contains_key(&(topic.id, index)) {
-                    self.handle_missing_log(topic.id, &topic.name, (index, assigned));
+                    self.handle_missing_log(topic.id, &topic.name, index, assigned);
                 }
-                let placed = found.or_else(|| Some((self.place(topic, (index, assigned))?, None)));
+                let placed = found.or_else(|| Some((self.place(topic, index, assigned)?, None)));
                 logs.extend(placed.map(|(dir, recovery)| LogToOpen {
                     topic,
                     index,

@@ -186,7 +186,7 @@ impl FetcherTask {
             return Ok(());
         }
         let ends = link.ends(requested).await?;
-        let step = |(key, epoch, ends)| self.state().fetcher.on_leader_offsets(now(), (key, epoch), ends);
+        let step = |(key, epoch, ends)| self.state().fetcher.on_leader_offsets(now(), key, epoch, ends);
         let steps = ends.into_iter().filter_map(step).collect();
         self.do_steps(steps, partitions);
         Ok(())

@@ -57,7 +57,9 @@ pub(super) type Ends = (Key, LeaderEpoch, Result<Range<Offset>, ErrorCode>);
 impl Links {
     pub(super) fn new(
         config: &Config,
-        (quorum, lifecycle, liveness): (QuorumHandle, Arc<Lifecycle>, Arc<LeaderLiveness>),
+        quorum: QuorumHandle,
+        lifecycle: Arc<Lifecycle>,
+        liveness: Arc<LeaderLiveness>,
     ) -> Self {
         let (node_id, properties) = (config.node_id, &config.properties);
         let timeout_ms = u64::try_from(properties.int(&server::REPLICA_SOCKET_TIMEOUT_MS)).unwrap_or(0);

@@ -56,7 +56,7 @@ fn pod(id: i32) -> PodView {
 fn replicas_move_to_the_remaining_brokers() {
     let full = view(5, &[partition("a", &[0, 4, 1]), partition("b", &[3]), partition("c", &[0, 1, 2])]);
     let Some(ScaleDown::InProgress { step: Some(Step::Move(moves)), message }) =
-        plan(&cluster(3), &full, (&[], FIVE))
+        plan(&cluster(3), &full, &[], FIVE)
     else {
         panic!("expected a Move step")
     };
@@ -69,7 +69,7 @@ fn replicas_move_to_the_remaining_brokers() {
 #[test]
 fn broker_is_unregistered_once_it_has_neither_replicas_nor_a_pod() {
     let mut empty = view(4, &[partition("a", &[0, 1, 2])]);
-    let step = |view: &ClusterView, pods: &[PodView]| match plan(&cluster(3), view, (pods, FIVE)) {
+    let step = |view: &ClusterView, pods: &[PodView]| match plan(&cluster(3), view, pods, FIVE) {
         Some(ScaleDown::InProgress { step, .. }) => step,
         other => panic!("{other:?}"),
     };
@@ -78,14 +78,14 @@ fn broker_is_unregistered_once_it_has_neither_replicas_nor_a_pod() {
     assert_eq!(step(&empty, &[pod(3)]), None, "the broker still has a pod");
     assert_eq!(step(&empty, &[]), Some(Step::Unregister(NodeId(3))));
     empty.brokers.remove(&NodeId(3));
-    assert_eq!(plan(&cluster(3), &empty, (&[], FIVE)), None);
+    assert_eq!(plan(&cluster(3), &empty, &[], FIVE), None);
 }
 
 #[test]
 fn topics_with_too_many_replicas_block_the_scale_down() {
     let wide = view(5, &[partition("wide", &[0, 1, 2, 3]), partition("a", &[4])]);
     let reason = "wide: more replicas than the 3 brokers that would remain".to_owned();
-    assert_eq!(plan(&cluster(3), &wide, (&[], FIVE)), Some(ScaleDown::Blocked(reason)));
+    assert_eq!(plan(&cluster(3), &wide, &[], FIVE), Some(ScaleDown::Blocked(reason)));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn internal_topics_get_fewer_replicas_with_fewer_brokers() {
     let three = CurrentNodes { pods: 3, volumes: 3, ..FIVE };
     let mut view = view(3, &[partition("__consumer_offsets", &[1, 2, 0]), partition("a", &[2])]);
     view.min_in_sync = Some(2);
-    let step = |view: &ClusterView| match plan(&cluster(1), view, (&[], three)) {
+    let step = |view: &ClusterView| match plan(&cluster(1), view, &[], three) {
         Some(ScaleDown::InProgress { step, .. }) => step,
         other => panic!("{other:?}"),
     };
@@ -110,7 +110,7 @@ fn brokers_that_leave_stop_voting_before_they_stop() {
     let mut view = view(3, &[partition("a", &[0])]);
     view.voters =
         [0, 1, 2].map(|id| (NodeId(id), MetadataReplica { caught_up: true, ..Default::default() })).into();
-    let Some(ScaleDown::InProgress { step, message }) = plan(&cluster(1), &view, (&[], three)) else {
+    let Some(ScaleDown::InProgress { step, message }) = plan(&cluster(1), &view, &[], three) else {
         panic!("expected a scale-down in progress")
     };
     assert_eq!(message, "node 1 stops voting");
@@ -125,7 +125,7 @@ fn brokers_that_leave_take_no_new_partitions_until_they_are_empty() {
         view.disks = (0..4).map(|id| (NodeId(id), disk(is_cordoned && id == 3))).collect();
         view
     };
-    let step = |view: &ClusterView| match plan(&cluster(3), view, (&[pod(3)], FIVE)) {
+    let step = |view: &ClusterView| match plan(&cluster(3), view, &[pod(3)], FIVE) {
         Some(ScaleDown::InProgress { step, .. }) => step,
         other => panic!("{other:?}"),
     };
@@ -146,5 +146,5 @@ fn insufficient_disk_space_blocks_the_scale_down() {
     view.disks = (0..3).map(|id| (NodeId(id), Disk { free: Some(1 << 30), ..Disk::default() })).collect();
     view.disks.insert(NodeId(3), Disk { sizes, ..Disk::default() });
     let reason = "brokers 3 have 5.0 GiB of records, and the others room for 3.0 GiB".to_owned();
-    assert_eq!(plan(&cluster(3), &view, (&[], FIVE)), Some(ScaleDown::Blocked(reason)));
+    assert_eq!(plan(&cluster(3), &view, &[], FIVE), Some(ScaleDown::Blocked(reason)));
 }

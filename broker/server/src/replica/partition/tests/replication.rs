@@ -295,7 +295,7 @@ impl Cluster {
         let Some((key, _, epoch)) = self.nodes[index].fetcher.resetting(now()).pop() else { return };
         let log = &self.nodes[leader].partition;
         let ends = log.check_leader(epoch).map(|()| log.log_start_offset()..log.log_end_offset());
-        if let Some(step) = self.nodes[index].fetcher.on_leader_offsets(now(), (key, epoch), ends) {
+        if let Some(step) = self.nodes[index].fetcher.on_leader_offsets(now(), key, epoch, ends) {
             self.do_step(index, step);
         }
     }
