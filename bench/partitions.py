@@ -177,5 +177,5 @@ def run(broker, data):
         process.kill()
 
 
-with tempfile.TemporaryDirectory(prefix="milena-bench-") as folder:
-    run(os.path.realpath(sys.argv[1]), os.path.join(folder, "data"))
+with tempfile.TemporaryDirectory(prefix="milena-bench-") as directory:
+    run(os.path.realpath(sys.argv[1]), os.path.join(directory, "data"))

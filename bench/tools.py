@@ -38,8 +38,8 @@ def main() -> None:
     milena, calls = sys.argv[1], int(sys.argv[2]) if len(sys.argv) > 2 else 100
     address = "localhost:19392"
     variables = os.environ | {"KAFKA_LISTENERS": f"PLAINTEXT://{address}", "MILENA_HTTP_LISTEN": "127.0.0.1:0"}
-    with tempfile.TemporaryDirectory() as folder:
-        broker = subprocess.Popen([milena, "broker"], cwd=folder, env=variables, stderr=subprocess.DEVNULL)
+    with tempfile.TemporaryDirectory() as directory:
+        broker = subprocess.Popen([milena, "broker"], cwd=directory, env=variables, stderr=subprocess.DEVNULL)
         try:
             subprocess.run([milena, "ready", "--brokers", address, "--wait", "30"], check=True)
             print("| call | Kafka: clock; processor | Milena: clock; processor |\n|---|---|---|")

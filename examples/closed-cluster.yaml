@@ -1,4 +1,4 @@
-# A cluster that requires client certificates and enforces ACLs. See docs/security.md.
+# A cluster that requires client certificates and enforces ACLs. See docs/operations/tls-and-authentication.md.
 apiVersion: kafka.milena.dev/v1alpha1
 kind: KafkaCluster
 metadata:

@@ -14,7 +14,7 @@ VALUE_CHARACTERS = 100
 # The output is flushed after this many records.
 FLUSH_RECORDS = 20
 # Timeout for the final flush, in seconds.
-PATIENCE_S = 120
+TIMEOUT_S = 120
 
 bootstrap, topic = sys.argv[1:3]
 partitions, rate = map(int, sys.argv[3:])
@@ -52,5 +52,5 @@ while not is_over.is_set():
     producer.poll(0)
     while (left := due - time.monotonic()) > 0:
         producer.poll(left)
-producer.flush(PATIENCE_S)
+producer.flush(TIMEOUT_S)
 sys.stdout.flush()

@@ -32,8 +32,8 @@ machine() {
   section kernel settings
   local setting
   for setting in "${kernel_settings[@]}"; do echo "$setting $(cat "/proc/sys/$setting" 2> /dev/null)"; done
-  section folders
-  find "${machine_folders[@]}" /var/log/pods /etc/cni /opt/cni "$run" 2> /dev/null || true
+  section directories
+  find "${machine_directories[@]}" /var/log/pods /etc/cni /opt/cni "$run" 2> /dev/null || true
 }
 
 take_turn

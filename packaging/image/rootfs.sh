@@ -19,12 +19,12 @@ rm -f "$root/bin/nc"
 ln -s ../usr/bin/milena "$root/bin/nc"
 
 mapfile -t tools < <("$binary" names; echo cub; echo zookeeper-server-start)
-for folder in usr/bin opt/kafka/bin opt/bitnami/kafka/bin kafka/bin; do
-  mkdir -p "$root/$folder"
-  up=$(sed 's|[^/]*|..|g' <<< "$folder")
+for directory in usr/bin opt/kafka/bin opt/bitnami/kafka/bin kafka/bin; do
+  mkdir -p "$root/$directory"
+  up=$(sed 's|[^/]*|..|g' <<< "$directory")
   for tool in "${tools[@]}"; do
-    ln -sf "$up/usr/bin/milena" "$root/$folder/$tool"
-    ln -sf "$up/usr/bin/milena" "$root/$folder/$tool.sh"
+    ln -sf "$up/usr/bin/milena" "$root/$directory/$tool"
+    ln -sf "$up/usr/bin/milena" "$root/$directory/$tool.sh"
   done
 done
 

@@ -46,7 +46,7 @@ impl Fixture {
         ];
         let mut command = Command::new(paths::binary("milena-broker"));
         command.args(settings.iter().flat_map(|setting| ["--override", setting]));
-        command.args(["--http-listen", "127.0.0.1:0", "--audit-exclude", "User:nobody; User:prober"]);
+        command.args(["--http-listen", "127.0.0.1:0", "--audit-exclude", "User:absent; User:prober"]);
         command.env("MILENA_AUDIT_LOG", dir.path().join("audit.log")).env("MILENA_READY_LINE", "it serves");
         let mut process = Process::start(command).unwrap();
         process.line_with("it serves", TIMEOUT);

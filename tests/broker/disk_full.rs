@@ -185,7 +185,7 @@ fn one_log_that_cannot_be_opened_does_not_stop_the_start() {
     let dir = broker.data().join(format!("{TOPIC}-0"));
     let aside = broker.data().join("aside");
     fs::rename(&dir, &aside).unwrap();
-    fs::write(&dir, "not a folder").unwrap();
+    fs::write(&dir, "not a directory").unwrap();
     broker.restart().unwrap();
     broker.process().line_with("cannot open log, it stays offline", TIMEOUT);
     assert_eq!(produce(&broker, 1), Err(ErrorCode::KafkaStorageError));

@@ -115,7 +115,7 @@ fn environments_of_compose_files_start_or_are_rejected() {
         process.line_with("Kafka Server started", TIMEOUT);
         runtime.block_on(produce_and_consume(port));
         if variables.contains(" CREATE_TOPICS=") {
-            process.line_with("topic of create.topics created", TIMEOUT);
+            process.line_with("created topic listed in create.topics", TIMEOUT);
             let admin = Admin::new([format!("localhost:{port}")], Options::default());
             let topic =
                 runtime.block_on(admin.describe_topics(&["first".to_owned()])).unwrap().remove("first");

@@ -397,7 +397,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     let mut client = Client::new(&broker);
     let warnings = broker.process().lines();
     for (name, level) in &unsupported {
-        let is_named = |line: &&String| line.contains("not served yet") && line.contains(&**name);
+        let is_named = |line: &&String| line.contains("kept but not implemented") && line.contains(&**name);
         assert_eq!(warnings.iter().filter(is_named).count(), 1, "{name}={level}: {warnings:#?}");
     }
     let served: Vec<_> = client.finalized().into_iter().map(|(name, _)| name).collect();

@@ -267,7 +267,7 @@ fn http_port_in_use_is_fatal_only_if_it_was_set_explicitly() {
 #[test]
 fn startup_settings_are_supported() {
     let cases = [
-        ("early.start.listeners=NOBODY\n", "early.start.listeners contains listener NOBODY"),
+        ("early.start.listeners=ABSENT\n", "early.start.listeners contains listener ABSENT"),
         ("server.max.startup.time.ms=300\n", "server.max.startup.time.ms=300"),
     ];
     for (line, reason) in cases {

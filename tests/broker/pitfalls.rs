@@ -1,4 +1,4 @@
-//! Behavior that clients depend on before their first record: versions, topics, configs and connections. See `docs/pitfalls.md`.
+//! Behavior that clients depend on before their first record: versions, topics, configs and connections. See `docs/development/pitfalls.md`.
 
 use std::net::TcpStream;
 use std::ops::RangeInclusive;

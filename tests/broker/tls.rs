@@ -135,7 +135,7 @@ async fn misconfiguration_on_either_side_is_reported_quickly() {
     assert_eq!(response, b"");
     let error = connect(&tls_broker.broker.bootstrap(), &[trusts]).await.expect_err("plain text");
     assert!(!error.is_empty());
-    for line in ["the client speaks plain text", "the client speaks TLS"] {
+    for line in ["the client uses plaintext", "the client uses TLS"] {
         tls_broker.broker.process().line_with(line, TIMEOUT);
     }
     drop(frame::connect(&tls_broker.address).unwrap());

@@ -303,7 +303,7 @@ fn every_family_connects_with_correct_settings_only() {
         FAMILIES.len() * setups.len()
     );
     assert!(fixture.broker.metrics().unwrap().contains(&written));
-    for line in ["the client speaks plain text", "the client speaks TLS", "expired"] {
+    for line in ["the client uses plaintext", "the client uses TLS", "expired"] {
         fixture.broker.process().line_with(line, std::time::Duration::from_secs(60));
     }
 }

@@ -143,7 +143,7 @@ fn transaction_ends_once_the_coordinator_has_room() {
     });
     let rejections = || {
         let lines = cluster.node(COORDINATOR).lines();
-        lines.iter().filter(|line| line.contains("log refused records of a coordinator")).count()
+        lines.iter().filter(|line| line.contains("cannot append coordinator records")).count()
     };
     let before = rejections();
     signal(LEADER, "CONT");

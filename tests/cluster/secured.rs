@@ -20,7 +20,7 @@ const TOPIC: &str = "secured";
 /// Default number of key and CA rotations. `MILENA_ROTATIONS` overrides it.
 const ROTATIONS: usize = 2;
 /// The log line that a node writes for each listener after its keys or trusted certificates change.
-const RELOAD_LOG_LINE: &str = "new connections use the changed keys and certificates";
+const RELOAD_LOG_LINE: &str = "reloaded keys and certificates for new connections";
 
 /// Three nodes that use TLS on all listeners except the one for the test's own requests.
 struct TlsCluster {
@@ -165,5 +165,5 @@ fn a_node_with_an_untrusted_certificate_does_not_start() {
     fixture.cluster.launch(3).unwrap();
     eventually("the node to exit", TIMEOUT, || fixture.cluster.has_ended(3).then_some(()));
     let output = fixture.cluster.node(3).lines().join("\n");
-    assert!(output.contains("other nodes would not trust the certificate of this one"), "{output}");
+    assert!(output.contains("other nodes would not trust this node's certificate"), "{output}");
 }

@@ -34,7 +34,7 @@ async fn statistics_reassignments_and_failures_of_other_brokers_are_shown() {
         console.change("produce", &json!({"topic": "orders"}));
         page["topics"][0]["name"] == "orders" && page["topics"][0]["records_per_second"].as_f64() > Some(0.0)
     });
-    assert_eq!(console.data("topic?name=orders")["rate"]["title"], "Records a second");
+    assert_eq!(console.data("topic?name=orders")["rate"]["title"], "Records per second");
 
     fixture.cluster.kill(3);
     let expected = [
@@ -53,6 +53,6 @@ async fn statistics_reassignments_and_failures_of_other_brokers_are_shown() {
     });
 
     fixture.cluster.kill(2);
-    console.wait_for_data("", |page| page["problems"][0]["what"] == "No active controller answers.");
+    console.wait_for_data("", |page| page["problems"][0]["what"] == "No active controller responds.");
     assert_eq!(console.data("topics?search=ORD")["count"], 1);
 }

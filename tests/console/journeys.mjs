@@ -117,7 +117,7 @@ test("a reset shows its preview first, and waits for members to stop", async () 
 test("a topic is created and configured, with its defaults in view", async () => {
   await root.follow("Topics");
   await root.follow("Create a topic");
-  await root.submit("Create", { Name: "copies", Partitions: "3", "Configuration, one key=value a line": "retention.ms = 3600000\n" });
+  await root.submit("Create", { Name: "copies", Partitions: "3", "Configuration, one key=value per line": "retention.ms = 3600000\n" });
   assert.deepEqual(await root.column(1), ["0", "1", "2"]);
   await root.follow("Topic configuration");
   await root.sees("retention.ms\t3600000\t604800000\tthis topic");
@@ -133,7 +133,7 @@ test("a live tail shows a record that is produced, and its replay", async () => 
   const watcher = await Person.at("records?topic=copies", { javaScriptEnabled: true });
   await watcher.page.getByRole("button", { name: "Live tail" }).press("Enter");
   await root.page.goto("produce?topic=copies");
-  await root.submit("Produce", { Key: "new", Value: "<b>two\nlines", "Headers, one name=value a line": "origin=console" });
+  await root.submit("Produce", { Key: "new", Value: "<b>two\nlines", "Headers, one name=value per line": "origin=console" });
   assert.equal(await readFile(await root.download("Download the value"), "utf8"), "<b>two\nlines");
   await watcher.page.locator("tbody tr").waitFor();
   await root.submit("Replay");
@@ -169,8 +169,8 @@ test("a new user gets a password, an ACL and a quota, and loses the ACL", async 
   await root.follow("Quotas");
   await root.submit("Set the quota", { User: "bob", Limit: "1048576" });
   await root.sees("producer_byte_rate\t1048576");
-  await root.follow("Access rules");
-  await root.submit("Add the rule", { Principal: "User:bob", Operation: "Read", Pattern: "Prefixed", Name: "ord" });
+  await root.follow("ACLs");
+  await root.submit("Add ACL", { Principal: "User:bob", Operation: "Read", Pattern: "Prefixed", Name: "ord" });
   const bob = await Person.at("topics", { user: "bob" });
   assert.deepEqual(await bob.column(1), ["orders"]);
   await root.page.getByText("Remove", { exact: true }).press("Enter");
@@ -221,7 +221,7 @@ test("another site in the same browser neither reads nor changes anything", asyn
   assert.deepEqual(outcomes, ["refused", "refused", "refused"]);
   assert.doesNotMatch(await person.page.frames()[1].content(), /orders/);
   await person.submit("Win");
-  await person.page.getByText("Another site sent this request.").waitFor();
+  await person.page.getByText("Cross-site requests are not allowed.").waitFor();
   await person.page.goto("topics?search=forged");
   await person.sees("There are none.");
 });

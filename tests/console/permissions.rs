@@ -129,7 +129,7 @@ fn passwords_and_tokens_work_over_tls_but_client_certificates_do_not() {
             .node(1)
             .lines()
             .iter()
-            .any(|line| line.contains("no console: this broker asks for certificates"))
+            .any(|line| line.contains("cannot start the console: this broker requires certificates"))
     );
     assert!(std::net::TcpStream::connect(&fixture.console.address).is_err());
 }

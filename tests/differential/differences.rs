@@ -1,5 +1,5 @@
 //! Intentional differences between the responses of Kafka and Milena. Each user-visible one has a row in
-//! docs/coming-from-kafka.md.
+//! docs/reference/differences.md.
 //!
 //! Each difference covers one situation and defines which parts of the responses may differ, and how. Everything else in the
 //! responses must be equal.

@@ -26,7 +26,7 @@ use milena_tests::Random;
 
 /// The groups of a run. Some never have members.
 pub(crate) const GROUPS: &[&str] = &["group-a", "group-b", "group-c"];
-pub(crate) const ODD_GROUPS: &[&str] = &["", "käse", "nobody", LONG];
+pub(crate) const ODD_GROUPS: &[&str] = &["", "käse", "absent", LONG];
 /// A group id that is longer than the longest valid topic name.
 const LONG: &str = "g1234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234\
 5678901234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234\
@@ -131,7 +131,7 @@ pub(crate) fn sync(lockstep: &mut Lockstep, random: &mut Random) {
 pub(crate) fn heartbeat(lockstep: &mut Lockstep, random: &mut Random) {
     let client = Client::any(random);
     let make = |random: &mut Random, side: &Side| HeartbeatRequest {
-        group_id: random.mostly(&[client.group], &["", "nobody"]).into(),
+        group_id: random.mostly(&[client.group], &["", "absent"]).into(),
         generation_id: generation(random, side, client),
         member_id: client.member(random, side).into(),
         group_instance_id: client.instance(random),
@@ -143,7 +143,7 @@ pub(crate) fn heartbeat(lockstep: &mut Lockstep, random: &mut Random) {
 pub(crate) fn leave(lockstep: &mut Lockstep, random: &mut Random) {
     let client = Client::any(random);
     let make = |random: &mut Random, side: &Side| LeaveGroupRequest {
-        group_id: random.mostly(&[client.group], &["", "nobody"]).into(),
+        group_id: random.mostly(&[client.group], &["", "absent"]).into(),
         member_id: client.member(random, side).into(),
         members: random.several(2, |random| MemberIdentity {
             member_id: if random.percent(80) { client.member(random, side).into() } else { "".into() },

@@ -27,7 +27,7 @@ use crate::{START_MS, groups, records};
 
 /// The transactional ids of a run. The first uses version 2 of the transaction protocol, and the second uses version 1.
 const IDS: &[&str] = &["transfer-a", "transfer-b"];
-const ODD_IDS: &[&str] = &["", "käse", "nobody"];
+const ODD_IDS: &[&str] = &["", "käse", "absent"];
 /// Long enough that no transaction times out during a run.
 const TIMEOUT_MS: i32 = 800_000;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -77,20 +77,20 @@ public class Golden {
     }
 
     public static void main(String[] arguments) throws Exception {
-        Path folder = Path.of(arguments[0]);
-        Files.createDirectories(folder);
+        Path directory = Path.of(arguments[0]);
+        Files.createDirectories(directory);
         List<String> frames = new ArrayList<>();
         for (Map.Entry<String, String> jar : PACKAGES.entrySet()) {
             for (String name : schemas(jar.getKey())) {
                 Class<?> message = classOf(jar.getValue() + name);
-                write(folder.resolve(name + ".txt"), vectors(message));
+                write(directory.resolve(name + ".txt"), vectors(message));
                 if (jar.getKey().equals("kafka-metadata")) frames.add(metadataFrame(message));
             }
         }
-        write(folder.resolve("metadata_frames.txt"), frames);
-        write(folder.resolve("batches.txt"), batches());
-        write(folder.resolve("headers.txt"), headers());
-        write(folder.resolve("errors.txt"), errors());
+        write(directory.resolve("metadata_frames.txt"), frames);
+        write(directory.resolve("batches.txt"), batches());
+        write(directory.resolve("headers.txt"), headers());
+        write(directory.resolve("errors.txt"), errors());
     }
 
     private static void write(Path path, List<String> lines) throws IOException {

@@ -33,9 +33,9 @@ public class PartitionChanges {
         while (lines.size() < CASES) {
             lines.add(oneCase());
         }
-        Path folder = Path.of(arguments[0]);
-        Files.createDirectories(folder);
-        Files.write(folder.resolve("partition_changes.txt"), lines);
+        Path directory = Path.of(arguments[0]);
+        Files.createDirectories(directory);
+        Files.write(directory.resolve("partition_changes.txt"), lines);
     }
 
     static String oneCase() {

@@ -21,7 +21,7 @@ SOURCE = ROOT / "broker/protocol/src"
 VERSION_MAX = 32767
 
 # Message directory -> its jar and the doc comment of its module.
-FOLDERS = {
+DIRECTORIES = {
     "metadata_records": ("kafka-metadata", "The records of the metadata log (KIP-631)."),
     "group_records": ("kafka-group-coordinator", "The records of `__consumer_offsets`, keys and values."),
     "transaction_records": ("kafka-transaction-coordinator", "The records of `__transaction_state`, keys and values."),
@@ -231,7 +231,7 @@ def clashes(all_schemas):
     return twice
 
 
-def folder(title, files):
+def directory(title, files):
     """Returns the Rust module file of a directory, with its submodules and re-exports. `files` maps module -> names."""
     modules = "".join(f"pub mod {module};\n" for module in sorted(files))
     exports = "".join(f"pub use {module}::{{{', '.join(names)}}};\n" for module, names in sorted(files.items()))
@@ -257,7 +257,7 @@ def print_all(found, target):
     headers = [(clients[name], None) for name in OF_CLIENTS["header"][1]]
     write(target / "header.rs", file_of("The headers of requests and responses.", headers))
     groups = {name: (title, [clients[n] for n in names]) for name, (title, names) in OF_CLIENTS.items() if title}
-    groups |= {name: (title, list(found[jar].values())) for name, (jar, title) in FOLDERS.items()}
+    groups |= {name: (title, list(found[jar].values())) for name, (jar, title) in DIRECTORIES.items()}
     for name, (title, group) in groups.items():
         files = {}
         for schema in sorted(group, key=lambda s: s["name"]):
@@ -267,7 +267,7 @@ def print_all(found, target):
             stem = members[0]["name"] if len(members) == 1 else re.sub(r"Key$", "", members[0]["name"])
             write(target / name / f"{module}.rs", file_of(f"{stem}, as Kafka writes it.", [(m, None) for m in members]))
         tables[name] = {module: [m["name"] for m in members] for module, members in files.items()}
-        write(target / f"{name}.rs", folder(title, tables[name]))
+        write(target / f"{name}.rs", directory(title, tables[name]))
     write(target.with_suffix(".rs"), root(apis, tables))
 
 
@@ -279,7 +279,7 @@ def root(apis, tables):
     records = "".join(f"        {group}::{name},\n" for group, files in tables.items()
                       for name in sorted(name for names in files.values() for name in names))
     return f"""\
-//! Every message of Kafka 4.3, one file per API, and the records of its logs, one folder per log.
+//! Every message of Kafka 4.3, one file per API, and the records of its logs, one directory per log.
 //!
 //! These declarations are printed from Kafka's schemas by tests/golden/print_messages.py, so a change belongs there.
 
@@ -303,8 +303,8 @@ def write(path, text):
     path.write_text(text)
 
 
-def rustfmt(folder):
-    files = [str(path) for path in folder.rglob("*.rs")]
+def rustfmt(directory):
+    files = [str(path) for path in directory.rglob("*.rs")]
     subprocess.run(["rustfmt", "--edition", "2024", "--config-path", str(ROOT / "rustfmt.toml"), *files], check=True)
 
 

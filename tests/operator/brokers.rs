@@ -138,7 +138,7 @@ async fn recreated_cluster_must_adopt_all_earlier_volumes() -> Result<()> {
     }
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     let message = fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "EarlierVolumes")).await;
-    assert!(message.contains("the volumes of 5 brokers, the spec asks for 3"), "{message}");
+    assert!(message.contains("the volumes of 5 brokers, but the spec has 3"), "{message}");
     assert!(message.contains("kafka.milena.dev/cluster=demo"), "{message}");
     assert!(fixture.get("StatefulSet", "demo-broker").await.is_none());
     for pvc in &pvcs {
@@ -181,7 +181,7 @@ async fn ready_broker_is_not_stopped_while_the_cluster_does_not_respond() -> Res
     changed["spec"]["config"] = json!({"num.partitions": 4});
     fixture.apply("KafkaCluster", "demo", changed).await?;
     let message = fixture.await_condition("KafkaCluster", "demo", ("Progressing", "True", "Rolling")).await;
-    assert_eq!(message, "the cluster does not say whether a broker may stop");
+    assert_eq!(message, "the cluster does not respond, so no broker can be stopped safely");
     let requests = fixture.requests()?;
     assert!(!requests.iter().any(|it| it.resource == "pods" && it.verb == "create"), "no pod was evicted");
     Ok(())

@@ -150,8 +150,8 @@ async fn bad_manifests_are_rejected_at_admission() -> Result<()> {
         ("demo", with("controllers", json!({"replicas": 3})), "storage"),
         ("demo", with("storage", json!({"size": "big"})), "storage.size must be a positive quantity"),
         ("demo", with("storage", json!({"size": "0"})), "storage.size must be a positive quantity"),
-        ("demo", with("listeners", listener("Plain", 9092)), "a listener's name is made of"),
-        ("demo", with("listeners", listener("controller", 9092)), "the operator's own"),
+        ("demo", with("listeners", listener("Plain", 9092)), "a listener name must be"),
+        ("demo", with("listeners", listener("controller", 9092)), "are reserved"),
         ("demo", with("listeners", listener("plain", 9091)), "9091 (replication)"),
         (
             "demo",
@@ -161,12 +161,12 @@ async fn bad_manifests_are_rejected_at_admission() -> Result<()> {
         (
             "demo",
             with("listeners", external(json!({"service": {"host": "b-{id}"}}))),
-            "service belongs to listeners that clients outside reach",
+            "service is only for external listeners",
         ),
         (
             "demo",
             with("listeners", external(json!({"type": "LoadBalancer", "service": {"host": "example.org"}}))),
-            "service.host contains {id}",
+            "service.host must contain {id}",
         ),
         (
             "demo",
@@ -247,7 +247,7 @@ async fn reserved_keys_are_rejected_and_listed() -> Result<()> {
     fixture.apply("KafkaCluster", "demo", with("config", keys)).await?;
     let message =
         fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "OperatorOwnedKey")).await;
-    assert_eq!(message, "config: controller.quorum.voters, node.id are the operator's own");
+    assert_eq!(message, "config: controller.quorum.voters, node.id are set by the operator");
     until("an Event reports it", || async {
         fixture.events("demo").await.contains(&"OperatorOwnedKey".to_owned()).then_some(())
     })
@@ -260,7 +260,7 @@ async fn reserved_keys_are_rejected_and_listed() -> Result<()> {
         fixture
             .notes("demo")
             .await
-            .contains(&"config: log.dirs is the operator's own".to_owned())
+            .contains(&"config: log.dirs is set by the operator".to_owned())
             .then_some(())
     })
     .await;
@@ -360,7 +360,7 @@ async fn object_of_another_owner_is_not_modified() -> Result<()> {
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let message =
         fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ObjectConflict")).await;
-    assert!(message.contains("Service demo-bootstrap exists and is not this cluster's"), "{message}");
+    assert!(message.contains("Service demo-bootstrap already exists and is not owned by this cluster"), "{message}");
     let service = fixture.await_object("Service", "demo-bootstrap").await;
     assert_eq!(service.data["spec"]["ports"][0]["port"], 80);
     fixture.delete("Service", "demo-bootstrap").await?;

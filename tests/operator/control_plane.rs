@@ -38,7 +38,7 @@ const CONTROLLERS: [&str; 5] = [
 ];
 /// Kills its command and removes the directory when the test process ends, which closes stdin.
 /// After SIGTERM, kube-apiserver would keep running for tens of seconds, because etcd stops at the same time.
-const GUARD: &str = r#""$@" & pid=$!; cat > /dev/null; kill -KILL "$pid"; wait "$pid"; rm -rf "$FOLDER""#;
+const GUARD: &str = r#""$@" & pid=$!; cat > /dev/null; kill -KILL "$pid"; wait "$pid"; rm -rf "$DIRECTORY""#;
 
 static PLANE: OnceCell<ControlPlane> = OnceCell::const_new();
 
@@ -278,6 +278,6 @@ fn spawn(dir: &Path, program: &str, flags: &[String]) -> Result<Child> {
     let log = fs::File::create(dir.join(format!("{program}.log")))?;
     let mut command = Command::new("sh");
     command.args(["-c", GUARD, "guard"]).arg(binary).args(flags);
-    command.env("FOLDER", dir).stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
+    command.env("DIRECTORY", dir).stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
     command.spawn().with_context(|| format!("start {program}"))
 }

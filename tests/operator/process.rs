@@ -132,7 +132,7 @@ async fn idle_operator_only_renews_the_lease() -> Result<()> {
 #[tokio::test]
 async fn namespace_can_be_deleted_after_the_last_operator_stops() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Fixture::new("farewell").await?;
+    let fixture = Fixture::new("finalizer-release").await?;
     let deployment = |replicas: i32| {
         let labels = json!({"app": "operator"});
         let pod =
@@ -171,6 +171,6 @@ async fn operator_works_without_the_newer_permissions() -> Result<()> {
     let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
     fixture.apply("KafkaTopic", "orders", topic).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
-    assert!(operator.lines().iter().any(|line| line.contains("KafkaUsers or Secrets cannot be watched")));
+    assert!(operator.lines().iter().any(|line| line.contains("cannot watch KafkaUsers or Secrets")));
     Ok(())
 }

@@ -118,7 +118,7 @@ async fn replaced(fixture: &Fixture, before: &BTreeMap<i32, Option<String>>) -> 
 #[tokio::test]
 async fn budget_follows_the_cluster_while_the_spec_is_rejected() -> Result<()> {
     let mut cluster = three()?;
-    let fixture = Fixture::new("refusal").await?;
+    let fixture = Fixture::new("rejected-step").await?;
     let _operator = fixture.operator_at(&cluster.node(0).bootstrap())?;
     fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
     pretend_all_ready(&fixture).await?;
@@ -177,7 +177,7 @@ async fn replicas_of_a_topic_are_added_and_removed() -> Result<()> {
     fixture.await_ready("KafkaTopic", "orders").await;
     let message =
         fixture.await_condition("KafkaTopic", "orders", ("Degraded", "True", "BelowMinInSync")).await;
-    assert_eq!(message, "each partition has 1 replicas, min.insync.replicas asks for 2");
+    assert_eq!(message, "each partition has 1 replicas, but min.insync.replicas is 2");
     for expected in [3, 2] {
         fixture.apply("KafkaTopic", "orders", topic(expected)).await?;
         operator.kill();
@@ -198,7 +198,7 @@ async fn replicas_of_a_topic_are_added_and_removed() -> Result<()> {
         )
         .await?;
     let message = fixture.await_condition("KafkaTopic", "many", ("Ready", "False", "NotEnoughBrokers")).await;
-    assert_eq!(message, "replicationFactor: 4 needs as many brokers, the cluster has 3");
+    assert_eq!(message, "replicationFactor: 4 needs as many brokers, but the cluster has 3");
     Ok(())
 }
 

@@ -191,7 +191,7 @@ async fn first_layout_cluster_migrates_to_tls_and_users_under_load() -> Result<(
     topic(&fixture).await
 }
 
-/// Follows docs/security.md: adds an authenticated listener next to the open one, creates a user, then removes the open listener.
+/// Follows docs/operations/tls-and-authentication.md: adds an authenticated listener next to the open one, creates a user, then removes the open listener.
 async fn move_to_users(
     fixture: &Fixture,
     kubelet: &Kubelet,
@@ -254,7 +254,7 @@ async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> 
     let cluster = fixture.apply("KafkaCluster", "demo", spec).await?;
     let conflict = ("Degraded", "True", "ObjectConflict");
     let message = fixture.await_condition("KafkaCluster", "demo", conflict).await;
-    assert!(message.contains("Secret demo-ca-cert exists and is not this cluster's"), "{message}");
+    assert!(message.contains("Secret demo-ca-cert already exists and is not owned by this cluster"), "{message}");
     assert_eq!(text(&fixture.await_object("Secret", "demo-ca-cert").await, "password")?, "mine");
 
     fixture.delete("Secret", "demo-ca-cert").await?;

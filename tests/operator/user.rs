@@ -204,7 +204,7 @@ async fn a_password_can_come_from_another_secret() -> Result<()> {
         json!({"valueFrom": {"secretKeyRef": {"name": "given", "key": "alice"}}});
     fixture.apply("KafkaUser", "alice", user).await?;
     let message = fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "PasswordMissing")).await;
-    assert_eq!(message, "authentication.password: waits for Secret given with the key alice");
+    assert_eq!(message, "authentication.password: waiting for Secret given with the key alice");
 
     for password in ["fir\"st", "second"] {
         fixture.apply("Secret", "given", json!({"stringData": {"alice": password}})).await?;
@@ -219,7 +219,7 @@ async fn a_password_can_come_from_another_secret() -> Result<()> {
     }
     fixture.apply("Secret", "given", json!({"stringData": {"alice": "third\n"}})).await?;
     let message = fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "InvalidPassword")).await;
-    assert_eq!(message, "alice of Secret given: a password has no line breaks and other control characters");
+    assert_eq!(message, "alice of Secret given: a password must not contain line breaks or other control characters");
     let secret = secret(&fixture, "alice").await;
     assert!(create(&secured.client(&secret)?, "a-1").await?.is_none(), "the last valid password still works");
     Ok(())
@@ -313,13 +313,13 @@ async fn publish(fixture: &Fixture, ca: &TestCa) -> Result<()> {
     Ok(())
 }
 
-/// Creates a topic with a Java client that uses a mounted Secret, configured as described in `docs/security.md`.
+/// Creates a topic with a Java client that uses a mounted Secret, configured as described in `docs/operations/tls-and-authentication.md`.
 fn create_in_java(secured: &SecuredBroker, secret: &Value, topic: &str) -> Result<String> {
     let dir = tempfile::tempdir()?;
     for (file, _) in secret["data"].as_object().context("the Secret has data")? {
         fs::write(dir.path().join(file), bytes(secret, file).context("bytes")?)?;
     }
-    let documented = fs::read_to_string(paths::repository().join("docs/security.md"))?;
+    let documented = fs::read_to_string(paths::repository().join("docs/operations/tls-and-authentication.md"))?;
     let examples = documented.split("## Users on Kubernetes").nth(1).context("the page has this section")?;
     let kind = if secret["data"]["user.p12"].is_string() { "protocol=SSL" } else { "protocol=SASL_SSL" };
     let properties = examples.split("```").find(|it| it.contains(kind)).context("an example of each kind")?;
@@ -416,7 +416,7 @@ async fn a_cluster_without_authorization_is_reported_and_still_gets_the_user() -
     fixture.await_ready("KafkaUser", "alice").await;
     let message =
         fixture.await_condition("KafkaUser", "alice", ("Degraded", "True", "AccessControlDisabled")).await;
-    assert!(message.starts_with("authorization: the cluster has no access control"), "{message}");
+    assert!(message.starts_with("authorization: the cluster does not enforce ACLs"), "{message}");
     let client = secured.client(&secret(&fixture, "alice").await)?;
     assert_eq!(create(&client, "b-1").await?, None);
     fixture.delete("KafkaUser", "alice").await?;
@@ -484,7 +484,7 @@ async fn invalid_manifests_are_rejected_with_the_field_name() -> Result<()> {
         ),
         (
             acl(json!({"resource": {"type": "cluster", "name": "a"}, "operations": ["Create"]})),
-            "there is one cluster",
+            "must not have a name",
         ),
         (acl(json!({"resource": topic, "operations": []})), "operations"),
         (acl(json!({"resource": topic, "operations": ["read"]})), "Unsupported value: \"read\""),
@@ -493,13 +493,13 @@ async fn invalid_manifests_are_rejected_with_the_field_name() -> Result<()> {
             "must be an IP address",
         ),
         (authentication(json!({"type": "plain"})), "Unsupported value: \"plain\""),
-        (authentication(json!({"type": "scram-sha-512", "validityDays": 3})), "belong to type tls"),
+        (authentication(json!({"type": "scram-sha-512", "validityDays": 3})), "require type tls"),
         (authentication(json!({"type": "tls", "validityDays": 20})), "must be less than validityDays"),
         (
             authentication(
                 json!({"type": "tls-external", "password": {"valueFrom": {"secretKeyRef": {"name": "a", "key": "b"}}}}),
             ),
-            "authentication.password belongs to type scram-sha-512",
+            "authentication.password requires type scram-sha-512",
         ),
         (with("quotas", json!({"producerByteRate": 0})), "producerByteRate"),
         (with("quotas", json!({"requestPercentage": 0})), "requestPercentage must be more than 0"),

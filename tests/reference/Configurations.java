@@ -116,9 +116,9 @@ public class Configurations {
     }
 
     public static void main(String[] arguments) throws Exception {
-        Path folder = Files.createTempDirectory("milena-configurations-");
-        Properties base = base(folder);
-        format(folder, base);
+        Path directory = Files.createTempDirectory("milena-configurations-");
+        Properties base = base(directory);
+        format(directory, base);
         KafkaRaftServer server = new KafkaRaftServer(new KafkaConfig(base, false), Time.SYSTEM);
         server.startup();
         String address = base.getProperty("listeners").replaceAll(",.*", "").replace("PLAINTEXT://", "");
@@ -127,13 +127,13 @@ public class Configurations {
             Files.write(Path.of(arguments[0]), new Configurations(base, admin).lines());
         }
         server.shutdown();
-        try (Stream<Path> files = Files.walk(folder)) {
+        try (Stream<Path> files = Files.walk(directory)) {
             files.sorted(Comparator.reverseOrder()).forEach(path -> path.toFile().delete());
         }
         Exit.halt(0);
     }
 
-    static Properties base(Path folder) throws Exception {
+    static Properties base(Path directory) throws Exception {
         Properties base = new Properties();
         try (ServerSocket client = new ServerSocket(0); ServerSocket controller = new ServerSocket(0)) {
             base.put("listeners", "PLAINTEXT://127.0.0.1:" + client.getLocalPort()
@@ -144,13 +144,13 @@ public class Configurations {
         base.put("node.id", "1");
         base.put("controller.listener.names", "CONTROLLER");
         base.put("inter.broker.listener.name", "PLAINTEXT");
-        base.put("log.dirs", folder.resolve("data").toString());
+        base.put("log.dirs", directory.resolve("data").toString());
         base.put("offsets.topic.replication.factor", "1");
         return base;
     }
 
-    static void format(Path folder, Properties base) throws Exception {
-        Path file = folder.resolve("server.properties");
+    static void format(Path directory, Properties base) throws Exception {
+        Path file = directory.resolve("server.properties");
         try (OutputStream out = Files.newOutputStream(file)) {
             base.store(out, null);
         }
@@ -212,7 +212,7 @@ public class Configurations {
                 key.validator.ensureValid(key.name, parsed);
             }
             return !value.contains(" ");
-        } catch (RuntimeException refusal) {
+        } catch (RuntimeException rejection) {
             return false;
         }
     }
@@ -306,7 +306,7 @@ public class Configurations {
             LogConfig.validateBrokerLogConfigValues(defaults, config.remoteLogManagerConfig().isRemoteStorageSystemEnabled());
             new LogConfig(defaults);
             return true;
-        } catch (RuntimeException refusal) {
+        } catch (RuntimeException rejection) {
             return false;
         }
     }
@@ -325,7 +325,7 @@ public class Configurations {
             try {
                 answer.get();
                 verdicts.append('+');
-            } catch (ExecutionException refusal) {
+            } catch (ExecutionException rejection) {
                 verdicts.append('-');
             }
         }

@@ -43,7 +43,7 @@ const LOG_EVENTS: &[(&str, Event)] = &[
     ("log compacted", Event::Compacted),
     ("deleted old segments", Event::DeletedByRetention),
     ("recovery truncated the log", Event::PartialWriteTruncated),
-    ("set aside a log", Event::SetAside),
+    ("moving aside a log", Event::SetAside),
     ("wrote a metadata snapshot", Event::MetadataSnapshot),
 ];
 

@@ -46,7 +46,7 @@ const FILES: [(&str, &str); 12] = [
     ),
     ("elect.json", r#"{"partitions": [{"topic": "plain", "partition": 1}]}"#),
     ("no.json", "nothing"),
-    ("client.properties", "client.id=somebody\nrequest.timeout.ms=20000\n"),
+    ("client.properties", "client.id=example\nrequest.timeout.ms=20000\n"),
     ("topic.properties", "retention.ms=5000\nmax.message.bytes=2000\n"),
     ("offsets.csv", "plain,0,1\n"),
     ("move.json", r#"{"version": 1, "partitions": [{"topic": "plain", "partition": 0, "replicas": [1]}]}"#),

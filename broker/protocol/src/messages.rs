@@ -1,4 +1,4 @@
-//! Every message of Kafka 4.3, one file per API, and the records of its logs, one folder per log.
+//! Every message of Kafka 4.3, one file per API, and the records of its logs, one directory per log.
 //!
 //! These declarations are printed from Kafka's schemas by tests/golden/print_messages.py, so a change belongs there.
 

@@ -13,7 +13,7 @@ use crate::{CURRENT, HostId, SKEW_MS, State, with};
 
 /// A ready task yields with a probability of 1 in this value, so that different seeds give different interleavings.
 const YIELD_ONE_IN: u64 = 16;
-/// Blocking work is slow with a probability of 1 in `SLOW_ONE_IN`, and then takes up to `SLOW_MS_MAX`.
+/// Blocking work is slow with a probability of 1 in `SLOW_ONE_IN`, and then lasts up to `SLOW_MS_MAX`.
 const SLOW_ONE_IN: u64 = 4;
 const SLOW_MS_MAX: u64 = 50;
 

@@ -2,7 +2,7 @@
 # Removes every process, container, mount, bridge, rule, route, cgroup and file of the native Kubernetes.
 set -euo pipefail
 source "$(dirname "$0")/settings.sh"
-folder=$(cd "$(dirname "$0")" && pwd)
+directory=$(cd "$(dirname "$0")" && pwd)
 
 [[ -d $run ]] || exit 0
 
@@ -64,7 +64,7 @@ for node in $(nodes); do stop "containerd-$node"; done
 end_shims
 remove_cgroups
 unmount_all
-"$folder/network.sh" down
-"$folder/machine.sh" restore
+"$directory/network.sh" down
+"$directory/machine.sh" restore
 rm -rf "${run:?}"
 say "removed"

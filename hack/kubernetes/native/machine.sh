@@ -13,8 +13,8 @@ case $1 in
     for setting in "${kernel_settings[@]}"; do
       [[ ! -f /proc/sys/$setting ]] || echo "$setting $(cat "/proc/sys/$setting")"
     done > "$before/settings"
-    for folder in "${machine_folders[@]}"; do
-      [[ -e $folder ]] || echo "$folder"
+    for directory in "${machine_directories[@]}"; do
+      [[ -e $directory ]] || echo "$directory"
     done > "$before/absent"
     network_namespaces > "$before/network_namespaces"
     ;;
@@ -24,7 +24,7 @@ case $1 in
       while read -r namespace; do ip netns delete "$namespace" || true; done
     # In a directory that existed before, delete only the files that are named after this cluster's networks.
     rm -f /var/lib/cni/results/milena-n[0-9]*
-    while read -r folder; do rm -rf "$folder"; done < "$before/absent"
+    while read -r directory; do rm -rf "$directory"; done < "$before/absent"
     while read -r setting value; do
       [[ $(cat "/proc/sys/$setting") == "$value" ]] || echo "$value" > "/proc/sys/$setting"
     done < "$before/settings"

@@ -40,7 +40,7 @@ state = "$node/state"
 TOML
 
 # With cgroup v1, every hierarchy needs the directory, and cpuset works only after cpus and mems are set.
-group_folders() {
+group_directories() {
   if [[ -f /sys/fs/cgroup/cgroup.controllers ]]; then
     mkdir -p "/sys/fs/cgroup/$name"
     return
@@ -54,7 +54,7 @@ group_folders() {
     cat "/sys/fs/cgroup/cpuset/$file" > "/sys/fs/cgroup/cpuset/$name/$file"
   done
 }
-group_folders
+group_directories
 
 sed "s/name: n1,/name: $name,/" "$run/conf/kubeadm.yaml" > "$node/kubeadm.yaml"
 kubeadm init phase kubeconfig kubelet --config "$node/kubeadm.yaml" \

@@ -2,7 +2,7 @@
 # Starts a real Kubernetes as host processes: the control plane, then NODES nodes (default 1) in separate zones.
 set -euo pipefail
 source "$(dirname "$0")/settings.sh"
-folder=$(cd "$(dirname "$0")" && pwd)
+directory=$(cd "$(dirname "$0")" && pwd)
 
 count=${NODES:-1}
 ((count >= 1 && count <= nodes_max)) || die "NODES must be between 1 and $nodes_max"
@@ -17,19 +17,19 @@ is_up() {
 
 ! is_up || exit 0
 # Clean up a cluster that was only partly started or stopped, or that a reboot ended.
-"$folder/down.sh"
+"$directory/down.sh"
 
 began=$SECONDS
 mkdir -p "$run"/{log,images,nodes}
-"$folder/machine.sh" remember
-"$folder/network.sh" up
+"$directory/machine.sh" remember
+"$directory/network.sh" up
 "$here/image.sh" localhost/pause:1 "$run/images/pause.tar" 65535 "$(command -v busybox)=/busybox" -- /busybox sleep 1000000000
-"$folder/control_plane.sh"
+"$directory/control_plane.sh"
 for number in $(seq "$count"); do
-  "$folder/node.sh" "$number"
-  "$folder/volumes.sh" make "n$number"
+  "$directory/node.sh" "$number"
+  "$directory/volumes.sh" make "n$number"
 done
-start volumes "$folder/volumes.sh" renew
+start volumes "$directory/volumes.sh" renew
 for number in $(seq "$count"); do
   wait_for 90 "node n$number" kubectl get node "n$number"
   kubectl wait --for=condition=Ready "node/n$number" --timeout=90s > /dev/null

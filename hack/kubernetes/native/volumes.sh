@@ -5,9 +5,9 @@ set -euo pipefail
 source "$(dirname "$0")/settings.sh"
 
 make_volume() {
-  local node=$1 volume=$2 folder=$run/nodes/$1/volumes/$2 class=local
+  local node=$1 volume=$2 directory=$run/nodes/$1/volumes/$2 class=local
   [[ $volume != *-spare* ]] || class=spare
-  mkdir -p "$folder"
+  mkdir -p "$directory"
   cat <<YAML
 apiVersion: v1
 kind: PersistentVolume
@@ -17,7 +17,7 @@ spec:
   accessModes: [ReadWriteOnce]
   persistentVolumeReclaimPolicy: Retain
   storageClassName: $class
-  local: {path: $folder}
+  local: {path: $directory}
   nodeAffinity:
     required:
       nodeSelectorTerms:

@@ -222,7 +222,7 @@ mod tests {
         let outcome = kafka_error(ErrorCode::InvalidConfig);
         let topic_outcome =
             assess(&owner(), existing_topic(3), Attempt { outcome: Some(&outcome), rejection: None });
-        let message = "Kafka refuses it: INVALID_CONFIG: because";
+        let message = "Kafka rejected the change: INVALID_CONFIG: because";
         assert_eq!(topic_outcome.health, Health::rejected("RefusedByKafka", message));
         let status = status(&owner().resource, topic_outcome, Timestamp::UNIX_EPOCH);
         assert_eq!(status.config_keys, ["flush.ms"], "keys that were set before must still be reset");
@@ -285,7 +285,7 @@ mod tests {
         let status = status(&owner().resource, topic_outcome, Timestamp::UNIX_EPOCH);
         let degraded = crate::conditions::find(&status.conditions, "Degraded").unwrap();
         assert_eq!((degraded.status.as_str(), degraded.reason.as_str()), ("True", "BelowMinInSync"));
-        assert_eq!(degraded.message, "each partition has 1 replicas, min.insync.replicas asks for 2");
+        assert_eq!(degraded.message, "each partition has 1 replicas, but min.insync.replicas is 2");
         assert_eq!(crate::conditions::find(&status.conditions, "Ready").unwrap().status, "True");
         assert_eq!(status.config_keys, ["retention.ms"], "the configuration is on the topic");
     }

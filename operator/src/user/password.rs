@@ -140,7 +140,7 @@ mod tests {
             );
         }
         let other = SecretKeyRef { key: "other".to_owned(), ..from };
-        let message = "authentication.password: waits for Secret passwords with the key other";
+        let message = "authentication.password: waiting for Secret passwords with the key other";
         assert_eq!(super::read(&secret(b"a"), &other).unwrap_err().to_string(), message);
     }
 

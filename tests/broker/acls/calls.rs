@@ -220,7 +220,7 @@ fn cluster_calls() -> Vec<Call> {
     }];
     let marker = write_txn_markers::WritableTxnMarker { topics, ..Default::default() };
     let deletions =
-        vec![alter_user_scram_credentials::ScramCredentialDeletion { name: "nobody".into(), mechanism: 1 }];
+        vec![alter_user_scram_credentials::ScramCredentialDeletion { name: "absent".into(), mechanism: 1 }];
     vec![
         call(&cluster(DESCRIBE), filter),
         call(&cluster(DESCRIBE), DescribeUserScramCredentialsRequest::default()),
@@ -234,7 +234,7 @@ fn cluster_calls() -> Vec<Call> {
         call(&cluster(DESCRIBE_CONFIGS), DescribeClientQuotasRequest::default()),
         call(&cluster(ALTER_CONFIGS), AlterClientQuotasRequest { entries: vec![quota], validate_only: true }),
         call(&cluster(ALTER), CreateAclsRequest { creations: vec![allow_acl((TOPIC, READ, "x"))] }),
-        call(&cluster(ALTER), DeleteAclsRequest { filters: vec![acl_filter(Some("nobody"))] }),
+        call(&cluster(ALTER), DeleteAclsRequest { filters: vec![acl_filter(Some("absent"))] }),
         call(&cluster(ALTER), AlterPartitionReassignmentsRequest { timeout_ms: 1000, ..Default::default() }),
         call(&cluster(ALTER), UnregisterBrokerRequest { broker_id: 77 }),
         call(&cluster(ALTER), AlterUserScramCredentialsRequest { deletions, ..Default::default() }),

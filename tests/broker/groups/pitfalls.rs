@@ -1,4 +1,4 @@
-//! Group behavior that clients depend on: which member gets which error code, and when. See `docs/pitfalls.md`.
+//! Group behavior that clients depend on: which member gets which error code, and when. See `docs/development/pitfalls.md`.
 
 use milena_tests::Flavor;
 

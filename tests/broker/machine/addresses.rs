@@ -26,7 +26,7 @@ fn new_addresses_are_advertised_without_a_restart() {
 
     // An address without a port is invalid and is ignored.
     fs::write(&file, "1.PLAINTEXT=second.example.org\n").unwrap();
-    process.line_with("the last addresses stay", TIMEOUT);
+    process.line_with("keeping the previous addresses", TIMEOUT);
     assert_eq!(advertised().0, "first.example.org");
     fs::write(&file, "1.PLAINTEXT=second.example.org:9095\n").unwrap();
     eventually("the second address", TIMEOUT, || (advertised().1 == 9095).then_some(()));

@@ -1,4 +1,4 @@
-//! Log behavior that clients depend on: epochs, timestamps, sequences, codecs and old formats. See `docs/pitfalls.md`.
+//! Log behavior that clients depend on: epochs, timestamps, sequences, codecs and old formats. See `docs/development/pitfalls.md`.
 
 use std::io::{Read as _, Write as _};
 

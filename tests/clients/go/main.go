@@ -37,7 +37,7 @@ const (
 	read       = 60  // read before the first commit
 	second     = 50  // records of the second batch
 
-	patience = 5 * time.Minute // timeout of a whole command, long enough for a busy machine
+	commandTimeout = 5 * time.Minute // timeout of a whole command, long enough for a busy machine
 )
 
 type session struct {
@@ -50,7 +50,7 @@ type session struct {
 
 func main() {
 	if os.Args[3] == "transactions" {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 		defer cancel()
 		transactions(ctx, os.Args[1], os.Args[2], os.Args[4:])
 		return
@@ -101,7 +101,7 @@ func main() {
 		checked(os.Args[1], numbers[0], numbers[1], numbers[2], numbers[3], target)
 		return
 	}
-	deadline, cancel := context.WithTimeout(context.Background(), patience)
+	deadline, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	deadline, stop := signal.NotifyContext(deadline, os.Interrupt)
 	defer stop()
@@ -109,7 +109,7 @@ func main() {
 	check(err)
 	defer client.Close()
 	admin := kadm.NewClient(client)
-	admin.SetTimeoutMillis(int32(patience.Milliseconds()))
+	admin.SetTimeoutMillis(int32(commandTimeout.Milliseconds()))
 	s := &session{deadline, os.Args[1], os.Args[2], os.Args[2] + "-readers", client, admin}
 	switch os.Args[3] {
 	case "before":

@@ -161,7 +161,7 @@ func begin(bootstrap string, ids int) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.AlwaysRetryEOF())
 	check(err)
 	defer client.Close()
-	deadline, cancel := context.WithTimeout(context.Background(), patience)
+	deadline, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	started := time.Now()
 	numbers := make(chan int)

@@ -35,7 +35,7 @@ func ageMs(record *kgo.Record) float64 {
 }
 
 func await(what string, holds func() bool) {
-	for end := time.Now().Add(patience); !holds(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(commandTimeout); !holds(); time.Sleep(5 * time.Millisecond) {
 		expect(time.Now().Before(end), what)
 	}
 }

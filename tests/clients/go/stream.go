@@ -24,7 +24,7 @@ func (s *session) write(count, spread int) {
 	producer, err := kgo.NewClient(kgo.SeedBrokers(s.bootstrap), kgo.AlwaysRetryEOF(), kgo.RequiredAcks(kgo.AllISRAcks()),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MaxBufferedRecords(500), kgo.ProducerLinger(time.Millisecond),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.UnknownTopicRetries(-1), kgo.RetryTimeout(patience))
+		kgo.UnknownTopicRetries(-1), kgo.RetryTimeout(commandTimeout))
 	check(err)
 	defer producer.Close()
 	for number := range count {

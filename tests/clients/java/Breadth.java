@@ -21,7 +21,7 @@ import org.apache.kafka.common.header.internals.RecordHeader;
 import org.apache.kafka.common.serialization.*;
 
 class Breadth {
-    static final Duration PATIENCE = Duration.ofSeconds(90);
+    static final Duration TIMEOUT = Duration.ofSeconds(90);
     static final int BYTES_MAX = 20_000_000;
     /** Longer values are printed as length and checksum. */
     static final int SHOWN_MAX = 1000;
@@ -44,7 +44,7 @@ class Breadth {
     static KafkaProducer<byte[], byte[]> producer(String codec) {
         Map<String, Object> settings = Map.of(
             "bootstrap.servers", bootstrap, "compression.type", codec, "max.request.size", BYTES_MAX, "linger.ms", 20,
-            "delivery.timeout.ms", (int) PATIENCE.toMillis(), "reconnect.backoff.max.ms", 200);
+            "delivery.timeout.ms", (int) TIMEOUT.toMillis(), "reconnect.backoff.max.ms", 200);
         return new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
     }
 
@@ -86,7 +86,7 @@ class Breadth {
             consumer.assign(wanted.keySet());
             consumer.seekToBeginning(wanted.keySet());
             int missing = wanted.values().stream().mapToInt(Integer::intValue).sum();
-            long deadline = System.nanoTime() + PATIENCE.toNanos();
+            long deadline = System.nanoTime() + TIMEOUT.toNanos();
             while (missing > 0) {
                 expect(System.nanoTime() < deadline, missing + " records are missing");
                 for (var record : consumer.poll(Duration.ofSeconds(1))) {
@@ -134,9 +134,9 @@ class Breadth {
     }
 
     static void admin(String topic) throws Exception {
-        int patience = (int) PATIENCE.toMillis();
+        int commandTimeout = (int) TIMEOUT.toMillis();
         Map<String, Object> settings = Map.of(
-            "bootstrap.servers", bootstrap, "default.api.timeout.ms", patience, "request.timeout.ms", patience);
+            "bootstrap.servers", bootstrap, "default.api.timeout.ms", commandTimeout, "request.timeout.ms", commandTimeout);
         try (Admin admin = Admin.create(settings)) {
             many(admin, topic);
             admin.createTopics(List.of(new NewTopic(topic, 1, (short) 1))).all().get();
@@ -201,7 +201,7 @@ class Breadth {
     }
 
     static void until(String what, Callable<Boolean> holds) throws Exception {
-        long deadline = System.nanoTime() + PATIENCE.toNanos();
+        long deadline = System.nanoTime() + TIMEOUT.toNanos();
         while (!holds.call()) expect(System.nanoTime() < deadline, what);
     }
 

@@ -15,7 +15,7 @@ import threading
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 # Timeout for the final flush after the last fault is healed.
-PATIENCE_S = 120
+TIMEOUT_S = 120
 TICK_S = 0.02
 # A reader that needs longer than this to exit is blocked inside librdkafka, because all calls here have a timeout.
 BLOCKED_S = 10
@@ -60,7 +60,7 @@ def write(writer):
                 except BufferError:
                     producer.poll(0.1)
         producer.poll(0)
-    left = producer.flush(PATIENCE_S)
+    left = producer.flush(TIMEOUT_S)
     if left:
         print(f"writer {writer}: {left} records without a response", file=sys.stderr)
 

@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, 
 from confluent_kafka.admin import AdminClient, ConfigResource, NewPartitions, NewTopic
 
 PARTITIONS, FIRST, READ, SECOND = 3, 100, 60, 50
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 bootstrap, topic, phase = sys.argv[1:]
 group = f"{topic}-readers"
@@ -18,10 +18,10 @@ admin = AdminClient({"bootstrap.servers": bootstrap})
 
 
 def describe():
-    partitions = admin.list_topics(topic, timeout=PATIENCE_S).topics[topic].partitions
+    partitions = admin.list_topics(topic, timeout=TIMEOUT_S).topics[topic].partitions
     assert len(partitions) == PARTITIONS, partitions
     resource = ConfigResource(ConfigResource.Type.TOPIC, topic)
-    configs = admin.describe_configs([resource])[resource].result(PATIENCE_S)
+    configs = admin.describe_configs([resource])[resource].result(TIMEOUT_S)
     assert configs["cleanup.policy"].value == "delete", configs["cleanup.policy"]
     print("described", topic)
 
@@ -37,7 +37,7 @@ def produce(first, count):
             headers={"number": f"n{number}"},
             on_delivery=lambda error, _: error and failures.append(error),
         )
-    assert producer.flush(PATIENCE_S) == 0 and not failures, failures
+    assert producer.flush(TIMEOUT_S) == 0 and not failures, failures
     print("produced", count)
 
 
@@ -53,7 +53,7 @@ def consume(count):
         }
     )
     consumer.subscribe([topic])
-    seen, deadline = [], time.monotonic() + PATIENCE_S
+    seen, deadline = [], time.monotonic() + TIMEOUT_S
     while len(seen) < count:
         assert time.monotonic() < deadline, f"{len(seen)} records of {count}"
         record = consumer.poll(1)
@@ -76,19 +76,19 @@ def check_offsets():
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": f"{topic}-watcher"})
     partitions = [TopicPartition(topic, index) for index in range(PARTITIONS)]
     request = ConsumerGroupTopicPartitions(group, partitions)
-    committed = admin.list_consumer_group_offsets([request])[group].result(PATIENCE_S).topic_partitions
-    ends = [consumer.get_watermark_offsets(partition, timeout=PATIENCE_S)[1] for partition in partitions]
+    committed = admin.list_consumer_group_offsets([request])[group].result(TIMEOUT_S).topic_partitions
+    ends = [consumer.get_watermark_offsets(partition, timeout=TIMEOUT_S)[1] for partition in partitions]
     assert [partition.offset for partition in committed] == ends and sum(ends) == FIRST + SECOND, (committed, ends)
     consumer.close()
 
 
 def before():
-    admin.create_topics([NewTopic(topic, PARTITIONS, 1)], operation_timeout=PATIENCE_S)[topic].result(PATIENCE_S)
+    admin.create_topics([NewTopic(topic, PARTITIONS, 1)], operation_timeout=TIMEOUT_S)[topic].result(TIMEOUT_S)
     try:
-        admin.create_topics([NewTopic(topic, PARTITIONS, 1)])[topic].result(PATIENCE_S)
+        admin.create_topics([NewTopic(topic, PARTITIONS, 1)])[topic].result(TIMEOUT_S)
         raise AssertionError("a second creation must be rejected")
-    except KafkaException as refusal:
-        assert refusal.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS, refusal
+    except KafkaException as rejection:
+        assert rejection.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS, rejection
     describe()
     produce(0, FIRST)
     seen = consume(READ) + consume(FIRST - READ)
@@ -101,15 +101,15 @@ def after():
     seen = consume(SECOND)
     assert sorted(seen) == list(range(FIRST, FIRST + SECOND)), sorted(seen)
     check_offsets()
-    listed = admin.list_consumer_groups().result(PATIENCE_S).valid
+    listed = admin.list_consumer_groups().result(TIMEOUT_S).valid
     assert group in [listing.group_id for listing in listed], listed
-    described = admin.describe_consumer_groups([group])[group].result(PATIENCE_S)
+    described = admin.describe_consumer_groups([group])[group].result(TIMEOUT_S)
     assert described.state.name == "EMPTY", described.state
-    admin.delete_consumer_groups([group])[group].result(PATIENCE_S)
-    admin.create_partitions([NewPartitions(topic, PARTITIONS + 1)])[topic].result(PATIENCE_S)
-    admin.delete_topics([topic], operation_timeout=PATIENCE_S)[topic].result(PATIENCE_S)
-    deadline = time.monotonic() + PATIENCE_S
-    while topic in admin.list_topics(timeout=PATIENCE_S).topics:
+    admin.delete_consumer_groups([group])[group].result(TIMEOUT_S)
+    admin.create_partitions([NewPartitions(topic, PARTITIONS + 1)])[topic].result(TIMEOUT_S)
+    admin.delete_topics([topic], operation_timeout=TIMEOUT_S)[topic].result(TIMEOUT_S)
+    deadline = time.monotonic() + TIMEOUT_S
+    while topic in admin.list_topics(timeout=TIMEOUT_S).topics:
         assert time.monotonic() < deadline, "a deleted topic is still listed"
 
 

@@ -20,7 +20,7 @@ from confluent_kafka.admin import (
     NewTopic,
     OffsetSpec,
 )
-from spec import BYTES_MAX, MANY, PATIENCE_S, batches, show, until, wanted
+from spec import BYTES_MAX, MANY, TIMEOUT_S, batches, show, until, wanted
 
 bootstrap, command, *arguments = sys.argv[1:]
 
@@ -46,7 +46,7 @@ def write():
                 timestamp=record["timestamp"],
                 on_delivery=lambda error, _, failures=failures: error and failures.append(error),
             )
-        assert producer.flush(PATIENCE_S) == 0 and not failures, failures
+        assert producer.flush(TIMEOUT_S) == 0 and not failures, failures
 
 
 def read():
@@ -93,41 +93,41 @@ def stream():
             "linger.ms": 1,
             "retry.backoff.max.ms": 200,
             "reconnect.backoff.max.ms": 200,
-            "delivery.timeout.ms": PATIENCE_S * 1000,
+            "delivery.timeout.ms": TIMEOUT_S * 1000,
         }
     )
     for number in range(count):
         if number == count - 1:
-            producer.flush(PATIENCE_S)
+            producer.flush(TIMEOUT_S)
             sys.stdin.read()
         producer.produce(topic, partition=0, key=str(number), value=f"{number} " + "x" * 200, on_delivery=delivered)
         producer.poll(0.005 if number % 50 == 0 else 0)
-    assert producer.flush(PATIENCE_S) == 0 and not failures, failures
+    assert producer.flush(TIMEOUT_S) == 0 and not failures, failures
 
 
 def admin():
     (topic,) = arguments
-    client = AdminClient({"bootstrap.servers": bootstrap, "socket.timeout.ms": PATIENCE_S * 1000})
+    client = AdminClient({"bootstrap.servers": bootstrap, "socket.timeout.ms": TIMEOUT_S * 1000})
     many(client, topic)
-    results = client.create_topics([NewTopic(topic, 1, 1)], operation_timeout=PATIENCE_S)
-    results[topic].result(PATIENCE_S)
+    results = client.create_topics([NewTopic(topic, 1, 1)], operation_timeout=TIMEOUT_S)
+    results[topic].result(TIMEOUT_S)
     configs(client, topic)
     groups(client, topic)
     results = client.list_offsets({TopicPartition(topic, 0): OffsetSpec.latest()})
-    assert [result.result(PATIENCE_S).offset for result in results.values()] == [0]
+    assert [result.result(TIMEOUT_S).offset for result in results.values()] == [0]
     results = client.delete_records([TopicPartition(topic, 0, 0)])
-    assert [result.result(PATIENCE_S).low_watermark for result in results.values()] == [0]
+    assert [result.result(TIMEOUT_S).low_watermark for result in results.values()] == [0]
 
 
 def many(client, topic):
     names = {f"{topic}-{number}" for number in range(MANY)}
-    results = client.create_topics([NewTopic(name, 1, 1) for name in names], operation_timeout=PATIENCE_S)
+    results = client.create_topics([NewTopic(name, 1, 1) for name in names], operation_timeout=TIMEOUT_S)
     for result in results.values():
-        result.result(PATIENCE_S)
-    listed = lambda: names & set(client.list_topics(timeout=PATIENCE_S).topics)
+        result.result(TIMEOUT_S)
+    listed = lambda: names & set(client.list_topics(timeout=TIMEOUT_S).topics)
     until("all of them are listed", lambda: listed() == names)
-    for result in client.delete_topics(list(names), operation_timeout=PATIENCE_S).values():
-        result.result(PATIENCE_S)
+    for result in client.delete_topics(list(names), operation_timeout=TIMEOUT_S).values():
+        result.result(TIMEOUT_S)
     until("deleted topics are still listed", lambda: not listed())
 
 
@@ -135,11 +135,11 @@ def configs(client, topic):
     def change(name, value, operation):
         entry = ConfigEntry(name, value, incremental_operation=operation)
         resource = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
-        client.incremental_alter_configs([resource])[resource].result(PATIENCE_S)
+        client.incremental_alter_configs([resource])[resource].result(TIMEOUT_S)
 
     def value(kind, resource, name):
         resource = ConfigResource(kind, resource)
-        return client.describe_configs([resource])[resource].result(PATIENCE_S)[name].value
+        return client.describe_configs([resource])[resource].result(TIMEOUT_S)[name].value
 
     kinds = ConfigResource.Type
     assert value(kinds.BROKER, "1", "node.id") == "1"
@@ -157,14 +157,14 @@ def groups(client, topic):
     group = f"{topic}-group"
     for offset in [7, 0]:
         request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, offset)])
-        client.alter_consumer_group_offsets([request])[group].result(PATIENCE_S)
+        client.alter_consumer_group_offsets([request])[group].result(TIMEOUT_S)
         request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0)])
-        (found,) = client.list_consumer_group_offsets([request])[group].result(PATIENCE_S).topic_partitions
+        (found,) = client.list_consumer_group_offsets([request])[group].result(TIMEOUT_S).topic_partitions
         assert found.offset == offset, found
-    listed = lambda: [found.group_id for found in client.list_consumer_groups().result(PATIENCE_S).valid]
+    listed = lambda: [found.group_id for found in client.list_consumer_groups().result(TIMEOUT_S).valid]
     assert group in listed(), listed()
-    assert client.describe_consumer_groups([group])[group].result(PATIENCE_S).state.name == "EMPTY"
-    client.delete_consumer_groups([group])[group].result(PATIENCE_S)
+    assert client.describe_consumer_groups([group])[group].result(TIMEOUT_S).state.name == "EMPTY"
+    client.delete_consumer_groups([group])[group].result(TIMEOUT_S)
     assert group not in listed(), listed()
 
 

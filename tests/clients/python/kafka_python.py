@@ -11,7 +11,7 @@ from kafka.admin import NewTopic
 from kafka.errors import TopicAlreadyExistsError
 
 PARTITIONS, FIRST, READ, SECOND = 3, 100, 60, 50
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 bootstrap, topic, phase = sys.argv[1:]
 group = f"{topic}-readers"
@@ -35,9 +35,9 @@ def produce(first, count):
         )
         for number in range(first, first + count)
     ]
-    producer.flush(PATIENCE_S)
+    producer.flush(TIMEOUT_S)
     for future in sent:
-        future.get(PATIENCE_S)
+        future.get(TIMEOUT_S)
     producer.close()
     print("produced", count)
 
@@ -51,7 +51,7 @@ def consume(count):
         auto_offset_reset="earliest",
         enable_auto_commit=False,
     )
-    seen, deadline = [], time.monotonic() + PATIENCE_S
+    seen, deadline = [], time.monotonic() + TIMEOUT_S
     while len(seen) < count:
         assert time.monotonic() < deadline, f"{len(seen)} records of {count}"
         for records in consumer.poll(timeout_ms=1000, max_records=count - len(seen)).values():
@@ -100,7 +100,7 @@ def after():
     assert group not in [listing["group_id"] for listing in admin.list_groups()]
     admin.create_partitions({topic: PARTITIONS + 1})
     admin.delete_topics([topic])
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while topic in admin.list_topics():
         assert time.monotonic() < deadline, "a deleted topic is still listed"
 

@@ -8,7 +8,7 @@ import sys
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, NewTopic, OffsetSpec
 from kafka.errors import NoError
-from spec import BYTES_MAX, MANY, PATIENCE_S, batches, show, until, wanted
+from spec import BYTES_MAX, MANY, TIMEOUT_S, batches, show, until, wanted
 
 bootstrap, command, *arguments = sys.argv[1:]
 
@@ -32,7 +32,7 @@ def write():
             for record in records
         ]
         for future in sent:
-            future.get(PATIENCE_S)
+            future.get(TIMEOUT_S)
         producer.close()
 
 
@@ -43,7 +43,7 @@ def read():
         enable_auto_commit=False,
         max_partition_fetch_bytes=BYTES_MAX,
         fetch_max_bytes=BYTES_MAX,
-        consumer_timeout_ms=PATIENCE_S * 1000,
+        consumer_timeout_ms=TIMEOUT_S * 1000,
     )
     partitions = [TopicPartition(topic, 0) for topic in missing]
     consumer.assign(partitions)
@@ -59,7 +59,7 @@ def read():
 
 def admin():
     (topic,) = arguments
-    client = KafkaAdminClient(bootstrap_servers=bootstrap, request_timeout_ms=PATIENCE_S * 1000)
+    client = KafkaAdminClient(bootstrap_servers=bootstrap, request_timeout_ms=TIMEOUT_S * 1000)
     many(client, topic)
     client.create_topics([NewTopic(topic, 1, 1)])
     until("the topic", lambda: topic in client.list_topics())
@@ -70,10 +70,10 @@ def admin():
 
 def many(client, topic):
     names = {f"{topic}-{number}" for number in range(MANY)}
-    client.create_topics([NewTopic(name, 1, 1) for name in names], timeout_ms=PATIENCE_S * 1000)
+    client.create_topics([NewTopic(name, 1, 1) for name in names], timeout_ms=TIMEOUT_S * 1000)
     listed = lambda: names & set(client.list_topics())
     until("all of them are listed", lambda: listed() == names)
-    client.delete_topics(list(names), timeout_ms=PATIENCE_S * 1000)
+    client.delete_topics(list(names), timeout_ms=TIMEOUT_S * 1000)
     until("deleted topics are still listed", lambda: not listed())
 
 

@@ -8,7 +8,7 @@ import sys
 import time
 from pathlib import Path
 
-PATIENCE_S = 20
+TIMEOUT_S = 20
 
 
 def confluent(settings: dict[str, str], topic: str) -> str:
@@ -18,14 +18,14 @@ def confluent(settings: dict[str, str], topic: str) -> str:
     client = {**settings, "error_cb": errors.append}
     producer = Producer(client)
     producer.produce(topic, "confluent", on_delivery=lambda error, _: error and errors.append(error))
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while len(producer) and not errors and time.monotonic() < deadline:
         producer.poll(0.1)
     if len(producer) or errors:
         raise KafkaException(*errors[:1])
     consumer = Consumer({**client, "group.id": "unused", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, 0, 0)])
-    message = consumer.poll(PATIENCE_S)
+    message = consumer.poll(TIMEOUT_S)
     if message is None or message.error():
         raise KafkaException(*errors[:1])
     value = message.value().decode()
@@ -43,10 +43,10 @@ def kafka_python(settings: dict[str, object], topic: str) -> str:
 
     if token := settings.pop("token", None):
         settings["sasl_oauth_token_provider"] = Provider()
-    producer = KafkaProducer(**settings, max_block_ms=PATIENCE_S * 1000, bootstrap_timeout_ms=3000)
-    producer.send(topic, b"kafka-python").get(PATIENCE_S)
+    producer = KafkaProducer(**settings, max_block_ms=TIMEOUT_S * 1000, bootstrap_timeout_ms=3000)
+    producer.send(topic, b"kafka-python").get(TIMEOUT_S)
     producer.close()
-    consumer = KafkaConsumer(**settings, auto_offset_reset="earliest", consumer_timeout_ms=PATIENCE_S * 1000)
+    consumer = KafkaConsumer(**settings, auto_offset_reset="earliest", consumer_timeout_ms=TIMEOUT_S * 1000)
     consumer.assign([TopicPartition(topic, 0)])
     value = next(consumer).value.decode()
     consumer.close()

@@ -5,7 +5,7 @@ import sys
 import time
 import zlib
 
-PATIENCE_S = 90
+TIMEOUT_S = 90
 # Longer values are printed as length and checksum.
 SHOWN_MAX = 1000
 # Large enough for every record of the tests, in bytes.
@@ -45,6 +45,6 @@ def show(topic, offset, timestamp, key, value, headers):
 
 def until(what, holds):
     """Polls until the condition is true."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while not holds():
         assert time.monotonic() < deadline, what

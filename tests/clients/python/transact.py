@@ -20,7 +20,7 @@ from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPa
 
 SESSIONS = 10_000  # per transactional id
 TIMEOUT_MS = 15_000
-PATIENCE_S = 30
+TIMEOUT_S = 30
 REBALANCE_MS = 20_000  # how long a group waits for a member
 
 bootstrap, topic = sys.argv[1:3]
@@ -58,7 +58,7 @@ def insist(call: Callable[[float], object]) -> None:
     """Repeats a call as long as librdkafka reports its error as retriable."""
     while True:
         try:
-            call(PATIENCE_S)
+            call(TIMEOUT_S)
             return
         except KafkaException as error:
             if not error.args[0].retriable():
@@ -111,7 +111,7 @@ def write(reader: Consumer, watcher: int, writer: int) -> None:
                 look(reader.consume(100, dice.random() / 20), watcher)
             if dice.randrange(5) == 0:
                 # Flush first. Without a partition in the transaction, librdkafka's abort fails with a fatal error.
-                one.flush(PATIENCE_S)
+                one.flush(TIMEOUT_S)
                 insist(one.abort_transaction)
                 continue
             note("c", writer, transaction, now())
@@ -142,7 +142,7 @@ def copy(number: int) -> None:
                 # This call can hang beyond its timeout after the group coordinator was missing from the metadata (librdkafka
                 # issues 5511 and 5456). If the broker were unresponsive instead, the next session would also hang.
                 sent = sender.submit(insist, send)
-                if not wait([sent], PATIENCE_S).done:
+                if not wait([sent], TIMEOUT_S).done:
                     print(f"session {number} ends: its offsets are not sent", file=sys.stderr)
                     return
                 sent.result()
@@ -162,7 +162,7 @@ def reader_at_end(number: int) -> Consumer:
     while True:
         reader = consumer(f"{topic}-{number}", **{"auto.offset.reset": "error"})
         try:
-            ends = [reader.get_watermark_offsets(TopicPartition(topic, partition), PATIENCE_S)[1] for partition in range(partitions)]
+            ends = [reader.get_watermark_offsets(TopicPartition(topic, partition), TIMEOUT_S)[1] for partition in range(partitions)]
             reader.assign([TopicPartition(topic, partition, end) for partition, end in enumerate(ends)])
             return reader
         except KafkaException as error:

@@ -6,7 +6,7 @@
 //! | a replica's high watermark never decreases within one process and epoch, except below the log start | every step |
 //! | committed metadata at an offset is identical on all nodes, and its end never decreases within a process | every step |
 //! | in-sync replicas are replicas | every new image |
-//! | a broker that the prober reports as down is really down | every step |
+//! | a broker that the failure detector reports as down is really down | every step |
 //! | a new partition leader has all acknowledged records | every new leader |
 //! | committed metadata logs match, byte for byte | at the end |
 //! | replicas match, byte for byte, and contain all acknowledged records | at the end |

@@ -11,22 +11,22 @@ use tracing_subscriber::layer::{Context, Layer};
 
 /// The counted log lines: the prefix of the message, and the name of its counter.
 const COUNTED_LOG_LINES: [(&str, &str); 12] = [
-    (BROKER_DEAD_MESSAGE, "brokers found gone by the prober"),
+    (BROKER_DEAD_MESSAGE, "brokers detected as down"),
     ("truncated log to follow the leader", "truncations"),
-    ("cut the metadata log where", "truncations of the metadata log"),
-    ("recovery truncated the log", "torn tails"),
-    ("cut off the torn end of the metadata log", "torn tails of the metadata log"),
+    ("truncated the metadata log", "truncations of the metadata log"),
+    ("recovery truncated the log", "partial writes"),
+    ("truncated a partial write at the end of the metadata log", "partial writes of the metadata log"),
     ("fetched a metadata snapshot", "snapshots fetched"),
     ("wrote a metadata snapshot", "snapshots written"),
-    ("log directory has room again", "full disks that had room again"),
+    ("log directory has free space again", "full disks that had room again"),
     ("this node leads the metadata quorum", "terms of controllers"),
-    ("voters of the metadata quorum change", "sets of voters appended"),
-    ("a voter of the metadata quorum is reached", "voters updated"),
-    ("answering before this broker has seen", "answers before the metadata"),
+    ("changing the voters of the metadata quorum", "sets of voters appended"),
+    ("updating the endpoints of a metadata quorum voter", "voters updated"),
+    ("timed out waiting for metadata", "responses before the metadata"),
 ];
 
 /// The log line that the failure detector writes for a dead broker.
-const BROKER_DEAD_MESSAGE: &str = "nobody listens where a broker was";
+const BROKER_DEAD_MESSAGE: &str = "broker refuses connections; fencing it";
 
 thread_local! {
     static DEAD_BROKERS: RefCell<Vec<(usize, i64)>> = const { RefCell::new(Vec::new()) };

@@ -146,7 +146,7 @@ impl Faults {
             let (is_leaving, had_errors) =
                 self.node(at, |node| (node.is_stopping, node.injector.had_errors()));
             match end {
-                Ok(()) => occur(Feature::CleanStops, "orderly ends"),
+                Ok(()) => occur(Feature::CleanStops, "clean exits"),
                 Err(_) if had_errors => count("ends for a failed disk", 1),
                 Err(_) if is_leaving => count("ends of those that were leaving", 1),
                 Err(error) => self.history.violated(format!("node {} exited unexpectedly: {error}", at + 1)),
@@ -254,7 +254,7 @@ impl Faults {
 
     fn leave(&mut self, at: usize) {
         if self.features.has(Feature::CleanStops) && self.node(at, |node| node.is_up && !node.is_stopping) {
-            count("orderly stops", 1);
+            count("clean shutdowns", 1);
             self.node(at, Node::request_shutdown);
         }
     }

@@ -142,7 +142,7 @@ impl Node {
     pub(crate) async fn power_off(&mut self, survival: Survival) {
         self.detach_disk(survival);
         milena_sim_runtime::power_off(self.host).await;
-        // A voter cannot distinguish a snapshot of an earlier boot from a power loss. See docs/identity.md.
+        // A voter cannot distinguish a snapshot of an earlier boot from a power loss. See docs/operations/recover-a-node.md.
         self.saved_volume =
             self.saved_volume.take().map(|(at, saved)| (at, if at == DATA { saved.copied() } else { saved }));
     }

@@ -19,7 +19,7 @@ const REACHED: [&str; 48] = [
     "in-sync replicas left",
     "in-sync replicas joined",
     "truncations",
-    "brokers found gone by the prober",
+    "brokers detected as down",
     "fenced as their processes were gone",
     "fenced as their sessions ended",
     "snapshots written",

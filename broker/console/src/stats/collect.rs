@@ -12,7 +12,7 @@ use super::{ClusterStats, Disk, GroupStats, PartitionStats, TopicLag, TopicStats
 use crate::series::{self, Series};
 
 const PARTITIONS_PER_REQUEST_MAX: usize = 200;
-/// Maximum number of time series for topic rates, and separately for group lag. A series takes up to 4 KiB.
+/// Maximum number of time series for topic rates, and separately for group lag. A series uses up to 4 KiB.
 const SERIES_MAX: usize = 2500;
 
 struct Collector<'a> {

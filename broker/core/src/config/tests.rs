@@ -67,7 +67,7 @@ fn error_messages_match_kafka() {
         (
             "log.dirs",
             "/data,",
-            "Invalid value /data, for configuration log.dirs: An entry is empty, remove the comma before or behind it",
+            "Invalid value /data, for configuration log.dirs: An entry is empty, remove the comma before or after it",
         ),
         (
             "log.retention.ms",

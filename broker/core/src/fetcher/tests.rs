@@ -154,7 +154,7 @@ fn response_yields_steps_only_for_the_requested_epoch() {
             mk_data(0, 11, b"records"),
             PartitionData { diverging_epoch, ..mk_data(1, 11, b"") },
             mk_data(2, 11, b"of the epoch before"),
-            mk_data(9, 11, b"nobody asked"),
+            mk_data(9, 11, b"not requested"),
         ],
     );
     let fetched = FetchedRecords {

@@ -141,7 +141,7 @@ mod tests {
             ("CN=kafka-server1,OU=ServiceUsers,O=Unknown,L=Unknown", "kafka-server1"),
             ("CN=Alice,OU=Staff,O=X,L=Y,ST=Z,C=DE", "alice@staff"),
             ("O=X,CN=Duke", "duke"),
-            ("O=Nobody", "O=Nobody"),
+            ("O=Absent", "O=Absent"),
         ] {
             assert_eq!(mapped(rules, subject).as_deref(), Some(name), "{subject}");
         }

@@ -242,7 +242,7 @@ mod tests {
             ("KAFKA_CLIENT_USERS", "alice,bob"),
             ("KAFKA_CLIENT_PASSWORDS", "a"),
         ]);
-        let expected = "KAFKA_CLIENT_USERS names 2 users, KAFKA_CLIENT_PASSWORDS has 1 passwords";
+        let expected = "KAFKA_CLIENT_USERS has 2 users, KAFKA_CLIENT_PASSWORDS has 1 passwords";
         assert_eq!(error.unwrap_err().to_string(), expected);
     }
 

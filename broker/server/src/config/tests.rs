@@ -256,7 +256,7 @@ fn unsupported_or_invalid_settings_prevent_startup() {
     let table: &[(&[&str], &str)] = &[
         (
             &["authorizer.class.name=a.B", "super.users=User:a"],
-            "authorizer.class.name=a.B is a Java class, and there is none here: write \
+            "authorizer.class.name=a.B is not supported because Milena cannot load Java classes: use \
              org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         ),
         (
@@ -270,7 +270,7 @@ fn unsupported_or_invalid_settings_prevent_startup() {
         (
             &["log.dirs=/data,"],
             "--override log.dirs: Invalid value /data, for configuration log.dirs: An entry is empty, remove the comma \
-             before or behind it",
+             before or after it",
         ),
         (
             &["log.dirs=/data,/data/"],

@@ -35,14 +35,14 @@ fn invalid_specs_are_rejected_with_a_specific_reason() {
         (
             "brokers: 3, config: {offsets.topic.replication.factor: 4}",
             "NotEnoughBrokers",
-            "offsets.topic.replication.factor: 4 replicas need as many brokers, the cluster has 3",
+            "offsets.topic.replication.factor: 4 replicas need as many brokers, but the cluster has 3",
         ),
-        ("brokers: 1, config: {node.id: 1}", "OperatorOwnedKey", "config: node.id is the operator's own"),
+        ("brokers: 1, config: {node.id: 1}", "OperatorOwnedKey", "config: node.id is set by the operator"),
         ("brokers: 1, config: {log.dirs: /x, listeners: y}", "OperatorOwnedKey", "listeners, log.dirs are"),
         ("brokers: 1, config: {controller.quorum.voters: x}", "OperatorOwnedKey", "controller.quorum.voters"),
-        ("brokers: 1, config: {'a b': x}", "InvalidConfig", "not the name of a Kafka key"),
-        ("brokers: 1, config: {a: {b: c}}", "InvalidConfig", "a value is text, a number or a flag"),
-        (r#"brokers: 1, config: {a: "b\nnode.id=7"}"#, "InvalidConfig", "a value has one line"),
+        ("brokers: 1, config: {'a b': x}", "InvalidConfig", "not a valid Kafka config key"),
+        ("brokers: 1, config: {a: {b: c}}", "InvalidConfig", "the value must be a string, a number or a boolean"),
+        (r#"brokers: 1, config: {a: "b\nnode.id=7"}"#, "InvalidConfig", "the value must be a single line"),
         (
             "brokers: 1, config: {no.such.key: 1}",
             "InvalidConfig",
@@ -61,7 +61,7 @@ fn invalid_specs_are_rejected_with_a_specific_reason() {
         (
             "brokers: 1, listeners: [{name: http, port: 9092}]",
             "InvalidListener",
-            "http is the operator's own",
+            "http is reserved for the operator",
         ),
         ("brokers: 1, listeners: [{name: a, port: 9091}]", "InvalidListener", "port 9091 of a"),
         ("brokers: 1, listeners: [{name: a, port: 9090}]", "InvalidListener", "port 9090 of a"),
@@ -73,10 +73,10 @@ fn invalid_specs_are_rejected_with_a_specific_reason() {
         (
             "brokers: 1, podTemplate: {env: [{name: KAFKA_LOG_DIRS, value: /x}]}",
             "OperatorOwnedVariable",
-            "podTemplate: env: KAFKA_LOG_DIRS is the operator's own",
+            "podTemplate: env: KAFKA_LOG_DIRS is reserved for the operator",
         ),
         ("brokers: 1, topicNames: {pattern: 'a)|(b'}", "InvalidTopicNames", "unopened group"),
-        (r#"brokers: 1, topicNames: {pattern: "a\nb"}"#, "InvalidTopicNames", "a rule has one line"),
+        (r#"brokers: 1, topicNames: {pattern: "a\nb"}"#, "InvalidTopicNames", "each value must be one line"),
         ("brokers: 1, storage: {size: big}", "InvalidStorage", "big"),
     ] {
         let spec = spec.replace("brokers: 1, storage", "storage");
@@ -155,7 +155,7 @@ fn reserved_and_invalid_security_settings_are_rejected() {
         (
             "brokers: 1, config: {listener.name.a.ssl.keystore.location: /k}",
             "OperatorOwnedKey",
-            "listener.name.a.ssl.keystore.location is the operator's own",
+            "listener.name.a.ssl.keystore.location is set by the operator",
         ),
         ("brokers: 1, config: {super.users: 'User:a'}", "OperatorOwnedKey", "super.users"),
         ("brokers: 1, config: {listener.name.CONTROLLER.ssl.protocol: a}", "OperatorOwnedKey", "CONTROLLER"),
@@ -163,7 +163,7 @@ fn reserved_and_invalid_security_settings_are_rejected() {
         (
             "brokers: 1, authorization: {type: simple, superUsers: ['a;User:b']}",
             "InvalidAuthorization",
-            "not the name of a user",
+            "not a valid user name",
         ),
         (
             "brokers: 1, listeners: [{name: a, port: 9092, alternativeNames: ['a b']}]",

@@ -167,7 +167,7 @@ fn unmanaged_quota_is_kept_and_conflicts_if_it_differs() {
         plan(&desired, &ManagedState::default(), &observed(None, &[], &existing), SecretState::Changed);
     assert_eq!(plan.quotas, BTreeMap::from([("controller_mutation_rate".to_owned(), Some(0.5))]));
     assert_eq!(plan.settled.quotas, BTreeSet::from(["controller_mutation_rate".to_owned()]));
-    let message = "quotas: the cluster has consumer_byte_rate=3 for alice, which no KafkaUser wrote, and keeps it: delete it with \
+    let message = "quotas: alice already has consumer_byte_rate=3, which no KafkaUser manages: delete it with \
                    kafka-configs";
     assert_eq!(plan.conflicts.iter().map(ToString::to_string).collect::<Vec<_>>(), [message]);
 }

@@ -116,7 +116,7 @@ fn sync_of_a_stable_group_returns_the_current_assignment() {
 #[test]
 fn sync_is_checked() {
     let mut fixture = Fixture::new();
-    let unknown = ByteString::from_static("nobody");
+    let unknown = ByteString::from_static("absent");
     let sync_error = |fixture: &mut Fixture, request| {
         let Reply::Sync(Err(error)) = fixture.call(Request::Sync(request)) else {
             panic!("expected an error")

@@ -181,9 +181,9 @@ fn invalid_joins_are_rejected() {
     assert_eq!(join_error(&mut fixture, too_long), ErrorCode::InvalidSessionTimeout);
     let nameless = JoinGroup { group: ByteString::new(), ..join("b") };
     assert_eq!(join_error(&mut fixture, nameless), ErrorCode::InvalidGroupId);
-    let unknown = JoinGroup { member: "nobody".into(), ..join("b") };
+    let unknown = JoinGroup { member: "absent".into(), ..join("b") };
     assert_eq!(join_error(&mut fixture, unknown), ErrorCode::UnknownMemberId);
-    let elsewhere = JoinGroup { member: "nobody".into(), group: "elsewhere".into(), ..join("b") };
+    let elsewhere = JoinGroup { member: "absent".into(), group: "elsewhere".into(), ..join("b") };
     assert_eq!(join_error(&mut fixture, elsewhere), ErrorCode::UnknownMemberId);
 }
 

@@ -50,7 +50,7 @@ fn access_tokens_need_keys_unless_unsigned_tokens_are_enabled() {
             "ClientJwtValidator is not one of",
         ),
         (vec!["sasl.oauthbearer.jwks.endpoint.url=file:///none".to_owned()], "/none: No such file"),
-        (vec!["sasl.oauthbearer.jwks.endpoint.url=ftp://a/b".to_owned()], "no URL of http, https or file"),
+        (vec!["sasl.oauthbearer.jwks.endpoint.url=ftp://a/b".to_owned()], "not an http, https or file URL"),
         (vec![KEYS.to_owned(), "sasl.oauthbearer.sub.claim.name=".to_owned()], "must not be empty"),
     ] {
         let error =
@@ -64,12 +64,12 @@ fn nodes_and_other_mechanisms_have_no_access_tokens() {
     let among_nodes =
         ["inter.broker.listener.name=LOGIN", "sasl.mechanism.inter.broker.protocol=OAUTHBEARER", KEYS];
     let error = load_security(&among_nodes).unwrap_err();
-    assert!(error.contains("nodes log in at each other by PLAIN or SCRAM"), "{error}");
+    assert!(error.contains("nodes must authenticate to each other with PLAIN or SCRAM"), "{error}");
     let scram = "sasl.enabled.mechanisms=SCRAM-SHA-256";
     load_security(&[scram]).unwrap();
     let class = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
     let class = format!("listener.name.login.scram-sha-256.sasl.server.callback.handler.class={class}");
     let error = load_security(&[scram, &class]).unwrap_err();
-    assert!(error.contains("is not built for SCRAM-SHA-256"), "{error}");
+    assert!(error.contains("is not supported for SCRAM-SHA-256"), "{error}");
     assert!(load_security(&["sasl.enabled.mechanisms=GSSAPI"]).unwrap_err().contains("GSSAPI is not built"));
 }

@@ -242,5 +242,5 @@ async fn a_damaged_or_missing_snapshot_stops_the_start() {
     let lost = disk.crash(Survival::All);
     lost.remove_file(&path(&name)).unwrap();
     let error = super::super::start(config.clone(), Arc::new(lost)).await.err().expect("startup fails");
-    assert!(format!("{error:#}").contains("no snapshot covers what lies before"), "{error:#}");
+    assert!(format!("{error:#}").contains("no snapshot covers the earlier records"), "{error:#}");
 }

@@ -72,7 +72,7 @@ fn rejoined_voter_is_not_confused_with_its_old_directory() {
         ClusterView { leader: Some(NodeId(0)), voters, observers, ..ClusterView::default() }.sync_problem()
     };
     assert_eq!(unsettled(900_000), None);
-    let message = "node 1 lost its metadata log, and does not vote yet".to_owned();
+    let message = "node 1 lost its metadata log and is not a voter yet".to_owned();
     assert_eq!(unsettled(1_000_000), Some(message), "it is not clear yet which directory is the newer one");
 }
 

@@ -86,8 +86,8 @@ fn a_single_outdated_broker_is_stopped_ready_or_not() {
 fn pods_that_serve_no_clients_are_stopped_without_checks() {
     assert_eq!(next_pods(None, &pods("0:or 1:od 2:od"), false), stops(&["p-1", "p-2"]));
     assert_eq!(next_pods(None, &pods("0:ou 1:ou 2:nu"), false), stops(&["p-0", "p-1"]));
-    waits(&next_pods(None, &pods("0:or 1:or 2:or"), false), "does not say");
-    waits(&next_pods(None, &pods("0:or 1:ou 2:or"), false), "does not say");
+    waits(&next_pods(None, &pods("0:or 1:or 2:or"), false), "does not respond");
+    waits(&next_pods(None, &pods("0:or 1:ou 2:or"), false), "does not respond");
 }
 
 #[test]

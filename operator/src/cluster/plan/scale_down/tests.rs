@@ -60,7 +60,7 @@ fn replicas_move_to_the_remaining_brokers() {
     else {
         panic!("expected a Move step")
     };
-    assert_eq!(message, "2 partitions have yet to leave brokers 3, 4");
+    assert_eq!(message, "2 partitions still have to move off brokers 3, 4");
     assert_eq!(moves[&partition("a", &[]).key()], ids(&[0, 1, 2]));
     assert!(moves[&partition("b", &[]).key()][0].0 < 3);
     assert_eq!(moves.len(), 2);
@@ -145,6 +145,6 @@ fn insufficient_disk_space_blocks_the_scale_down() {
     let sizes = [(partition("a", &[]).key(), 5 << 30)].into();
     view.disks = (0..3).map(|id| (NodeId(id), Disk { free: Some(1 << 30), ..Disk::default() })).collect();
     view.disks.insert(NodeId(3), Disk { sizes, ..Disk::default() });
-    let reason = "brokers 3 have 5.0 GiB of records, and the others room for 3.0 GiB".to_owned();
+    let reason = "brokers 3 have 5.0 GiB of records, but the other brokers have only 3.0 GiB free".to_owned();
     assert_eq!(plan(&cluster(3), &view, &[], FIVE), Some(ScaleDown::Blocked(reason)));
 }
