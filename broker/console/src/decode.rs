@@ -15,6 +15,7 @@ use crate::user::ConsoleUser;
 use crate::{Console, text};
 
 mod avro;
+mod error;
 mod internal;
 mod json;
 mod protobuf;
@@ -81,7 +82,7 @@ impl Decoder {
         {
             match registry.decode(id, payload, self.bytes_max).await {
                 Ok(decoded) => known = Some(decoded),
-                Err(reason) => note = Some(format!("Schema {id}: {reason}")),
+                Err(error) => note = Some(format!("Schema {id}: {error}")),
             }
         }
         let decoded = known.unwrap_or_else(|| without_schema(field, format, self.bytes_max));

@@ -41,7 +41,7 @@ impl Series {
 }
 
 pub(crate) fn now() -> u32 {
-    u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or_default()
+    u32::try_from(jiff::Timestamp::now().as_second().max(0)).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

@@ -138,8 +138,8 @@ impl Session {
             (Some(Credentials::AccessToken(token)), Some(_)) => {
                 let admin = authenticate(console, vec![Login::by_access_token(token.clone())]).await?;
                 let token = console.view.check_token(token).ok_or_else(login_required)?;
-                lifetime =
-                    lifetime.min(token.expires_at.duration_since(SystemTime::now()).unwrap_or_default());
+                lifetime = lifetime
+                    .min(token.expires_at.duration_since(SystemTime::now()).unwrap_or(Duration::ZERO));
                 (Some(token.user), admin)
             }
         };

@@ -305,7 +305,7 @@ async fn existing(cluster: &Cluster, resource: Option<&Resource>) -> Result<Acls
 async fn add(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let pattern = pattern(options)?;
     if pattern < LITERAL {
-        let name = PATTERNS[usize::try_from(pattern).unwrap_or_default()];
+        let name = PATTERNS[usize::from(pattern.cast_unsigned())];
         let message = format!("A '--resource-pattern-type' value of '{name}' is not valid when adding acls.");
         return Err(Failure::Usage(message));
     }

@@ -73,7 +73,7 @@ pub(crate) fn consumer(properties: &Properties, reset: Reset) -> Result<Consumer
     };
     let defaults = ConsumerOptions::default();
     let bytes = |name: &str, default: i32| {
-        let default = usize::try_from(default).unwrap_or_default();
+        let default = usize::try_from(default).expect("the default sizes are positive");
         number(properties, name, default).map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX))
     };
     Ok(ConsumerOptions {

@@ -182,18 +182,29 @@ fn java_failure(error: ClientError) -> Failure {
     Failure::Failed(java::cause(&error))
 }
 
+/// Why a group was not deleted. The messages include the Java exception class.
+#[derive(Debug, thiserror::Error)]
+enum DeleteError {
+    #[error("{}", java::cause(.0))]
+    Client(ClientError),
+    #[error("java.lang.IllegalArgumentException: Group '{0}' is not a share group.")]
+    NotShareGroup(String),
+    #[error("org.apache.kafka.common.errors.GroupNotEmptyException: Share group '{0}' is not EMPTY.")]
+    ShareGroupNotEmpty(String),
+}
+
 async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let mut results = Vec::new();
     for group in selected_groups(options, cluster).await.map_err(java_failure)? {
         let result = cluster.retry(async || cluster.admin.delete_group(&group).await).await;
-        results.push((group, result.map_err(|error| java::cause(&error))));
+        results.push((group, result.map_err(DeleteError::Client)));
     }
     print_deleted("consumer", results, out)
 }
 
 fn print_deleted(
     kind: &str,
-    results: Vec<(String, Result<(), String>)>,
+    results: Vec<(String, Result<(), DeleteError>)>,
     out: &mut Out,
 ) -> Result<(), Failure> {
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());

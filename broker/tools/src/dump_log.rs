@@ -65,7 +65,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     Ok(())
 }
 
-/// Returns the base offset in a file name.
+/// Returns the base offset in a file name, or 0 if the name has none, so that a renamed file can still be dumped.
 fn base_offset(path: &Path) -> i64 {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     name.split(['.', '-']).next().and_then(|digits| digits.parse().ok()).unwrap_or(0)
@@ -186,8 +186,10 @@ fn print_records(batch: &RecordBatch, view: View, out: &mut Out) -> Result<(), F
 
 fn print_metadata(header: &BatchHeader, record: &Record, out: &mut Out) -> Result<(), Failure> {
     let size = |part: &Option<bytes::Bytes>| part.as_ref().map_or(-1, |part| part.len() as i64);
-    let delta = i32::try_from(record.offset.0 - header.base_offset.0).unwrap_or(0);
-    let sequence = if header.base_sequence < 0 { -1 } else { advance_sequence(header.base_sequence, delta) };
+    let sequence = match i32::try_from(record.offset.0 - header.base_offset.0) {
+        Ok(delta) if header.base_sequence >= 0 => advance_sequence(header.base_sequence, delta),
+        _ => -1,
+    };
     let keys: Vec<&str> = record.headers.iter().map(|header| &*header.key).collect();
     write!(
         out,

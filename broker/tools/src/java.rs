@@ -1,6 +1,6 @@
 //! Reproduces Java's behaviour for Kafka's tools: exception messages, number formatting and topic name patterns.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_client::{ClientError, Refused};
 use milena_protocol::{ErrorCode, Timestamp};
@@ -69,7 +69,7 @@ const MESSAGES: [(ErrorCode, &str); 36] = [
 
 /// Returns the current wall-clock time.
 pub(crate) fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 

@@ -82,7 +82,8 @@ fn format(options: &Options, out: &mut Out) -> Result<(), Failure> {
     for feature in options.values("feature") {
         features.push(releases::parse(feature)?);
     }
-    let credentials: Result<_, _> = options.values("add-scram").map(scram::credential).collect();
+    let credentials: Result<_, scram::ScramError> =
+        options.values("add-scram").map(scram::credential).collect();
     let request = FormatRequest {
         properties: options.required("config")?.into(),
         cluster_id: options.required("cluster-id")?.to_owned(),
@@ -91,7 +92,7 @@ fn format(options: &Options, out: &mut Out) -> Result<(), Failure> {
         joins: options.has("no-initial-controllers"),
         initial_controllers: options.value("initial-controllers").map(ToOwned::to_owned),
         features,
-        credentials: credentials.map_err(Failure::Failed)?,
+        credentials: credentials.map_err(|error| Failure::Failed(error.to_string()))?,
     };
     let lines = storage_tool::format(&request).map_err(|error| Failure::Failed(format!("{error:#}")))?;
     lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;

@@ -255,7 +255,9 @@ async fn abort(options: &Options, cluster: &Cluster) -> Result<(), Failure> {
                 format!("Could not find any open transactions starting at offset {start} on partition {name}")
             };
             let found = found.ok_or_else(|| Failure::Failed(missing()))?;
-            let epoch = i16::try_from(found.producer_epoch).unwrap_or_default();
+            let epoch = i16::try_from(found.producer_epoch).map_err(|_| {
+                Failure::Failed(format!("{action}: invalid producer epoch {}", found.producer_epoch))
+            })?;
             (found.producer_id, epoch, found.coordinator_epoch)
         }
         None => {

@@ -39,12 +39,15 @@ impl Admin {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
         let response = self.connection().await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref())?;
-        let brokers = response.brokers.into_iter().map(|broker| BrokerDescription {
-            id: NodeId(broker.broker_id),
-            host: broker.host,
-            port: u16::try_from(broker.port).unwrap_or_default(),
-            rack: broker.rack,
-            fenced: broker.is_fenced,
+        // A broker with an invalid port is skipped, because no client can connect to it.
+        let brokers = response.brokers.into_iter().filter_map(|broker| {
+            Some(BrokerDescription {
+                id: NodeId(broker.broker_id),
+                host: broker.host,
+                port: u16::try_from(broker.port).ok()?,
+                rack: broker.rack,
+                fenced: broker.is_fenced,
+            })
         });
         Ok(ClusterDescription {
             cluster_id: response.cluster_id,

@@ -91,13 +91,11 @@ impl Admin {
                 (response.node_id, response.host, response.port)
             }
         };
-        Ok(BrokerDescription {
-            id: NodeId(found.0),
-            host: found.1,
-            port: u16::try_from(found.2).unwrap_or_default(),
-            rack: None,
-            fenced: false,
-        })
+        let port = u16::try_from(found.2).map_err(|_| Refused {
+            code: ErrorCode::CoordinatorNotAvailable,
+            message: Some(format!("the coordinator has the invalid port {}", found.2)),
+        })?;
+        Ok(BrokerDescription { id: NodeId(found.0), host: found.1, port, rack: None, fenced: false })
     }
 
     pub(crate) async fn coordinator_of(&self, group: &str) -> Result<Connection, ClientError> {

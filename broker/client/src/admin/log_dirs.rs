@@ -40,7 +40,7 @@ impl Admin {
                 topic.partitions.into_iter().filter(|partition| !partition.is_future_key).map(
                     move |partition| {
                         let key = (name.clone(), PartitionIndex(partition.partition_index));
-                        (key, u64::try_from(partition.partition_size).unwrap_or(0))
+                        (key, partition.partition_size.max(0).cast_unsigned())
                     },
                 )
             });

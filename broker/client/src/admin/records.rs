@@ -52,7 +52,7 @@ impl Admin {
                 return batches::visible_batches(data, read.offset, read.read_committed);
             }
             // If the client exceeds its quota, the response omits the partition.
-            let pause = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or_default());
+            let pause = Duration::from_millis(response.throttle_time_ms.max(0).cast_unsigned().into());
             tokio::time::sleep(pause.min(PAUSE_MAX)).await;
         }
         Err(Refused { code: ErrorCode::ThrottlingQuotaExceeded, message: None }.into())

@@ -382,7 +382,7 @@ impl GroupConsumer {
                 // A topic that does not exist has no partitions yet.
                 counts.insert(
                     topic.clone(),
-                    leaders.map_or(0, |leaders| i32::try_from(leaders.len()).unwrap_or(0)),
+                    leaders.map_or(0, |leaders| i32::try_from(leaders.len()).unwrap_or(i32::MAX)),
                 );
             }
         }

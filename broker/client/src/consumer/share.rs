@@ -150,7 +150,7 @@ impl ShareConsumer {
                 group_id: Some(self.membership.group_id.clone()),
                 member_id: Some(self.membership.member_id.clone()),
                 share_session_epoch: session.next_epoch(),
-                max_wait_ms: i32::try_from(WAIT.as_millis()).unwrap_or_default(),
+                max_wait_ms: i32::try_from(WAIT.as_millis()).expect("WAIT is below one second"),
                 min_bytes: 1,
                 max_records,
                 batch_size: max_records,

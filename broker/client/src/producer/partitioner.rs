@@ -63,9 +63,9 @@ impl Sticky {
 fn random_partition(leaders: &[Option<NodeId>]) -> i32 {
     let available: Vec<_> =
         (0..).zip(leaders).filter(|(_, leader)| leader.is_some()).map(|(index, _)| index).collect();
-    let random = usize::try_from(RandomState::new().hash_one(()) >> 1).unwrap_or_default();
+    let random = (RandomState::new().hash_one(()) >> 33) as usize;
     match available.as_slice() {
-        [] => i32::try_from(random % leaders.len().max(1)).unwrap_or_default(),
+        [] => i32::try_from(random % leaders.len().max(1)).expect("the random number has 31 bits"),
         available => available[random % available.len()],
     }
 }

@@ -126,7 +126,7 @@ impl AccessTokens {
             may_pass: false,
         })?;
         let lifetime = jwt::expires_at(&token).and_then(|end| end.duration_since(SystemTime::now()).ok());
-        let reuse_for = lifetime.unwrap_or_default().min(LIFETIME_MAX).mul_f64(LIFETIME_FRACTION);
+        let reuse_for = lifetime.unwrap_or(Duration::ZERO).min(LIFETIME_MAX).mul_f64(LIFETIME_FRACTION);
         *fetched() = Some((token.clone(), Instant::now() + reuse_for));
         Ok(token)
     }

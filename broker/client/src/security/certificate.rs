@@ -93,13 +93,20 @@ fn escaped(value: &str) -> String {
 
 /// Encodes a value in DER.
 fn encoded(tag: u32, data: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![u8::try_from(tag).unwrap_or_default()];
+    let mut bytes: Vec<u8> = match u8::try_from(tag) {
+        Ok(tag) if tag < 0x1f => vec![tag],
+        // A larger tag follows 0x1f in groups of seven bits. The high bit is set in all groups except the last.
+        _ => {
+            let group = |index: u32| ((tag >> (7 * index)) & 0x7f) as u8 | (u8::from(index > 0) << 7);
+            std::iter::once(0x1f).chain((0..=tag.ilog2() / 7).rev().map(group)).collect()
+        }
+    };
     match u8::try_from(data.len()) {
         Ok(length) if length < 0x80 => bytes.push(length),
         _ => {
             let length = data.len().to_be_bytes();
             let length = &length[length.iter().take_while(|byte| **byte == 0).count()..];
-            bytes.push(0x80 | u8::try_from(length.len()).unwrap_or_default());
+            bytes.push(0x80 | u8::try_from(length.len()).expect("a usize has at most 8 bytes"));
             bytes.extend(length);
         }
     }

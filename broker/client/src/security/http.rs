@@ -179,8 +179,8 @@ where
 {
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(NoDocument::retriable)?;
-    // The task ends when the response is complete.
-    drop(spawn(async move { connection.await.unwrap_or_default() }));
+    // The task ends when the response is complete. A connection error also fails the request, which reports it.
+    drop(spawn(async move { drop(connection.await) }));
     sender.send_request(request).await.map_err(NoDocument::retriable)
 }
 

@@ -36,14 +36,23 @@ enum Token {
     Symbol(char),
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}, at column {column} of line {line}")]
+struct SyntaxError {
+    reason: String,
+    line: usize,
+    column: usize,
+}
+
 /// Parses the value of `sasl.jaas.config`, which must contain one module.
 ///
 /// # Errors
 /// Returns a description of the syntax error and its position.
 pub fn module(text: &str) -> Result<Module, String> {
     let mut reader = Reader::new(text);
-    let module = reader.module()?.ok_or("Login module not specified in JAAS config")?;
-    match reader.module()? {
+    let mut next_module = || reader.module().map_err(|error| error.to_string());
+    let module = next_module()?.ok_or("Login module not specified in JAAS config")?;
+    match next_module()? {
         Some(_) => {
             Err("JAAS config property contains more than one login module, should be 1 module".to_owned())
         }
@@ -56,6 +65,10 @@ pub fn module(text: &str) -> Result<Module, String> {
 /// # Errors
 /// Returns a description of the syntax error, with its line and column.
 pub fn sections(text: &str) -> Result<Sections, String> {
+    read_sections(text).map_err(|error| error.to_string())
+}
+
+fn read_sections(text: &str) -> Result<Sections, SyntaxError> {
     let mut reader = Reader::new(text);
     let mut sections = Sections::new();
     while let Some(token) = reader.next()? {
@@ -94,9 +107,8 @@ impl<'a> Reader<'a> {
         Self { chars: text.chars().peekable(), line: 1, column: 0 }
     }
 
-    fn syntax_error<T>(&self, what: &str) -> Result<T, String> {
-        let Self { line, column, .. } = self;
-        Err(format!("{what}, at column {column} of line {line}"))
+    fn syntax_error<T>(&self, reason: &str) -> Result<T, SyntaxError> {
+        Err(SyntaxError { reason: reason.to_owned(), line: self.line, column: self.column })
     }
 
     fn next_char(&mut self) -> Option<char> {
@@ -136,7 +148,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn next(&mut self) -> Result<Option<Token>, String> {
+    fn next(&mut self) -> Result<Option<Token>, SyntaxError> {
         self.skip_blanks();
         let Some(letter) = self.next_char() else { return Ok(None) };
         if letter == '"' || letter == '\'' {
@@ -157,7 +169,7 @@ impl<'a> Reader<'a> {
         Ok(Some(Token::Word(word)))
     }
 
-    fn quoted(&mut self, quote: char) -> Result<Token, String> {
+    fn quoted(&mut self, quote: char) -> Result<Token, SyntaxError> {
         let mut word = String::new();
         while let Some(letter) = self.next_char() {
             match letter {
@@ -196,7 +208,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses the next module, up to its semicolon.
-    fn module(&mut self) -> Result<Option<Module>, String> {
+    fn module(&mut self) -> Result<Option<Module>, SyntaxError> {
         let class = match self.next()? {
             None => return Ok(None),
             Some(Token::Word(class)) => class,

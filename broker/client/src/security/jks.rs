@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use x509_parser::asn1_rs::{FromDer, OctetString, Sequence};
 use x509_parser::x509::AlgorithmIdentifier;
 
-use super::stores::{Contents, Identity, Source};
+use super::stores::{Contents, Identity, Source, StoreError};
 
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const DIGEST_BYTES: usize = 20;
@@ -20,22 +20,21 @@ const PRIVATE_KEY: u32 = 1;
 const TRUSTED_CERTIFICATE: u32 = 2;
 const WHITENER: &[u8] = b"Mighty Aphrodite";
 
-pub(super) fn read(source: &Source) -> Result<Contents, String> {
-    let truncated = "the JKS store is truncated";
-    let (data, digest) = source.bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(truncated)?;
+pub(super) fn read(source: &Source) -> Result<Contents, StoreError> {
+    let (data, digest) = source.bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(StoreError::JksTruncated)?;
     let password = source.password.as_deref().map(utf_16);
     if let Some(password) = &password
         && sha_1(&[password, WHITENER, data]) != *digest
     {
-        return Err("the password of the JKS store is wrong, or the file is damaged".to_owned());
+        return Err(StoreError::JksDigest);
     }
     let key_password = source.key_password.as_deref().map(utf_16).or(password).unwrap_or_default();
     let mut reader = Reader(&data[MAGIC.len()..]);
-    contents(&mut reader, &key_password).ok_or(truncated)?
+    contents(&mut reader, &key_password).ok_or(StoreError::JksTruncated)?
 }
 
 /// Parses the entries. Returns `None` if the data is truncated.
-fn contents(reader: &mut Reader<'_>, key_password: &[u8]) -> Option<Result<Contents, String>> {
+fn contents(reader: &mut Reader<'_>, key_password: &[u8]) -> Option<Result<Contents, StoreError>> {
     let version = reader.number()?;
     let mut contents = Contents::default();
     for _ in 0..reader.number()? {
@@ -52,13 +51,13 @@ fn contents(reader: &mut Reader<'_>, key_password: &[u8]) -> Option<Result<Conte
                 contents.trusted.extend(chain.first().cloned());
                 if contents.identity.is_none() && !chain.is_empty() {
                     let Some(key) = decrypted(encrypted, key_password) else {
-                        return Some(Err("ssl.key.password does not decrypt the private key".to_owned()));
+                        return Some(Err(StoreError::JksKeyPassword));
                     };
                     contents.identity = Some(Identity { chain, key: PrivatePkcs8KeyDer::from(key).into() });
                 }
             }
             TRUSTED_CERTIFICATE => contents.trusted.push(reader.certificate(version)?),
-            other => return Some(Err(format!("the JKS store has an entry of the unknown type {other}"))),
+            other => return Some(Err(StoreError::JksEntryType(other))),
         }
     }
     Some(Ok(contents))

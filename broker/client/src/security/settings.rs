@@ -201,7 +201,10 @@ fn key_store(key: Lookup<'_>) -> Result<Option<Identity>, SecurityError> {
             check_inline(&KEY_STORE, key)?;
             let text = format!("{private}\n{chain}").into_bytes();
             let source = Source { bytes: text, password: None, key_password };
-            Some(stores::read(&source).map_err(|reason| config_error("ssl.keystore.key", &reason))?)
+            Some(
+                stores::read(&source)
+                    .map_err(|error| config_error("ssl.keystore.key", &error.to_string()))?,
+            )
         }
     };
     let Some(contents) = contents else { return Ok(None) };
@@ -217,7 +220,7 @@ fn trust_store(key: Lookup<'_>) -> Result<Option<Vec<CertificateDer<'static>>>, 
         Some(text) => {
             check_inline(&TRUST_STORE, key)?;
             let source = Source { bytes: text.into_bytes(), password: None, key_password: None };
-            Some(stores::read(&source).map_err(|reason| config_error(name, &reason))?)
+            Some(stores::read(&source).map_err(|error| config_error(name, &error.to_string()))?)
         }
         None => read_store_file(&TRUST_STORE, key, None)?,
     };
@@ -255,13 +258,13 @@ fn read_store_file(
         return invalid(keys.password, "a PEM store must not have a store password");
     }
     let bytes = stores::read_files(path.trim(), keys.purpose)
-        .map_err(|reason| config_error(keys.location, &format!("{path}: {reason}")))?;
+        .map_err(|error| config_error(keys.location, &format!("{path}: {error}")))?;
     if password.is_none() && keys.purpose == Purpose::Keys && !stores::is_pem(&bytes) {
         return invalid(keys.password, "SSL key store is specified, but key store password is not specified");
     }
     let source = Source { bytes, password, key_password };
     let contents =
-        stores::read(&source).map_err(|reason| config_error(keys.location, &format!("{path}: {reason}")))?;
+        stores::read(&source).map_err(|error| config_error(keys.location, &format!("{path}: {error}")))?;
     Ok(Some(contents))
 }
 

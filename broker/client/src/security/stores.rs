@@ -6,8 +6,8 @@
 //! A location may be a directory, such as a mounted Kubernetes Secret. `tls.key` and `tls.crt` form the key store, and all other
 //! `.crt` files form the trust store.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use p12_keystore::Pkcs12Archive;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -16,6 +16,47 @@ use super::{jks, pem};
 
 /// Maximum size of a store. Real stores are a few kilobytes.
 const BYTES_MAX: u64 = 16 << 20;
+
+/// Why a store cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    #[error("no file in this directory ends in .crt")]
+    NoCertificateFile,
+    #[error(transparent)]
+    Io(io::Error),
+    #[error("{name}: {error}")]
+    FileInDirectory { name: String, error: io::Error },
+    #[error("the store has {size} bytes, more than the limit of {BYTES_MAX}")]
+    TooLarge { size: u64 },
+    #[error("not a PKCS12 store, or its password is wrong: {0}")]
+    Pkcs12(p12_keystore::error::Error),
+    #[error("the JKS store is truncated")]
+    JksTruncated,
+    #[error("the password of the JKS store is wrong, or the file is damaged")]
+    JksDigest,
+    #[error("ssl.key.password does not decrypt the private key")]
+    JksKeyPassword,
+    #[error("the JKS store has an entry of the unknown type {0}")]
+    JksEntryType(u32),
+    #[error("neither a JKS nor a PKCS12 store, and no certificate in PEM")]
+    UnknownFormat,
+    #[error("a PEM BEGIN line is not terminated")]
+    PemBegin,
+    #[error("the end of {label} is missing")]
+    PemEnd { label: String },
+    #[error("{label} cannot be read: {error}")]
+    PemSection { label: String, error: rustls::pki_types::pem::Error },
+    #[error("{label} is encrypted in a way that is no longer safe: convert it with openssl pkcs8 -topk8")]
+    LegacyEncryption { label: String },
+    #[error("the private key is encrypted, and ssl.key.password is not set")]
+    NoKeyPassword,
+    #[error("ENCRYPTED PRIVATE KEY: {0}")]
+    EncryptedKeyPem(pkcs8::der::Error),
+    #[error("ENCRYPTED PRIVATE KEY: {0}")]
+    EncryptedKeyInfo(pkcs8::Error),
+    #[error("the private key cannot be decrypted with ssl.key.password: {0}")]
+    Decrypt(pkcs8::Error),
+}
 
 /// A certificate with its private key.
 #[derive(Debug, PartialEq, Eq)]
@@ -72,21 +113,24 @@ pub fn files(location: &Path, purpose: Purpose) -> Vec<PathBuf> {
     files
 }
 
-pub(super) fn read_files(location: &str, purpose: Purpose) -> Result<Vec<u8>, String> {
+pub(super) fn read_files(location: &str, purpose: Purpose) -> Result<Vec<u8>, StoreError> {
     let location = Path::new(location);
     let files = files(location, purpose);
     if files.is_empty() {
-        return Err("no file in this directory ends in .crt".to_owned());
+        return Err(StoreError::NoCertificateFile);
     }
     let mut bytes = Vec::new();
     for file in files {
-        let failed = |error: std::io::Error| match file == location {
-            true => error.to_string(),
-            false => format!("{}: {error}", file.file_name().unwrap_or_default().display()),
+        let failed = |error: io::Error| match file == location {
+            true => StoreError::Io(error),
+            false => StoreError::FileInDirectory {
+                name: file.file_name().unwrap_or_default().display().to_string(),
+                error,
+            },
         };
         let size = fs::metadata(&file).map_err(failed)?.len() + bytes.len() as u64;
         if size > BYTES_MAX {
-            return Err(format!("the store has {size} bytes, more than the limit of {BYTES_MAX}"));
+            return Err(StoreError::TooLarge { size });
         }
         bytes.extend(fs::read(&file).map_err(failed)?);
         if file != location {
@@ -100,7 +144,7 @@ pub(super) fn is_pem(bytes: &[u8]) -> bool {
     !bytes.starts_with(&jks::MAGIC) && bytes.first() != Some(&0x30)
 }
 
-pub(super) fn read(source: &Source) -> Result<Contents, String> {
+pub(super) fn read(source: &Source) -> Result<Contents, StoreError> {
     if source.bytes.starts_with(&jks::MAGIC) {
         jks::read(source)
     } else if source.bytes.first() == Some(&0x30) {
@@ -110,10 +154,9 @@ pub(super) fn read(source: &Source) -> Result<Contents, String> {
     }
 }
 
-fn pkcs12(source: &Source) -> Result<Contents, String> {
+fn pkcs12(source: &Source) -> Result<Contents, StoreError> {
     let password = source.password.as_deref().unwrap_or_default();
-    let archive = Pkcs12Archive::from_pkcs12(&source.bytes, password)
-        .map_err(|error| format!("not a PKCS12 store, or its password is wrong: {error}"))?;
+    let archive = Pkcs12Archive::from_pkcs12(&source.bytes, password).map_err(StoreError::Pkcs12)?;
     let der = |certificate: &p12_keystore::Certificate| CertificateDer::from(certificate.as_der().to_vec());
     let identity = archive.keys.iter().find_map(|key| {
         let id = key.local_key_id.as_ref().map(AsRef::<[u8]>::as_ref);

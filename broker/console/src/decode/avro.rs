@@ -7,6 +7,7 @@ use serde_avro_fast::de::DeserializerState;
 use serde_json::Value;
 use serde_transcode::Transcoder;
 
+use super::error::SchemaError;
 use super::json;
 use super::registry::{Sources, check_name};
 
@@ -20,24 +21,24 @@ const EXPANDED_FIELDS_MAX: usize = 1_000_000;
 pub(super) struct Avro(Schema);
 
 impl Avro {
-    pub(super) fn compile(sources: &Sources) -> Result<Self, String> {
+    pub(super) fn compile(sources: &Sources) -> Result<Self, SchemaError> {
         let branches: Vec<_> =
             [&sources.main].into_iter().chain(sources.references.values()).map(String::as_str).collect();
         let text = format!("[{}]", branches.join(","));
-        let document: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        let document: Value = serde_json::from_str(&text)?;
         let mut records = Records::default();
         records.add(&document, "")?;
         records.check_expansion()?;
-        text.parse().map(Self).map_err(|error| error.to_string())
+        Ok(Self(text.parse::<Schema>()?))
     }
 
-    pub(super) fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {
+    pub(super) fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, SchemaError> {
         // Byte 0 chooses the first branch.
         let datum = [&[0], payload].concat();
-        json::write(
+        Ok(json::write(
             &Transcoder::new(DeserializerState::from_slice(&datum, &self.0).deserializer()),
             bytes_max,
-        )
+        )?)
     }
 }
 
@@ -55,7 +56,7 @@ struct Records<'a> {
 
 impl<'a> Records<'a> {
     /// Adds the records that `node` defines, and returns the name of its own type.
-    fn add(&mut self, node: &'a Value, namespace: &'a str) -> Result<Option<Name<'a>>, String> {
+    fn add(&mut self, node: &'a Value, namespace: &'a str) -> Result<Option<Name<'a>>, SchemaError> {
         if let Some(reference) = node.as_str() {
             let name = qualify(reference, namespace);
             self.references.insert(name.1);
@@ -80,16 +81,16 @@ impl<'a> Records<'a> {
         Ok(Some(name))
     }
 
-    fn check_expansion(&self) -> Result<(), String> {
+    fn check_expansion(&self) -> Result<(), SchemaError> {
         // Avro does not allow references to arrays or maps. The parser accepts them, and then expands them without a limit.
         if let Some(name) = self.containers.intersection(&self.references).next() {
-            return Err(format!("it refers to the array or map {name} by name"));
+            return Err(SchemaError::ContainerReference { name: (*name).to_owned() });
         }
         let (mut pending, mut count) = (Vec::from_iter(self.fields.values()), 0);
         while let Some(fields) = pending.pop() {
             count += fields.len();
             if count > EXPANDED_FIELDS_MAX {
-                return Err(format!("its nested records have more than {EXPANDED_FIELDS_MAX} fields"));
+                return Err(SchemaError::TooManyFields { max: EXPANDED_FIELDS_MAX });
             }
             pending.extend(fields.iter().flatten().filter_map(|name| self.fields.get(name)));
         }

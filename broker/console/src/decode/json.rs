@@ -9,13 +9,13 @@ use serde_json::ser::Formatter;
 pub(super) const DEPTH_MAX: usize = 24;
 
 /// Serializes `value` as JSON. The output is truncated to `bytes_max + 1` bytes.
-pub(super) fn write(value: &impl Serialize, bytes_max: usize) -> Result<String, String> {
+pub(super) fn write(value: &impl Serialize, bytes_max: usize) -> Result<String, serde_json::Error> {
     let mut buffer = vec![0; bytes_max + 1];
     let mut remaining = &mut buffer[..];
     let outcome = value.serialize(&mut serde_json::Serializer::with_formatter(&mut remaining, Depth(0)));
     let length = bytes_max + 1 - remaining.len();
     match outcome {
-        Err(error) if length <= bytes_max => Err(error.to_string()),
+        Err(error) if length <= bytes_max => Err(error),
         _ => Ok(String::from_utf8_lossy(&buffer[..length]).into_owned()),
     }
 }

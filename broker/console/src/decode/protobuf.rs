@@ -13,6 +13,7 @@ use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use serde_json::Value;
 
+use super::error::SchemaError;
 use super::registry::{Sources, check_name, split_schema_id};
 use super::{hex, json, readable};
 
@@ -59,24 +60,23 @@ impl FileResolver for Resolver {
 }
 
 impl Protobuf {
-    pub(super) fn compile(sources: Sources) -> Result<Self, String> {
+    pub(super) fn compile(sources: Sources) -> Result<Self, SchemaError> {
         let mut compiler = Compiler::with_file_resolver(Resolver {
             sources,
             public_imports: Cell::new(0),
             copied_option_bytes: Cell::new(0),
         });
-        let pool = compiler.open_file(MAIN).map_err(|error| error.to_string())?.descriptor_pool();
-        pool.get_file_by_name(MAIN).map(Self).ok_or_else(|| "the schema is empty".to_owned())
+        let pool = compiler.open_file(MAIN)?.descriptor_pool();
+        pool.get_file_by_name(MAIN).map(Self).ok_or(SchemaError::Empty)
     }
 
-    pub(super) fn decode(&self, mut payload: &[u8], bytes_max: usize) -> Result<String, String> {
+    pub(super) fn decode(&self, mut payload: &[u8], bytes_max: usize) -> Result<String, SchemaError> {
         let kind = path(&mut payload).and_then(|path| {
             let outer = self.0.messages().nth(path.first().copied().unwrap_or_default())?;
             path.iter().skip(1).try_fold(outer, |kind, index| kind.child_messages().nth(*index))
         });
-        let message =
-            DynamicMessage::decode(kind.ok_or("the record's message type is not in the schema")?, payload);
-        json::write(&message.map_err(|error| error.to_string())?, bytes_max)
+        let message = DynamicMessage::decode(kind.ok_or(SchemaError::UnknownMessageType)?, payload)?;
+        Ok(json::write(&message, bytes_max)?)
     }
 }
 
@@ -87,11 +87,11 @@ fn prepare_scope(
     enums: &mut [EnumDescriptorProto],
     name_bytes: usize,
     depth: usize,
-) -> Result<(), String> {
+) -> Result<(), SchemaError> {
     check_name(name_bytes)?;
     // Dropping the schema is recursive, and happens on a thread with the default stack size.
     if depth > json::DEPTH_MAX {
-        return Err("its types are nested too deep".to_owned());
+        return Err(SchemaError::TooDeep);
     }
     enums.iter_mut().for_each(|kind| kind.reserved_range.clear());
     for message in messages {

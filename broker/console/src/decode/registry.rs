@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::Decoded;
 use super::avro::Avro;
+use super::error::{LoadFailure, SchemaError};
 use super::protobuf::Protobuf;
 
 /// Maximum number of cached schemas. The oldest is evicted first.
@@ -52,7 +53,7 @@ pub struct Registry {
     cache: Mutex<Cache>,
 }
 
-type LoadResult = Result<Arc<Schema>, String>;
+type LoadResult = Result<Arc<Schema>, LoadFailure>;
 
 #[derive(Debug, Default)]
 struct Cache {
@@ -104,9 +105,9 @@ pub(super) fn split_schema_id(bytes: &[u8]) -> Option<(i32, &[u8])> {
 }
 
 /// Rejects a name of `bytes` bytes if it is too long.
-pub(super) fn check_name(bytes: usize) -> Result<(), String> {
+pub(super) fn check_name(bytes: usize) -> Result<(), SchemaError> {
     if bytes > NAME_BYTES_MAX {
-        return Err(format!("it has a name longer than {NAME_BYTES_MAX} bytes"));
+        return Err(SchemaError::NameTooLong { bytes_max: NAME_BYTES_MAX });
     }
     Ok(())
 }
@@ -158,7 +159,12 @@ impl Registry {
         }
     }
 
-    pub(super) async fn decode(&self, id: i32, payload: &[u8], bytes_max: usize) -> Result<Decoded, String> {
+    pub(super) async fn decode(
+        &self,
+        id: i32,
+        payload: &[u8],
+        bytes_max: usize,
+    ) -> Result<Decoded, SchemaError> {
         self.schema(id).await?.decode(payload, bytes_max)
     }
 
@@ -171,14 +177,14 @@ impl Registry {
         }
         let (loaded, size_bytes) = match self.load(id).await {
             Ok((schema, size_bytes)) => (Ok(Arc::new(schema)), size_bytes),
-            Err(reason) => (Err(reason.chars().take(REASON_CHARS_MAX).collect::<String>()), 0),
+            Err(error) => (Err(LoadFailure(error.to_string().chars().take(REASON_CHARS_MAX).collect())), 0),
         };
         self.cache().insert(id, Entry { loaded: loaded.clone(), loaded_at: Instant::now(), size_bytes });
         loaded
     }
 
     /// Returns the compiled schema and its estimated memory in bytes.
-    async fn load(&self, id: i32) -> Result<(Schema, usize), String> {
+    async fn load(&self, id: i32) -> Result<(Schema, usize), SchemaError> {
         let mut received_bytes = 0;
         let main = self.document(&format!("schemas/ids/{id}"), &mut received_bytes).await?;
         let (mut pending, mut references) = (main.references.unwrap_or_default(), BTreeMap::new());
@@ -187,7 +193,7 @@ impl Registry {
                 continue;
             }
             if references.len() == REFERENCES_MAX {
-                return Err(format!("it refers to more than {REFERENCES_MAX} other schemas"));
+                return Err(SchemaError::TooManyReferences { max: REFERENCES_MAX });
             }
             let path =
                 format!("subjects/{}/versions/{version}", utf8_percent_encode(&subject, NON_ALPHANUMERIC));
@@ -202,22 +208,20 @@ impl Registry {
     }
 
     /// Reads one document of a schema and adds its size to `received_bytes`.
-    async fn document(&self, path: &str, received_bytes: &mut usize) -> Result<Document, String> {
-        let timeout_error = || "the registry does not respond".to_owned();
+    async fn document(&self, path: &str, received_bytes: &mut usize) -> Result<Document, SchemaError> {
         if self.cache().timed_out_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
-            return Err(timeout_error());
+            return Err(SchemaError::RegistryTimeout);
         }
         let Ok(response) = timeout(REQUEST_TIMEOUT, self.endpoint.get(path)).await else {
             self.cache().timed_out_at = Some(Instant::now());
-            return Err(timeout_error());
+            return Err(SchemaError::RegistryTimeout);
         };
-        let body = response.map_err(|error| error.reason)?;
+        let body = response.map_err(|error| SchemaError::Registry { reason: error.reason })?;
         *received_bytes += body.len();
         if *received_bytes > DOCUMENTS_BYTES_MAX {
-            return Err(format!("it is larger than {DOCUMENTS_BYTES_MAX} bytes with its references"));
+            return Err(SchemaError::TooLarge { bytes_max: DOCUMENTS_BYTES_MAX });
         }
-        serde_json::from_slice(&body)
-            .map_err(|error| format!("the registry's response is not a schema: {error}"))
+        serde_json::from_slice(&body).map_err(SchemaError::InvalidResponse)
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -226,36 +230,36 @@ impl Registry {
 }
 
 impl Schema {
-    pub(super) async fn compile(kind: String, sources: Sources) -> Result<Self, String> {
+    pub(super) async fn compile(kind: String, sources: Sources) -> Result<Self, SchemaError> {
         static COMPILERS: Semaphore = Semaphore::const_new(COMPILERS_MAX);
         if sources.brackets() > BRACKETS_MAX {
-            return Err(format!("it has more than {BRACKETS_MAX} brackets"));
+            return Err(SchemaError::TooManyBrackets { max: BRACKETS_MAX });
         }
         if sources.separators() > SEPARATORS_MAX {
-            return Err(format!("it has more than {SEPARATORS_MAX} commas and semicolons"));
+            return Err(SchemaError::TooManySeparators { max: SEPARATORS_MAX });
         }
         let compile = move || match kind.as_str() {
             "AVRO" => Avro::compile(&sources).map(Self::Avro),
             "PROTOBUF" => Protobuf::compile(sources).map(Self::Protobuf),
             "JSON" => Ok(Self::Json),
-            other => Err(format!("the type {other} is unknown")),
+            other => Err(SchemaError::UnknownType { kind: other.to_owned() }),
         };
         let run = async move {
-            let permit = COMPILERS.acquire().await.map_err(|error| error.to_string())?;
-            let (done, compiled) = oneshot::channel::<Result<Self, String>>();
+            let permit = COMPILERS.acquire().await.expect("the semaphore is never closed");
+            let (done, compiled) = oneshot::channel::<Result<Self, SchemaError>>();
             let work = move || {
                 let _permit = permit;
                 drop(done.send(compile()));
             };
             let thread =
                 std::thread::Builder::new().name("schema".to_owned()).stack_size(COMPILER_STACK_BYTES);
-            thread.spawn(work).map_err(|error| error.to_string())?;
-            compiled.await.unwrap_or_else(|_| Err("it cannot be compiled".to_owned()))
+            thread.spawn(work)?;
+            compiled.await.unwrap_or(Err(SchemaError::CompilerPanic))
         };
-        timeout(COMPILE_TIMEOUT, run).await.unwrap_or_else(|_| Err("it was not compiled in time".to_owned()))
+        timeout(COMPILE_TIMEOUT, run).await.unwrap_or(Err(SchemaError::CompileTimeout))
     }
 
-    pub(super) fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<Decoded, String> {
+    pub(super) fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<Decoded, SchemaError> {
         Ok(match self {
             Self::Avro(schema) => ("avro", schema.decode(payload, bytes_max)?),
             Self::Protobuf(schema) => ("protobuf", schema.decode(payload, bytes_max)?),

@@ -1,5 +1,6 @@
 //! Tests format detection, and that very large or deeply nested records and schemas are truncated or rejected.
 
+use super::error::SchemaError;
 use super::registry::{Schema, Sources};
 use super::*;
 
@@ -9,7 +10,7 @@ fn display(bytes: &[u8], format: &str, bytes_max: usize) -> (&'static str, Strin
     (displayed.format, displayed.to_string())
 }
 
-async fn compile(kind: &str, main: &str, references: &[(&str, &str)]) -> Result<Schema, String> {
+async fn compile(kind: &str, main: &str, references: &[(&str, &str)]) -> Result<Schema, SchemaError> {
     let references = references.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
     Schema::compile(kind.to_owned(), Sources { main: main.to_owned(), references }).await
 }
@@ -46,13 +47,13 @@ fn indenting_changes_only_whitespace() {
 async fn an_avro_union_may_refer_to_other_schemas() {
     let paid = r#"{"type":"record","name":"shop.Paid","fields":[{"name":"cents","type":"long"}]}"#;
     let schema = compile("AVRO", r#"["string","shop.Paid"]"#, &[("shop.Paid", paid)]).await.unwrap();
-    assert_eq!(schema.decode(b"\x02\x36", 100), Ok(("avro", r#"{"cents":27}"#.to_owned())));
+    assert_eq!(schema.decode(b"\x02\x36", 100).unwrap(), ("avro", r#"{"cents":27}"#.to_owned()));
 }
 
 #[tokio::test]
 async fn huge_and_deep_records_are_truncated_or_rejected() {
     let nulls = compile("AVRO", r#"{"type":"array","items":"null"}"#, &[]).await.unwrap();
-    assert_eq!(nulls.decode(b"\x80\x80\x80\x80\x01", 10), Ok(("avro", "[null,null,".to_owned())));
+    assert_eq!(nulls.decode(b"\x80\x80\x80\x80\x01", 10).unwrap(), ("avro", "[null,null,".to_owned()));
     let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
     assert!(compile("AVRO", list, &[]).await.unwrap().decode(&[2; 100_000], 65_536).is_err());
 
@@ -121,7 +122,7 @@ async fn protobuf_schemas_that_are_expensive_to_compile_are_rejected() {
     for before in ["", "option a = { [ };"] {
         let text =
             format!("{before} message M {{ extensions {} to 200 [{declaration}]; }}", ranges.join(","));
-        let error = compile("PROTOBUF", &text, &[]).await.unwrap_err();
+        let error = compile("PROTOBUF", &text, &[]).await.unwrap_err().to_string();
         assert!(error.contains("too many extension ranges"), "{error}");
     }
     let imports = |count: usize| {
@@ -143,5 +144,5 @@ async fn ordinary_protobuf_schema_is_within_the_limits() {
         message Paid {{ reserved 2 to 5; int32 cents = 1; google.protobuf.Timestamp at = 6; }}"
     );
     let schema = compile("PROTOBUF", &text, &[]).await.unwrap();
-    assert_eq!(schema.decode(b"\0\x08\x1b", 100), Ok(("protobuf", r#"{"cents":27}"#.to_owned())));
+    assert_eq!(schema.decode(b"\0\x08\x1b", 100).unwrap(), ("protobuf", r#"{"cents":27}"#.to_owned()));
 }

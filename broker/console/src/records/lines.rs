@@ -23,6 +23,17 @@ pub(super) const CSV_HEAD: &str = "\u{feff}partition,offset,time,key,value,heade
 const CSV_HEADER_BYTES_MAX: usize = 1024;
 const IMPORTED_RECORDS_MAX: usize = 200_000;
 
+/// Why a line of an import file is invalid.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("a field is given both as text and as base64")]
+    TextAndBase64,
+    #[error("invalid base64: {0}")]
+    Base64(#[from] base64::DecodeError),
+}
+
 /// One line of an import file. Unknown fields are rejected, because a misspelt `value` would otherwise produce a tombstone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -126,7 +137,7 @@ pub(super) fn parse(file: &str) -> Result<Vec<ProducerRecord>, Failure> {
                 "The file has more than {IMPORTED_RECORDS_MAX} records."
             )));
         }
-        let record = line.map_err(|error| error.to_string()).and_then(Line::into_record);
+        let record = line.map_err(LineError::Json).and_then(Line::into_record);
         records
             .push(record.map_err(|reason| {
                 Failure::bad_request(format!("Record {}: {reason}.", records.len() + 1))
@@ -136,7 +147,7 @@ pub(super) fn parse(file: &str) -> Result<Vec<ProducerRecord>, Failure> {
 }
 
 impl Line {
-    fn into_record(self) -> Result<ProducerRecord, String> {
+    fn into_record(self) -> Result<ProducerRecord, LineError> {
         let headers =
             self.headers.into_iter().map(|it| Ok((it.key, bytes(it.value.as_deref(), it.value_base64)?)));
         Ok(ProducerRecord {
@@ -144,19 +155,17 @@ impl Line {
             partition: self.partition.map(PartitionIndex),
             key: bytes(self.key.as_deref(), self.key_base64)?,
             value: bytes(self.value.as_deref(), self.value_base64)?,
-            headers: headers.collect::<Result<_, String>>()?,
+            headers: headers.collect::<Result<_, LineError>>()?,
             timestamp: self.timestamp.map(Timestamp),
         })
     }
 }
 
-fn bytes(plain: Option<&RawValue>, base64: Option<String>) -> Result<Option<Bytes>, String> {
+fn bytes(plain: Option<&RawValue>, base64: Option<String>) -> Result<Option<Bytes>, LineError> {
     match (plain, base64) {
-        (Some(_), Some(_)) => Err("a field is given both as text and as base64".to_owned()),
+        (Some(_), Some(_)) => Err(LineError::TextAndBase64),
         (plain, None) => Ok(plain.and_then(text::from_json).map(Bytes::from)),
-        (None, Some(text)) => {
-            Ok(Some(BASE64_STANDARD.decode(text).map_err(|error| format!("invalid base64: {error}"))?.into()))
-        }
+        (None, Some(text)) => Ok(Some(BASE64_STANDARD.decode(text)?.into())),
     }
 }
 

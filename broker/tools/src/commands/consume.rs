@@ -57,11 +57,15 @@ pub(super) enum OffsetArg {
     At(Timestamp),
 }
 
-impl FromStr for OffsetArg {
-    type Err = String;
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid value {0}: expected start, end, an offset, -N or @TIME")]
+pub(super) struct InvalidOffset(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("invalid value {text}: expected start, end, an offset, -N or @TIME");
+impl FromStr for OffsetArg {
+    type Err = InvalidOffset;
+
+    fn from_str(text: &str) -> Result<Self, InvalidOffset> {
+        let invalid = || InvalidOffset(text.to_owned());
         match text {
             "start" => Ok(Self::Start),
             "end" => Ok(Self::End),

@@ -29,6 +29,21 @@ pub(super) struct Arguments {
     partition: Option<i32>,
 }
 
+/// Why a line of the input is invalid.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("missing separator {0}")]
+    MissingSeparator(String),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("not a JSON object")]
+    NotAnObject,
+    #[error("{field}: {error}")]
+    Base64 { field: String, error: base64::DecodeError },
+    #[error("each header must be a pair of name and value")]
+    InvalidHeader,
+}
+
 pub(super) async fn run(cluster: &Cluster, arguments: Arguments) -> Result<(), Failure> {
     let producer = Producer::new(cluster.admin.clone(), ProducerOptions::default());
     let mut deliveries = Vec::new();
@@ -55,7 +70,7 @@ async fn await_deliveries(deliveries: &mut Vec<milena_client::Delivery>) -> Resu
     Ok(())
 }
 
-fn record(arguments: &Arguments, line: Vec<u8>) -> Result<ProducerRecord, String> {
+fn record(arguments: &Arguments, line: Vec<u8>) -> Result<ProducerRecord, LineError> {
     let partition = arguments.partition.map(PartitionIndex);
     let mut record =
         ProducerRecord { topic: arguments.topic.clone(), partition, ..ProducerRecord::default() };
@@ -66,25 +81,25 @@ fn record(arguments: &Arguments, line: Vec<u8>) -> Result<ProducerRecord, String
     record.value = Some(line.clone().into());
     if let Some(separator) = &arguments.separator {
         let found = line.windows(separator.len().max(1)).position(|part| part == separator.as_bytes());
-        let at = found.ok_or_else(|| format!("missing separator {separator}"))?;
+        let at = found.ok_or_else(|| LineError::MissingSeparator(separator.clone()))?;
         record.key = Some(Bytes::copy_from_slice(&line[..at]));
         record.value = Some(Bytes::copy_from_slice(&line[at + separator.len()..]));
     }
     Ok(record)
 }
 
-fn object(mut record: ProducerRecord, line: &[u8]) -> Result<ProducerRecord, String> {
-    let object: Value = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+fn object(mut record: ProducerRecord, line: &[u8]) -> Result<ProducerRecord, LineError> {
+    let object: Value = serde_json::from_slice(line)?;
     if !object.is_object() {
-        return Err("not a JSON object".to_owned());
+        return Err(LineError::NotAnObject);
     }
-    let part = |name: &str| -> Result<Option<Bytes>, String> {
+    let part = |name: &str| -> Result<Option<Bytes>, LineError> {
         let encoded = object.get(format!("{name}_base64")).and_then(Value::as_str);
         if let Some(encoded) = encoded {
             return STANDARD
                 .decode(encoded)
                 .map(|bytes| Some(bytes.into()))
-                .map_err(|error| format!("{name}: {error}"));
+                .map_err(|error| LineError::Base64 { field: name.to_owned(), error });
         }
         Ok(match object.get(name) {
             None | Some(Value::Null) => None,
@@ -96,8 +111,7 @@ fn object(mut record: ProducerRecord, line: &[u8]) -> Result<ProducerRecord, Str
     (record.key, record.value) = (part("key")?, part("value")?);
     record.timestamp = object.get("timestamp").and_then(Value::as_i64).map(Timestamp);
     for header in object.get("headers").and_then(Value::as_array).into_iter().flatten() {
-        let name =
-            header.get(0).and_then(Value::as_str).ok_or("each header must be a pair of name and value")?;
+        let name = header.get(0).and_then(Value::as_str).ok_or(LineError::InvalidHeader)?;
         let value = header.get(1).and_then(Value::as_str).map(|value| value.to_owned().into());
         record.headers.push((name.to_owned(), value));
     }

@@ -8,7 +8,9 @@ use milena_client::admin::{GroupDescription, OffsetSpec};
 use milena_protocol::ErrorCode;
 
 use super::describe::{assignment, format_optional};
-use super::{ACTIONS, check, cluster, java_failure, partitions, print_deleted, report_failure, reset};
+use super::{
+    ACTIONS, DeleteError, check, cluster, java_failure, partitions, print_deleted, report_failure, reset,
+};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::Options;
@@ -183,14 +185,12 @@ async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
     let (states, mut results) = (states(cluster).await?, Vec::new());
     for group in selected_groups(options, cluster).await? {
         let result = match states.get(&group).map(String::as_str) {
-            None => Err(format!("java.lang.IllegalArgumentException: Group '{group}' is not a share group.")),
+            None => Err(DeleteError::NotShareGroup(group.clone())),
             Some("Empty") => cluster
                 .retry(async || cluster.admin.delete_group(&group).await)
                 .await
-                .map_err(|it| java::cause(&it)),
-            Some(_) => Err(format!(
-                "org.apache.kafka.common.errors.GroupNotEmptyException: Share group '{group}' is not EMPTY."
-            )),
+                .map_err(DeleteError::Client),
+            Some(_) => Err(DeleteError::ShareGroupNotEmpty(group.clone())),
         };
         results.push((group, result));
     }

@@ -81,7 +81,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             last = Instant::now();
             first.get_or_insert(last);
         }
-        all.records += u64::try_from(records.len()).unwrap_or_default();
+        all.records += records.len() as u64;
         all.bytes += records.iter().map(size).sum::<usize>();
         if is_detailed && window.since.elapsed() >= interval {
             let part = Count {

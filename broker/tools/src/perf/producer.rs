@@ -136,7 +136,7 @@ impl Payloads {
                 let mut state = 0x9e37_79b9_7f4a_7c15_u64;
                 let mut letter = || {
                     state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    b'A' + u8::try_from((state >> 33) % 26).unwrap_or_default()
+                    b'A' + ((state >> 33) % 26) as u8
                 };
                 Ok(Self::Some((0..64).map(|_| (0..size).map(|_| letter()).collect()).collect()))
             }
@@ -158,7 +158,7 @@ impl Payloads {
         match self {
             Self::Numbers => index.to_string().into(),
             Self::Some(payloads) => {
-                let position = usize::try_from(index).unwrap_or_default() % payloads.len();
+                let position = (index % payloads.len() as u64) as usize;
                 payloads[position].clone()
             }
         }

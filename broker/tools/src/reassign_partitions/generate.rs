@@ -23,8 +23,7 @@ pub(super) async fn run(cluster: &Cluster, options: &Options, out: &mut Out) -> 
     for topic in &topics {
         let replicas: Vec<_> =
             current.iter().filter(|((name, _), _)| name == topic).map(|(_, it)| it.len()).collect();
-        let random =
-            u64::from_le_bytes(uuid::Uuid::new_v4().into_bytes()[..8].try_into().unwrap_or_default());
+        let random = uuid::Uuid::new_v4().as_u64_pair().0.swap_bytes();
         let placed =
             place(&candidates, replicas.len(), replicas.first().copied().unwrap_or_default(), random);
         let placed = placed.map_err(|error| Failure::Failed(format!("Error: {error}")))?;

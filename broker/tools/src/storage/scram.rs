@@ -12,53 +12,77 @@ use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
 /// Maximum number of SCRAM iterations that a client has to compute.
 const ITERATIONS_MAX: u32 = 16_384;
 
+/// Why an `--add-scram` argument is invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ScramError {
+    #[error("Failed to find equals sign in SCRAM argument '{0}'")]
+    NoEqualsSign(String),
+    #[error("The add-scram mechanism {0} is not supported.")]
+    UnsupportedMechanism(String),
+    #[error("Expected configuration string to start with [")]
+    NoOpeningBracket,
+    #[error("Expected configuration string to end with ]")]
+    NoClosingBracket,
+    #[error("No equals sign found in SCRAM component: {0}")]
+    InvalidComponent(String),
+    #[error("You must supply 'name' to add-scram")]
+    NoName,
+    #[error("Failed to decode given {field}: {text}")]
+    InvalidBase64 { field: &'static str, text: String },
+    #[error("Failed to parse iterations count: {0}")]
+    InvalidIterations(String),
+    #[error("Unknown SCRAM configurations: {}", .0.join(", "))]
+    UnknownKeys(Vec<String>),
+    #[error("The 'iterations' value must be >= {ITERATIONS_MIN} for add-scram using {mechanism}")]
+    TooFewIterations { mechanism: String },
+    #[error("The 'iterations' value must be <= {ITERATIONS_MAX} for add-scram using {mechanism}")]
+    TooManyIterations { mechanism: String },
+    #[error("You must supply 'salt' with 'saltedpassword' to add-scram")]
+    NoSalt,
+    #[error("You must supply one of 'password' or 'saltedpassword' to add-scram")]
+    NoPassword,
+}
+
 /// Parses an `--add-scram` argument into the credential record that the cluster stores.
-pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, String> {
-    let (mechanism, rest) = argument
-        .trim()
-        .split_once('=')
-        .ok_or_else(|| format!("Failed to find equals sign in SCRAM argument '{argument}'"))?;
+pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, ScramError> {
+    let (mechanism, rest) =
+        argument.trim().split_once('=').ok_or_else(|| ScramError::NoEqualsSign(argument.to_owned()))?;
     let Some(Mechanism::Scram(hash)) = Mechanism::from_name(mechanism) else {
-        return Err(format!("The add-scram mechanism {mechanism} is not supported."));
+        return Err(ScramError::UnsupportedMechanism(mechanism.to_owned()));
     };
-    let rest = rest.strip_prefix('[').ok_or("Expected configuration string to start with [")?;
-    let rest = rest.strip_suffix(']').ok_or("Expected configuration string to end with ]")?;
+    let rest = rest.strip_prefix('[').ok_or(ScramError::NoOpeningBracket)?;
+    let rest = rest.strip_suffix(']').ok_or(ScramError::NoClosingBracket)?;
     let parts = rest.split(',').map(|part| {
         let (name, value) =
-            part.split_once('=').ok_or_else(|| format!("No equals sign found in SCRAM component: {part}"))?;
+            part.split_once('=').ok_or_else(|| ScramError::InvalidComponent(part.to_owned()))?;
         let bare = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
         Ok((name, bare.unwrap_or(value)))
     });
-    from_parts((mechanism, hash), parts.collect::<Result<_, String>>()?)
+    from_parts((mechanism, hash), parts.collect::<Result<_, ScramError>>()?)
 }
 
 fn from_parts(
     (mechanism, hash): (&str, Hash),
     mut parts: BTreeMap<&str, &str>,
-) -> Result<UserScramCredentialRecord, String> {
-    let name = parts.remove("name").ok_or("You must supply 'name' to add-scram")?;
-    let decode = |field: &str, text: &str| {
-        STANDARD.decode(text).map_err(|_| format!("Failed to decode given {field}: {text}"))
+) -> Result<UserScramCredentialRecord, ScramError> {
+    let name = parts.remove("name").ok_or(ScramError::NoName)?;
+    let decode = |field: &'static str, text: &str| {
+        STANDARD.decode(text).map_err(|_| ScramError::InvalidBase64 { field, text: text.to_owned() })
     };
     let salt = parts.remove("salt").map(|text| decode("salt", text)).transpose()?;
     let iterations = match parts.remove("iterations") {
-        Some(text) => text.parse().map_err(|_| format!("Failed to parse iterations count: {text}"))?,
+        Some(text) => text.parse().map_err(|_| ScramError::InvalidIterations(text.to_owned()))?,
         None => ITERATIONS_MIN,
     };
     let (password, salted) = (parts.remove("password"), parts.remove("saltedpassword"));
     if !parts.is_empty() {
-        let unknown: Vec<_> = parts.into_keys().collect();
-        return Err(format!("Unknown SCRAM configurations: {}", unknown.join(", ")));
+        return Err(ScramError::UnknownKeys(parts.into_keys().map(str::to_owned).collect()));
     }
     if iterations < ITERATIONS_MIN {
-        return Err(format!(
-            "The 'iterations' value must be >= {ITERATIONS_MIN} for add-scram using {mechanism}"
-        ));
+        return Err(ScramError::TooFewIterations { mechanism: mechanism.to_owned() });
     }
     if iterations > ITERATIONS_MAX {
-        return Err(format!(
-            "The 'iterations' value must be <= {ITERATIONS_MAX} for add-scram using {mechanism}"
-        ));
+        return Err(ScramError::TooManyIterations { mechanism: mechanism.to_owned() });
     }
     let (salt, salted) = match (password, salted, salt) {
         (Some(password), _, salt) => {
@@ -68,10 +92,10 @@ fn from_parts(
         }
         (None, Some(salted), Some(salt)) => (salt, decode("saltedPassword", salted)?),
         (None, Some(_), None) => {
-            return Err("You must supply 'salt' with 'saltedpassword' to add-scram".into());
+            return Err(ScramError::NoSalt);
         }
         (None, None, _) => {
-            return Err("You must supply one of 'password' or 'saltedpassword' to add-scram".into());
+            return Err(ScramError::NoPassword);
         }
     };
     let (stored_key, server_key) = hash.keys(&salted);
