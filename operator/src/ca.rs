@@ -120,7 +120,6 @@ impl Ca {
         self.not_after
     }
 
-    #[allow(dead_code, reason = "users are about to get certificates from here")]
     /// Issues a client certificate for the user `name`. The principal is `User:CN=name`.
     pub(crate) fn issue_to_user(
         &self,
@@ -203,7 +202,7 @@ fn params(
 }
 
 fn since_1970(at: Timestamp) -> Duration {
-    Duration::from_secs(u64::try_from(at.as_second()).unwrap_or_default())
+    Duration::from_secs(at.as_second().max(0).unsigned_abs())
 }
 
 #[cfg(test)]

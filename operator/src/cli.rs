@@ -1,6 +1,7 @@
 //! Command line options. Every flag of `run` has an environment variable, which the Helm chart sets.
 
 use std::net::SocketAddr;
+use std::num::ParseFloatError;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -94,11 +95,20 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|error| format!("{error}"))?;
+/// Why a value is not a valid number of seconds.
+#[derive(Debug, thiserror::Error)]
+enum SecondsError {
+    #[error(transparent)]
+    NotANumber(#[from] ParseFloatError),
+    #[error("must be between 0.1 and 86400 seconds")]
+    OutOfRange,
+}
+
+fn seconds(text: &str) -> Result<Duration, SecondsError> {
+    let seconds: f64 = text.parse()?;
     let limits = 0.1..=86_400.0;
     if limits.contains(&seconds) {
         return Ok(Duration::from_secs_f64(seconds));
     }
-    Err("must be between 0.1 and 86400 seconds".to_owned())
+    Err(SecondsError::OutOfRange)
 }

@@ -47,6 +47,8 @@ const REQUEUE_DELAY_FACTOR: u32 = 10;
 pub(crate) enum ClusterError {
     #[error("cannot read the objects of the cluster: {0}")]
     List(#[from] Box<kube::Error>),
+    #[error("the KafkaCluster has no UID")]
+    MissingUid,
     #[error(transparent)]
     Report(#[from] ReportError),
 }
@@ -54,7 +56,7 @@ pub(crate) enum ClusterError {
 impl ClusterError {
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Self::List(_) => "ListFailed",
+            Self::List(_) | Self::MissingUid => "ListFailed",
             Self::Report(_) => "ReportFailed",
         }
     }
@@ -96,6 +98,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         forget(operator, key);
         return Ok(Requeue::Never);
     };
+    let uid = require_uid(&cluster)?;
     // Kubernetes deletes the objects that the cluster owns, including the PVCs if `deleteClaims` is set.
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::Never);
@@ -113,9 +116,9 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     }
     observed.read_uncached(&operator.client, key, &cluster).await.map_err(Box::new)?;
     let layout = observed.layout(&cluster.spec.listeners);
-    let validated = validate::validate(&cluster, &operator.options.broker_image, layout);
+    let validated = validate::validate(&cluster, uid, &operator.options.broker_image, layout);
     let outcome = match validated.and_then(|validated| check_adoption(validated, &observed)) {
-        Err(error) => reconcile_invalid(operator, &error, &cluster, &observed).await,
+        Err(error) => reconcile_invalid(operator, &error, &cluster, uid, &observed).await,
         Ok(validated) => reconcile::reconcile_valid(operator, &cluster, validated, &observed).await,
     };
     let requeue = outcome.requeue;
@@ -125,6 +128,11 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     report::status(operator, &*cluster, status, Some(&health)).await?;
     report::offer(operator, &cluster, offer).await;
     Ok(requeue)
+}
+
+/// Returns the UID of the cluster. Owner references and the Kafka cluster id are derived from it.
+fn require_uid(cluster: &KafkaCluster) -> Result<&str, ClusterError> {
+    cluster.metadata.uid.as_deref().filter(|uid| !uid.is_empty()).ok_or(ClusterError::MissingUid)
 }
 
 /// Rejects a new cluster that does not match the PVCs of an earlier cluster with the same name.
@@ -143,13 +151,14 @@ async fn reconcile_invalid(
     operator: &Operator,
     error: &ValidationError,
     cluster: &KafkaCluster,
+    uid: &str,
     observed: &ObservedCluster,
 ) -> ReconcileOutcome {
     let health = Health::rejected(error.reason(), error.to_string());
     let cluster_id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
     let retained = pvcs::retain_on_deletion(&operator.client, cluster, observed).await;
-    let budgets = update_budgets(operator, cluster, observed).await;
-    let renewal = certificates::reconcile::renew_existing(operator, cluster, observed).await;
+    let budgets = update_budgets(operator, cluster, uid, observed).await;
+    let renewal = certificates::reconcile::renew_existing(operator, cluster, uid, observed).await;
     let requeue =
         retained.and(budgets).and_then(|requeue| Ok(requeue.within(renewal?))).unwrap_or_else(|error| {
             let (name, namespace) = (cluster.name_any(), cluster.namespace());
@@ -164,6 +173,7 @@ async fn reconcile_invalid(
 async fn update_budgets(
     operator: &Operator,
     cluster: &KafkaCluster,
+    uid: &str,
     observed: &ObservedCluster,
 ) -> Result<Requeue, ApplyError> {
     if observed.nodes() <= 1 {
@@ -175,9 +185,8 @@ async fn update_budgets(
         .await
         .and_then(Result::ok);
     let budget = roll::budget(view.as_ref(), &pods, &Roll::Settled, false);
-    let uid = cluster.uid().unwrap_or_default();
     for role in observed.stateful_sets.keys() {
-        let manifest = resources::disruption_budget((&key, &uid), *role, budget);
+        let manifest = resources::disruption_budget((&key, uid), *role, budget);
         apply_one(operator, &key, observed, &manifest).await?;
     }
     let is_settled = view.is_some_and(|view| view.can_stop_any_node());
@@ -230,4 +239,20 @@ async fn apply_one(
 fn forget(operator: &Operator, key: &ClusterKey) {
     operator.sessions.close(key);
     operator.apply_tracker.remove_cluster(key);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{KafkaCluster, require_uid};
+
+    #[test]
+    fn cluster_without_a_uid_is_rejected() {
+        let mut cluster = KafkaCluster::new("demo", Default::default());
+        for (uid, expected) in
+            [(None, Err("ListFailed")), (Some(""), Err("ListFailed")), (Some("uid"), Ok("uid"))]
+        {
+            cluster.metadata.uid = uid.map(str::to_owned);
+            assert_eq!(require_uid(&cluster).map_err(|error| error.reason()), expected, "{uid:?}");
+        }
+    }
 }

@@ -9,10 +9,10 @@ use bytestring::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
-use milena_client::security::{Tls, TlsSettings};
+use milena_client::security::{SecurityError, Tls, TlsSettings};
 use milena_client::{Admin, Options, Security};
 
-use crate::ca::Ca;
+use crate::ca::{Ca, CaError};
 use crate::cluster::certificates::{files, plan};
 use crate::names::{ClusterKey, MANAGER};
 
@@ -80,7 +80,7 @@ impl Sessions {
 
     fn connect(&self, key: &ClusterKey, ca: Option<&Secret>) -> Session {
         let security = ca.map(tls_security).transpose().unwrap_or_else(|error| {
-            tracing::warn!(cluster = %key, error, "cannot issue the operator's client certificate");
+            tracing::warn!(cluster = %key, error = error.to_string(), "cannot issue the operator's client certificate");
             None
         });
         let options = Options {
@@ -97,13 +97,21 @@ impl Sessions {
     }
 }
 
+/// Why the operator has no TLS settings for a cluster.
+#[derive(Debug, thiserror::Error)]
+enum ClientTlsError {
+    #[error(transparent)]
+    Issue(#[from] CaError),
+    #[error(transparent)]
+    Load(#[from] SecurityError),
+}
+
 /// Issues a certificate for the operator and returns the TLS settings that use it.
-fn tls_security(secret: &Secret) -> Result<Security, String> {
+fn tls_security(secret: &Secret) -> Result<Security, ClientTlsError> {
     let files = files(secret);
     let file = |name: &str| files.get(name).map(String::as_str).unwrap_or_default();
     let issued = Ca::from_pem(file(plan::CA_CERTIFICATE), file(plan::CA_KEY))
-        .and_then(|ca| ca.issue_to_node(MANAGER, &[], Timestamp::now(), VALID_DAYS))
-        .map_err(|error| error.to_string())?;
+        .and_then(|ca| ca.issue_to_node(MANAGER, &[], Timestamp::now(), VALID_DAYS))?;
     let keys = [
         ("ssl.keystore.key", issued.key),
         ("ssl.keystore.certificate.chain", issued.certificate),
@@ -112,6 +120,6 @@ fn tls_security(secret: &Secret) -> Result<Security, String> {
         ("ssl.endpoint.identification.algorithm", String::new()),
     ];
     let settings = TlsSettings::read(&|key| Some(keys.iter().find(|(name, _)| *name == key)?.1.clone()));
-    let tls = settings.and_then(|settings| Tls::new(&settings)).map_err(|error| error.to_string())?;
+    let tls = settings.and_then(|settings| Tls::new(&settings))?;
     Ok(Security { tls: Some(tls), login: None })
 }

@@ -129,7 +129,7 @@ impl Candidate {
         let spec = lease.spec.as_ref();
         let is_free = spec.and_then(|spec| spec.holder_identity.as_deref()).is_none_or(str::is_empty);
         let seconds = spec.and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
-        let is_expired = observed.since.elapsed() > Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+        let is_expired = observed.since.elapsed() > Duration::from_secs(seconds.max(0).unsigned_abs().into());
         if is_free || is_expired || self.is_ours(&lease) {
             return self.take(lease).await;
         }

@@ -24,7 +24,7 @@ pub(crate) fn bytes(text: &str) -> Option<f64> {
 /// Formats a number of bytes for display, such as `3.4 GiB`.
 pub(crate) fn format_bytes(bytes: u64) -> String {
     let power = (0..BINARY.len() - 1).rev().find(|power| bytes >> (10 * power) > 0).unwrap_or(0);
-    let value = bytes as f64 / 1024f64.powi(i32::try_from(power).unwrap_or(0));
+    let value = bytes as f64 / 1024f64.powi(i32::try_from(power).expect("there are only a few units"));
     if power == 0 { format!("{bytes} bytes") } else { format!("{value:.1} {}B", BINARY[power]) }
 }
 

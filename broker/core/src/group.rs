@@ -41,7 +41,7 @@ pub use modern::request::*;
 pub use modern::{
     Assignor, ModernRecord, ModernType, Partitions, TopicPartition, by_topic, topic_partitions,
 };
-pub use re2::compile_pattern;
+pub use re2::{PatternError, compile_pattern};
 pub use record::GroupRecord;
 pub use request::*;
 pub use settings::GroupSettings;

@@ -25,7 +25,7 @@ pub use image::{
     BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, ResourceType, TopicImage,
 };
 pub use loader::MetadataLoader;
-pub use replay::ReplayError;
+pub use replay::{Inconsistency, ReplayError};
 pub(crate) use snapshot::partition_record;
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ fn interleaved(candidates: &[Candidate], random: u64) -> Vec<&Candidate> {
         ranked.push((rank, candidate));
     }
     ranked.sort_by_key(|(rank, _)| *rank);
-    let start = usize::try_from(random % (ranked.len() as u64)).unwrap_or_default();
+    let start = usize::try_from(random % (ranked.len() as u64)).expect("the remainder is less than a length");
     ranked.rotate_left(start);
     ranked.into_iter().map(|(_, candidate)| candidate).collect()
 }

@@ -503,8 +503,8 @@ impl Raft {
     fn random_below(&mut self, range: i64) -> i64 {
         self.random =
             self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let range = u64::try_from(range).unwrap_or_default().max(1);
-        i64::try_from((self.random >> 33) % range).unwrap_or_default()
+        let range = range.max(1).unsigned_abs();
+        i64::try_from((self.random >> 33) % range).expect("the value has at most 31 bits")
     }
 
     /// Returns a random time between one and two election timeouts from now.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use bytestring::ByteString;
+use milena_core::clamp;
 use milena_core::config::broker::server;
 use milena_core::fetch_session::Sessions;
 use milena_core::group::Coordinator;
@@ -259,7 +260,7 @@ impl Broker {
     /// Starts the tasks that report ISR changes of locally led partitions, and log directory assignments, to the controller.
     fn start_controller_updates(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
         let lag_ms = self.config.properties.long(&server::REPLICA_LAG_TIME_MAX_MS);
-        let lag = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
+        let lag = clamp::millis(lag_ms);
         let shrink = self.isr_changes.clone().shrink(self.partitions.clone(), lag, stop.clone());
         task::spawn_essential("replicas that lag", tasks.track_future(shrink));
         let (node_id, lifecycle) = (self.node_id, self.lifecycle.clone());
@@ -439,5 +440,5 @@ async fn follow_limits(broker: Arc<Broker>, stop: CancellationToken) {
 
 fn session_slots(config: &Config) -> usize {
     let slots = config.properties.int(&server::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
-    usize::try_from(slots).unwrap_or(0)
+    clamp::count(slots)
 }

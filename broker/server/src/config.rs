@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytestring::ByteString;
 use milena_client::security::jaas::Sections;
+use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
 use milena_core::config::{Properties, constraints, unsupported};
 use milena_core::controller::TopicNames;
@@ -199,7 +200,7 @@ impl Config {
 
     /// `socket.request.max.bytes`.
     pub(crate) fn socket_request_max_bytes(&self) -> usize {
-        usize::try_from(self.properties.int(&server::SOCKET_REQUEST_MAX_BYTES)).unwrap_or_default()
+        clamp::count(self.properties.int(&server::SOCKET_REQUEST_MAX_BYTES))
     }
 
     /// `auto.create.topics.enable`.

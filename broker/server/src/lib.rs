@@ -42,6 +42,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::anyhow;
+use milena_core::clamp;
 use milena_core::config::broker::quorum::SERVER_MAX_STARTUP_TIME_MS;
 use milena_storage::Disk;
 use tokio::time::Instant;
@@ -157,7 +158,7 @@ async fn startup_timeout(config: &Config, started_at: Instant) -> anyhow::Error 
     if limit_ms == i64::MAX {
         std::future::pending::<()>().await;
     }
-    let limit = Duration::from_millis(u64::try_from(limit_ms).unwrap_or_default());
+    let limit = clamp::millis(limit_ms);
     tokio::time::sleep(limit.saturating_sub(started_at.elapsed())).await;
     anyhow!("startup took longer than server.max.startup.time.ms={limit_ms}")
 }

@@ -106,6 +106,15 @@ impl LoadedCertificate {
     }
 }
 
+/// Why a client certificate cannot be mapped to a principal.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PrincipalError {
+    #[error("the certificate of the client cannot be read")]
+    UnreadableCertificate,
+    #[error("no rule of ssl.principal.mapping.rules matches the subject {subject}")]
+    NoMatchingRule { subject: String },
+}
+
 impl Security {
     /// Loads the keys, certificates and SASL settings of every listener that uses TLS or SASL.
     pub(crate) fn load(
@@ -187,16 +196,16 @@ impl Security {
         &self,
         listener: &str,
         certificate: Option<&CertificateDer<'_>>,
-    ) -> Result<Option<(Principal, Option<Instant>)>, String> {
+    ) -> Result<Option<(Principal, Option<Instant>)>, PrincipalError> {
         let presented = certificate.and_then(|der| Some((self.tls(listener)?, der)));
         let Some((listener, der)) = presented else { return Ok(None) };
-        let certificate = Certificate::parse(der).ok_or("the certificate of the client cannot be read")?;
+        let certificate = Certificate::parse(der).ok_or(PrincipalError::UnreadableCertificate)?;
         let subject = &certificate.subject;
         let name = listener
             .user(subject)
-            .ok_or_else(|| format!("no rule of ssl.principal.mapping.rules matches the subject {subject}"))?;
+            .ok_or_else(|| PrincipalError::NoMatchingRule { subject: subject.clone() })?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let end = Duration::from_secs(u64::try_from(certificate.expires_at).unwrap_or_default());
+        let end = Duration::from_secs(certificate.expires_at.max(0).unsigned_abs());
         Ok(Some((Principal::user(name), Instant::now().checked_add(end.saturating_sub(now)))))
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use milena_core::clamp;
 use milena_core::config::broker::coordinators as keys;
 use milena_core::config::group::GroupConfig;
 use milena_core::group::{Partitions as PartitionSet, TopicPartition};
@@ -58,8 +59,7 @@ impl Shares {
         partitions: Partitions,
         config: Arc<Config>,
     ) -> Arc<Self> {
-        let max =
-            usize::try_from(config.properties.int(&keys::GROUP_SHARE_MAX_SHARE_SESSIONS)).unwrap_or_default();
+        let max = clamp::count(config.properties.int(&keys::GROUP_SHARE_MAX_SHARE_SESSIONS));
         Arc::new(Self {
             persister: Persister::new(local, quorum.clone(), &config),
             table: Mutex::new(Table { sessions: Sessions::new(max), share_partitions: BTreeMap::new() }),

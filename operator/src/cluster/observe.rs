@@ -228,11 +228,11 @@ impl ObservedCluster {
 
     /// Returns the Kafka cluster id. The id on the PVCs is preferred, so that a recreated cluster adopts them. The fallbacks are
     /// the id in the status, and then the resource's UID.
-    pub(crate) fn cluster_id(&self, cluster: &KafkaCluster) -> String {
+    pub(crate) fn cluster_id(&self, cluster: &KafkaCluster, uid: &str) -> String {
         let before = || cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
         let annotated =
             self.read_annotation(Role::Broker, |annotations| annotations.get(CLUSTER_ID_ANNOTATION).cloned());
-        annotated.or_else(before).unwrap_or_else(|| kafka_uuid(&cluster.uid().unwrap_or_default()))
+        annotated.or_else(before).unwrap_or_else(|| kafka_uuid(uid))
     }
 
     /// Returns the initial voters of a new metadata quorum. Volumes that are formatted later must get the same voters as those
@@ -409,13 +409,13 @@ mod tests {
 
     #[test]
     fn the_id_on_the_volumes_wins_over_the_uid() {
-        let mut cluster = KafkaCluster::new("a", Default::default());
-        cluster.metadata.uid = Some("12345678-9abc-def0-1234-56789abcdef0".to_owned());
+        let cluster = KafkaCluster::new("a", Default::default());
+        let uid = "12345678-9abc-def0-1234-56789abcdef0";
         let mut observed = ObservedCluster::default();
-        assert_eq!(observed.cluster_id(&cluster), "EjRWeJq83vASNFZ4mrze8A");
+        assert_eq!(observed.cluster_id(&cluster, uid), "EjRWeJq83vASNFZ4mrze8A");
         let mut pvc = PersistentVolumeClaim::default();
         pvc.annotations_mut().insert(CLUSTER_ID_ANNOTATION.to_owned(), "old".to_owned());
         observed.pvcs.insert(((Role::Broker, 0), 0), Arc::new(pvc));
-        assert_eq!(observed.cluster_id(&cluster), "old");
+        assert_eq!(observed.cluster_id(&cluster, uid), "old");
     }
 }

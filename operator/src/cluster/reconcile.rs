@@ -117,7 +117,7 @@ pub(super) async fn reconcile_valid(
     if operator.copies_zones {
         zone::copy(&operator.client, &cluster.key, observed).await;
     }
-    let cluster_id = observed.cluster_id(resource);
+    let cluster_id = observed.cluster_id(resource, &cluster.uid);
     let reconciler = Reconciler::observe(operator, resource, &cluster, &cluster_id, observed).await;
     let outcome = match reconciler.apply(reconciler.plan()).await {
         Ok(applied) => reconciler.assess(applied, expansion_error, started_at).await,

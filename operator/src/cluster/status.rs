@@ -259,6 +259,7 @@ mod tests {
         let spec = json!({"brokers": 1, "storage": {"size": "1Gi"}});
         super::super::validate::validate(
             &KafkaCluster::new("c", serde_json::from_value(spec).unwrap()),
+            "uid",
             "image",
             Layout::FIRST,
         )

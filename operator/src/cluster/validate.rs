@@ -250,6 +250,7 @@ impl ValidationError {
 /// Validates `cluster`. `default_image` is used if the spec has no image.
 pub(crate) fn validate(
     cluster: &KafkaCluster,
+    uid: &str,
     default_image: &str,
     layout: Layout,
 ) -> Result<ValidatedCluster, ValidationError> {
@@ -276,7 +277,7 @@ pub(crate) fn validate(
     let listeners = listeners(&spec.listeners, layout)?;
     Ok(ValidatedCluster {
         key,
-        uid: cluster.uid().unwrap_or_default(),
+        uid: uid.to_owned(),
         layout,
         brokers: spec.brokers,
         sized_for: spec.brokers,

@@ -53,7 +53,7 @@ impl JsonSchema for ConfigValue {
 pub(crate) fn bare<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
     let mut value = generator.subschema_for::<T>().to_value();
     strip_descriptions(&mut value);
-    Schema::try_from(value).unwrap_or_default()
+    Schema::try_from(value).expect("a schema without descriptions is still a schema")
 }
 
 /// Returns the schema of a list of arbitrary objects. Their full schema would be as large as all others together, and the API

@@ -149,7 +149,7 @@ impl Controller {
         match resource.resource_type {
             ResourceType::Topic => {
                 let name = topic_name::validate(&resource.name);
-                name.map_err(|message| Rejection::new(ErrorCode::InvalidTopicException, message))?;
+                name.map_err(|error| Rejection::new(ErrorCode::InvalidTopicException, error.to_string()))?;
                 topic::validate(checked).map_err(invalid(ErrorCode::InvalidConfig))
             }
             ResourceType::Group => {

@@ -20,6 +20,19 @@ use crate::config::topic::MIN_INSYNC_REPLICAS;
 use crate::metadata::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, KNOWN, KRAFT_VERSION, SUPPORTED};
 use crate::metadata::{ConfigResource, ResourceType};
 
+/// Why a feature level cannot be used. `node` is the role and id of a node.
+#[derive(Debug, thiserror::Error)]
+enum SupportError {
+    #[error("{node} does not support this feature.")]
+    Feature { node: String },
+    #[error("{node} only supports versions {level}")]
+    OnlyLevel { node: String, level: i16 },
+    #[error("{node} only supports versions {min}-{max}")]
+    OnlyRange { node: String, min: i16, max: i16 },
+    #[error("controller {0} has not registered, and may not support this feature")]
+    UnregisteredVoter(NodeId),
+}
+
 /// The upgrade type of a feature update. The values are the wire codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UpgradeType {
@@ -92,7 +105,7 @@ impl Controller {
         if level < 0 {
             return Err(reject("A feature version cannot be less than 0."));
         }
-        self.check_supported(name, level).map_err(|reason| reject(&reason))?;
+        self.check_supported(name, level).map_err(|error| reject(&error.to_string()))?;
         let current = self.feature_level(name);
         if level < current && kind == UpgradeType::Upgrade {
             return Err(reject(
@@ -137,7 +150,7 @@ impl Controller {
         self.image.features().get(name).copied().unwrap_or(0)
     }
 
-    fn check_supported(&self, name: &str, level: i16) -> Result<(), String> {
+    fn check_supported(&self, name: &str, level: i16) -> Result<(), SupportError> {
         let own = SUPPORTED.iter().find(|feature| feature.name == name);
         let own = own.map(|feature| (*feature.levels.start(), *feature.levels.end()));
         check_range(&format!("Local controller {}", self.settings.node_id), own, level)?;
@@ -156,9 +169,7 @@ impl Controller {
             **voter == self.settings.node_id || self.image.controllers().any(|c| c.controller_id == voter.0)
         };
         match self.settings.voters.iter().find(|voter| !is_known(voter)) {
-            Some(voter) => {
-                Err(format!("controller {voter} has not registered, and may not support this feature"))
-            }
+            Some(voter) => Err(SupportError::UnregisteredVoter(*voter)),
             None => Ok(()),
         }
     }
@@ -169,14 +180,15 @@ fn level_record(name: &ByteString, level: i16) -> MetadataRecord {
 }
 
 /// Checks that a node supports `level`. A node that does not know the feature supports only level 0, which means disabled.
-fn check_range(node: &str, range: Option<(i16, i16)>, level: i16) -> Result<(), String> {
+fn check_range(node: &str, range: Option<(i16, i16)>, level: i16) -> Result<(), SupportError> {
     let (min, max) = range.unwrap_or((0, 0));
     if (min..=max).contains(&level) {
         return Ok(());
     }
-    if max == 0 {
-        return Err(format!("{node} does not support this feature."));
-    }
-    let versions = if min == max { min.to_string() } else { format!("{min}-{max}") };
-    Err(format!("{node} only supports versions {versions}"))
+    let node = node.to_owned();
+    Err(match max {
+        0 => SupportError::Feature { node },
+        _ if min == max => SupportError::OnlyLevel { node, level: min },
+        _ => SupportError::OnlyRange { node, min, max },
+    })
 }

@@ -15,6 +15,7 @@ use super::{
     Controller, ControllerReply, CreatedTopic, Decision, DeletedTopic, RECORDS_PER_REQUEST_MAX, Rejection,
     TopicReference,
 };
+use crate::clamp;
 use crate::config::topic;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 
@@ -64,8 +65,8 @@ impl Controller {
     /// Returns the number of partitions that the topic would have, assuming that the request is otherwise valid.
     fn requested_partitions(&self, topic: &CreatableTopic) -> usize {
         match (topic.assignments.len(), topic.num_partitions) {
-            (0, -1) => self.settings.num_partitions().try_into().unwrap_or(0),
-            (0, partitions) => partitions.try_into().unwrap_or(0),
+            (0, -1) => clamp::count(self.settings.num_partitions()),
+            (0, partitions) => clamp::count(partitions),
             (assigned, _) => assigned,
         }
     }
@@ -200,7 +201,7 @@ fn check_name(
         return Err(Rejection::new(ErrorCode::InvalidRequest, message));
     }
     topic_name::validate(name)
-        .map_err(|message| Rejection::new(ErrorCode::InvalidTopicException, message))?;
+        .map_err(|error| Rejection::new(ErrorCode::InvalidTopicException, error.to_string()))?;
     if image.topic(name).is_some() {
         return Err(Rejection::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }

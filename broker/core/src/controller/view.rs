@@ -11,6 +11,7 @@ use milena_protocol::{NodeId, PartitionIndex, Uuid};
 
 use super::Settings;
 use super::change::{Change, Election};
+use crate::clamp;
 use crate::config::topic;
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage};
@@ -81,9 +82,9 @@ impl<'a> View<'a> {
         let resource = ConfigResource::new(ResourceType::Topic, topic.name.clone());
         let layers = self.image.layers(self.settings.node_id, Some(&resource), &self.settings.properties);
         let min_isr = layers.integer(&topic::MIN_INSYNC_REPLICAS);
-        let replicas = usize::try_from(topic.replication_factor()).unwrap_or_default();
+        let replicas = clamp::count(topic.replication_factor());
         ElectionPolicy {
-            min_isr: usize::try_from(min_isr).unwrap_or_default().min(replicas),
+            min_isr: clamp::count(min_isr).min(replicas),
             unclean: layers.boolean(&topic::UNCLEAN_LEADER_ELECTION_ENABLE),
         }
     }

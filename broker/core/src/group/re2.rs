@@ -17,15 +17,35 @@ const UNICODE_CLASSES_MAX: usize = 256;
 /// points for each class.
 const FOLDED_CLASSES_MAX: usize = 16;
 
+/// Why a pattern is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum PatternError {
+    /// The character classes would need too much memory or time to compile.
+    #[error("too many character classes")]
+    TooManyClasses,
+    /// A group has a flag that RE2/J does not know.
+    #[error("invalid or unsupported Perl syntax")]
+    UnknownFlag,
+    /// The pattern ends with a backslash.
+    #[error("trailing backslash at end of expression")]
+    TrailingBackslash,
+    /// An escape sequence is incomplete, or RE2/J does not know it.
+    #[error("invalid escape sequence")]
+    InvalidEscape,
+    /// A counted repetition exceeds RE2's limit.
+    #[error("invalid repeat count")]
+    InvalidRepeatCount,
+    /// The `regex` crate rejects the translated pattern.
+    #[error("{}", summary(.0))]
+    Compile(#[from] regex::Error),
+}
+
 /// Compiles an expression that must match a whole name.
 ///
 /// # Errors
 /// Returns the reason if the pattern is invalid.
-pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
-    let build = |pattern: &str| {
-        let built = RegexBuilder::new(pattern).octal(true).size_limit(COMPILED_BYTES_MAX).build();
-        built.map_err(|error| error.to_string().lines().last().unwrap_or_default().replace("error: ", ""))
-    };
+pub fn compile_pattern(pattern: &str) -> Result<Regex, PatternError> {
+    let build = |pattern: &str| RegexBuilder::new(pattern).octal(true).size_limit(COMPILED_BYTES_MAX).build();
     let translated = translate(pattern)?;
     let classes = translated.split('\\').skip(1).filter(|escaped| escaped.starts_with(['p', 'P', 'W', 'D']));
     let classes = classes.count();
@@ -33,14 +53,14 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
     if classes > UNICODE_CLASSES_MAX
         || ignores_case && classes + pattern.matches('[').count() > FOLDED_CLASSES_MAX
     {
-        return Err("too many character classes".to_owned());
+        return Err(PatternError::TooManyClasses);
     }
     // Compile the pattern alone first. Inside the anchoring group, the invalid pattern `a)(b` would be accepted.
     build(&translated)?;
-    build(&format!(r"\A(?:{translated})\z"))
+    Ok(build(&format!(r"\A(?:{translated})\z"))?)
 }
 
-fn translate(pattern: &str) -> Result<String, &'static str> {
+fn translate(pattern: &str) -> Result<String, PatternError> {
     let (mut out, mut rest, mut is_in_class) = (String::new(), pattern, false);
     while let Some(next) = rest.chars().next() {
         let after = &rest[next.len_utf8()..];
@@ -62,7 +82,7 @@ fn translate(pattern: &str) -> Result<String, &'static str> {
             '-' if out.ends_with('-') => 0,
             '{' if !is_in_class => repetition(after)?,
             '(' if !is_in_class && has_unknown_flag(after) => {
-                return Err("invalid or unsupported Perl syntax");
+                return Err(PatternError::UnknownFlag);
             }
             _ => next.len_utf8(),
         };
@@ -77,8 +97,8 @@ fn translate(pattern: &str) -> Result<String, &'static str> {
 }
 
 /// Translates what follows a backslash, and returns the rest.
-fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, &'static str> {
-    let letter = text.chars().next().ok_or("trailing backslash at end of expression")?;
+fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, PatternError> {
+    let letter = text.chars().next().ok_or(PatternError::TrailingBackslash)?;
     let mut rest = &text[letter.len_utf8()..];
     match letter {
         'Q' => {
@@ -86,16 +106,16 @@ fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, &'static str> 
             out.push_str(&regex::escape(quoted));
             rest = remainder;
         }
-        'u' | 'U' => return Err("invalid escape sequence"),
+        'u' | 'U' => return Err(PatternError::InvalidEscape),
         '1'..='7' if !rest.starts_with(|digit: char| digit.is_digit(8)) => {
-            return Err("invalid escape sequence");
+            return Err(PatternError::InvalidEscape);
         }
         '<' | '>' => out.push(letter),
         // As in RE2 these are ASCII, which also keeps their repetitions small.
         'w' => out.push_str("[[:word:]]"),
         'd' => out.push_str("[0-9]"),
         'p' | 'P' | 'x' if rest.starts_with('{') => {
-            let (name, remainder) = rest.split_once('}').ok_or("invalid escape sequence")?;
+            let (name, remainder) = rest.split_once('}').ok_or(PatternError::InvalidEscape)?;
             out.push_str(&format!("\\{letter}{name}}}"));
             rest = remainder;
         }
@@ -106,7 +126,7 @@ fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, &'static str> 
 
 /// Returns the length of a repetition such as `{2}`, `{2,}` or `{2,5}`, or 0 if the brace is a literal. `text` starts after the
 /// brace.
-fn repetition(text: &str) -> Result<usize, &'static str> {
+fn repetition(text: &str) -> Result<usize, PatternError> {
     let (inside, remainder) =
         text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != ',').unwrap_or(text.len()));
     let (min, max) = inside.split_once(',').unwrap_or((inside, ""));
@@ -115,7 +135,16 @@ fn repetition(text: &str) -> Result<usize, &'static str> {
     }
     let is_allowed =
         |count: &str| count.is_empty() || count.parse().is_ok_and(|count: u32| count <= REPETITIONS_MAX);
-    if is_allowed(min) && is_allowed(max) { Ok(inside.len() + 2) } else { Err("invalid repeat count") }
+    if is_allowed(min) && is_allowed(max) {
+        Ok(inside.len() + 2)
+    } else {
+        Err(PatternError::InvalidRepeatCount)
+    }
+}
+
+/// Returns the last line of the error. The other lines quote the translated pattern, which the client did not write.
+fn summary(error: &regex::Error) -> String {
+    error.to_string().lines().last().unwrap_or_default().replace("error: ", "")
 }
 
 fn has_unknown_flag(group: &str) -> bool {
@@ -137,7 +166,10 @@ mod tests {
         let classes = r"[\S]".repeat(FOLDED_CLASSES_MAX + 1);
         assert!(compile_pattern(&classes).is_ok());
         assert!(compile_pattern("(?i)[a-z]+-[0-9]").unwrap().is_match("Orders-1"));
-        assert_eq!(compile_pattern(&format!("(?i){classes}")).unwrap_err(), "too many character classes");
+        assert_eq!(
+            compile_pattern(&format!("(?i){classes}")).unwrap_err().to_string(),
+            "too many character classes"
+        );
     }
 
     /// The parser expands each class into hundreds of ranges before the limit on the compiled size applies.
@@ -146,7 +178,7 @@ mod tests {
         assert!(compile_pattern(r"\pL+-\W\D").unwrap().is_match("größe-.x"));
         for class in [r"\pL", r"\P{Lu}", r"\W"] {
             assert_eq!(
-                compile_pattern(&class.repeat(2_000)).unwrap_err(),
+                compile_pattern(&class.repeat(2_000)).unwrap_err().to_string(),
                 "too many character classes",
                 "{class}"
             );

@@ -6,6 +6,7 @@ use bytestring::ByteString;
 use milena_protocol::NodeId;
 
 use super::modern::{Assignor, ModernType};
+use crate::clamp;
 use crate::config::Properties;
 use crate::config::broker::coordinators as keys;
 use crate::config::group::{self, GroupConfig};
@@ -109,7 +110,7 @@ impl Default for GroupSettings {
 
 impl From<&Properties> for GroupSettings {
     fn from(properties: &Properties) -> Self {
-        let size = |key| usize::try_from(properties.int(key)).unwrap_or_default();
+        let size = |key| clamp::count(properties.int(key));
         let policy =
             properties.text(&keys::GROUP_CONSUMER_MIGRATION_POLICY).unwrap_or_default().trim().to_lowercase();
         let assignor = |name: &str| {

@@ -10,7 +10,7 @@
 use milena_protocol::Offset;
 use milena_protocol::messages::metadata_records::MetadataRecord;
 
-use super::{MetadataImage, ReplayError};
+use super::{Inconsistency, MetadataImage, ReplayError};
 
 /// Replays records in the order of the log.
 #[derive(Debug, Clone, Default)]
@@ -28,17 +28,16 @@ impl MetadataLoader {
 
     /// Replays the record at `offset`.
     pub fn replay(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), ReplayError> {
-        let misplaced =
-            |reason: &str| ReplayError { record: record.name(), offset, reason: reason.to_owned() };
+        let misplaced = |reason| ReplayError { record: record.name(), offset, reason };
         match (record, self.before.take()) {
             (MetadataRecord::BeginTransactionRecord(_), None) => self.before = Some(self.current.clone()),
             (MetadataRecord::BeginTransactionRecord(_), Some(_)) => {
-                return Err(misplaced("a transaction is open"));
+                return Err(misplaced(Inconsistency::TransactionOpen));
             }
             (MetadataRecord::EndTransactionRecord(_), Some(_)) => {}
             (MetadataRecord::AbortTransactionRecord(_), Some(before)) => self.current = before,
             (MetadataRecord::EndTransactionRecord(_) | MetadataRecord::AbortTransactionRecord(_), None) => {
-                return Err(misplaced("no transaction is open"));
+                return Err(misplaced(Inconsistency::NoTransaction));
             }
             (_, before) => self.before = before,
         }

@@ -25,7 +25,51 @@ pub struct ReplayError {
     /// The record's offset.
     pub offset: Offset,
     /// The inconsistency.
-    pub reason: String,
+    pub reason: Inconsistency,
+}
+
+/// Why a record does not fit the earlier records.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Inconsistency {
+    /// No broker has this id.
+    #[error("broker {0} is not registered")]
+    UnknownBroker(i32),
+    /// The record refers to another registration of the broker.
+    #[error("broker {id} has epoch {registered}, but the record has epoch {recorded}")]
+    BrokerEpoch {
+        /// The broker id.
+        id: i32,
+        /// The epoch in the image.
+        registered: i64,
+        /// The epoch in the record.
+        recorded: i64,
+    },
+    /// A topic already has this name.
+    #[error("topic {0} exists")]
+    DuplicateTopicName(ByteString),
+    /// A topic already has the id of the new topic.
+    #[error("topic {existing} has the id of topic {created}")]
+    DuplicateTopicId {
+        /// The topic in the image.
+        existing: ByteString,
+        /// The topic in the record.
+        created: ByteString,
+    },
+    /// No topic has this id.
+    #[error("no topic has the id {0}")]
+    UnknownTopic(Uuid),
+    /// The topic with this name has no partition with this index.
+    #[error("topic {0} has no partition {1}")]
+    UnknownPartition(ByteString, PartitionIndex),
+    /// No config resource type has this code.
+    #[error("resource type {0} is not known")]
+    UnknownResourceType(i8),
+    /// A transaction begins inside another one.
+    #[error("a transaction is open")]
+    TransactionOpen,
+    /// A transaction ends that has not begun.
+    #[error("no transaction is open")]
+    NoTransaction,
 }
 
 impl MetadataImage {
@@ -41,14 +85,14 @@ impl MetadataImage {
         self.next_offset = next_offset;
     }
 
-    fn apply(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), String> {
+    fn apply(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), Inconsistency> {
         match record {
             MetadataRecord::RegisterBrokerRecord(record) => self.register_broker(record),
             MetadataRecord::UnregisterBrokerRecord(record) => {
                 self.brokers
                     .remove(&NodeId(record.broker_id))
                     .map(drop)
-                    .ok_or_else(|| unknown_broker(record.broker_id))?;
+                    .ok_or(Inconsistency::UnknownBroker(record.broker_id))?;
             }
             MetadataRecord::FenceBrokerRecord(record) => {
                 self.change_broker(record.id, record.epoch)?.fenced = true
@@ -119,15 +163,15 @@ impl MetadataImage {
         self.brokers.insert(id, broker);
     }
 
-    fn change_broker(&mut self, id: i32, epoch: i64) -> Result<&mut BrokerImage, String> {
-        let broker = self.brokers.get_mut(&NodeId(id)).ok_or_else(|| unknown_broker(id))?;
+    fn change_broker(&mut self, id: i32, epoch: i64) -> Result<&mut BrokerImage, Inconsistency> {
+        let broker = self.brokers.get_mut(&NodeId(id)).ok_or(Inconsistency::UnknownBroker(id))?;
         if broker.epoch != epoch {
-            return Err(format!("broker {id} has epoch {}, but the record has epoch {epoch}", broker.epoch));
+            return Err(Inconsistency::BrokerEpoch { id, registered: broker.epoch, recorded: epoch });
         }
         Ok(broker)
     }
 
-    fn change_registration(&mut self, record: &BrokerRegistrationChangeRecord) -> Result<(), String> {
+    fn change_registration(&mut self, record: &BrokerRegistrationChangeRecord) -> Result<(), Inconsistency> {
         let broker = self.change_broker(record.broker_id, record.broker_epoch)?;
         // -1 unfences, 1 fences, and 0 means no change.
         match record.fenced {
@@ -146,12 +190,15 @@ impl MetadataImage {
         Ok(())
     }
 
-    fn create_topic(&mut self, record: &TopicRecord) -> Result<(), String> {
+    fn create_topic(&mut self, record: &TopicRecord) -> Result<(), Inconsistency> {
         if self.topics.contains_key(&record.name) {
-            return Err(format!("topic {} exists", record.name));
+            return Err(Inconsistency::DuplicateTopicName(record.name.clone()));
         }
         if let Some(name) = self.topic_names.get(&TopicId(record.topic_id)) {
-            return Err(format!("topic {name} has the id of topic {}", record.name));
+            return Err(Inconsistency::DuplicateTopicId {
+                existing: name.clone(),
+                created: record.name.clone(),
+            });
         }
         let topic = TopicImage {
             name: owned(&record.name),
@@ -163,12 +210,12 @@ impl MetadataImage {
         Ok(())
     }
 
-    fn topic_mut(&mut self, id: Uuid) -> Result<&mut TopicImage, String> {
-        let name = self.topic_names.get(&TopicId(id)).ok_or_else(|| unknown_topic(id))?;
-        self.topics.get_mut(name).ok_or_else(|| unknown_topic(id))
+    fn topic_mut(&mut self, id: Uuid) -> Result<&mut TopicImage, Inconsistency> {
+        let name = self.topic_names.get(&TopicId(id)).ok_or(Inconsistency::UnknownTopic(id))?;
+        self.topics.get_mut(name).ok_or(Inconsistency::UnknownTopic(id))
     }
 
-    fn set_partition(&mut self, record: &PartitionRecord) -> Result<(), String> {
+    fn set_partition(&mut self, record: &PartitionRecord) -> Result<(), Inconsistency> {
         let partition = PartitionImage {
             replicas: nodes(&record.replicas),
             isr: nodes(&record.isr),
@@ -186,20 +233,20 @@ impl MetadataImage {
         Ok(())
     }
 
-    fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), String> {
+    fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), Inconsistency> {
         let index = PartitionIndex(record.partition_id);
         let topic = self.topic_mut(record.topic_id)?;
         let partition = topic
             .partitions
             .get_mut(&index)
-            .ok_or_else(|| format!("topic {} has no partition {index}", topic.name))?;
+            .ok_or_else(|| Inconsistency::UnknownPartition(topic.name.clone(), index))?;
         partition.change(record);
         Ok(())
     }
 
-    fn remove_topic(&mut self, record: &RemoveTopicRecord) -> Result<(), String> {
+    fn remove_topic(&mut self, record: &RemoveTopicRecord) -> Result<(), Inconsistency> {
         let id = record.topic_id;
-        let name = self.topic_names.remove(&TopicId(id)).ok_or_else(|| unknown_topic(id))?;
+        let name = self.topic_names.remove(&TopicId(id)).ok_or(Inconsistency::UnknownTopic(id))?;
         self.topics.remove(&name);
         self.configs.remove(&ConfigResource::new(ResourceType::Topic, name));
         Ok(())
@@ -225,9 +272,9 @@ impl MetadataImage {
         }
     }
 
-    fn set_config(&mut self, record: &ConfigRecord) -> Result<(), String> {
+    fn set_config(&mut self, record: &ConfigRecord) -> Result<(), Inconsistency> {
         let kind = ResourceType::from_code(record.resource_type)
-            .ok_or_else(|| format!("resource type {} is not known", record.resource_type))?;
+            .ok_or(Inconsistency::UnknownResourceType(record.resource_type))?;
         let resource = ConfigResource::new(kind, owned(&record.resource_name));
         let mut values = self.configs.get(&resource).cloned().unwrap_or_default();
         match &record.value {
@@ -302,12 +349,4 @@ fn fill_directories(directories: Vec<Uuid>, replicas: usize) -> Vec<Uuid> {
 
 fn nodes(ids: &[i32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
-}
-
-fn unknown_broker(id: i32) -> String {
-    format!("broker {id} is not registered")
-}
-
-fn unknown_topic(id: Uuid) -> String {
-    format!("no topic has the id {id}")
 }

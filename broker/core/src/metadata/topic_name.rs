@@ -16,20 +16,38 @@ pub fn is_internal(name: &str) -> bool {
     [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE].contains(&name)
 }
 
-/// Validates a topic name. The error is the message for the client.
-pub fn validate(name: &str) -> Result<(), String> {
-    let reason = if name.is_empty() {
-        "the empty string is not allowed".to_owned()
+/// Why a topic name is invalid. The text is the message for the client.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TopicNameError {
+    /// The name is empty.
+    #[error("Topic name is invalid: the empty string is not allowed")]
+    Empty,
+    /// The name is `.` or `..`.
+    #[error("Topic name is invalid: '{0}' is not allowed")]
+    Reserved(String),
+    /// The name has more than [`LENGTH_MAX`] characters.
+    #[error("Topic name is invalid: the length of '{0}' is longer than the max allowed length {LENGTH_MAX}")]
+    TooLong(String),
+    /// The name contains a character that is not allowed.
+    #[error(
+        "Topic name is invalid: '{0}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
+    )]
+    IllegalCharacter(String),
+}
+
+/// Validates a topic name.
+pub fn validate(name: &str) -> Result<(), TopicNameError> {
+    if name.is_empty() {
+        Err(TopicNameError::Empty)
     } else if name == "." || name == ".." {
-        format!("'{name}' is not allowed")
+        Err(TopicNameError::Reserved(name.to_owned()))
     } else if name.chars().count() > LENGTH_MAX {
-        format!("the length of '{name}' is longer than the max allowed length {LENGTH_MAX}")
+        Err(TopicNameError::TooLong(name.to_owned()))
     } else if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
-        format!("'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'")
+        Err(TopicNameError::IllegalCharacter(name.to_owned()))
     } else {
-        return Ok(());
-    };
-    Err(format!("Topic name is invalid: {reason}"))
+        Ok(())
+    }
 }
 
 /// Returns the name as it appears in metric names, where `.` becomes `_`. Returns `None` if it has neither character and so
@@ -47,7 +65,7 @@ mod tests {
         for good in ["a", "truck_gps", "ecommerce.order.event.created.v1", "...", &"a".repeat(249)] {
             assert_eq!(validate(good), Ok(()), "{good}");
         }
-        let error_text = |name: &str| validate(name).expect_err("rejected");
+        let error_text = |name: &str| validate(name).expect_err("rejected").to_string();
         assert_eq!(error_text(""), "Topic name is invalid: the empty string is not allowed");
         assert_eq!(error_text(".."), "Topic name is invalid: '..' is not allowed");
         let message = "Topic name is invalid: 'a b' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'";

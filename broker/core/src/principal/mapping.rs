@@ -30,6 +30,15 @@ enum Case {
     Upper,
 }
 
+/// Why a rule is invalid.
+#[derive(Debug, thiserror::Error)]
+enum RuleError {
+    #[error("Value must be DEFAULT, or rules of the form RULE:pattern/replacement/[LU]")]
+    Malformed,
+    #[error(transparent)]
+    Pattern(#[from] regex::Error),
+}
+
 impl MappingRules {
     /// Parses the value of `ssl.principal.mapping.rules`.
     ///
@@ -70,21 +79,20 @@ impl MappingRules {
 }
 
 /// Parses the rule at the start of `text`. Returns it with the remaining text.
-fn rule(text: &str) -> Result<(Rule, &str), String> {
-    let form = "Value must be DEFAULT, or rules of the form RULE:pattern/replacement/[LU]";
-    let body = text.strip_prefix("RULE:").ok_or(form)?;
-    let (pattern, body) = until_slash(body).ok_or(form)?;
-    let (replacement, rest) = until_slash(body).ok_or(form)?;
+fn rule(text: &str) -> Result<(Rule, &str), RuleError> {
+    let body = text.strip_prefix("RULE:").ok_or(RuleError::Malformed)?;
+    let (pattern, body) = until_slash(body).ok_or(RuleError::Malformed)?;
+    let (replacement, rest) = until_slash(body).ok_or(RuleError::Malformed)?;
     let (case, rest) = match rest.chars().next() {
         Some('L') => (Case::Lower, &rest[1..]),
         Some('U') => (Case::Upper, &rest[1..]),
         _ => (Case::Unchanged, rest),
     };
     if !rest.trim_start().is_empty() && !rest.trim_start().starts_with(',') {
-        return Err(form.to_owned());
+        return Err(RuleError::Malformed);
     }
     // The whole subject has to match.
-    let pattern = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| error.to_string())?;
+    let pattern = Regex::new(&format!("^(?:{pattern})$"))?;
     Ok((Rule::Mapping { pattern, replacement, case }, rest))
 }
 

@@ -1,5 +1,6 @@
 //! Parses and validates `max.connections.per.ip` and its overrides, which are a list of `host:number` entries.
 
+use crate::clamp;
 use crate::config::broker::server;
 use crate::config::{ConfigError, Properties, list};
 
@@ -30,5 +31,5 @@ fn parse(entry: &str) -> Option<(&str, usize)> {
     let (host, number) = entry.rsplit_once(':')?;
     let host = host.trim();
     let number = number.trim().parse::<i32>().ok()?;
-    (!host.is_empty()).then(|| (host.trim_matches(['[', ']']), usize::try_from(number).unwrap_or(0)))
+    (!host.is_empty()).then(|| (host.trim_matches(['[', ']']), clamp::count(number)))
 }

@@ -8,6 +8,7 @@ use super::{
     FetchContent, FetchRequest, LogEnd, Output, PeerRequest, Raft, ReplicaKey, RequestFailure,
     ResponseStatus, Role, Settings, SnapshotChunk, StepContext, voters,
 };
+use crate::clamp;
 
 /// The interval, in fetch timeouts, between checks that the leader has this voter's current endpoints.
 const UPDATE_VOTER_FETCH_TIMEOUTS: i64 = 3;
@@ -113,7 +114,7 @@ impl Raft {
             return;
         }
         let count = i64::try_from(addresses.len()).unwrap_or(i64::MAX);
-        let chosen = usize::try_from(self.random_below(count)).unwrap_or_default();
+        let chosen = clamp::count(self.random_below(count));
         let request = self.fetch_request();
         self.peers.send(context, addresses.swap_remove(chosen), request);
     }

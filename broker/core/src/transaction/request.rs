@@ -6,6 +6,7 @@ use bytestring::ByteString;
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::{Transaction, Transactions};
+use crate::group::{PatternError, compile_pattern};
 use crate::machine::typed_requests;
 
 /// A topic name and a partition index.
@@ -189,9 +190,9 @@ impl ListFilter {
     ///
     /// # Errors
     /// Fails if the pattern is not a valid regular expression, or is too large.
-    pub fn matching(self, pattern: Option<&str>) -> Result<Self, String> {
+    pub fn matching(self, pattern: Option<&str>) -> Result<Self, PatternError> {
         let pattern = pattern.filter(|pattern| !pattern.is_empty());
-        let pattern = pattern.map(crate::group::compile_pattern).transpose()?;
+        let pattern = pattern.map(compile_pattern).transpose()?;
         Ok(Self { pattern, ..self })
     }
 }

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_core::clamp;
 use milena_core::config::broker::server;
 use milena_core::principal::Principal;
 use milena_protocol::messages::client_data::DefaultPrincipalData;
@@ -64,7 +65,7 @@ pub(crate) async fn send_as_node<R: ToController>(broker: &Broker, request: &R) 
 
 async fn send<R: ToController>(broker: &Broker, request: &R, api: &str) -> Option<R::Response> {
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
-    let request_timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default());
+    let request_timeout = clamp::millis(timeout_ms);
     let response = broker.forwarding.send_within(request, request_timeout).await;
     response
         .inspect_err(|error| tracing::warn!(%error, api, "cannot forward request to the active controller"))

@@ -1,8 +1,7 @@
 //! Options for outgoing connections to other nodes. All such connections are configured here.
 
-use std::time::Duration;
-
 use milena_client::{Dialer, Options};
+use milena_core::clamp;
 use milena_core::config::broker::server;
 
 use crate::config::Config;
@@ -21,13 +20,15 @@ pub(crate) fn dialer(config: &Config, listener: &str, options: Options) -> Diale
         let same = options.connect_timeout;
         return Dialer::new(options, same);
     }
-    let [first, max] = keys.map(|key| u64::try_from(properties.long(key)).unwrap_or_default().max(1));
-    let connect_timeout = Duration::from_millis(first.min(max));
-    Dialer::new(Options { connect_timeout, ..options }, Duration::from_millis(max))
+    let [first, max] = keys.map(|key| clamp::millis(properties.long(key).max(1)));
+    let connect_timeout = first.min(max);
+    Dialer::new(Options { connect_timeout, ..options }, max)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
+use milena_core::clamp;
 use milena_core::config::Properties;
 use milena_core::config::broker::server;
 use milena_core::metadata::ClientQuotas;
@@ -27,14 +28,14 @@ impl Config {
         // A listener without its own value uses the broker-wide value.
         let int = |name: &str, key| properties.listener_int(name, key).unwrap_or_else(|| properties.int(key));
         let limits = |name: &str| ListenerLimits {
-            max: count(int(name, &server::MAX_CONNECTIONS)),
+            max: clamp::count(int(name, &server::MAX_CONNECTIONS)),
             creation_rate: int(name, &server::MAX_CONNECTION_CREATION_RATE),
             is_protected: names.len() > 1 && name == inter_broker,
         };
         Limits {
-            total_max: count(properties.int(&server::MAX_CONNECTIONS)),
+            total_max: clamp::count(properties.int(&server::MAX_CONNECTIONS)),
             creation_rate: properties.int(&server::MAX_CONNECTION_CREATION_RATE),
-            per_ip_max: count(properties.int(&server::MAX_CONNECTIONS_PER_IP)),
+            per_ip_max: clamp::count(properties.int(&server::MAX_CONNECTIONS_PER_IP)),
             max_by_ip: per_ip::overrides(properties).flat_map(address).collect(),
             rate_by_ip: rates(quotas).filter_map(|(ip, rate)| address((ip?, rate))).collect(),
             default_ip_rate: rates(quotas).find(|(ip, _)| ip.is_none()).map(|(_, rate)| rate),
@@ -45,7 +46,7 @@ impl Config {
     /// Returns the quota windows for the connection creation rate.
     pub(crate) fn connection_windows(&self) -> Windows {
         Windows {
-            count: count(self.properties.int(&server::QUOTA_WINDOW_NUM)),
+            count: clamp::count(self.properties.int(&server::QUOTA_WINDOW_NUM)),
             length_ms: i64::from(self.properties.int(&server::QUOTA_WINDOW_SIZE_SECONDS)) * 1_000,
         }
     }
@@ -68,8 +69,4 @@ fn address<T>((host, limit): (&str, T)) -> Option<(IpAddr, T)> {
             None
         }
     }
-}
-
-fn count(value: i32) -> usize {
-    usize::try_from(value).unwrap_or(0)
 }

@@ -1,9 +1,9 @@
 //! Group coordinators, which store their state in `__consumer_offsets`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytestring::ByteString;
+use milena_core::clamp;
 use milena_core::config::Properties;
 use milena_core::config::broker::coordinators as keys;
 use milena_core::group::{Coordinator, EndTransaction, GroupRecord, GroupSettings, Request};
@@ -24,7 +24,7 @@ pub(super) fn settings(node_id: NodeId, properties: &Properties) -> Settings<Gro
     let timeout_ms = properties.int(&keys::OFFSETS_COMMIT_TIMEOUT_MS);
     Settings {
         machine: GroupSettings { node_id, ..GroupSettings::from(properties) },
-        commit_timeout: Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default()),
+        commit_timeout: clamp::millis(timeout_ms),
         compression: i16::try_from(codec).ok().and_then(Compression::from_id).unwrap_or_default(),
     }
 }

@@ -7,8 +7,8 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
+use milena_core::clamp;
 use milena_core::machine::{CallId, Machine};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
@@ -256,7 +256,7 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
             return Ok(());
         }
         for (batch, origin) in K::encode(records, now(), self.settings.compression) {
-            let count = usize::try_from(batch.header().count).unwrap_or_default();
+            let count = clamp::count(batch.header().count);
             let (batched, rest) = records.split_at(count.min(records.len()));
             records = rest;
             match self.log.append(&batch, origin) {
@@ -350,6 +350,5 @@ async fn until(at: Option<Instant>) {
 }
 
 fn instant(at: Timestamp, now: Timestamp) -> Instant {
-    let ms = u64::try_from(at.ms_since(now)).unwrap_or_default();
-    Instant::now() + Duration::from_millis(ms)
+    Instant::now() + clamp::millis(at.ms_since(now))
 }

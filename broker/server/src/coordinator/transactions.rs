@@ -1,7 +1,6 @@
 //! Transaction coordinators, which store their state in `__transaction_state`.
 
-use std::time::Duration;
-
+use milena_core::clamp;
 use milena_core::config::Properties;
 use milena_core::config::broker::server;
 use milena_core::metadata::topic_name;
@@ -16,7 +15,7 @@ pub(super) fn settings(properties: &Properties) -> Settings<TransactionSettings>
     let timeout_ms = properties.int(&server::REQUEST_TIMEOUT_MS);
     Settings {
         machine: TransactionSettings::from(properties),
-        commit_timeout: Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default()),
+        commit_timeout: clamp::millis(timeout_ms),
         compression: Compression::None,
     }
 }

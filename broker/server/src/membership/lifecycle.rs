@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use bytestring::ByteString;
 use futures::future::BoxFuture;
+use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
 use milena_core::lifecycle::{
     Heartbeat, HeartbeatResponse, Input, Lifecycle as Machine, Output, Settings, State,
@@ -211,10 +212,7 @@ impl Member {
         let mut addresses = self.addresses.clone();
         let (mut leader, mut applied) = (self.quorum.leader(), self.quorum.applied_ends());
         while machine.state() != State::ShuttingDown {
-            let due = machine.next_deadline().map(|due| {
-                let ms = u64::try_from(due.ms_since(now())).unwrap_or(0);
-                Instant::now() + Duration::from_millis(ms)
-            });
+            let due = machine.next_deadline().map(|due| Instant::now() + clamp::millis(due.ms_since(now())));
             let input = tokio::select! {
                 Some(input) = inbox.recv() => input,
                 Ok(()) = leader.changed() => match leader.borrow_and_update().id {
@@ -336,7 +334,7 @@ fn settings(config: &Config) -> Settings {
 
 fn session_timeout(config: &Config) -> Duration {
     let ms = config.properties.int(&quorum::BROKER_SESSION_TIMEOUT_MS);
-    Duration::from_millis(u64::try_from(ms).unwrap_or_default())
+    clamp::millis(ms)
 }
 
 /// Builds the registration request of this broker.

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use milena_core::clamp;
 use milena_protocol::TopicId;
 
 /// The traffic counters of one topic, updated with relaxed additions.
@@ -24,7 +25,7 @@ impl Traffic {
     /// Records an appended batch.
     pub(crate) fn appended(&self, bytes: usize, records: i32) {
         add(&self.received_bytes, bytes as u64);
-        add(&self.received_records, u64::try_from(records).unwrap_or(0));
+        add(&self.received_records, clamp::count(records) as u64);
     }
 
     /// Records a produce attempt and whether it succeeded.

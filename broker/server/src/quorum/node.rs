@@ -103,7 +103,7 @@ impl Node {
         let history = VoterHistory::new(base, history.recorded);
         let settings = Settings { has_new_log, ..settings(&config, dir.meta.directory_id) };
         let election = election_file.read()?;
-        let half = u64::try_from(seed >> 64).unwrap_or_default();
+        let half = u64::try_from(seed >> 64).expect("the upper half has 64 bits");
         let raft = Raft::new(settings, election, log.end(), history, half);
         Ok(Self {
             config,

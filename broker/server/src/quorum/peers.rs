@@ -6,10 +6,11 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytestring::ByteString;
 use milena_client::{ClientError, Connection, Dialer, Options, address};
+use milena_core::clamp;
 use milena_core::config::broker::quorum;
 use milena_core::raft::{Address, PeerRequest, PeerResponse, RequestFailure};
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
@@ -50,7 +51,7 @@ struct Inner {
 impl Peers {
     pub(super) fn new(config: &Config, cluster_id: ByteString) -> Self {
         let timeout_ms = config.properties.int(&quorum::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
-        let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default().max(1));
+        let timeout = clamp::millis(timeout_ms.max(1));
         let fetch_bytes_max = config.properties.int(&quorum::CONTROLLER_QUORUM_FETCH_MAX_BYTES);
         let snapshot_bytes_max = config.properties.int(&quorum::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES);
         Self(Arc::new(Inner {

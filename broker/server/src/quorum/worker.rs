@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use milena_core::clamp;
 use milena_core::controller::{ControllerReply, ControllerRequest};
 use milena_core::machine::CallId;
 use milena_core::metadata::MetadataImage;
@@ -210,8 +211,7 @@ pub(super) fn unless_full<T>(done: anyhow::Result<T>) -> anyhow::Result<Option<T
 
 /// Sleeps until `deadline`. Never completes if it is `None`.
 async fn until(deadline: Option<Timestamp>) {
-    let wait_ms = deadline.map(|deadline| u64::try_from(deadline.ms_since(now())).unwrap_or(0));
-    at(wait_ms.map(|ms| Instant::now() + Duration::from_millis(ms))).await;
+    at(deadline.map(|deadline| Instant::now() + clamp::millis(deadline.ms_since(now())))).await;
 }
 
 async fn at(deadline: Option<Instant>) {

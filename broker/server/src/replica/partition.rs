@@ -452,7 +452,7 @@ fn target_compression(compression: CompressionType) -> Option<TargetCompression>
 }
 
 fn log_config(config: &TopicConfig) -> LogConfig {
-    let at_least_zero = |value: i32| u32::try_from(value).unwrap_or(0);
+    let at_least_zero = |value: i32| value.max(0).unsigned_abs();
     LogConfig {
         segment_bytes: at_least_zero(config.segment_bytes),
         segment_age_ms_max: segment_age_ms_max(config),

@@ -65,7 +65,7 @@ impl Throttle {
 
     /// Returns true if the rate exceeds the limit, so that throttled replicas must wait.
     pub(crate) fn is_exceeded(&self) -> bool {
-        let limit = u64::try_from(self.live.current().long(self.limit)).unwrap_or(0);
+        let limit = self.live.current().long(self.limit).max(0).unsigned_abs();
         self.rate.lock().unwrap_or_else(PoisonError::into_inner).is_above(now(), limit)
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use milena_core::clamp;
 use milena_core::quota::Windows;
 use milena_core::quota::connections::{self as quota, Limits};
 use milena_protocol::Timestamp;
@@ -101,7 +102,7 @@ impl Connections {
     /// Counts a connection against the creation rates. Returns the number of milliseconds that it must wait.
     fn arrive(&self, listener: &str, ip: IpAddr) -> Result<i64, ConnectionRejection> {
         let (mut state, now) = (self.lock(), self.now());
-        let pause = |ms| ConnectionRejection::TooFast(Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
+        let pause = |ms: i64| ConnectionRejection::TooFast(clamp::millis(ms));
         state.counts.arrive_from(now, ip).map_err(pause)?;
         Ok(state.counts.arrive(now, listener))
     }

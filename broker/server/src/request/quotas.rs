@@ -17,6 +17,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use milena_core::clamp;
 use milena_core::config::Properties;
 use milena_core::config::broker::server;
 use milena_core::metadata::{ClientQuotas, MetadataDelta, MetadataImage};
@@ -140,7 +141,7 @@ impl Quotas {
         if let Some(field) = field {
             *field = pause_ms;
         }
-        context.meter.mute(Duration::from_millis(u64::try_from(pause_ms).unwrap_or(0)));
+        context.meter.mute(clamp::millis(pause_ms));
     }
 
     /// Discards the processing time of a request that is exempt from quotas.

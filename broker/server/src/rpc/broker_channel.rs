@@ -9,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use milena_client::{ClientError, Connection, Dialer, Options, address};
+use milena_core::clamp;
 use milena_core::config::broker::server;
 use milena_protocol::{NodeId, Request};
 
@@ -39,7 +40,7 @@ impl BrokerChannel {
         let options = Options {
             client_id: format!("broker-{}", config.node_id).into(),
             connect_timeout: CONNECT_TIMEOUT,
-            request_timeout: Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default()),
+            request_timeout: clamp::millis(timeout_ms),
             in_flight_max: IN_FLIGHT_MAX,
             ..Options::default()
         };

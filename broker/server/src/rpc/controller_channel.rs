@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use milena_client::{ClientError, Connection, Dialer, Options, address};
+use milena_core::clamp;
 use milena_core::config::broker::quorum;
 use milena_protocol::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 use milena_protocol::messages::alter_partition::AlterPartitionRequest;
@@ -92,7 +93,7 @@ impl ControllerChannel {
         let options = Options {
             client_id: format!("broker-{}", config.node_id).into(),
             connect_timeout: CONNECT_TIMEOUT,
-            request_timeout: Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default()),
+            request_timeout: clamp::millis(timeout_ms),
             in_flight_max: IN_FLIGHT_MAX,
             ..Options::default()
         };

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use milena_core::clamp;
 use milena_core::group::TopicPartition;
 use milena_core::share::{AcquireRequest, BatchSpan, SessionKey, ShareKey, SharePartition, ShareSettings};
 use milena_protocol::messages::share_fetch::AcquiredRecords;
@@ -141,8 +142,7 @@ impl Fetch {
         else {
             return Ok(None);
         };
-        let records =
-            usize::try_from(self.demand.records_max.min(self.settings.in_flight_max)).unwrap_or_default();
+        let records = clamp::count(self.demand.records_max.min(self.settings.in_flight_max));
         let expected_bytes = match share_partition.record_bytes.load(Ordering::Relaxed) {
             0 => FIRST_READ_BYTES,
             record_bytes => record_bytes.saturating_mul(records).saturating_add(READ_MARGIN_BYTES),
@@ -155,8 +155,7 @@ impl Fetch {
         let bytes = read.records.into_bytes().map_err(|_| ErrorCode::KafkaStorageError)?;
         let headers: Vec<_> =
             batches(bytes.clone()).map_while(Result::ok).map(|batch| *batch.header()).collect();
-        let count: usize =
-            headers.iter().map(|header| usize::try_from(header.count).unwrap_or_default()).sum();
+        let count: usize = headers.iter().map(|header| clamp::count(header.count)).sum();
         if count > 0 {
             share_partition.record_bytes.store(bytes.len().div_ceil(count), Ordering::Relaxed);
         }

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytestring::ByteString;
+use milena_core::clamp;
 use milena_core::config::broker::coordinators as keys;
 use milena_core::transaction::{Producer, TopicPartition, Transactions};
 use milena_protocol::ErrorCode;
@@ -36,8 +36,7 @@ pub(crate) async fn verify(
     broker: &Arc<Broker>,
     verification: &VerificationRequest,
 ) -> BTreeMap<TopicPartition, ErrorCode> {
-    let ms =
-        |key| Duration::from_millis(u64::try_from(broker.config.properties.int(key)).unwrap_or_default());
+    let ms = |key| clamp::millis(broker.config.properties.int(key));
     let pause = ms(&keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS);
     let deadline = Instant::now() + ms(&keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS);
     loop {

@@ -94,11 +94,11 @@ fn owns_secret(operator: &Operator, key: &ClusterKey, uid: &str, name: &str) -> 
 pub(crate) async fn renew_existing(
     operator: &Operator,
     cluster: &KafkaCluster,
+    uid: &str,
     observed: &ObservedCluster,
 ) -> Result<Duration, ApplyError> {
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let uid = cluster.uid().unwrap_or_default();
-    let pools = Role::ALL.into_iter().filter(|role| owns_secret(operator, &key, &uid, &key.pods(*role)));
+    let pools = Role::ALL.into_iter().filter(|role| owns_secret(operator, &key, uid, &key.pods(*role)));
     let desired = DesiredCerts {
         key: &key,
         ca: &cluster.spec.cluster_ca,
@@ -109,7 +109,7 @@ pub(crate) async fn renew_existing(
     if desired.pools.is_empty() {
         return Ok(REQUEUE_DELAY_MAX);
     }
-    let certificate_plan = super::ensure_secrets(operator, &desired, &uid, observed).await?;
+    let certificate_plan = super::ensure_secrets(operator, &desired, uid, observed).await?;
     Ok(requeue_delay(&certificate_plan))
 }
 

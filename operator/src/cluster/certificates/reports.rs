@@ -1,8 +1,11 @@
 //! Reads from the pods' metrics which certificates they have loaded.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::string::FromUtf8Error;
 use std::time::Duration;
 
+use axum::http::uri::InvalidUri;
+use axum::http::{StatusCode, Uri};
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper_util::client::legacy::Client;
@@ -63,7 +66,9 @@ pub(crate) async fn fetch(
             let page = requests
                 .await
                 .ok()?
-                .inspect_err(|error| tracing::debug!(name, error, "cannot read certificate metrics"))
+                .inspect_err(|error| {
+                    tracing::debug!(name, error = error.to_string(), "cannot read certificate metrics")
+                })
                 .ok()?;
             Some((name, Some(read(&page, provided_listeners))))
         }
@@ -73,20 +78,33 @@ pub(crate) async fn fetch(
     stream::iter(requests.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
 }
 
-async fn fetch_metrics(address: &str) -> Result<String, String> {
+/// Why the metrics of a pod could not be read.
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error("{address}: {error}")]
+    Address { address: String, error: InvalidUri },
+    #[error(transparent)]
+    Request(#[from] hyper_util::client::legacy::Error),
+    #[error("{0}")]
+    Status(StatusCode),
+    #[error("{0}")]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Encoding(#[from] FromUtf8Error),
+}
+
+async fn fetch_metrics(address: &str) -> Result<String, FetchError> {
     let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
     let address = format!("http://{host}:{HTTP_PORT}/metrics/certificates");
-    let address = address.parse().map_err(|error| format!("{address}: {error}"))?;
+    let uri = address.parse::<Uri>().map_err(|error| FetchError::Address { address, error })?;
     let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
-    let response = client.get(address).await.map_err(|error| error.to_string())?;
+    let response = client.get(uri).await?;
     if !response.status().is_success() {
-        return Err(response.status().to_string());
+        return Err(FetchError::Status(response.status()));
     }
-    let body = Limited::new(response.into_body(), PAGE_BYTES_MAX)
-        .collect()
-        .await
-        .map_err(|error| error.to_string())?;
-    String::from_utf8(body.to_bytes().to_vec()).map_err(|error| error.to_string())
+    let body =
+        Limited::new(response.into_body(), PAGE_BYTES_MAX).collect().await.map_err(FetchError::Body)?;
+    Ok(String::from_utf8(body.to_bytes().to_vec())?)
 }
 
 fn read(page: &str, provided_listeners: &BTreeSet<String>) -> Report {

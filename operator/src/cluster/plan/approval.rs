@@ -156,7 +156,7 @@ mod tests {
     }
 
     fn pending_approval_for(resource: &KafkaCluster) -> Option<String> {
-        let cluster = validate(resource, "image", Layout::for_new_cluster(&[])).unwrap();
+        let cluster = validate(resource, "uid", "image", Layout::for_new_cluster(&[])).unwrap();
         pending_approval(&cluster, resource, &ObservedCluster::default())
     }
 

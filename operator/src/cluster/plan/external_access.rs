@@ -138,7 +138,7 @@ mod tests {
             "{{brokers: 1, storage: {{size: 1Gi}}, listeners: [{{name: outer, port: 9094, {listener}}}]}}"
         );
         let cluster = KafkaCluster::new("demo", serde_saphyr::from_str(&spec).unwrap());
-        let cluster = validate(&cluster, "image", Layout::for_new_cluster(&[])).unwrap();
+        let cluster = validate(&cluster, "uid", "image", Layout::for_new_cluster(&[])).unwrap();
         let pod: Pod = serde_json::from_value(json!({"status": {"hostIP": "10.0.0.7"}})).unwrap();
         let observed = ObservedCluster {
             objects: [((Kind::Service, "demo-broker-0-outer".to_owned()), service)].into(),

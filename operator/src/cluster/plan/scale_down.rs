@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_core::clamp;
 use milena_protocol::NodeId;
 
 use super::nodes::CurrentNodes;
@@ -145,7 +146,7 @@ pub(crate) fn blocker(
             "brokers {names} have {size} of records, but the other brokers have only {free} free"
         ));
     }
-    let remaining_brokers = usize::try_from(cluster.brokers).unwrap_or(0);
+    let remaining_brokers = clamp::count(cluster.brokers);
     let has_too_many_replicas = |partition: &&PartitionView| {
         let target = partition.target();
         let is_user_topic = internal_replicas(cluster, partition).is_none();

@@ -121,7 +121,7 @@ mod tests {
     fn cluster() -> ValidatedCluster {
         let spec = json!({"brokers": 3, "storage": {"size": "1Gi", "storageClassName": "fast"}});
         let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
-        validate(&cluster, "image", Layout::for_new_cluster(&[])).unwrap()
+        validate(&cluster, "uid", "image", Layout::for_new_cluster(&[])).unwrap()
     }
 
     fn observed(classes: [&str; 3]) -> ObservedCluster {

@@ -18,13 +18,12 @@ fn cluster_of(spec: &str, layout: Layout) -> ValidatedCluster {
     let spec = serde_saphyr::from_str(&format!("{{{brokers} storage: {{size: 1Gi}}, {spec}}}")).unwrap();
     let mut cluster = KafkaCluster::new("demo", spec);
     cluster.metadata.namespace = Some("ns".to_owned());
-    cluster.metadata.uid = Some("uid".to_owned());
-    validate(&cluster, "image:1", layout).unwrap()
+    validate(&cluster, "uid", "image:1", layout).unwrap()
 }
 
 fn cluster_with(storage: &str) -> ValidatedCluster {
     let spec = serde_saphyr::from_str(&format!("{{brokers: 1, storage: {storage}}}")).unwrap();
-    validate(&KafkaCluster::new("demo", spec), "image:1", Layout::for_new_cluster(&[])).unwrap()
+    validate(&KafkaCluster::new("demo", spec), "uid", "image:1", Layout::for_new_cluster(&[])).unwrap()
 }
 
 fn built(spec: &str) -> Vec<Manifest> {

@@ -86,7 +86,7 @@ mod tests {
         let cluster = |brokers: i32| {
             let spec = json!({"brokers": brokers, "storage": {"size": "1Gi"}});
             let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
-            validate(&cluster, "image", Layout::for_new_cluster(&[])).unwrap()
+            validate(&cluster, "uid", "image", Layout::for_new_cluster(&[])).unwrap()
         };
         let at = |second| Timestamp::from_second(second).unwrap();
         let first = status(&cluster(1), &view(8), PRESENT, None, at(100)).unwrap();

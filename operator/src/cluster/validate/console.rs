@@ -15,15 +15,15 @@ pub(super) fn console(
     match desired {
         None => Ok(choose_listener(Console::default(), listeners).ok().filter(|_| !layout.is_first)),
         Some(Console { enabled: Some(false), .. }) => Ok(None),
-        Some(desired) => {
-            choose_listener(desired.clone(), listeners).map(Some).map_err(ValidationError::InvalidConsole)
-        }
+        Some(desired) => choose_listener(desired.clone(), listeners).map(Some),
     }
 }
 
-fn choose_listener(console: Console, listeners: &[Listener]) -> Result<Console, String> {
+fn choose_listener(console: Console, listeners: &[Listener]) -> Result<Console, ValidationError> {
     if let Some(listener) = listeners.iter().find(|listener| listener.port == CONSOLE_PORT) {
-        return Err(format!("it needs port {CONSOLE_PORT}, which is used by the listener {}", listener.name));
+        let message =
+            format!("it needs port {CONSOLE_PORT}, which is used by the listener {}", listener.name);
+        return Err(ValidationError::InvalidConsole(message));
     }
     let authentication = |listener: &Listener| listener.authentication.as_ref().map(|it| it.kind);
     let usable = listeners.iter().filter(|listener| {
@@ -32,10 +32,10 @@ fn choose_listener(console: Console, listeners: &[Listener]) -> Result<Console, 
     });
     match usable.min_by_key(|listener| (authentication(listener).is_none(), listener.is_external())) {
         Some(listener) => Ok(Console { listener: Some(listener.name.clone()), ..console }),
-        None => Err(format!(
+        None => Err(ValidationError::InvalidConsole(format!(
             "there is no listener {}with scram-sha-512 or without authentication",
             console.listener.map(|name| name + " ").unwrap_or_default()
-        )),
+        ))),
     }
 }
 

@@ -4,7 +4,7 @@ use super::*;
 
 fn check(spec: &str) -> Result<ValidatedCluster, ValidationError> {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
-    validate(&KafkaCluster::new("demo", spec), "default-image", Layout::for_new_cluster(&[]))
+    validate(&KafkaCluster::new("demo", spec), "uid", "default-image", Layout::for_new_cluster(&[]))
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn invalid_specs_are_rejected_with_a_specific_reason() {
         let spec = spec.replace("brokers: 1, storage", "storage");
         let parsed = if spec.starts_with("storage") {
             let spec = serde_saphyr::from_str(&format!("{{brokers: 1, {spec}}}")).unwrap();
-            validate(&KafkaCluster::new("demo", spec), "image", Layout::for_new_cluster(&[]))
+            validate(&KafkaCluster::new("demo", spec), "uid", "image", Layout::for_new_cluster(&[]))
         } else {
             check(&spec)
         };
@@ -142,7 +142,7 @@ fn too_long_service_names_are_rejected() {
         let spec = "{brokers: 100, storage: {size: 1Gi}, listeners: [{name: abcdefghijklmno, port: 9094, \
             type: LoadBalancer}]}";
         let cluster = KafkaCluster::new(cluster, serde_saphyr::from_str(spec).unwrap());
-        validate(&cluster, "image", Layout::for_new_cluster(&[]))
+        validate(&cluster, "uid", "image", Layout::for_new_cluster(&[]))
     };
     assert!(check("demo").is_ok());
     let error = check(&"x".repeat(40)).unwrap_err();

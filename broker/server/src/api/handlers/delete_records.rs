@@ -13,8 +13,8 @@
 //! deleted records can reappear after a crash.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use milena_core::clamp;
 use milena_core::metadata::topic_name;
 use milena_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
@@ -36,7 +36,7 @@ pub(crate) async fn handle(
 ) -> HandlerResult<DeleteRecordsResponse> {
     // Resolve the offsets before the first await, so that records produced after this request are not deleted.
     let requested: Vec<_> = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()).collect();
-    let deadline = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let deadline = Instant::now() + clamp::millis(request.timeout_ms);
     let plans: Vec<_> = requested.iter().flat_map(|topic| plan_topic(broker, topic)).collect();
     let planned: Vec<_> = plans.iter().map(|plan| plan.as_ref().ok().cloned()).collect();
     let partitions = broker.partitions.clone();

@@ -139,7 +139,8 @@ fn describe(
     let layers = image.layers(broker.node_id, Some(&resource), &broker.config.properties);
     let mut entries = match kind {
         ResourceType::Topic => {
-            topic_name::validate(name).map_err(|m| Rejection::new(ErrorCode::InvalidTopicException, m))?;
+            topic_name::validate(name)
+                .map_err(|error| Rejection::new(ErrorCode::InvalidTopicException, error.to_string()))?;
             image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             table_entries(topic::KEYS, |key| layers.describe_topic(key))
         }

@@ -49,7 +49,7 @@ pub(crate) async fn handle(
 }
 
 fn check(broker: &Broker, topic: &str) -> Result<(), TopicError> {
-    topic_name::validate(topic).map_err(|message| (ErrorCode::InvalidTopicException, message))?;
+    topic_name::validate(topic).map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
     let known = broker.image().topic(topic).is_some();
     let unknown = "This server does not host this topic-partition.";
     known.then_some(()).ok_or_else(|| (ErrorCode::UnknownTopicOrPartition, unknown.to_owned()))

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_core::acl::Operation;
+use milena_core::clamp;
 use milena_core::config::broker::server;
 use milena_core::fetch_session::{FetchTarget, PartitionKey, SessionFetch, SessionResponse};
 use milena_core::metadata::MetadataImage;
@@ -66,7 +67,7 @@ pub(crate) async fn handle(
         Err(code) => return FetchResponse { error_code: code.code(), ..FetchResponse::default() },
     };
     let fetch = Fetch::new(broker, context, &request, &session_fetch);
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
+    let wait = clamp::millis(request.max_wait_ms).min(MAX_WAIT);
     let results = fetch.wait_for_records(Instant::now() + wait).await;
     if let Err(throttle_time_ms) = broker.quotas.fetched(context, fetch.consumed_bytes(&results)) {
         let SessionResponse { error, session_id, .. } = session::postpone(broker, &session_fetch);
@@ -120,7 +121,6 @@ impl<'a> Fetch<'a> {
         request: &FetchRequest,
         session_fetch: &SessionFetch,
     ) -> Self {
-        let bytes = |value: i32| usize::try_from(value).unwrap_or(0);
         let replica_id = session::replica_id(context.version, request);
         let is_follower = replica_id >= 0;
         let access = Access::for_request(broker, context, "Fetch").filter(|_| !is_follower);
@@ -147,10 +147,10 @@ impl<'a> Fetch<'a> {
         let leader_only = is_follower || replica_id == CONSUMER && context.version < VERSION_ANY_REPLICA;
         let limit = match is_follower {
             true => usize::MAX,
-            false => bytes(broker.config.properties.int(&server::FETCH_MAX_BYTES))
+            false => clamp::count(broker.config.properties.int(&server::FETCH_MAX_BYTES))
                 .min(broker.quotas.fetch_bytes_max(context)),
         };
-        let bytes_max = bytes(request.max_bytes).min(limit);
+        let bytes_max = clamp::count(request.max_bytes).min(limit);
         let broker_epoch = request.replica_state.replica_epoch;
         Self {
             broker,
@@ -166,7 +166,7 @@ impl<'a> Fetch<'a> {
                     log_start: Offset(requested.params.log_start_offset),
                 })
                 .collect(),
-            bytes_min: bytes(request.min_bytes).min(bytes_max),
+            bytes_min: clamp::count(request.min_bytes).min(bytes_max),
             bytes_max,
         }
     }
@@ -244,7 +244,7 @@ fn read_request(partition: &FetchPartition) -> ReadRequest {
         // Any negative value means that the reader has no leader epoch.
         current_leader_epoch: LeaderEpoch(partition.current_leader_epoch.max(LeaderEpoch::NONE.0)),
         last_fetched_epoch: LeaderEpoch(partition.last_fetched_epoch),
-        bytes_max: usize::try_from(partition.partition_max_bytes).unwrap_or(0),
+        bytes_max: clamp::count(partition.partition_max_bytes),
         at_least_one: false,
         isolation: Isolation::Uncommitted,
         leader_only: true,

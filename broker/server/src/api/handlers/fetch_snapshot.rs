@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use milena_core::clamp;
 use milena_core::raft::{PeerRequest, PeerResponse};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse};
@@ -26,7 +27,7 @@ pub(crate) async fn handle(
     if !broker.is_this_cluster(request.cluster_id.as_deref()) {
         return failed(ErrorCode::InconsistentClusterId);
     }
-    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
+    let bytes_max = clamp::count(request.max_bytes);
     let ((replica, epoch), id, position) = match wire::from_snapshot_request(request) {
         Ok(peer_request) => peer_request,
         Err(code) => return failed(code),

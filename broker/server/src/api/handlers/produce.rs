@@ -17,10 +17,10 @@
 //! with one of these versions closes the connection (KAFKA-18659).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use milena_core::clamp;
 use milena_core::config::broker::coordinators as keys;
 use milena_core::metadata::{TopicImage, topic_name};
 use milena_core::partition::TransactionCheck;
@@ -55,7 +55,7 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: ProduceRequest,
 ) -> HandlerResult<ProduceResponse> {
-    let (acks, timeout_ms) = (request.acks, u64::try_from(request.timeout_ms).unwrap_or(0));
+    let (acks, timeout_ms) = (request.acks, request.timeout_ms);
     let mut attempts = append_all(broker, context, &request);
     if first_error(&attempts).is_some() {
         let had_to_wait = context.position.wait_until_first().await;
@@ -65,7 +65,7 @@ pub(crate) async fn handle(
         }
     }
     drop(request);
-    let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+    let deadline = Instant::now() + clamp::millis(timeout_ms);
     if acks == ACKS_NONE {
         return match first_error(&attempts) {
             Some(error) => HandlerResult::Close(format!("produce with acks=0 failed: {error}")),

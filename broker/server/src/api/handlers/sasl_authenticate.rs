@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_client::security::scram::{Credential, Hash};
+use milena_core::clamp;
 use milena_core::config::broker::security;
 use milena_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use milena_protocol::{Encoder, ErrorCode};
@@ -130,5 +131,5 @@ fn authenticate(
 pub(super) async fn delay_failure(broker: &Broker, context: &RequestContext) {
     broker.metrics.connections.for_listener(&context.listener.name).unauthenticated();
     let delay = broker.config.properties.int(&security::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
-    tokio::time::sleep(Duration::from_millis(u64::try_from(delay).unwrap_or_default())).await;
+    tokio::time::sleep(clamp::millis(delay)).await;
 }

@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{join, join_all};
 use milena_core::acl::Operation;
+use milena_core::clamp;
 use milena_core::config::broker::server::FETCH_MAX_BYTES;
 use milena_core::controller::Rejection;
 use milena_core::group::{ModernType, Partitions, TopicPartition, topic_partitions};
@@ -115,8 +115,7 @@ fn take_acknowledgements(request: &mut Request) -> Acknowledgements {
 }
 
 fn build_fetch(broker: &Broker, context: &RequestContext, request: &Request, session: SessionKey) -> Fetch {
-    let bytes = |value: i32| usize::try_from(value).unwrap_or(0);
-    let bytes_max = bytes(request.max_bytes.min(broker.config.properties.int(&FETCH_MAX_BYTES)));
+    let bytes_max = clamp::count(request.max_bytes.min(broker.config.properties.int(&FETCH_MAX_BYTES)));
     Fetch {
         settings: broker.shares.settings(&session.group),
         demand: AcquireRequest {
@@ -126,10 +125,9 @@ fn build_fetch(broker: &Broker, context: &RequestContext, request: &Request, ses
             batch_size: request.batch_size.into(),
         },
         session,
-        bytes_min: bytes(request.min_bytes),
+        bytes_min: clamp::count(request.min_bytes),
         bytes_max: bytes_max.min(broker.quotas.fetch_bytes_max(context)),
-        deadline: Instant::now()
-            + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT),
+        deadline: Instant::now() + clamp::millis(request.max_wait_ms).min(MAX_WAIT),
     }
 }
 

@@ -8,10 +8,10 @@
 //! API version 2 adds the transaction version. From transaction version 2, each transaction has a new producer epoch (KIP-890).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytestring::ByteString;
 use futures::{StreamExt as _, stream};
+use milena_core::clamp;
 use milena_core::config::broker::server;
 use milena_core::group::EndTransaction;
 use milena_core::partition::AppendOrigin;
@@ -90,6 +90,6 @@ async fn end(
     let AppendOrigin::Marker(marker) = origin else { return Err(ErrorCode::UnknownServerError) };
     let appended = partition.append_marker(&batch, marker)?;
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
-    let request_timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or_default());
+    let request_timeout = clamp::millis(timeout_ms);
     timeout(request_timeout, partition.committed(&appended)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }

@@ -8,6 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytestring::ByteString;
+use milena_core::clamp;
 use milena_core::group::{Coordinator, ListFilter, Progress, ShowProgress};
 use milena_core::machine::TypedRequest;
 use milena_protocol::{NodeId, Offset, PartitionIndex};
@@ -80,7 +81,7 @@ impl Groups {
         let remaining = |taken: usize| ROWS_MAX.saturating_sub(taken);
         if remaining(self.members.len()) > 0 {
             let count = i64::try_from(members).unwrap_or(i64::MAX);
-            let rebalances = u64::try_from(generation).unwrap_or_default();
+            let rebalances = clamp::count(generation) as u64;
             self.members.push(Members { group: group.clone(), count, rebalances });
         }
         let committed = |(topic, PartitionIndex(partition), offset)| GroupOffset {

@@ -15,7 +15,7 @@ use crate::broker::Broker;
 use crate::config::Listener;
 use crate::request::session::Session;
 use crate::runtime::net::{self, Stream, TcpStream};
-use crate::security::Security;
+use crate::security::{PrincipalError, Security};
 
 /// Time limit for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +32,7 @@ pub(super) async fn open(
 ) -> Result<(Stream, Session), CloseReason> {
     let security = &broker.config.security;
     let Some(acceptor) = security.acceptor(&listener.name) else {
-        let session = session(security, &listener.name, None).map_err(Some)?;
+        let session = session(security, &listener.name, None).map_err(|error| Some(error.to_string()))?;
         return Ok((Stream::Plain(stream), session));
     };
     let opened = timeout(HANDSHAKE_TIMEOUT, async {
@@ -66,7 +66,7 @@ pub(super) async fn open(
     };
     let stream = opened.map_err(count_failure)?;
     let session = session(security, &listener.name, stream.certificate());
-    session.map(|session| (stream, session)).map_err(|reason| count_failure(Some(reason)))
+    session.map(|session| (stream, session)).map_err(|error| count_failure(Some(error.to_string())))
 }
 
 /// Creates the initial session from the listener's settings and the client certificate.
@@ -74,7 +74,7 @@ fn session(
     security: &Security,
     listener: &str,
     certificate: Option<&CertificateDer<'_>>,
-) -> Result<Session, String> {
+) -> Result<Session, PrincipalError> {
     if security.sasl(listener).is_some() {
         return Ok(Session::requiring_sasl());
     }

@@ -25,7 +25,7 @@ impl Partitions {
         if !self.0.properties.boolean(&log::LOG_CLEANER_ENABLE) {
             return;
         }
-        let threads = u32::try_from(self.0.properties.int(&log::LOG_CLEANER_THREADS)).unwrap_or(0);
+        let threads = self.0.properties.int(&log::LOG_CLEANER_THREADS).max(0).unsigned_abs();
         for _ in 0..threads {
             let (partitions, stop) = (self.clone(), stop.clone());
             let clean = async move {
@@ -58,7 +58,7 @@ impl Partitions {
         let Some(_cleaner_guard) = partition.try_lock_for_cleaning() else { return true };
         let properties = self.0.live.current();
         let limits = TableLimits {
-            bytes_max: u64::try_from(properties.long(&log::LOG_CLEANER_DEDUPE_BUFFER_SIZE)).unwrap_or(0)
+            bytes_max: properties.long(&log::LOG_CLEANER_DEDUPE_BUFFER_SIZE).max(0).unsigned_abs()
                 / u64::from(threads.max(1)),
             load_factor: properties.real(&log::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
         };

@@ -6,11 +6,11 @@
 //! at the next startup.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::anyhow;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use milena_core::clamp;
 use milena_core::config::broker::log;
 use milena_protocol::Uuid;
 
@@ -56,7 +56,7 @@ impl Partitions {
         let known =
             quorum.committed_where(|image| image.broker(node_id).is_none_or(|it| is_known(&it.log_dirs)));
         let timeout_ms = self.0.properties.long(&log::LOG_DIR_FAILURE_TIMEOUT_MS);
-        let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+        let timeout = clamp::millis(timeout_ms);
         match tokio::time::timeout(timeout, known).await {
             Ok(_) => Ok(()),
             Err(_) => Err(anyhow!(

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_client::ClientError;
+use milena_core::clamp;
 use milena_core::fetcher::{Action, Fetcher, FetcherSettings, Key, Logs, Position, Step, StepError};
 use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use milena_protocol::{LeaderEpoch, NodeId, Offset};
@@ -104,7 +105,7 @@ impl FetcherTask {
     /// Runs until no partition is left or `stop` is cancelled.
     pub(super) async fn run(&self, links: &Links, partitions: &Partitions, stop: &CancellationToken) {
         let mut pause = PAUSE_MIN;
-        let pause_max = Duration::from_millis(u64::try_from(self.settings.backoff_ms).unwrap_or(0));
+        let pause_max = clamp::millis(self.settings.backoff_ms);
         while !self.is_over() {
             let attempt = async {
                 let link = links.connect(self.leader).await?;
@@ -133,7 +134,7 @@ impl FetcherTask {
         partitions: &Partitions,
         pause: &mut Duration,
     ) -> Result<(), ClientError> {
-        let wait_max = Duration::from_millis(u64::try_from(self.settings.wait_ms_max).unwrap_or(0));
+        let wait_max = clamp::millis(self.settings.wait_ms_max);
         let opened = Instant::now();
         while !self.is_over() {
             self.reset(link, partitions).await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use milena_client::{ClientError, Connection, Dialer, Options, address};
+use milena_core::clamp;
 use milena_core::config::broker::server;
 use milena_core::fetcher::Key;
 use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -62,11 +63,11 @@ impl Links {
         liveness: Arc<LeaderLiveness>,
     ) -> Self {
         let (node_id, properties) = (config.node_id, &config.properties);
-        let timeout_ms = u64::try_from(properties.int(&server::REPLICA_SOCKET_TIMEOUT_MS)).unwrap_or(0);
+        let timeout_ms = properties.int(&server::REPLICA_SOCKET_TIMEOUT_MS);
         let options = Options {
             client_id: format!("broker-{node_id}-fetcher").into(),
             connect_timeout: CONNECT_TIMEOUT,
-            request_timeout: Duration::from_millis(timeout_ms),
+            request_timeout: clamp::millis(timeout_ms),
             in_flight_max: 2,
             response_bytes_max: dialer::FETCH_RESPONSE_BYTES_MAX,
             receive_buffer_bytes: net::replica_receive_buffer_bytes(properties),

@@ -16,7 +16,7 @@ const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
 
 fn cluster(spec: &str) -> ValidatedCluster {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
-    validate(&KafkaCluster::new("demo", spec), "image", Layout::FIRST).unwrap()
+    validate(&KafkaCluster::new("demo", spec), "uid", "image", Layout::FIRST).unwrap()
 }
 
 /// Returns a view with the given voters and one partition with the given replicas.

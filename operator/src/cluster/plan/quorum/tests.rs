@@ -15,7 +15,7 @@ fn cluster(spec: &str) -> ValidatedCluster {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
     let mut cluster = KafkaCluster::new("demo", spec);
     cluster.metadata.namespace = Some("ns".to_owned());
-    validate(&cluster, "image", Layout::FIRST).unwrap()
+    validate(&cluster, "uid", "image", Layout::FIRST).unwrap()
 }
 
 fn replicas(ids: &[i32]) -> BTreeMap<NodeId, MetadataReplica> {

@@ -16,7 +16,7 @@ const FIVE: CurrentNodes =
 fn cluster(brokers: i32) -> ValidatedCluster {
     let spec = json!({"brokers": brokers, "storage": {"size": "1Gi"}});
     let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
-    validate(&cluster, "image", Layout::FIRST).unwrap()
+    validate(&cluster, "uid", "image", Layout::FIRST).unwrap()
 }
 
 fn ids(ids: &[i32]) -> Vec<NodeId> {
