@@ -14,7 +14,7 @@ mkdir -p "$source"
 git ls-files -z | tar --null --files-from - --create | tar --extract --directory "$source"
 (
   cd "$source"
-  patch --quiet --strip 1 < tests/checker/broken.patch
+  patch --quiet --fuzz 0 --strip 1 < tests/checker/broken.patch
   sed -i 's/^\[package\]$/&\nautobins = false/' broker/server/Cargo.toml
   printf '\n[[bin]]\nname = "milena-broken"\npath = "src/main.rs"\n' >> broker/server/Cargo.toml
   cargo build --quiet --locked -p milena-broker --target-dir target

@@ -79,11 +79,7 @@ impl<'a> Transactors<'a> {
             let program = start(workload, number, 0);
             Family { number, processes: 1, program, zombie: None }
         };
-        Self {
-            workload: workload,
-            families: (0..FAMILIES.len()).map(family).collect(),
-            histories: Vec::new(),
-        }
+        Self { workload, families: (0..FAMILIES.len()).map(family).collect(), histories: Vec::new() }
     }
 
     /// Randomly kills each program or pauses it as a zombie, and starts its successor.

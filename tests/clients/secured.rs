@@ -242,17 +242,7 @@ fn every_family_connects_with_correct_settings_only() {
         setups.push(setup(login, false, Some(mechanism)));
     }
     setups.push(setup(both, true, Some("SCRAM-SHA-512")));
-    for family in FAMILIES {
-        for setup in &setups {
-            // The tool that sets SCRAM passwords does not accept commas.
-            let scram = PASSWORD.replace(", ", "+");
-            let password =
-                if setup.mechanism.is_some_and(|name| name != "PLAIN") { &scram } else { PASSWORD };
-            let printed = fixture.run(family, ClientSettings { password, ..*setup });
-            let printed = printed.unwrap_or_else(|error| panic!("{family} {:?}: {error:#}", setup.mechanism));
-            assert!(printed.contains("read "), "{family}: {printed}");
-        }
-    }
+    assert_all_connect(&fixture, &setups);
     let (unnamed, plain) = (tls.replace("localhost", "127.0.0.1"), fixture.broker.bootstrap());
     let wrong = |mechanism| ClientSettings { password: "wrong", ..setup(login, false, Some(mechanism)) };
     // Expected text in each family's error. kafka-python retries until its timeout and reports only that. librdkafka has two
@@ -305,5 +295,20 @@ fn every_family_connects_with_correct_settings_only() {
     assert!(fixture.broker.metrics().unwrap().contains(&written));
     for line in ["the client uses plaintext", "the client uses TLS", "expired"] {
         fixture.broker.process().line_with(line, std::time::Duration::from_secs(60));
+    }
+}
+
+/// Checks that each client family reads a record with each of the settings.
+fn assert_all_connect(fixture: &Fixture, setups: &[ClientSettings<'_>]) {
+    for family in FAMILIES {
+        for setup in setups {
+            // The tool that sets SCRAM passwords does not accept commas.
+            let scram = PASSWORD.replace(", ", "+");
+            let password =
+                if setup.mechanism.is_some_and(|name| name != "PLAIN") { &scram } else { PASSWORD };
+            let printed = fixture.run(family, ClientSettings { password, ..*setup });
+            let printed = printed.unwrap_or_else(|error| panic!("{family} {:?}: {error:#}", setup.mechanism));
+            assert!(printed.contains("read "), "{family}: {printed}");
+        }
     }
 }

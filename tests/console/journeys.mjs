@@ -75,7 +75,7 @@ test("search by key, text, header and time over all partitions", async () => {
     assert.deepEqual(await root.column(4), keys);
   }
   await root.page.goBack();
-  await root.follow("Go on");
+  await root.follow("Next");
   assert.equal((await root.column(4))[0], "truck-149");
 });
 

@@ -54,7 +54,7 @@ fn partition_without_an_in_sync_replica_is_offline_until_an_unclean_election() {
     assert!(!lost.is_empty() && lost.len() < topics().len(), "{lost:?}");
     fixture.cluster.kill_all();
     for node in [1, 2] {
-        Damage::new(&fixture.cluster, node, case).inflict(&mut fixture.cluster);
+        Damage::new(&fixture.cluster, node, case.0, case.1).inflict(&mut fixture.cluster);
     }
     fixture.cluster.launch_all().unwrap();
     fixture.cluster.await_all();
@@ -93,7 +93,7 @@ fn lose_a_vote(kind: Loss) {
     let case = (LogDir::WithMetadata, kind);
     let mut fixture = Fixture::start(Flavor::from_env(), false, case);
     fixture.await_in_sync();
-    let damage = Damage::new(&fixture.cluster, 1, case);
+    let damage = Damage::new(&fixture.cluster, 1, case.0, case.1);
     damage.prepare();
     if damage.is_temporary() {
         // The loss happens when the volume returns, because it lacks what the broker acknowledged in the meantime.

@@ -24,7 +24,7 @@ tests:
         alertname: MilenaPartitionsBelowMinInSync
         exp_alerts:
           - exp_labels: {severity: critical, cluster: c}
-            exp_annotations: {summary: "3 partitions of c have fewer replicas in sync than min.insync.replicas: producers with acks=all are refused"}
+            exp_annotations: {summary: "3 partitions of c have fewer replicas in sync than min.insync.replicas: writes with acks=all are rejected"}
   - name: MilenaPartitionsUnderReplicated
     interval: 1m
     input_series:
@@ -62,7 +62,7 @@ tests:
         alertname: MilenaBrokerNotScraped
         exp_alerts:
           - exp_labels: {severity: critical, cluster: c}
-            exp_annotations: {summary: "Prometheus does not reach 1 registered brokers of c"}
+            exp_annotations: {summary: "Prometheus cannot scrape 1 registered brokers of c"}
   - name: MilenaBrokerFenced
     interval: 1m
     input_series:
@@ -124,7 +124,7 @@ tests:
         alertname: MilenaGroupStandsStill
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, group: g, topic: t}
-            exp_annotations: {summary: "Group g reads nothing of t, and its lag grows"}
+            exp_annotations: {summary: "Group g has stopped consuming t, and its lag is growing"}
   - name: MilenaGroupFallsBehind
     interval: 1m
     input_series:
@@ -138,7 +138,7 @@ tests:
         alertname: MilenaGroupFallsBehind
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, group: g, topic: t}
-            exp_annotations: {summary: "Group g needs 2h 0m 0s for the records of t that wait for it"}
+            exp_annotations: {summary: "Group g needs 2h 0m 0s to consume its backlog in t"}
   - name: MilenaProducersRefused
     interval: 1m
     input_series:
@@ -150,7 +150,7 @@ tests:
         alertname: MilenaProducersRefused
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c}
-            exp_annotations: {summary: "c refuses 10% of all writes"}
+            exp_annotations: {summary: "c rejects 10% of all writes"}
   - name: MilenaProduceSlow
     interval: 1m
     input_series:
@@ -178,7 +178,7 @@ tests:
         alertname: MilenaOpenFiles
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, instance: a}
-            exp_annotations: {summary: "a has 90% of the files open that it may open"}
+            exp_annotations: {summary: "a uses 90% of its open file limit"}
   - name: MilenaCompactionStopped
     interval: 1m
     input_series:
@@ -189,7 +189,7 @@ tests:
         alertname: MilenaCompactionStopped
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, instance: a}
-            exp_annotations: {summary: "a no longer compacts 2 partitions; its log names the reason"}
+            exp_annotations: {summary: "a no longer compacts 2 partitions; see its log for the reason"}
   - name: MilenaTransactionHangs
     interval: 1m
     input_series:
@@ -201,7 +201,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, instance: a}
             exp_annotations:
-              summary: "Readers of committed records stand still in 2 partitions of a; kafka-transactions find-hanging names the transaction"
+              summary: "A hanging transaction blocks read_committed consumers in 2 partitions of a; run kafka-transactions find-hanging"
   - name: MilenaCertificateExpires
     interval: 1m
     input_series:
@@ -225,7 +225,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, instance: a, listener: SSL}
             exp_annotations:
-              summary: "The new certificate of the listener SSL of a cannot be used; its log names the reason"
+              summary: "The new certificate of the listener SSL of a cannot be used; see its log for the reason"
   - name: MilenaMetadataBehind
     interval: 1m
     input_series:
@@ -248,4 +248,4 @@ tests:
         alertname: MilenaOperatorFails
         exp_alerts:
           - exp_labels: {severity: warning, namespace: n, pod: p}
-            exp_annotations: {summary: "The operator n/p cannot bring a cluster or topic into its wanted state; its log names the reason"}
+            exp_annotations: {summary: "The operator n/p fails to reconcile a cluster or topic; see its log for the reason"}

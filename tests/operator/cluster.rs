@@ -360,7 +360,10 @@ async fn object_of_another_owner_is_not_modified() -> Result<()> {
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let message =
         fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ObjectConflict")).await;
-    assert!(message.contains("Service demo-bootstrap already exists and is not owned by this cluster"), "{message}");
+    assert!(
+        message.contains("Service demo-bootstrap already exists and is not owned by this cluster"),
+        "{message}"
+    );
     let service = fixture.await_object("Service", "demo-bootstrap").await;
     assert_eq!(service.data["spec"]["ports"][0]["port"], 80);
     fixture.delete("Service", "demo-bootstrap").await?;

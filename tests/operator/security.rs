@@ -254,7 +254,10 @@ async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> 
     let cluster = fixture.apply("KafkaCluster", "demo", spec).await?;
     let conflict = ("Degraded", "True", "ObjectConflict");
     let message = fixture.await_condition("KafkaCluster", "demo", conflict).await;
-    assert!(message.contains("Secret demo-ca-cert already exists and is not owned by this cluster"), "{message}");
+    assert!(
+        message.contains("Secret demo-ca-cert already exists and is not owned by this cluster"),
+        "{message}"
+    );
     assert_eq!(text(&fixture.await_object("Secret", "demo-ca-cert").await, "password")?, "mine");
 
     fixture.delete("Secret", "demo-ca-cert").await?;

@@ -219,7 +219,10 @@ async fn a_password_can_come_from_another_secret() -> Result<()> {
     }
     fixture.apply("Secret", "given", json!({"stringData": {"alice": "third\n"}})).await?;
     let message = fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "InvalidPassword")).await;
-    assert_eq!(message, "alice of Secret given: a password must not contain line breaks or other control characters");
+    assert_eq!(
+        message,
+        "alice of Secret given: a password must not contain line breaks or other control characters"
+    );
     let secret = secret(&fixture, "alice").await;
     assert!(create(&secured.client(&secret)?, "a-1").await?.is_none(), "the last valid password still works");
     Ok(())
@@ -319,7 +322,8 @@ fn create_in_java(secured: &SecuredBroker, secret: &Value, topic: &str) -> Resul
     for (file, _) in secret["data"].as_object().context("the Secret has data")? {
         fs::write(dir.path().join(file), bytes(secret, file).context("bytes")?)?;
     }
-    let documented = fs::read_to_string(paths::repository().join("docs/operations/tls-and-authentication.md"))?;
+    let documented =
+        fs::read_to_string(paths::repository().join("docs/operations/tls-and-authentication.md"))?;
     let examples = documented.split("## Users on Kubernetes").nth(1).context("the page has this section")?;
     let kind = if secret["data"]["user.p12"].is_string() { "protocol=SSL" } else { "protocol=SASL_SSL" };
     let properties = examples.split("```").find(|it| it.contains(kind)).context("an example of each kind")?;

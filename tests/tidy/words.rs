@@ -27,7 +27,7 @@ fn retired_words_are_not_used() {
     let joints = Regex::new("_|([a-z])([A-Z])").expect("a valid pattern");
     let released = Regex::new(RELEASED_NAMES).expect("a valid pattern");
     let mut broken = Vec::new();
-    for path in tracked(&["rs", "md", "yaml", "sh", "py", "toml", "go", "java", "mjs"]) {
+    for path in tracked(&["rs", "md", "yaml", "sh", "py", "toml", "go", "java", "js", "mjs"]) {
         if EXEMPT.iter().any(|exempt| path.starts_with(exempt)) {
             continue;
         }

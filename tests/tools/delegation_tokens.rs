@@ -113,8 +113,8 @@ fn each_tool_works_with_the_broker_of_the_other() {
         );
         let by_token = fixture.config("token", "SCRAM-SHA-256", &jaas_config);
         for tool in [Flavor::Kafka, Flavor::Milena] {
-            let topics = ("kafka-topics", "org.apache.kafka.tools.TopicCommand");
-            fixture.run(tool, topics, &["--command-config", &by_token, "--list"]).unwrap();
+            let class = "org.apache.kafka.tools.TopicCommand";
+            fixture.run(tool, "kafka-topics", class, &["--command-config", &by_token, "--list"]).unwrap();
             let error = format!("{:#}", fixture.tokens(tool, &by_token, create).unwrap_err());
             assert!(error.contains("not allowed on PLAINTEXT/1-way SSL channels"), "{tool:?}: {error}");
         }

@@ -205,6 +205,8 @@ struct Writer {
     opened: Timestamp,
     /// The leader epoch checkpoint differs from memory, and must be written before the next append.
     has_stale_epochs: bool,
+    /// The marker file of a preallocated segment may exist.
+    has_preallocation_marker: bool,
 }
 
 impl Log {

@@ -63,7 +63,7 @@ impl Reader {
             }
         };
         let (subscription, group) = subscription;
-        Self::Member(Box::new(GroupConsumer::new(admin.clone(), subscription, group, options)))
+        Self::Member(Box::new(GroupConsumer::new(admin.clone(), subscription, (group, options))))
     }
 
     pub(crate) async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {

@@ -9,7 +9,7 @@ const { Kafka, logLevel, CompressionTypes, CompressionCodecs, Partitioners } = r
 const lz4 = require('lz4-napi')
 const { ZstdCodec } = require('zstd-codec')
 
-const PATIENCE_MS = 90_000
+const TIMEOUT_MS = 90_000
 // Longer values are printed as length and checksum.
 const SHOWN_MAX = 1000
 const BYTES_MAX = 20_000_000
@@ -17,7 +17,7 @@ const MANY = 1000
 
 const [bootstrap, command, ...args] = process.argv.slice(2)
 const kafka = new Kafka({
-  clientId: 'client-tests', brokers: [bootstrap], logLevel: logLevel.WARN, requestTimeout: PATIENCE_MS,
+  clientId: 'client-tests', brokers: [bootstrap], logLevel: logLevel.WARN, requestTimeout: TIMEOUT_MS,
 })
 
 async function loadCodecs() {
@@ -79,7 +79,7 @@ async function read() {
   await consumer.connect()
   await consumer.subscribe({ topics: [...missing.keys()], fromBeginning: true })
   await new Promise((resolve, reject) => {
-    setTimeout(() => reject(new Error(`missing ${JSON.stringify([...missing])}`)), PATIENCE_MS).unref()
+    setTimeout(() => reject(new Error(`missing ${JSON.stringify([...missing])}`)), TIMEOUT_MS).unref()
     consumer.on('consumer.crash', ({ payload }) => reject(payload.error))
     consumer.run({
       autoCommit: false,
@@ -94,7 +94,7 @@ async function read() {
 }
 
 async function until(what, holds) {
-  const deadline = Date.now() + PATIENCE_MS
+  const deadline = Date.now() + TIMEOUT_MS
   while (!(await holds())) assert.ok(Date.now() < deadline, what)
 }
 
@@ -104,7 +104,7 @@ async function admin() {
   await client.connect()
   await many(client, topic)
   const topics = [{ topic, numPartitions: 1, replicationFactor: 1 }]
-  await client.createTopics({ topics, waitForLeaders: true, timeout: PATIENCE_MS })
+  await client.createTopics({ topics, waitForLeaders: true, timeout: TIMEOUT_MS })
   await configs(client, topic)
   await groups(client, topic)
   await client.disconnect()
@@ -113,13 +113,13 @@ async function admin() {
 async function many(client, topic) {
   const names = Array.from({ length: MANY }, (_, number) => `${topic}-${number}`)
   const topics = names.map((name) => ({ topic: name, numPartitions: 1, replicationFactor: 1 }))
-  assert.equal(await client.createTopics({ topics, waitForLeaders: false, timeout: PATIENCE_MS }), true)
+  assert.equal(await client.createTopics({ topics, waitForLeaders: false, timeout: TIMEOUT_MS }), true)
   const listed = async () => {
     const all = new Set(await client.listTopics())
     return names.filter((name) => all.has(name)).length
   }
   await until('all of them are listed', async () => (await listed()) === MANY)
-  await client.deleteTopics({ topics: names, timeout: PATIENCE_MS })
+  await client.deleteTopics({ topics: names, timeout: TIMEOUT_MS })
   await until('deleted topics are still listed', async () => (await listed()) === 0)
 }
 

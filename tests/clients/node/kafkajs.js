@@ -7,7 +7,7 @@ const assert = require('node:assert')
 const { Kafka, logLevel, Partitioners } = require('kafkajs')
 
 const [PARTITIONS, FIRST, READ, SECOND] = [3, 100, 60, 50]
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 const [bootstrap, topic, phase] = process.argv.slice(2)
 const groupId = `${topic}-readers`
@@ -43,7 +43,7 @@ async function consume(count) {
   const seen = []
   const next = new Map()
   await new Promise((resolve, reject) => {
-    const timer = setTimeout(() => reject(new Error(`${seen.length} records of ${count}`)), PATIENCE_MS)
+    const timer = setTimeout(() => reject(new Error(`${seen.length} records of ${count}`)), TIMEOUT_MS)
     consumer.run({
       autoCommit: false,
       eachMessage: async ({ partition, message }) => {
@@ -100,7 +100,7 @@ async function after() {
   await admin.deleteGroups([groupId])
   await admin.createPartitions({ topicPartitions: [{ topic, count: PARTITIONS + 1 }] })
   await admin.deleteTopics({ topics: [topic] })
-  const deadline = Date.now() + PATIENCE_MS
+  const deadline = Date.now() + TIMEOUT_MS
   while ((await admin.listTopics()).includes(topic)) assert.ok(Date.now() < deadline, 'a deleted topic is still listed')
 }
 

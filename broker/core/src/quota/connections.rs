@@ -121,7 +121,7 @@ impl Connections {
     /// Registers an open connection.
     ///
     /// # Errors
-    /// The limit of the connection's address, if that limit is already reached.
+    /// Fails if the address already has the maximum number of connections. The error is that maximum.
     pub fn open(&mut self, listener: &str, ip: IpAddr) -> Result<(), usize> {
         let max = *self.limits.max_by_ip.get(&ip).unwrap_or(&self.limits.per_ip_max);
         let ip_count = self.by_ip.get(&ip).copied().unwrap_or(0);

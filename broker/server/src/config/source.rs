@@ -21,7 +21,7 @@ use super::{
     initial_users, voters,
 };
 
-/// The key in files and overrides that corresponds to the variable `CLUSTER_ID`.
+/// The configuration key for the environment variable `CLUSTER_ID`, used in files and overrides.
 pub(super) const CLUSTER_ID: &str = "cluster.id";
 /// The key in files and overrides that corresponds to the variable `MILENA_INITIAL_CONTROLLERS`.
 pub(super) const INITIAL_CONTROLLERS: &str = "initial.controllers";

@@ -53,7 +53,7 @@ impl Coordinators<ShareStates> {
             return Ok(());
         }
         let moved = spawn_blocking(move || {
-            // The new log start offset survives a power loss, so the snapshots must be flushed first.
+            // Flush first, or a power loss could keep the new log start offset but lose the snapshots that replace the records.
             partition.flush().map_err(|_| ErrorCode::KafkaStorageError)?;
             let offset = partition.plan_new_start(before.log_end)?;
             partitions

@@ -131,16 +131,6 @@ pub(super) fn add(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, start_offset
     }
 }
 
-/// Adds the epoch of a batch that recovery has read, and removes the stored epochs that it contradicts. They remain when a
-/// power loss undoes a truncation but keeps the file that was written after it.
-pub(super) fn add_recovered(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, base_offset: Offset) {
-    let valid = epochs.partition_point(|start| start.epoch <= epoch);
-    if epoch > LeaderEpoch::NONE && epochs.get(valid).is_some_and(|later| later.start_offset <= base_offset) {
-        epochs.truncate(valid);
-    }
-    add(epochs, epoch, base_offset);
-}
-
 /// Reads the checkpoint file. Returns `None` if it is missing or damaged; the epochs must then be rebuilt from the batches.
 pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<EpochStart>>, StorageError> {
     let Some(lines) = checkpoint::read(disk, &dir.join(EPOCHS_FILE))? else { return Ok(None) };

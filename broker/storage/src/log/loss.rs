@@ -16,7 +16,7 @@ use crate::segment::scan::{BatchCheck, find_whole_batch};
 
 /// An empty marker file in the log's directory, which records that batches were lost.
 pub(super) const LOSS_MARKER: &str = ".milena_lost_batches";
-/// An empty file in the directory of a log that has preallocated a segment. The configuration may have changed since.
+/// An empty file in the directory of a log whose last segment was preallocated. The configuration may have changed since.
 pub(super) const PREALLOCATION_MARKER: &str = ".milena_preallocated";
 /// A batch that ends with this many zeros in a preallocated file counts as partly written.
 const UNWRITTEN_BYTES_MIN: usize = 8;

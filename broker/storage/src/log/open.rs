@@ -14,7 +14,7 @@ use super::listing::Listing;
 use super::loss::create_marker;
 use super::recover::Recovery;
 use super::replay::index_of;
-use super::{Log, LogConfig, LogOpenOptions, Writer, epochs};
+use super::{EpochStart, Log, LogConfig, LogOpenOptions, Writer, epochs};
 use crate::aborted;
 use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
@@ -37,7 +37,13 @@ pub(super) fn open(
         create_marker(&*disk, dir, REBUILD_MARKER)?;
     }
     let stored_epochs = epochs::load(&*disk, dir)?;
-    let mut recovery = Recovery::new(&*disk, dir, config, options, stored_epochs.clone().unwrap_or_default());
+    let mut recovery = Recovery::new(
+        &*disk,
+        dir,
+        config,
+        options,
+        trusted_epochs(stored_epochs.as_deref(), &listing, &options),
+    );
     recovery.load(&listing)?;
     let (start_offset, end) = recovery.range();
     // A crash may lose a new start offset and keep the epochs that were trimmed to it.
@@ -56,7 +62,6 @@ pub(super) fn open(
     let was_recovered = !options.clean || indexer.is_some();
     let checks_aborts =
         was_recovered && (has_scanned_marker || unsynced.iter().any(|it| it.aborted.has_file()));
-    let is_unused = start_offset == end;
     let log = Log {
         disk,
         dir: dir.to_owned(),
@@ -81,11 +86,12 @@ pub(super) fn open(
         is_retired: AtomicBool::new(false),
         writer: Mutex::new(Writer {
             config,
-            is_unused,
+            is_unused: start_offset == end,
             indexer,
             transactions: None,
             opened: options.now,
             has_stale_epochs,
+            has_preallocation_marker: listing.has_preallocation_marker,
         }),
     };
     log.trim_epochs(&mut log.lock(), start_offset);
@@ -96,6 +102,22 @@ pub(super) fn open(
         log.repair_aborted_index(recovery_point)?;
     }
     Ok(log)
+}
+
+/// Returns the stored epochs that recovery starts from. After a power loss, the file and the unsynced batches can each be from
+/// before or after a truncation, so recovery derives the epochs of that range from the batches. Compaction may have removed the
+/// first batches of an epoch, so the epochs of the cleaned range are kept.
+fn trusted_epochs(
+    stored: Option<&[EpochStart]>,
+    listing: &Listing,
+    options: &LogOpenOptions,
+) -> Vec<EpochStart> {
+    let first_offset = listing.segments.first().map(|first| first.base_offset);
+    let durable_end = options.recovery_point.max(options.cleaned_to).max(first_offset);
+    let is_trusted = |start: &&EpochStart| {
+        options.clean || options.has_kept_writes || Some(start.start_offset) < durable_end
+    };
+    stored.into_iter().flatten().filter(is_trusted).copied().collect()
 }
 
 /// Returns whether a durable aborted index may have lost entries, through an interrupted deletion, a manual change or a failed

@@ -233,7 +233,7 @@ impl<'a> Recovery<'a> {
                 )));
             }
             indexer.add(segment, end.position, &header, self.config.index_interval_bytes);
-            epochs::add_recovered(&mut self.epochs, header.leader_epoch, header.base_offset);
+            epochs::add(&mut self.epochs, header.leader_epoch, header.base_offset);
             self.has_scanned_marker |= ends_transaction(&header);
             end = SegmentEnd { position: next_position, offset: header.next_offset() };
             segment.set_end(end);

@@ -13,7 +13,7 @@ use milena_protocol::{Offset, Timestamp};
 use super::append::SEGMENT_OFFSETS_MAX;
 use super::loss::PREALLOCATION_MARKER;
 use super::{AssignedBatch, Log, LogConfig, Writer};
-use crate::disk::Open;
+use crate::disk::{Open, remove_if_exists};
 use crate::error::{Context as _, StorageError};
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::producers::ProducerState;
@@ -93,11 +93,9 @@ impl Log {
         if active.end().offset <= self.recovery_point() {
             self.sync_finished(&active)?;
         }
+        self.mark_preallocation(writer)?;
         let created = Segment::create(&*self.disk, &self.dir, base_offset, None).and_then(|segment| {
             if writer.config.preallocate {
-                // Not synced: only a recovery without a power loss reads the marker.
-                let marker = self.dir.join(PREALLOCATION_MARKER);
-                self.disk.open(&marker, Open::Create).context("create", &marker)?;
                 segment.reserve(writer.config.segment_bytes)?;
             }
             Ok(Arc::new(segment))
@@ -115,5 +113,18 @@ impl Log {
         self.segments.store(Arc::new(segments));
         (writer.indexer, writer.opened) = (Some(Indexer::default()), now);
         Ok(segment)
+    }
+
+    /// Records whether the next segment is preallocated. Not synced: only a recovery without a power loss reads the marker.
+    fn mark_preallocation(&self, writer: &mut Writer) -> Result<(), StorageError> {
+        let marker = self.dir.join(PREALLOCATION_MARKER);
+        if writer.config.preallocate {
+            writer.has_preallocation_marker = true;
+            self.disk.open(&marker, Open::Create).context("create", &marker)?;
+        } else if writer.has_preallocation_marker {
+            remove_if_exists(&*self.disk, &marker)?;
+            writer.has_preallocation_marker = false;
+        }
+        Ok(())
     }
 }

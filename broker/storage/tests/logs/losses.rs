@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
-use milena_protocol::{LeaderEpoch, Offset};
+use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::disk::{Crash, crash_everywhere};
 use milena_storage::{Disk, Log, LogConfig, LogOpenOptions, MemDisk, Open, Survival};
 
@@ -125,9 +125,38 @@ fn zeros_of_a_preallocated_file_are_no_loss_after_the_configuration_has_changed(
 }
 
 #[test]
-fn batches_that_a_power_loss_brought_back_keep_their_epoch() {
-    let disk = mk_disk(3);
-    let epochs = Path::new(LOG_DIR).join("leader-epoch-checkpoint");
-    disk.replace(&epochs, b"0\n2\n0 0\n3 2\n", true).unwrap();
-    assert_eq!(open(&disk, LogOpenOptions::default()).last_epoch(), Some(LeaderEpoch(0)));
+fn zeros_are_a_loss_again_in_a_later_segment_that_was_not_preallocated() {
+    let disk = mk_disk(6);
+    let log = open(&disk, LogOpenOptions::default());
+    for preallocate in [true, false] {
+        log.set_config(LogConfig { preallocate, ..mk_config() });
+        log.begin_segment(Timestamp(0)).unwrap();
+        append(&log, &mk_batch(&[7; 32]), 0).unwrap();
+    }
+    overwrite(&disk, &segment_file(7, "log"), 0, &[0; 100]);
+    assert!(open_large(&disk).has_lost_batches());
+}
+
+#[test]
+fn after_a_power_loss_the_unsynced_batches_decide_the_epochs() {
+    // The file is from before a truncation, or from after one that was undone.
+    for (stored, batch_epochs) in [("0 0\n3 2\n", [0, 2, 2]), ("0 0\n3 1\n", [0, 0, 0])] {
+        let disk = MemDisk::new();
+        let log = open(&disk, LogOpenOptions::default());
+        batch_epochs.into_iter().for_each(|epoch| assert!(append(&log, &mk_batch(b""), epoch).is_ok()));
+        let file = Path::new(LOG_DIR).join("leader-epoch-checkpoint");
+        disk.replace(&file, format!("0\n2\n{stored}").as_bytes(), true).unwrap();
+        assert_eq!(open(&disk, LogOpenOptions::default()).epochs(), log.epochs());
+    }
+}
+
+#[test]
+fn damaged_epoch_of_a_batch_does_not_change_the_durable_epochs() {
+    let disk = MemDisk::new();
+    let log = open(&disk, LogOpenOptions::default());
+    [0, 3, 5, 5].into_iter().for_each(|epoch| assert!(append(&log, &mk_batch(&[7; 32]), epoch).is_ok()));
+    // No CRC covers the epoch, which ends at byte 15 of a batch.
+    change(&disk, 315, &[1]);
+    let options = LogOpenOptions { recovery_point: Some(Offset(3)), ..LogOpenOptions::default() };
+    assert_eq!(open(&disk, options).epochs(), log.epochs());
 }

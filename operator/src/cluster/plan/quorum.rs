@@ -29,7 +29,8 @@ pub(crate) struct Change {
 pub(crate) fn next(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    (pods, current): (&[PodView], CurrentNodes),
+    pods: &[PodView],
+    current: CurrentNodes,
 ) -> Option<Change> {
     remove_lost_voter(view)
         .or_else(|| add_missing_voter(cluster, view, pods))

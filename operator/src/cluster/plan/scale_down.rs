@@ -108,7 +108,7 @@ pub(crate) fn plan(
         return Some(ScaleDown::InProgress { step, message });
     }
     let votes = quorum::surplus_voters(cluster, view, current).next().is_some();
-    if let Some(change) = quorum::next(cluster, view, (pods, current)).filter(|_| votes) {
+    if let Some(change) = quorum::next(cluster, view, pods, current).filter(|_| votes) {
         return Some(ScaleDown::InProgress { step: change.step, message: change.message });
     }
     let still_cordoned = cordoned(true);

@@ -105,9 +105,10 @@ pub(crate) enum Balance {
 pub(crate) fn plan(
     cluster: &ValidatedCluster,
     view: &ClusterView,
-    current: (&[PodView], CurrentNodes),
+    pods: &[PodView],
+    current: CurrentNodes,
 ) -> ScalingPlan {
-    match scale_down::plan(cluster, view, current) {
+    match scale_down::plan(cluster, view, pods, current) {
         None => {}
         Some(ScaleDown::Blocked(message)) => {
             return ScalingPlan {
@@ -129,7 +130,7 @@ pub(crate) fn plan(
             };
         }
     }
-    if let Some(step) = scale_down::uncordon_retained(cluster, view, current.1) {
+    if let Some(step) = scale_down::uncordon_retained(cluster, view, current) {
         let progress = Some(("Shrinking", "cancelling the removal of brokers".to_owned()));
         let balance = Balance::Even;
         return ScalingPlan { step: Some(step), progress, blocker: None, balance, order: RollOrder::Any };
@@ -143,7 +144,7 @@ pub(crate) fn plan(
         count => Balance::Offered(count),
     };
     let capacity = MOVING_MAX.saturating_sub(moving);
-    if let Some(change) = quorum::next(cluster, view, current) {
+    if let Some(change) = quorum::next(cluster, view, pods, current) {
         let progress = Some((change.reason, change.message));
         let order =
             if change.needs_roll || view.only_voter().is_none() { RollOrder::Any } else { RollOrder::First };

@@ -33,7 +33,7 @@ fn choose_listener(console: Console, listeners: &[Listener]) -> Result<Console, 
     match usable.min_by_key(|listener| (authentication(listener).is_none(), listener.is_external())) {
         Some(listener) => Ok(Console { listener: Some(listener.name.clone()), ..console }),
         None => Err(ValidationError::InvalidConsole(format!(
-            "there is no listener {}with scram-sha-512 or without authentication",
+            "the console's listener {}must exist, and must use scram-sha-512 or no authentication",
             console.listener.map(|name| name + " ").unwrap_or_default()
         ))),
     }

@@ -41,7 +41,11 @@ fn invalid_specs_are_rejected_with_a_specific_reason() {
         ("brokers: 1, config: {log.dirs: /x, listeners: y}", "OperatorOwnedKey", "listeners, log.dirs are"),
         ("brokers: 1, config: {controller.quorum.voters: x}", "OperatorOwnedKey", "controller.quorum.voters"),
         ("brokers: 1, config: {'a b': x}", "InvalidConfig", "not a valid Kafka config key"),
-        ("brokers: 1, config: {a: {b: c}}", "InvalidConfig", "the value must be a string, a number or a boolean"),
+        (
+            "brokers: 1, config: {a: {b: c}}",
+            "InvalidConfig",
+            "the value must be a string, a number or a boolean",
+        ),
         (r#"brokers: 1, config: {a: "b\nnode.id=7"}"#, "InvalidConfig", "the value must be a single line"),
         (
             "brokers: 1, config: {no.such.key: 1}",

@@ -136,7 +136,7 @@ impl Partition {
     pub(crate) fn checkpoint_if_far(&self) -> Result<(), Failure> {
         let unchecked = self.log().unchecked_bytes();
         let before = self.unchecked_bytes.swap(unchecked, Ordering::Relaxed);
-        // The count decreases when a new segment starts.
+        // `unchecked` is less than `before` after a new segment starts.
         let grown = unchecked.checked_sub(before).unwrap_or(unchecked);
         if unchecked < CHECKPOINT_BYTES || grown >= CHECKPOINT_BYTES {
             return Ok(());

@@ -206,10 +206,13 @@ impl Inner {
         let led_last = |node: &NodeId| {
             *node != self.node_id && (assigned.last_known_elr.contains(node) || assigned.isr.contains(node))
         };
+        let has_kept_writes = replica.recovery.is_some_and(|it| it.has_kept_writes);
         let awaits_leader = || {
             assigned.leader == NodeId::NONE
-                && replica.recovery.is_some_and(|it| it.has_kept_writes)
-                && assigned.replicas.iter().any(|node| may_have_records(node) || led_last(node))
+                && assigned
+                    .replicas
+                    .iter()
+                    .any(|node| led_last(node) || has_kept_writes && may_have_records(node))
         };
         replica.dir.is_online()
             && match replica.state {

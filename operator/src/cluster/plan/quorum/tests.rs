@@ -37,7 +37,7 @@ fn view(voters: &[i32], observers: &[i32]) -> ClusterView {
 }
 
 fn change(spec: &str, view: &ClusterView) -> Option<Change> {
-    next(&cluster(spec), view, (&[], PRESENT))
+    next(&cluster(spec), view, &[], PRESENT)
 }
 
 fn step(spec: &str, view: &ClusterView) -> Option<Step> {
@@ -133,7 +133,7 @@ fn voters_move_from_brokers_to_dedicated_controllers_and_back() {
         running: true,
         stopping: false,
     };
-    let waiting = next(&cluster("brokers: 3"), &back, (&[old], PRESENT)).unwrap();
+    let waiting = next(&cluster("brokers: 3"), &back, &[old], PRESENT).unwrap();
     assert_eq!(waiting.step, None, "the pod still runs without the controller role");
     assert_eq!(
         step("brokers: 3", &view(&[1000, 0, 1, 2], &[])),

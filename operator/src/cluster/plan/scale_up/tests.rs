@@ -18,7 +18,7 @@ fn cluster(spec: &str) -> ValidatedCluster {
 }
 
 fn plan(cluster: &ValidatedCluster, view: &ClusterView) -> ScalingPlan {
-    plan_beside(cluster, view, (&[], CurrentNodes::default()))
+    plan_beside(cluster, view, &[], CurrentNodes::default())
 }
 
 fn replicas(ids: &[i32]) -> BTreeMap<NodeId, MetadataReplica> {

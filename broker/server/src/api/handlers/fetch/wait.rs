@@ -1,4 +1,4 @@
-//! Delayed fetches. While a fetch waits, each commit triggers a check of only the affected partition. When the wait ends, all
+//! Delayed fetches. While a fetch waits, only the partition whose readable end changed is checked again. When the wait ends, all
 //! partitions are read once more.
 //!
 //! Source: `ReplicaManager.fetchMessages` and `DelayedFetch` of Apache Kafka.

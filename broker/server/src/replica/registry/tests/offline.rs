@@ -148,6 +148,12 @@ async fn only_the_last_leader_returns_when_every_replica_is_incomplete() {
             ..PartitionChangeRecord::default()
         };
         image.replay(image.next_offset(), &change.clone().into()).unwrap();
-        assert_eq!(run_round(&open(&disk.crash(Survival::All), &image, &[]).await), returns, "{change:?}");
+        for has_lost_power in [false, true] {
+            let disk = disk.crash(Survival::All);
+            if has_lost_power {
+                disk.remove_file(&Path::new(DIR_PATHS[0]).join(".kafka_cleanshutdown")).unwrap();
+            }
+            assert_eq!(run_round(&open(&disk, &image, &[]).await), returns, "{change:?} {has_lost_power}");
+        }
     }
 }
