@@ -17,7 +17,7 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Brokers that the spec asks for
+    - description: Desired number of brokers
       jsonPath: .spec.brokers
       name: Brokers
       type: integer
@@ -25,7 +25,7 @@ spec:
       jsonPath: .status.readyBrokers
       name: Ready Brokers
       type: integer
-    - description: Where clients of the first listener connect to
+    - description: Bootstrap servers of the first listener
       jsonPath: .status.listeners[0].bootstrapServers
       name: Bootstrap
       type: string
@@ -48,33 +48,38 @@ spec:
             description: A Kafka cluster of Milena brokers.
             properties:
               allowedNamespaces:
-                description: Other namespaces whose topics may name this cluster; "*" stands for all.
+                description: Other namespaces whose KafkaTopics may refer to this cluster. "*" means all.
                 items:
                   type: string
                 maxItems: 1000
                 type: array
               allowedUserNamespaces:
                 description: >-
-                  Other namespaces whose users may name this cluster; "*" stands for all. A
-                  KafkaUser there can give itself every right.
+                  Other namespaces whose KafkaUsers may refer to this cluster. "*" means all.
+                  Such a KafkaUser can grant itself any permission.
                 items:
                   type: string
                 maxItems: 1000
                 type: array
               approval:
                 default: Automatic
-                description: "Whether the operator waits for your word before it restarts brokers that serve, or moves replicas: status.plan says what it is about to do, and the annotation kafka.milena.dev/approved-plan lets the plan of that id begin."
+                description: >-
+                  With Manual, the operator waits for approval before it restarts ready brokers
+                  or moves replicas. To approve status.plan, set the annotation
+                  kafka.milena.dev/approved-plan to its id.
                 enum:
                 - Automatic
                 - Manual
                 type: string
               authorization:
                 description: >-
-                  Who may do what. When absent, everybody may do everything. Needs TLS between
-                  the nodes.
+                  Enables ACLs. If unset, all operations are allowed. Requires TLS between the
+                  nodes.
                 properties:
                   superUsers:
-                    description: "Users that may do everything: CN=alice for one with a certificate, alice for one with a password."
+                    description: >-
+                      Users with all permissions. Write CN=alice for a certificate user, or alice for
+                      a password user.
                     items:
                       maxLength: 500
                       minLength: 1
@@ -89,38 +94,40 @@ spec:
                 - type
                 type: object
               brokers:
-                description: "How many brokers. The number can grow and shrink: replicas move before a broker stops."
+                description: >-
+                  Number of brokers. It can be raised or lowered. Replicas are moved off a broker
+                  before it is removed.
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0
                 type: integer
               clusterCa:
-                description: The authority that signs the certificates of nodes and users.
+                description: The CA that signs the certificates of nodes and users.
                 properties:
                   generation:
                     default: 0
-                    description: A higher number than before replaces the authority now.
+                    description: Increase this number to replace the CA now.
                     format: uint32
                     minimum: 0.0
                     type: integer
                   overlapDays:
                     description: >-
-                      For how many days the brokers trust certificates of an authority that was
-                      replaced. As many as renewalDays when absent.
+                      Number of days for which brokers still trust a replaced CA. Defaults to
+                      renewalDays.
                     format: uint32
                     maximum: 3650.0
                     minimum: 0.0
                     type: integer
                   renewalDays:
                     default: 30
-                    description: How many days before its end it is replaced.
+                    description: Number of days before its expiry at which the CA is replaced.
                     format: uint32
                     maximum: 3650.0
                     minimum: 1.0
                     type: integer
                   validityDays:
                     default: 3650
-                    description: For how many days a new authority is valid.
+                    description: Validity of a new CA, in days.
                     format: uint32
                     maximum: 36500.0
                     minimum: 1.0
@@ -129,28 +136,29 @@ spec:
               config:
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
-                description: "Broker configuration: Kafka's keys. Those that describe the cluster itself (node.id, listeners, log.dirs, ...) are the operator's."
+                description: >-
+                  Kafka broker configuration. Keys such as node.id, listeners and log.dirs are
+                  reserved for the operator.
                 maxProperties: 256
                 type: object
               console:
                 description: >-
-                  The web page of the cluster, at the Service NAME-console. When absent there is
-                  one, unless version 0.1.0 made the cluster or every listener asks for
-                  certificates.
+                  The web console, at the Service NAME-console. Enabled by default, unless
+                  version 0.1.0 created the cluster or every listener requires client certificates.
                 properties:
                   anonymousWrites:
                     default: false
                     description: >-
-                      Whether visitors of a console without logins may write records and change the
-                      cluster.
+                      Whether users may write records and change the cluster when authentication is
+                      off.
                     type: boolean
                   enabled:
-                    description: Whether the brokers serve it; they do when absent.
+                    description: Whether the brokers serve the console. Defaults to true.
                     type: boolean
                   hosts:
                     description: >-
-                      Further names under which browsers reach a console without logins, such as that
-                      of an Ingress.
+                      Additional host names, such as an Ingress host, that are accepted when
+                      authentication is off.
                     items:
                       maxLength: 253
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -159,30 +167,30 @@ spec:
                     type: array
                   listener:
                     description: >-
-                      The listener whose users log in. When absent, the first with scram-sha-512,
-                      else the first without authentication.
+                      The listener that authenticates console users. Defaults to the first with
+                      scram-sha-512, else the first without authentication.
                     type: string
                   route:
                     description: An HTTPRoute from a Gateway to the console.
                     properties:
                       gateway:
-                        description: A Gateway with a listener of the protocol HTTPS.
+                        description: A Gateway with an HTTPS listener.
                         properties:
                           name:
                             maxLength: 253
                             minLength: 1
                             type: string
                           namespace:
-                            description: The cluster's own when absent.
+                            description: Defaults to the cluster's namespace.
                             type: string
                           sectionName:
-                            description: Name of the Gateway's listener; all that fit when absent.
+                            description: Name of the Gateway's listener. Defaults to all matching listeners.
                             type: string
                         required:
                         - name
                         type: object
                       host:
-                        description: The name that browsers ask for.
+                        description: The host name that browsers use.
                         maxLength: 253
                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                         type: string
@@ -197,11 +205,11 @@ spec:
                     type: string
                   schemaRegistryFrom:
                     description: >-
-                      A key of a Secret that has this URL, where it contains a password. It replaces
+                      A Secret key that holds the registry URL, for URLs with a password. Overrides
                       schemaRegistry.
                     properties:
                       key:
-                        description: The key.
+                        description: The key within the Secret.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -217,13 +225,15 @@ spec:
                 type: object
               controllers:
                 description: >-
-                  Controllers in pods of their own. When absent, the first brokers (one of up to
-                  two, three of more) form the metadata quorum. Both can change while the cluster
-                  runs.
+                  Dedicated controller pods. If unset, the first broker forms the metadata
+                  quorum, or the first three if there are at least three. Can be changed while the
+                  cluster runs.
                 properties:
                   replicas:
                     default: 3
-                    description: How many; an odd number, of which the smaller half may fail.
+                    description: >-
+                      Number of controllers. Must be odd. The quorum survives the failure of a
+                      minority.
                     format: int32
                     maximum: 9.0
                     minimum: 1.0
@@ -232,9 +242,7 @@ spec:
                     - message: "controllers.replicas must be odd: an even number survives no more failures"
                       rule: self % 2 == 1
                   resources:
-                    description: >-
-                      Processor and memory of each controller. When absent, a controller requests 50m
-                      and 128Mi.
+                    description: CPU and memory of each controller. The default requests are 50m and 128Mi.
                     properties:
                       claims:
                         items:
@@ -257,23 +265,25 @@ spec:
                         type: object
                     type: object
                   storage:
-                    description: The volume of each controller.
+                    description: Storage of each controller.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
                         description: >-
-                          Annotations of the claims, for tools that back up volumes or keep them. One
-                          that leaves the spec stays on the claims.
+                          Annotations for the PVCs, such as for backup tools. Removing one here does not
+                          remove it from the PVCs.
                         type: object
                       ephemeral:
                         default: false
-                        description: "Whether the volumes, and the records on them, live only as long as the pod: for tests. Immutable."
+                        description: >-
+                          Whether the volumes and their records are deleted with the pod. Meant for
+                          tests. Immutable.
                         type: boolean
                       size:
                         description: >-
-                          Size of the volume, such as 100Gi. It can be raised while the brokers run, if
-                          the class lets volumes grow.
+                          Size of each volume, such as 100Gi. It can be raised while the brokers run if
+                          the storage class allows expansion.
                         maxLength: 32
                         minLength: 1
                         type: string
@@ -282,15 +292,14 @@ spec:
                           rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
                       storageClassName:
                         description: >-
-                          Class of the volume; the Kubernetes cluster's default when absent. With another
-                          one, the nodes get new volumes one after the other, and fill them from each
-                          other.
+                          Storage class. Defaults to the Kubernetes default. After a change, the nodes
+                          get new volumes one at a time and replicate their data from each other.
                         maxLength: 253
                         minLength: 1
                         type: string
                       volumes:
                         default: 1
-                        description: How many such volumes each node has. Partitions spread over them. Immutable.
+                        description: Number of volumes per node. Partitions are spread across them. Immutable.
                         format: int32
                         maximum: 16.0
                         minimum: 1.0
@@ -310,14 +319,14 @@ spec:
                 type: object
               deleteClaims:
                 default: false
-                description: Whether the volumes, and the records on them, are deleted with this resource.
+                description: Whether the PVCs, and the records on them, are deleted with this resource.
                 type: boolean
               image:
-                description: Image of the brokers; the operator's default when absent.
+                description: Broker image. Defaults to the operator's broker image.
                 minLength: 1
                 type: string
               imagePullSecrets:
-                description: Secrets with which the image is pulled.
+                description: Secrets for pulling the image.
                 items:
                   properties:
                     name:
@@ -327,12 +336,12 @@ spec:
                   type: object
                 type: array
               listeners:
-                description: Where clients connect to. Without any there is `plain` on port 9092.
+                description: Client listeners. The default is one listener named `plain` on port 9092.
                 items:
                   description: An address that clients connect to.
                   properties:
                     alternativeNames:
-                      description: Further names by which clients reach the brokers, for the certificate.
+                      description: Additional subject alternative names for the certificate.
                       items:
                         maxLength: 253
                         minLength: 1
@@ -340,10 +349,10 @@ spec:
                       maxItems: 50
                       type: array
                     authentication:
-                      description: What clients show. When absent, nothing.
+                      description: How clients authenticate. No authentication if unset.
                       properties:
                         type:
-                          description: tls, a certificate of the cluster's authority; scram-sha-512, a password.
+                          description: "tls: a certificate signed by the cluster CA. scram-sha-512: a password."
                           enum:
                           - tls
                           - scram-sha-512
@@ -352,7 +361,7 @@ spec:
                       - type
                       type: object
                     certificate:
-                      description: "A certificate from elsewhere: that of an issuerRef of cert-manager, or a secretName with tls.crt, tls.key and ca.crt. When absent, the cluster's authority signs one."
+                      description: "An externally provided certificate: a cert-manager issuerRef, or a secretName with tls.crt, tls.key and ca.crt. If unset, the cluster CA signs one."
                       properties:
                         issuerRef:
                           properties:
@@ -375,7 +384,7 @@ spec:
                           type: string
                       type: object
                       x-kubernetes-validations:
-                      - message: certificate has either secretName or issuerRef
+                      - message: set either secretName or issuerRef
                         rule: has(self.secretName) != has(self.issuerRef)
                     gateway:
                       description: The Gateway of a TLSRoute.
@@ -385,7 +394,7 @@ spec:
                           minLength: 1
                           type: string
                         namespace:
-                          description: The cluster's own when absent.
+                          description: Defaults to the cluster's namespace.
                           type: string
                         port:
                           default: 443
@@ -395,7 +404,7 @@ spec:
                           minimum: 1.0
                           type: integer
                         sectionName:
-                          description: Name of the Gateway's listener; all that fit when absent.
+                          description: Name of the Gateway's listener. Defaults to all matching listeners.
                           type: string
                       required:
                       - name
@@ -406,11 +415,9 @@ spec:
                       minLength: 1
                       type: string
                       x-kubernetes-validations:
-                      - message: >-
-                          a listener's name is made of lower-case letters and digits and begins with a
-                          letter
+                      - message: a listener name must be lower-case letters and digits, starting with a letter
                         rule: self.matches('^[a-z][a-z0-9]*$')
-                      - message: controller, replication and http are the operator's own listeners
+                      - message: controller, replication and http are reserved names
                         rule: "!(self in ['controller', 'replication', 'http'])"
                     port:
                       description: Port of the listener.
@@ -419,17 +426,17 @@ spec:
                       minimum: 1024.0
                       type: integer
                       x-kubernetes-validations:
-                      - message: ports 9091 (replication) and 9644 (metrics) are the operator's own
+                      - message: ports 9091 (replication) and 9644 (metrics) are reserved
                         rule: "!(self in [9091, 9644])"
                     service:
-                      description: The Services of the brokers that clients outside reach.
+                      description: Settings of the brokers' external Services.
                       properties:
                         annotations:
                           additionalProperties:
                             type: string
                           description: >-
-                            Annotations of the Services. In their values {host} stands for the name of the
-                            broker.
+                            Annotations of the Services. In their values, {host} is replaced by the
+                            broker's host.
                           type: object
                         externalTrafficPolicy:
                           description: >-
@@ -441,7 +448,9 @@ spec:
                           - null
                           type: string
                         host:
-                          description: "Name or address of each broker, as clients know it: {id} stands for the number of the broker, as in broker-{id}.kafka.example.org. When absent, clients are told the address that Kubernetes gives, or that of the node."
+                          description: >-
+                            Advertised host of each broker. {id} is replaced by the broker id, as in
+                            broker-{id}.kafka.example.org. Defaults to the address of the load balancer or node.
                           maxLength: 200
                           minLength: 1
                           type: string
@@ -451,12 +460,12 @@ spec:
                               may contain {id} once
                             rule: self.matches('^[-.a-z0-9]*([{]id[}][-.a-z0-9]*)?$')
                         loadBalancerClass:
-                          description: >-
-                            The implementation of the load balancers; the Kubernetes cluster's default when
-                            absent.
+                          description: The load balancer implementation. Defaults to the Kubernetes default.
                           type: string
                         sourceRanges:
-                          description: Networks that load balancers let in, such as 203.0.113.0/24; all when empty.
+                          description: >-
+                            Networks that may connect to the load balancers, such as 203.0.113.0/24. Empty
+                            means all.
                           items:
                             type: string
                           maxItems: 100
@@ -464,11 +473,11 @@ spec:
                       type: object
                     tls:
                       default: false
-                      description: Whether clients speak TLS.
+                      description: Whether clients connect with TLS.
                       type: boolean
                     type:
                       default: ClusterIP
-                      description: "How it is reached: ClusterIP, from inside the Kubernetes cluster; NodePort, at a port of every node; LoadBalancer, at a load balancer for each broker; TLSRoute, through a Gateway that tells the brokers by their names."
+                      description: "How clients reach the listener. ClusterIP: from inside Kubernetes. NodePort: at a port on every node. LoadBalancer: at one load balancer per broker. TLSRoute: through a Gateway that routes by host name."
                       enum:
                       - ClusterIP
                       - NodePort
@@ -480,15 +489,15 @@ spec:
                   - port
                   type: object
                   x-kubernetes-validations:
-                  - message: "service belongs to listeners that clients outside reach: NodePort, LoadBalancer and TLSRoute"
+                  - message: "service is only for external listeners: NodePort, LoadBalancer and TLSRoute"
                     rule: "!has(self.service) || self.type != 'ClusterIP'"
-                  - message: "service.host contains {id}, the number of the broker: each has a load balancer of its own"
+                  - message: "service.host must contain {id}, the broker id: each broker has a separate load balancer"
                     rule: >-
                       self.type != 'LoadBalancer' || !has(self.service) || !has(self.service.host) ||
                       self.service.host.contains('{id}')
-                  - message: gateway belongs to listeners of the type TLSRoute
+                  - message: gateway must be set if and only if type is TLSRoute
                     rule: (self.type == 'TLSRoute') == has(self.gateway)
-                  - message: "a TLSRoute needs tls: true, and a service.host that contains {id}, the number of the broker"
+                  - message: "a TLSRoute needs tls: true, and a service.host that contains {id}, the broker id"
                     rule: >-
                       self.type != 'TLSRoute' || self.tls && has(self.service) &&
                       has(self.service.host) && self.service.host.contains('{id}')
@@ -506,8 +515,8 @@ spec:
                   rule: self.all(a, self.exists_one(b, a.port == b.port))
               moveRate:
                 description: >-
-                  How many bytes a second each broker may spend on replicas that move, such as
-                  50Mi. Unlimited when absent.
+                  Limit on each broker's reassignment traffic in bytes per second, such as 50Mi.
+                  Unlimited if unset.
                 maxLength: 32
                 minLength: 1
                 type: string
@@ -515,16 +524,16 @@ spec:
                 - message: moveRate must be a positive quantity such as 50Mi
                   rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
               networkPolicy:
-                description: Which connections the NetworkPolicy of the pods lets in.
+                description: Settings of the pods' NetworkPolicy.
                 properties:
                   enabled:
                     default: true
                     description: >-
-                      Whether only the pods of the cluster and the operator reach the inner
-                      listeners. When false, everything is let in.
+                      Whether only the cluster's pods and the operator may reach the internal
+                      listeners. If false, all traffic is allowed.
                     type: boolean
                   ports:
-                    description: "Ports that are open beside those of the listeners. A service mesh needs its own: 15008 for Istio's ambient mode, 4143 for Linkerd."
+                    description: "Ports to open in addition to the listeners. A service mesh needs its port: 15008 for Istio's ambient mode, 4143 for Linkerd."
                     items:
                       format: int32
                       maximum: 65535.0
@@ -534,13 +543,16 @@ spec:
                     type: array
                 type: object
               nodeTls:
-                description: "Whether the nodes speak TLS with each other. When absent, they do, unless version 0.1.0 made the cluster and nothing else needs it. It can change while the cluster runs: the brokers restart three times."
+                description: >-
+                  Whether the nodes use TLS with each other. Defaults to true, except in clusters
+                  created by version 0.1.0 that have no authorization. Changing it restarts the
+                  brokers three times.
                 type: boolean
               podTemplate:
                 description: Additions to the broker pods.
                 properties:
                   affinity:
-                    description: Which nodes and which neighbours the pods want.
+                    description: Node affinity, pod affinity and pod anti-affinity.
                     properties:
                       nodeAffinity:
                         properties:
@@ -929,10 +941,10 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations beside the operator's own.
+                    description: Additional pod annotations.
                     type: object
                   env:
-                    description: Variables of the brokers beside the operator's own.
+                    description: Additional environment variables of the brokers.
                     items:
                       properties:
                         name:
@@ -993,7 +1005,7 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels beside the operator's own.
+                    description: Additional pod labels.
                     type: object
                   nodeSelector:
                     additionalProperties:
@@ -1001,13 +1013,13 @@ spec:
                     description: Labels of the nodes that may run the pods.
                     type: object
                   priorityClassName:
-                    description: Which pods give way when nodes are full.
+                    description: Name of the pods' PriorityClass.
                     maxLength: 253
                     minLength: 1
                     type: string
                   securityContext:
                     description: >-
-                      Security context of the pods, in place of the operator's (user and group 10001,
+                      Security context of the pods. Replaces the default (user and group 10001,
                       RuntimeDefault).
                     properties:
                       appArmorProfile:
@@ -1086,7 +1098,7 @@ spec:
                         type: object
                     type: object
                   terminationGracePeriodSeconds:
-                    description: How long a broker may take to stop in order. When absent, 60 seconds.
+                    description: Time allowed for a broker's clean shutdown. Defaults to 60 seconds.
                     format: int64
                     maximum: 86400.0
                     minimum: 5.0
@@ -1160,7 +1172,7 @@ spec:
                       type: object
                     type: array
                   volumeMounts:
-                    description: Where the brokers have them.
+                    description: Additional volume mounts of the brokers.
                     items:
                       properties:
                         mountPath:
@@ -1183,7 +1195,7 @@ spec:
                       type: object
                     type: array
                   volumes:
-                    description: Further volumes of the pods, as in a pod.
+                    description: Additional volumes, in the format of a pod spec.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -1193,13 +1205,11 @@ spec:
               rebalance:
                 default: false
                 description: >-
-                  Whether replicas are moved to brokers that have few of them, such as new ones.
-                  Moves copy records over the network.
+                  Whether to move replicas to brokers that have few, such as new brokers. This
+                  copies records over the network.
                 type: boolean
               resources:
-                description: >-
-                  Processor and memory of each broker. When absent, a broker requests 100m and
-                  512Mi.
+                description: CPU and memory of each broker. The default requests are 100m and 512Mi.
                 properties:
                   claims:
                     items:
@@ -1222,23 +1232,25 @@ spec:
                     type: object
                 type: object
               storage:
-                description: The volume of each broker. It can grow.
+                description: Storage of each broker. It can be expanded.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
                     description: >-
-                      Annotations of the claims, for tools that back up volumes or keep them. One
-                      that leaves the spec stays on the claims.
+                      Annotations for the PVCs, such as for backup tools. Removing one here does not
+                      remove it from the PVCs.
                     type: object
                   ephemeral:
                     default: false
-                    description: "Whether the volumes, and the records on them, live only as long as the pod: for tests. Immutable."
+                    description: >-
+                      Whether the volumes and their records are deleted with the pod. Meant for
+                      tests. Immutable.
                     type: boolean
                   size:
                     description: >-
-                      Size of the volume, such as 100Gi. It can be raised while the brokers run, if
-                      the class lets volumes grow.
+                      Size of each volume, such as 100Gi. It can be raised while the brokers run if
+                      the storage class allows expansion.
                     maxLength: 32
                     minLength: 1
                     type: string
@@ -1247,15 +1259,14 @@ spec:
                       rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
                   storageClassName:
                     description: >-
-                      Class of the volume; the Kubernetes cluster's default when absent. With another
-                      one, the nodes get new volumes one after the other, and fill them from each
-                      other.
+                      Storage class. Defaults to the Kubernetes default. After a change, the nodes
+                      get new volumes one at a time and replicate their data from each other.
                     maxLength: 253
                     minLength: 1
                     type: string
                   volumes:
                     default: 1
-                    description: How many such volumes each node has. Partitions spread over them. Immutable.
+                    description: Number of volumes per node. Partitions are spread across them. Immutable.
                     format: int32
                     maximum: 16.0
                     minimum: 1.0
@@ -1272,17 +1283,17 @@ spec:
                   rule: self.ephemeral == oldSelf.ephemeral
               topicNames:
                 description: >-
-                  The rule for the names of new topics, however they are made. Topics of Kafka
-                  itself are exempt.
+                  Pattern that all new topic names must match, however the topic is created.
+                  Internal topics are exempt.
                 properties:
                   description:
-                    description: "What it means, for messages: <domain>.<event or state>.v<version>."
+                    description: Description for error messages, such as <domain>.<event or state>.v<version>.
                     maxLength: 500
                     minLength: 1
                     type: string
                   pattern:
                     description: >-
-                      A regular expression that whole names match, such as
+                      A regular expression that the whole name must match, such as
                       [a-z]+[.](event|state)[.]v[0-9]+.
                     maxLength: 1000
                     minLength: 1
@@ -1295,15 +1306,15 @@ spec:
             - storage
             type: object
           status:
-            description: What is known about the cluster.
+            description: The observed state of the cluster.
             properties:
               brokers:
                 default: 0
-                description: Brokers that exist.
+                description: Number of existing brokers.
                 format: int32
                 type: integer
               certificates:
-                description: The authority and what it has signed for the nodes.
+                description: The CA certificate and the node certificates.
                 items:
                   properties:
                     expires:
@@ -1319,10 +1330,10 @@ spec:
                   type: object
                 type: array
               clusterId:
-                description: Kafka's id of the cluster, kept on the volumes.
+                description: The Kafka cluster id, which is stored on the volumes.
                 type: string
               conditions:
-                description: Ready, Progressing, Degraded; Stalled while the spec is refused.
+                description: Ready, Progressing and Degraded; also Stalled while the spec is rejected.
                 items:
                   properties:
                     lastTransitionTime:
@@ -1351,10 +1362,10 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               labelSelector:
-                description: What selects the brokers' pods, for autoscalers.
+                description: Label selector of the broker pods, for autoscalers.
                 type: string
               leaving:
-                description: Brokers that leave.
+                description: Progress of a scale-down.
                 properties:
                   bytes:
                     format: int64
@@ -1384,10 +1395,10 @@ spec:
               listeners:
                 description: Addresses by listener.
                 items:
-                  description: Where the clients of a listener connect to.
+                  description: The addresses of a listener.
                   properties:
                     addresses:
-                      description: Where clients outside reach each broker, in their order.
+                      description: External address of each broker, ordered by broker id.
                       items:
                         type: string
                       type: array
@@ -1403,17 +1414,17 @@ spec:
                   type: object
                 type: array
               observedGeneration:
-                description: The generation of the spec that this status speaks of.
+                description: The generation of the spec that this status describes.
                 format: int64
                 type: integer
               plan:
-                description: What the operator is about to do.
+                description: The operator's pending changes.
                 properties:
                   id:
-                    description: What an approval names.
+                    description: The id to put in the approval annotation.
                     type: string
                   steps:
-                    description: In this order.
+                    description: The steps, in order.
                     items:
                       type: string
                     type: array
@@ -1423,7 +1434,7 @@ spec:
                 type: object
               readyBrokers:
                 default: 0
-                description: Brokers that are ready.
+                description: Number of ready brokers.
                 format: int32
                 type: integer
             type: object

@@ -24,7 +24,7 @@ spec:
       jsonPath: .status.topicName
       name: Topic
       type: string
-    - description: Partitions that the spec asks for
+    - description: Desired number of partitions
       jsonPath: .spec.partitions
       name: Partitions
       type: integer
@@ -55,7 +55,7 @@ spec:
             description: A topic of a Kafka cluster.
             properties:
               clusterRef:
-                description: The cluster that has the topic. Immutable.
+                description: The cluster that the topic belongs to. Immutable.
                 properties:
                   name:
                     description: Name of the KafkaCluster.
@@ -64,8 +64,8 @@ spec:
                     type: string
                   namespace:
                     description: >-
-                      Its namespace; that of this resource when absent. The cluster lists other
-                      namespaces whose topics and users may name it.
+                      Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster
+                      in another namespace must list this one as allowed.
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -75,33 +75,35 @@ spec:
               config:
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
-                description: "Topic configuration: Kafka's keys. A key that is not here keeps whatever value it has."
+                description: Kafka topic configuration. Keys that are not listed keep their current value.
                 maxProperties: 256
                 type: object
               deletionPolicy:
                 default: Delete
-                description: What becomes of the topic, and the records in it, when this resource is deleted.
+                description: >-
+                  Whether the topic and its records are deleted or retained when this resource is
+                  deleted.
                 enum:
                 - Delete
                 - Retain
                 type: string
               partitions:
-                description: How many partitions. The number can grow but never shrink.
+                description: Number of partitions. It can be raised but not lowered.
                 format: int32
                 maximum: 100000.0
                 minimum: 1.0
                 type: integer
               replicationFactor:
                 description: >-
-                  How many replicas each partition has. When absent, a new topic gets 3, or as
-                  many as there are brokers, and one that exists keeps what it has. A change moves
+                  Number of replicas per partition. If unset, a new topic gets 3, capped at the
+                  number of brokers, and an existing topic is not changed. Changing it reassigns
                   replicas.
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0
                 type: integer
               topicName:
-                description: Name of the topic in Kafka; the resource's name when absent. Immutable.
+                description: Name of the topic in Kafka. Defaults to the resource's name. Immutable.
                 maxLength: 249
                 minLength: 1
                 type: string
@@ -115,7 +117,7 @@ spec:
             - message: clusterRef is immutable
               rule: self.clusterRef == oldSelf.clusterRef
           status:
-            description: What is known about the topic.
+            description: The observed state of the topic.
             properties:
               conditions:
                 description: Ready, Progressing, Degraded.
@@ -147,12 +149,14 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               configKeys:
-                description: "The keys that this resource has set on the topic: those it takes back when they leave the spec."
+                description: >-
+                  The config keys that this resource has set. They are reset when they are
+                  removed from the spec.
                 items:
                   type: string
                 type: array
               observedGeneration:
-                description: The generation of the spec that this status speaks of.
+                description: The generation of the spec that this status describes.
                 format: int64
                 type: integer
               partitions:
@@ -169,8 +173,8 @@ spec:
                 type: integer
               topicId:
                 description: >-
-                  Kafka's id of the topic that has been as this resource says. With
-                  deletionPolicy Delete it goes with the resource.
+                  The Kafka id of the topic that last matched this resource. With deletionPolicy
+                  Delete, that topic is deleted with the resource.
                 type: string
               topicName:
                 description: Name of the topic in Kafka.

@@ -46,7 +46,7 @@ fn rows(page: &mut String, prefix: &str, schema: &Value) {
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
         let is_required = schema["required"].as_array().is_some_and(|all| all.iter().any(|it| it == name));
         let text = field["description"].as_str().unwrap_or("").replace('\n', " ").replace('|', "\\|");
-        let text = text.replace('<', "&lt;");
+        let text = text.replace('<', "&lt;").replace('[', "&#91;");
         writeln!(page, "| `{prefix}{name}` | {} | {text} |", constraints(field, is_required)).unwrap();
         match field.get("items") {
             _ if KUBERNETES_TYPES.contains(&name.as_str()) => {}

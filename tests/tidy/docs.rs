@@ -25,7 +25,9 @@ fn anchors(page: &Path) -> BTreeSet<String> {
 fn links_lead_to_files_and_headings() {
     let mut broken = Vec::new();
     for page in tracked(&["md"]) {
-        for link in captures(r"\]\(([^)\s]+)\)", &read(&page)).iter().filter(|link| !link.contains("://")) {
+        for link in
+            captures(r"\[[^\]]*\]\(([^)\s]+)\)", &read(&page)).iter().filter(|link| !link.contains("://"))
+        {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
             if !root().join(&target).exists() || !anchor.is_empty() && !anchors(&target).contains(anchor) {

@@ -1,5 +1,7 @@
 //! The leader role: tracking replica progress, advancing the high watermark, serving fetches, and resigning.
 
+mod describe;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
@@ -435,37 +437,6 @@ impl Raft {
         if let Some(change) = change {
             self.end_change(context, change, ErrorCode::NotLeaderOrFollower, None);
         }
-    }
-
-    /// Returns true if this node is the leader and any replica has fetched from it.
-    pub fn has_followers(&self) -> bool {
-        matches!(&self.role, Role::Leader(leadership) if !leadership.replicas.is_empty())
-    }
-
-    /// Returns the state for DescribeQuorum, or `None` if this node is not the leader.
-    pub fn view(&self, now: Timestamp) -> Option<QuorumView> {
-        let Role::Leader(leadership) = &self.role else { return None };
-        let progress_for = |key: ReplicaKey| match leadership.progress(&key) {
-            _ if key.matches(&self.settings.local) => Progress {
-                end: self.log_end.offset,
-                last_fetch: now,
-                last_caught_up: now,
-                ..Progress::new(key)
-            },
-            Some(progress) => Progress { key, ..*progress },
-            None => Progress::new(key),
-        };
-        let voters = self.voters.current();
-        let observers = leadership.replicas.values().filter(|progress| {
-            !voters.contains(&progress.key) && now.ms_since(progress.last_fetch) < OBSERVER_SESSION_MS
-        });
-        Some(QuorumView {
-            leader: self.settings.local.id,
-            epoch: self.election.epoch,
-            high_watermark: leadership.high_watermark.unwrap_or(Offset::NONE),
-            voters: voters.keys().map(progress_for).collect(),
-            observers: observers.copied().collect(),
-        })
     }
 
     /// Returns true if the replica was caught up within the last fetch timeout.

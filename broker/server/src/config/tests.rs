@@ -228,7 +228,7 @@ fn missing_settings_are_derived_as_in_other_images() {
     let access =
         |allows| [("KAFKA_AUTHORIZER_CLASS_NAME", "a.B"), ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", allows)];
     assert_eq!(load(&[], &access("true")).unwrap().node_id, NodeId(1));
-    assert!(load_error(&[], &access("false")).contains("authorizer.class.name=a.B is a Java class"));
+    assert!(load_error(&[], &access("false")).contains("authorizer.class.name=a.B is not supported"));
 }
 
 /// An older Milena version accepted these values as dynamic configs. Apache Kafka never did.

@@ -19,11 +19,11 @@ spec:
     - jsonPath: .spec.clusterRef.name
       name: Cluster
       type: string
-    - description: How the user logs in
+    - description: How the user authenticates
       jsonPath: .spec.authentication.type
       name: Authentication
       type: string
-    - description: What the cluster calls the user
+    - description: The user's principal in Kafka
       jsonPath: .status.principal
       name: Principal
       priority: 1
@@ -48,20 +48,20 @@ spec:
             properties:
               authentication:
                 description: >-
-                  How the user logs in. When absent, the user gets no credentials here, and logs
-                  in by a way that the brokers have themselves.
+                  How the user authenticates. If unset, the operator creates no credentials, and
+                  the user needs a mechanism that is configured on the brokers.
                 properties:
                   password:
-                    description: Where the password is; a random one is made when absent.
+                    description: The source of the password. If unset, the operator generates a random one.
                     properties:
                       valueFrom:
-                        description: Where it is.
+                        description: The source of the password.
                         properties:
                           secretKeyRef:
                             description: A key of a Secret in the namespace of the user.
                             properties:
                               key:
-                                description: The key.
+                                description: The key within the Secret.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -81,20 +81,22 @@ spec:
                     - valueFrom
                     type: object
                   renewalDays:
-                    description: How long before its end a certificate is replaced; 30 when absent.
+                    description: >-
+                      Number of days before its expiry at which a certificate is renewed. Defaults to
+                      30.
                     format: uint32
                     maximum: 36500.0
                     minimum: 1.0
                     type: integer
                   type:
-                    description: "tls: by a certificate in the Secret of this name. tls-external: by a certificate for CN=<name> from elsewhere. scram-sha-512: by the password in the Secret of this name."
+                    description: "tls: a certificate in the Secret named like this resource. tls-external: an externally issued certificate for CN=<name>. scram-sha-512: a password in the Secret named like this resource."
                     enum:
                     - tls
                     - tls-external
                     - scram-sha-512
                     type: string
                   validityDays:
-                    description: How long a certificate is valid; 365 when absent.
+                    description: Validity of a certificate, in days. Defaults to 365.
                     format: uint32
                     maximum: 36500.0
                     minimum: 1.0
@@ -103,35 +105,35 @@ spec:
                 - type
                 type: object
                 x-kubernetes-validations:
-                - message: authentication.password belongs to type scram-sha-512
+                - message: authentication.password requires type scram-sha-512
                   rule: "!has(self.password) || self.type == 'scram-sha-512'"
-                - message: authentication.validityDays and renewalDays belong to type tls
+                - message: authentication.validityDays and renewalDays require type tls
                   rule: (!has(self.validityDays) && !has(self.renewalDays)) || self.type == 'tls'
                 - message: >-
                     authentication.renewalDays (30 when absent) must be less than validityDays (365
                     when absent)
                   rule: "(has(self.renewalDays) ? self.renewalDays : 30) < (has(self.validityDays) ? self.validityDays : 365)"
               authorization:
-                description: What the user may do.
+                description: The user's ACLs.
                 properties:
                   acls:
-                    description: The rules. One that denies wins over all that allow.
+                    description: The ACLs. A deny ACL takes precedence over all allow ACLs.
                     items:
-                      description: "A rule: what a user may do with which resources, or may not."
+                      description: An ACL, which allows or denies operations on resources.
                       properties:
                         host:
                           default: "*"
-                          description: The address from which the rule holds; * stands for all.
+                          description: The client IP address that the ACL applies to. * means all addresses.
                           maxLength: 45
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: "acls[].host must be an IP address, or * for all: brokers look up no names"
+                          - message: "acls[].host must be an IP address, or * for all: brokers do not resolve host names"
                             rule: self == '*' || isIP(self)
                         operations:
-                          description: What the user may do, or may not.
+                          description: The operations to allow or deny.
                           items:
-                            description: What is done to a resource; the numbers are Kafka's.
+                            description: An operation on a resource. The discriminants are Kafka's codes.
                             enum:
                             - All
                             - Read
@@ -149,16 +151,16 @@ spec:
                           minItems: 1
                           type: array
                         resource:
-                          description: What the rule is about.
+                          description: The resources that the ACL applies to.
                           properties:
                             name:
-                              description: Name of the resource, or its beginning; * stands for all.
+                              description: The resource name or name prefix. * means all resources.
                               maxLength: 1000
                               minLength: 1
                               type: string
                             patternType:
                               default: literal
-                              description: "literal: the resource of this name. prefix: all whose names begin so."
+                              description: "literal: the resource with exactly this name. prefix: all resources whose names start with it."
                               enum:
                               - literal
                               - prefix
@@ -175,9 +177,9 @@ spec:
                           - type
                           type: object
                           x-kubernetes-validations:
-                          - message: "acls[].resource.name is missing: * stands for all names"
+                          - message: "acls[].resource.name is missing: use * for all names"
                             rule: self.type == 'cluster' || has(self.name)
-                          - message: "acls[].resource of type cluster has no name: there is one cluster"
+                          - message: acls[].resource of type cluster must not have a name
                             rule: self.type != 'cluster' || !has(self.name) || self.name == 'kafka-cluster'
                         type:
                           default: allow
@@ -193,7 +195,7 @@ spec:
                     maxItems: 1000
                     type: array
                   type:
-                    description: "simple: by the rules in acls."
+                    description: "simple: use the ACLs listed in acls."
                     enum:
                     - simple
                     type: string
@@ -202,7 +204,7 @@ spec:
                 - type
                 type: object
               clusterRef:
-                description: The cluster that has the user. Immutable.
+                description: The cluster that the user belongs to. Immutable.
                 properties:
                   name:
                     description: Name of the KafkaCluster.
@@ -211,8 +213,8 @@ spec:
                     type: string
                   namespace:
                     description: >-
-                      Its namespace; that of this resource when absent. The cluster lists other
-                      namespaces whose topics and users may name it.
+                      Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster
+                      in another namespace must list this one as allowed.
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -220,29 +222,29 @@ spec:
                 - name
                 type: object
               quotas:
-                description: How much the user may take of each broker. A limit that is absent is not set.
+                description: The user's quotas on each broker. Only the listed quotas are set.
                 properties:
                   consumerByteRate:
-                    description: Bytes that the user may read in a second.
+                    description: Bytes per second that the user may fetch.
                     format: int64
                     minimum: 1.0
                     type: integer
                   controllerMutationRate:
-                    description: Partitions that the user may create and delete in a second.
+                    description: Partitions per second that the user may create or delete.
                     format: double
                     type: number
                     x-kubernetes-validations:
                     - message: quotas.controllerMutationRate must be more than 0
                       rule: self > 0.0
                   producerByteRate:
-                    description: Bytes that the user may write in a second.
+                    description: Bytes per second that the user may produce.
                     format: int64
                     minimum: 1.0
                     type: integer
                   requestPercentage:
                     description: >-
-                      Share of a broker's threads that the user's requests may take; 100 is one
-                      thread.
+                      Percentage of a broker thread's time that the user's requests may use. 100 is
+                      one full thread.
                     format: double
                     type: number
                     x-kubernetes-validations:
@@ -256,10 +258,10 @@ spec:
             - message: clusterRef is immutable
               rule: self.clusterRef == oldSelf.clusterRef
           status:
-            description: What is known about the user.
+            description: The observed state of the user.
             properties:
               certificateExpires:
-                description: When the certificate in the Secret expires. Another one takes its place before.
+                description: When the certificate in the Secret expires. It is renewed before that time.
                 format: date-time
                 type: string
               conditions:
@@ -292,34 +294,36 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: The generation of the spec that this status speaks of.
+                description: The generation of the spec that this status describes.
                 format: int64
                 type: integer
               principal:
-                description: What the cluster calls the user, as in rules of access control.
+                description: The user's principal, as used in ACLs.
                 type: string
               secret:
-                description: The Secret with which clients log in.
+                description: The Secret that holds the client's credentials.
                 type: string
               secretVersion:
-                description: Versions of the Secret, and of what it was made from, that the cluster follows.
+                description: >-
+                  The versions of the Secret and of its source that were last applied to the
+                  cluster.
                 type: string
               written:
                 description: >-
-                  What this resource has written to the cluster for the principal. It goes with
-                  the resource; nothing else is touched.
+                  The credential, ACLs and quotas that this resource has written for the
+                  principal. Only these are deleted with the resource.
                 properties:
                   acls:
-                    description: Rules of access control.
+                    description: The ACLs that this KafkaUser manages.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     type: array
                   password:
-                    description: Whether the user's password is from here.
+                    description: True if this KafkaUser manages the SCRAM credential.
                     type: boolean
                   quotas:
-                    description: Kafka's keys of quotas.
+                    description: The Kafka keys of the quotas that this KafkaUser manages.
                     items:
                       type: string
                     type: array
@@ -330,7 +334,9 @@ spec:
         title: KafkaUser
         type: object
         x-kubernetes-validations:
-        - message: the name of a user who logs in by certificate has at most 64 characters
+        - message: >-
+            the name of a user with certificate authentication may have at most 64
+            characters
           rule: "!has(self.spec.authentication) || self.spec.authentication.type == 'scram-sha-512' || self.metadata.name.size() <= 64"
     served: true
     storage: true

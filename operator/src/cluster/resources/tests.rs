@@ -23,7 +23,7 @@ fn cluster_of(spec: &str, layout: Layout) -> ValidatedCluster {
 
 fn cluster_with(storage: &str) -> ValidatedCluster {
     let spec = serde_saphyr::from_str(&format!("{{brokers: 1, storage: {storage}}}")).unwrap();
-    validate(&KafkaCluster::new("demo", spec), "uid", "image:1", Layout::for_new_cluster(&[])).unwrap()
+    validate(&KafkaCluster::new("demo", spec), "", "image:1", Layout::for_new_cluster(&[])).unwrap()
 }
 
 fn built(spec: &str) -> Vec<Manifest> {

@@ -71,5 +71,7 @@ fn nodes_and_other_mechanisms_have_no_access_tokens() {
     let class = format!("listener.name.login.scram-sha-256.sasl.server.callback.handler.class={class}");
     let error = load_security(&[scram, &class]).unwrap_err();
     assert!(error.contains("is not supported for SCRAM-SHA-256"), "{error}");
-    assert!(load_security(&["sasl.enabled.mechanisms=GSSAPI"]).unwrap_err().contains("GSSAPI is not built"));
+    assert!(
+        load_security(&["sasl.enabled.mechanisms=GSSAPI"]).unwrap_err().contains("GSSAPI is not supported")
+    );
 }
