@@ -53,10 +53,10 @@ NODE_ID=2 =! KAFKA_PROCESS_ROLES=broker,controller
 ADVERTISED_LISTENERS=localhost:{1} =! advertised.listeners: localhost:{1} is not NAME://host:port
 ADVERTISED_LISTENERS=SSL://localhost:{1} INTER_BROKER_LISTENER_NAME=SSL =! listener SSL: TLS needs a certificate
 ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:{1} INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT SASL_ENABLED_MECHANISMS=PLAIN =! set listener.name.sasl_plaintext.plain.sasl.jaas.config
-ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:{1} INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT =! sasl.enabled.mechanisms=GSSAPI is not built: choose among PLAIN, SCRAM-SHA-256, SCRAM-SHA-512
+ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:{1} INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT =! sasl.enabled.mechanisms=GSSAPI is not supported: use one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512
 ADVERTISED_LISTENERS=PLAINTEXT://localhost:{1} SSL_KEYSTORE_FILENAME=a SSL_KEY_CREDENTIALS=b => {1}
 ADVERTISED_LISTENERS=SSL://localhost:{1} INTER_BROKER_LISTENER_NAME=SSL SSL_KEYSTORE_FILENAME=a.jks SSL_KEY_CREDENTIALS=b =! /etc/kafka/secrets/a.jks: No such file
-ADVERTISED_LISTENERS=PLAINTEXT://localhost:{1} AUTHORIZER_CLASS_NAME=a.B SUPER_USERS=User:admin =! authorizer.class.name=a.B is a Java class
+ADVERTISED_LISTENERS=PLAINTEXT://localhost:{1} AUTHORIZER_CLASS_NAME=a.B SUPER_USERS=User:admin =! authorizer.class.name=a.B is not supported
 NODEID=1 =! write KAFKA_NODE_ID to set node.id
 .MILENA_LOG_DIRS=/data =! write KAFKA_LOG_DIRS to set log.dirs
 LOG_DIRS=a CFG_LOG_DIRS=b =! set the same key to different values

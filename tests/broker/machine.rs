@@ -250,7 +250,7 @@ fn http_port_in_use_is_fatal_only_if_it_was_set_explicitly() {
     let (address, properties) = node();
     let mut process = Process::start(broker(dir.path(), &properties)).unwrap();
     await_metadata(&address);
-    let line = process.line_with("port 9644 is taken", TIMEOUT);
+    let line = process.line_with("port 9644 is in use", TIMEOUT);
     let port = line.rsplit(':').next().unwrap().trim().to_owned();
     assert!(page(&format!("127.0.0.1:{port}"), "/readyz").ends_with("ok\n"));
     assert!(process.terminate(TIMEOUT).success());

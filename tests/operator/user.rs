@@ -462,7 +462,7 @@ async fn quotas_are_set_changed_and_removed() -> Result<()> {
     }
     fixture.apply("KafkaUser", "alice", with(Some(json!({"requestPercentage": 1})))).await?;
     let message = fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "QuotaExists")).await;
-    assert!(message.contains("the cluster has request_percentage=50 for CN=alice"), "{message}");
+    assert!(message.contains("CN=alice already has request_percentage=50"), "{message}");
     fixture.delete("KafkaUser", "alice").await?;
     fixture.await_gone("KafkaUser", "alice").await;
     let left = Quotas::from([("request_percentage".to_owned(), 50.0)]);

@@ -30,6 +30,7 @@ fn environment_variables_are_unchanged() {
 #[test]
 fn metrics_are_unchanged() {
     let mut names = find(r#"family\(\s*"(\w+)""#, &["broker"]);
+    names.extend(find(r#""(milena_\w+)""#, &["broker/server/src/metrics"]));
     let operator = find(r#"\.register\(\s*"(\w+)""#, &["operator"]);
     names.extend(operator.iter().map(|name| format!("milena_operator_{name}")));
     compare("metrics", &names);
