@@ -176,7 +176,7 @@ async fn bad_requests_name_their_cause_and_create_nothing() {
         ("records?topic=orders&at=1", 400, "at must be a list"),
         ("records?topic=orders&at=0--9223372036854775808&after=0-9223372036854775807", 200, "[]"),
         ("records?topic=orders&from=time&start=noon", 400, "noon is not a valid time"),
-        ("topics?sort=colour", 400, "sort is one of name"),
+        ("topics?sort=colour", 400, "sort must be one of name"),
         ("topics?part=18446744073709551615", 200, "[]"),
         ("group?id=absent", 404, "no group absent"),
         (&format!("group?id={}", "x".repeat(40_000)), 400, "more than 32767 bytes"),
