@@ -239,3 +239,13 @@ fn power_loss_does_not_bring_back_the_epoch_of_a_rejected_append() {
         at_every_call(&case, 1, |call| Disturbance::Fail { call, errno: Errno::NOSPC });
     }
 }
+
+#[test]
+fn power_loss_during_a_shutdown_keeps_the_producers_of_deleted_batches() {
+    let topic = Topic { retention_bytes: Some(0), ..DELETED };
+    let (first, abort) = (produce(&[IN_TRANSACTION]), produce(&[ABORT]));
+    let case = case(topic, [first.clone(), Retention, restart(Stop::Clean), abort, first]);
+    for seed in 0..16 {
+        at_every_call(&case, 2, |call| Disturbance::Crash { call, stop: Stop::PowerLoss(seed) });
+    }
+}
