@@ -103,7 +103,8 @@ pub struct SegmentGroup {
 }
 
 impl Log {
-    /// Starts a compaction by collecting the keys in `dirty`. The range must end at the base offset of a segment. Compaction does not change that segment.
+    /// Starts a compaction by collecting the keys in `dirty`. The range must end at the base offset of a segment. Compaction does
+    /// not change that segment.
     ///
     /// # Errors
     /// Disk errors and `Corrupt`. `Interrupted` if the throttle callback returns false.
