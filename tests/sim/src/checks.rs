@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_broker::inspect::{BrokerProbe, Replica};
-use milena_core::metadata::MetadataImage;
+use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
@@ -146,7 +146,11 @@ impl Checks {
                     history.violated(format!("{} {index:?}: {isr:?} of {replicas:?} in sync", topic.name));
                 }
                 let now = (partition.partition_epoch, isr.len());
-                match self.in_sync.insert((topic.id, index), now) {
+                let before = self.in_sync.insert((topic.id, index), now);
+                if before != Some(now) {
+                    log_partition(&topic.name, index, partition);
+                }
+                match before {
                     Some((_, before)) if before < now.1 => count("in-sync replicas joined", 1),
                     Some((_, before)) if before > now.1 => count("in-sync replicas left", 1),
                     _ => {}
@@ -200,6 +204,21 @@ impl Checks {
             }
         }
     }
+}
+
+fn log_partition(topic: &str, index: PartitionIndex, partition: &PartitionImage) {
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",");
+    tracing::info!(
+        leader = partition.leader.0,
+        epoch = partition.leader_epoch.0,
+        replicas = %ids(&partition.replicas),
+        isr = %ids(&partition.isr),
+        elr = %ids(&partition.eligible_leader_replicas),
+        last_known = %ids(&partition.last_known_elr),
+        directories = %partition.directories.iter().map(|id| format!("{:x}", id.as_u128() & 0xffff)).collect::<Vec<_>>().join(","),
+        "simulation: {topic}-{} changed",
+        index.0
+    );
 }
 
 /// Returns the first few records that only one of the images contains.

@@ -80,6 +80,7 @@ impl Node {
         let damage = self.damage.get_mut();
         if let LogDamage::Planned { topic, seed } = damage {
             let inflicted = Damage::inflict(&self.disk, topic, &mut Random::new(*seed));
+            tracing::info!(node = self.id, topic, "simulation: log is damaged");
             *damage = inflicted.map_or(LogDamage::None, LogDamage::Inflicted);
         }
         self.injector.process_started();
@@ -126,6 +127,7 @@ impl Node {
 
     /// Kills the process. The machine keeps running, so all written data survives.
     pub(crate) async fn kill(&mut self) {
+        tracing::info!(node = self.id, "simulation: process ends");
         self.detach_disk(Survival::All);
         milena_sim_runtime::kill(self.host).await;
     }
@@ -140,6 +142,7 @@ impl Node {
 
     /// Simulates a power loss. `survival` decides which unsynced data remains.
     pub(crate) async fn power_off(&mut self, survival: Survival) {
+        tracing::info!(node = self.id, ?survival, "simulation: power loss");
         self.detach_disk(survival);
         milena_sim_runtime::power_off(self.host).await;
         // A voter cannot distinguish a snapshot of an earlier boot from a power loss. See docs/operations/recover-a-node.md.

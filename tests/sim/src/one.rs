@@ -1,9 +1,13 @@
 //! Runs one seed in a thread that uses only virtual time and the seed's randomness.
 
+use std::fmt;
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 
+use milena_sim_runtime::task;
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -62,11 +66,22 @@ fn simulate(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bo
     std::process::exit(i32::from(!violations.is_empty()));
 }
 
+/// Starts each log line with the simulated time and the host that wrote it.
+struct TimeAndHost;
+
+impl FormatTime for TimeAndHost {
+    fn format_time(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        SystemTime.format_time(writer)?;
+        task::current().map_or(Ok(()), |host| write!(writer, " host={}", host.0 + 1))
+    }
+}
+
 /// Counts the brokers' log messages and records every panic. Messages are always formatted, even if they are not shown, so that a
 /// seed behaves the same with and without `--log`.
 fn install_logging(log: bool) {
     let writer = if log { BoxMakeWriter::new(std::io::stderr) } else { BoxMakeWriter::new(std::io::sink) };
     let fmt_layer = tracing_subscriber::fmt::layer().with_writer(writer).with_target(false).with_ansi(false);
+    let fmt_layer = fmt_layer.with_timer(TimeAndHost);
     tracing_subscriber::registry().with(LevelFilter::INFO).with(counters::Listener).with(fmt_layer).init();
     std::panic::set_hook(Box::new(|panic| {
         PANICS.lock().unwrap_or_else(PoisonError::into_inner).push(format!("panic: {panic}"));

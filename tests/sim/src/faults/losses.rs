@@ -42,6 +42,7 @@ impl Faults {
             return self.later(500, 5_000, Undo::Remount(at));
         }
         self.kill(at).await;
+        tracing::info!(node = at + 1, way, "simulation: disk is lost");
         self.node(at, |node| match way {
             0 => {
                 count("disks without a metadata log", 1);
@@ -76,6 +77,7 @@ impl Faults {
         self.kill(at).await;
         self.node(at, |node| {
             if let Some((dir, saved)) = node.saved_volume.take() {
+                tracing::info!(node = node.id, dir, "simulation: earlier disk is mounted");
                 node.disk.mount(Path::new(dir), Some(&saved));
             }
         });
