@@ -264,7 +264,12 @@ impl QuorumHandle {
     ) -> Result<Q::Response, Rejection> {
         let (reply, offset) = self.send_to_controller(request.into_request()).await;
         if self.0.is_followed.load(Ordering::Acquire) {
-            self.applied(offset).await;
+            tokio::select! {
+                biased;
+                () = self.applied(offset) => {}
+                // A quorum that has stopped may not have published that image.
+                () = self.0.commands.closed() => {}
+            }
         }
         into_response::<Q>(reply)
     }
@@ -279,25 +284,34 @@ impl QuorumHandle {
 
     /// Returns the controller's response and the end offset of the records that it depends on.
     async fn send_to_controller(&self, request: ControllerRequest) -> (ControllerReply, Offset) {
-        let (reply, response) = oneshot::channel();
-        if self.0.commands.send(Command::Submit { request, reply }).await.is_err() {
-            return (unavailable(), Offset::ZERO);
+        let reply = self.call(|reply| Command::Submit { request, reply }).await;
+        reply.unwrap_or_else(|| (unavailable(), Offset::ZERO))
+    }
+
+    /// Sends a command to the quorum's thread and waits for the reply. Returns `None` if the quorum stops first.
+    async fn call<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+        let (sender, reply) = oneshot::channel();
+        self.0.commands.send(command(sender)).await.ok()?;
+        self.await_reply(reply).await
+    }
+
+    async fn await_reply<T>(&self, mut reply: oneshot::Receiver<T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            reply = &mut reply => reply.ok(),
+            // A command that is queued while the thread drops its inbox stays in the channel, so its sender is never dropped.
+            () = self.0.commands.closed() => reply.try_recv().ok(),
         }
-        response.await.unwrap_or_else(|_| (unavailable(), Offset::ZERO))
     }
 
     /// Passes a Raft request from another node to the local replica. Returns `None` during shutdown.
     pub(crate) async fn handle_peer_request(&self, request: PeerRequest) -> Option<PeerResponse> {
-        let (response, receiver) = oneshot::channel();
-        self.0.commands.send(Command::PeerRequest { request, response }).await.ok()?;
-        receiver.await.ok()
+        self.call(|response| Command::PeerRequest { request, response }).await
     }
 
     /// Returns the replication progress of all replicas, or `None` if this node is not the leader.
     pub(crate) async fn view(&self) -> Option<(QuorumView, VoterSet)> {
-        let (view, viewed) = oneshot::channel();
-        self.0.commands.send(Command::View { view }).await.ok()?;
-        viewed.await.ok().flatten()
+        self.call(|view| Command::View { view }).await.flatten()
     }
 
     /// Submits a client's request to the controller and waits at most `timeout_ms`. The request may still take effect after the
@@ -328,10 +342,7 @@ impl QuorumHandle {
     /// Stops the quorum after the queued commands are handled, and closes its log.
     pub(crate) async fn stop(&self) {
         self.0.stopping.store(true, Ordering::Relaxed);
-        let (stopped, done) = oneshot::channel();
-        if self.0.commands.send(Command::Stop { stopped }).await.is_ok() {
-            done.await.ok();
-        }
+        self.call(|stopped| Command::Stop { stopped }).await;
     }
 }
 
