@@ -183,8 +183,10 @@ impl Followers {
 
     /// Truncates a log without leader epochs to its high watermark, because such records cannot be compared with the leader's.
     fn truncate_if_no_epochs(&self, partition: &Arc<Partition>, leader_epoch: LeaderEpoch) {
-        let position = partition.position();
-        if position.last_epoch != LeaderEpoch::NONE || position.log_end == Offset::ZERO {
+        if partition
+            .position()
+            .is_none_or(|it| it.last_epoch != LeaderEpoch::NONE || it.log_end == Offset::ZERO)
+        {
             return;
         }
         let truncation = Truncation {

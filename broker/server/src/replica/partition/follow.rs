@@ -41,10 +41,13 @@ impl Partition {
         self.config.load().follower_replication_throttled_replicas.includes(self.index, self.node_id)
     }
 
-    /// Returns the log end offset and the last epoch of the log.
-    pub(crate) fn position(&self) -> Position {
-        let last_epoch = self.log().last_epoch().unwrap_or(LeaderEpoch::NONE);
-        Position { log_end: self.log().end_offset(), last_epoch }
+    /// Returns the log end offset and the last epoch of the log. A closed log has no position: a failed truncation may have
+    /// changed only one of the two, and the leader would take a fetch from there as proof that the replica is in sync.
+    pub(crate) fn position(&self) -> Option<Position> {
+        let log = self.log();
+        let position =
+            Position { log_end: log.end_offset(), last_epoch: log.last_epoch().unwrap_or(LeaderEpoch::NONE) };
+        (!log.is_closed() && self.close_cause().is_none()).then_some(position)
     }
 
     /// Returns true if appending `fetched` may block on a sync, either for `flush.messages` or before segments are deleted.
@@ -65,7 +68,7 @@ impl Partition {
         let is_due = self.log().end_offset() - self.log().durable_end() >= self.config.load().flush_messages;
         if is_due && let Err(failure) = self.flush() {
             let last_epoch = self.log().epoch_of(offset + -1).unwrap_or(LeaderEpoch::NONE);
-            return Err(step_error(failure, Position { log_end: offset, last_epoch }));
+            return Err(step_error(failure, Some(Position { log_end: offset, last_epoch })));
         }
         appended
     }
@@ -91,11 +94,12 @@ impl Partition {
         if start > self.log().start_offset() {
             self.move_start(start).map_err(|_| self.rejected())?;
         }
-        Ok(self.position())
+        self.position().ok_or(StepError::Failed)
     }
 
-    fn rejected(&self) -> StepError {
-        StepError::Rejected(self.position())
+    /// Returns the error of a step that the fetcher can repeat, unless the log is closed.
+    pub(crate) fn rejected(&self) -> StepError {
+        step_error(Failure::Undone, self.position())
     }
 
     fn damaged(&self, error: &BatchError) -> StepError {
@@ -131,7 +135,8 @@ impl Partition {
             if state.check_follower(epoch).is_err() {
                 return Ok(Err(self.rejected()));
             }
-            self.change_log(|log| self.truncate(log, &mut state, target)).map(|()| Ok(self.position()))
+            self.change_log(|log| self.truncate(log, &mut state, target))
+                .map(|()| self.position().ok_or(StepError::Failed))
         });
         done.map_err(|failure| step_error(failure, self.position()))?.unwrap_or(Err(StepError::Failed))
     }
@@ -179,9 +184,9 @@ impl Partition {
 }
 
 /// Converts a log failure to a fetcher error. An undone step is retried from `position`.
-fn step_error(failure: Failure, position: Position) -> StepError {
+fn step_error(failure: Failure, position: Option<Position>) -> StepError {
     match failure {
-        Failure::Undone => StepError::Rejected(position),
+        Failure::Undone => position.map_or(StepError::Failed, StepError::Rejected),
         Failure::Closed => StepError::Failed,
     }
 }

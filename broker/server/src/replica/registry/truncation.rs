@@ -30,7 +30,7 @@ impl Partitions {
         let truncate = |(truncation, target): (&Truncation, Result<TruncationTarget, StepError>)| {
             let (partition, target) = (&truncation.partition, target?);
             let written = partition.dir().write_lowered(&*self.0.disk, &partition.key);
-            written.map_err(|_| StepError::Rejected(partition.position()))?;
+            written.map_err(|_| partition.rejected())?;
             partition.truncate_as_follower(truncation.leader_epoch, target)
         };
         truncations.iter().zip(plans).map(truncate).collect()

@@ -85,7 +85,11 @@ impl FetcherTask {
             // The position and the failure of the closed log do not apply to the one that was opened again.
             state.fetcher.unfollow(key);
         }
-        state.fetcher.follow(key, partition.topic.clone(), epoch, partition.position());
+        match partition.position() {
+            Some(position) => state.fetcher.follow(key, partition.topic.clone(), epoch, position),
+            // Fetching resumes when the log is reopened.
+            None => state.fetcher.unfollow(key),
+        }
         state.targets.partitions.insert(key, partition);
         self.changed.notify_one();
     }

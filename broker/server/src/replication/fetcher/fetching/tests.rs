@@ -168,3 +168,23 @@ async fn log_that_was_opened_again_is_fetched_in_the_same_epoch() {
     fetching.on_position(&closed, epoch, Err(StepError::Failed));
     assert!(fetching.next_request(1).is_some());
 }
+
+#[tokio::test]
+async fn log_whose_truncation_failed_is_not_fetched_in_the_next_epoch() {
+    let (disk, image) = (MemDisk::new(), mk_image());
+    let config = Config::load(None, &[], std::iter::empty()).unwrap();
+    let fetching =
+        FetcherTask::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
+    let partitions = crate::replica::registry::tests::open(&disk, &MetadataImage::default()).await;
+    partitions.apply(&image);
+    let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
+    fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
+    fetching.do_steps(vec![mk_step()], &partitions);
+    assert_eq!(partition.log_end_offset(), Offset(1));
+
+    disk.inject_error(milena_storage::Call::Rename, Some(rustix::io::Errno::NOSPC.raw_os_error()));
+    partition.truncate_as_follower(LeaderEpoch(0), TruncationTarget::All(Offset(0))).unwrap_err();
+    partition.follow(LeaderEpoch(1), 1);
+    fetching.follow(KEY, partition, LeaderEpoch(1));
+    assert!(fetching.next_request(1).is_none());
+}

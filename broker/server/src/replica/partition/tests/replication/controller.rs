@@ -22,7 +22,7 @@ impl Cluster {
             if node.fetcher.follows(KEY, epoch) {
                 return;
             }
-            let position = node.partition.position();
+            let position = node.partition.position().unwrap();
             if position.last_epoch == LeaderEpoch::NONE
                 && node
                     .partition
@@ -31,7 +31,7 @@ impl Cluster {
             {
                 node.recovery_point = node.recovery_point.min(node.partition.recovery_point());
             }
-            node.fetcher.follow(KEY, "truck_gps".into(), epoch, node.partition.position());
+            node.fetcher.follow(KEY, "truck_gps".into(), epoch, node.partition.position().unwrap());
         } else {
             node.partition.resign(epoch);
             node.fetcher.unfollow(KEY);

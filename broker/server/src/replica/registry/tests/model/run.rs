@@ -302,6 +302,6 @@ fn compare_epochs(partition: &Partition, expected: &Expected, start: i64) {
         assert_eq!((epoch, end.0), (pair[0].epoch, pair[1].base), "end of a leader epoch");
     }
     if let Some(last) = batches.last() {
-        assert_eq!(partition.position().last_epoch, last.epoch, "last leader epoch");
+        assert_eq!(partition.position().unwrap().last_epoch, last.epoch, "last leader epoch");
     }
 }
