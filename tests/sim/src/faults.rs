@@ -130,6 +130,12 @@ impl Faults {
             self.end_one(undo).await;
         }
         self.nodes.borrow().iter().for_each(|node| node.injector.clear_faults());
+        for at in 0..self.count() {
+            if self.node(at, |node| node.is_up && node.injector.has_unformatted_disk()) {
+                self.kill(at).await;
+                self.node(at, Node::start);
+            }
+        }
         self.handle_exited_processes().await;
     }
 

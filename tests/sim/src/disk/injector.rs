@@ -131,6 +131,7 @@ struct Process {
     has_opened_logs: bool,
     had_errors: bool,
     had_eio: bool,
+    has_unformatted_disk: bool,
 }
 
 impl Injector {
@@ -193,6 +194,11 @@ impl Injector {
         self.state().process.had_eio
     }
 
+    /// Whether the current process had no space to format a new disk. It needs a restart to use that disk.
+    pub(crate) fn has_unformatted_disk(&self) -> bool {
+        self.state().process.has_unformatted_disk
+    }
+
     /// Returns true if a call has failed with EIO or is about to. The disk's contents are then uncertain until the next start.
     pub(crate) fn is_in_doubt(&self) -> bool {
         let state = self.state();
@@ -219,6 +225,9 @@ impl Injector {
         let Some(errno) = state.failure(call, target) else { return Ok(()) };
         state.process.had_errors = true;
         state.process.had_eio |= errno == EIO;
+        state.process.has_unformatted_disk |= errno == ENOSPC
+            && path.starts_with(SECOND)
+            && path.file_prefix().is_some_and(|name| name == "meta");
         drop(state);
         tracing::info!(?call, path = %path.display(), errno, "simulation: disk call fails");
         Err(io::Error::from_raw_os_error(errno))

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | one call fails with ENOSPC or EMFILE | at any time | at once; the broker must recover without a restart |
 //! | the disk is full | at any time | after a while; the broker must recover without a restart |
+//! | a new disk has no space for `meta.properties` | at any time | with a restart |
 //! | one call, or every call of one kind, fails with EIO | while all replicas are in sync | with a restart |
 //! | a byte of a log changes while its broker is down | while all replicas are in sync | with log recovery |
 
