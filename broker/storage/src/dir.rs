@@ -159,25 +159,31 @@ pub struct CleanShutdown {
 }
 
 impl CleanShutdown {
-    /// Reads the marker file and removes it, so that a later crash is detected as an unclean shutdown.
+    /// Reads the marker file.
     ///
     /// # Errors
     /// Disk errors.
-    pub fn take(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
-        let mut found = None;
+    pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         // Kafka does not remove Milena's marker. If both markers exist, Kafka's is the newer one.
-        for path in [PARTIAL_SHUTDOWN, CLEAN_SHUTDOWN].map(|name| dir.join(name)) {
-            if let Some(contents) = read_optional(disk, &path)? {
-                disk.remove_file(&path).context("remove", &path)?;
-                found = Some(contents);
-            }
-        }
-        let Some(contents) = found else { return Ok(None) };
-        disk.sync_dir(dir).context("sync directory", dir)?;
+        let partial = read_optional(disk, &dir.join(PARTIAL_SHUTDOWN))?;
+        let Some(contents) = read_optional(disk, &dir.join(CLEAN_SHUTDOWN))?.or(partial) else {
+            return Ok(None);
+        };
         let text = String::from_utf8_lossy(&contents);
         let digits = text.split_once("\"brokerEpoch\"").map(|(_, rest)| rest.trim_start_matches([':', ' ']));
         let digits = digits.map(|rest| rest.trim_end_matches(|c: char| !c.is_ascii_digit()));
         Ok(Some(Self { broker_epoch: digits.and_then(|digits| digits.parse().ok()).unwrap_or(-1) }))
+    }
+
+    /// Removes the marker file durably, so that a later crash is detected as an unclean shutdown.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        for name in [PARTIAL_SHUTDOWN, CLEAN_SHUTDOWN] {
+            crate::disk::remove_if_exists(disk, &dir.join(name))?;
+        }
+        disk.sync_dir(dir).context("sync directory", dir)
     }
 
     /// Writes the marker file durably. All other data must already be durable.
@@ -198,7 +204,7 @@ impl CleanShutdown {
         disk.replace(&path, text.as_bytes(), true)
     }
 
-    /// Whether the last shutdown closed all logs. Call this before [`CleanShutdown::take`].
+    /// Whether the last shutdown closed all logs. Call this before [`CleanShutdown::remove`].
     ///
     /// # Errors
     /// Disk errors.
@@ -404,8 +410,9 @@ mod tests {
     fn clean_shutdown_counts_once() {
         let (disk, dir) = mk_disk();
         CleanShutdown { broker_epoch: 42 }.write(&disk, dir).unwrap();
-        assert_eq!(CleanShutdown::take(&disk, dir).unwrap(), Some(CleanShutdown { broker_epoch: 42 }));
-        assert_eq!(CleanShutdown::take(&disk, dir).unwrap(), None);
+        assert_eq!(CleanShutdown::read(&disk, dir).unwrap(), Some(CleanShutdown { broker_epoch: 42 }));
+        CleanShutdown::remove(&disk, dir).unwrap();
+        assert_eq!(CleanShutdown::read(&disk, dir).unwrap(), None);
     }
 
     #[test]

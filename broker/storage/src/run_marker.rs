@@ -22,7 +22,7 @@ use std::path::Path;
 use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::Uuid;
 
-use crate::dir::{CLEAN_SHUTDOWN, META_PROPERTIES, PARTIAL_SHUTDOWN, read_optional};
+use crate::dir::{CleanShutdown, META_PROPERTIES, read_optional};
 use crate::disk::{Disk, Open};
 use crate::error::{Context, StorageError};
 
@@ -92,11 +92,17 @@ impl<'a> MarkerFields<'a> {
 
 impl BrokerRun {
     /// Returns the marker of the previous run, if the directory is known to contain all writes of that run.
-    pub fn read(disk: &dyn Disk, dir: &Path) -> Option<Self> {
-        let contents = disk.read(&dir.join(RUN)).ok()?;
-        let marker = MarkerFields::parse(&contents)?;
-        let is_in_place = !marker.is_in_copy(disk, dir) && !marker.is_on_other_mount(disk, dir);
-        (is_in_place && marker.is_from_this_boot(disk)).then_some(marker.run)
+    ///
+    /// # Errors
+    /// Disk errors. An unreadable marker must not pass for a power loss, which removes replicas from the eligible leaders.
+    pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
+        let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
+        let is_valid = |marker: &MarkerFields<'_>| {
+            !marker.is_in_copy(disk, dir)
+                && !marker.is_on_other_mount(disk, dir)
+                && marker.is_from_this_boot(disk)
+        };
+        Ok(MarkerFields::parse(&contents).filter(is_valid).map(|marker| marker.run))
     }
 
     /// Like [`BrokerRun::write_as`], for a directory whose logs are all recovered.
@@ -175,12 +181,14 @@ pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, Stora
 
 /// Returns whether the directory may be a snapshot of a running broker: there was no clean shutdown, and the volume was remounted
 /// without a reboot. Call this before the clean shutdown marker is removed.
-pub fn may_be_snapshot(disk: &dyn Disk, dir: &Path) -> bool {
-    let Ok(contents) = disk.read(&dir.join(RUN)) else { return false };
+///
+/// # Errors
+/// Disk errors.
+pub fn may_be_snapshot(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
     let is_remounted =
         |marker: MarkerFields<'_>| marker.is_from_this_boot(disk) && marker.is_on_other_mount(disk, dir);
-    MarkerFields::parse(&contents).is_some_and(is_remounted)
-        && [CLEAN_SHUTDOWN, PARTIAL_SHUTDOWN].iter().all(|name| disk.read(&dir.join(name)).is_err())
+    Ok(MarkerFields::parse(&contents).is_some_and(is_remounted) && CleanShutdown::read(disk, dir)?.is_none())
 }
 
 fn crc(words: &str) -> String {
@@ -198,7 +206,6 @@ fn file_id(disk: &dyn Disk, dir: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::CleanShutdown;
     use crate::disk::{MemDisk, Survival};
 
     const LOG_DIR: &str = "/data";
@@ -258,7 +265,7 @@ mod tests {
     }
 
     fn read(disk: &MemDisk) -> Option<BrokerRun> {
-        BrokerRun::read(disk, Path::new(LOG_DIR))
+        BrokerRun::read(disk, Path::new(LOG_DIR)).unwrap()
     }
 
     #[test]
@@ -287,13 +294,16 @@ mod tests {
     fn marker_is_invalid_in_a_snapshot_of_the_volume() {
         let (disk, dir) = (mk_disk(), Path::new(LOG_DIR));
         BrokerRun { broker_epoch: 7, registers_as: None }.write(&disk, dir).unwrap();
-        assert!(!may_be_snapshot(&disk, dir));
+        assert!(!may_be_snapshot(&disk, dir).unwrap());
         disk.mount(dir, Some(&disk.volume(dir)));
         assert_eq!(read(&disk), None);
-        assert!(may_be_snapshot(&disk, dir) && !machine_has_rebooted(&disk, dir).unwrap());
-        assert!(!may_be_snapshot(&disk.crash(Survival::None), dir), "every boot remounts the volume");
+        assert!(may_be_snapshot(&disk, dir).unwrap() && !machine_has_rebooted(&disk, dir).unwrap());
+        assert!(
+            !may_be_snapshot(&disk.crash(Survival::None), dir).unwrap(),
+            "every boot remounts the volume"
+        );
         CleanShutdown { broker_epoch: 7 }.write(&disk, dir).unwrap();
-        assert!(!may_be_snapshot(&disk, dir), "a pod's volume is remounted after a clean shutdown");
+        assert!(!may_be_snapshot(&disk, dir).unwrap(), "a pod's volume is remounted after a clean shutdown");
     }
 
     #[test]

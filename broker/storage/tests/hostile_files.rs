@@ -74,7 +74,7 @@ fn open(disk: &MemDisk, clean: bool) -> Result<Log, milena_storage::StorageError
 fn read_everything(disk: &MemDisk, clean: bool) {
     let (directory, dir) = (Path::new(DIRECTORY), Path::new(LOG_DIR));
     let _ = MetaProperties::read(disk, directory);
-    let _ = CleanShutdown::take(disk, directory);
+    let _ = CleanShutdown::read(disk, directory);
     let _ = read_recovery_points(disk, directory);
     let _ = read_start_offsets(disk, directory);
     let _ = read_topic_id(disk, dir);

@@ -97,7 +97,7 @@ fn open(disk: &MemDisk, opening: LogOpenOptions) -> Result<Log, StorageError> {
 fn read_directory(disk: &MemDisk) {
     let (directory, dir) = (Path::new(DIRECTORY), Path::new(PARTITION_DIR));
     let _ = MetaProperties::read(disk, directory);
-    let _ = CleanShutdown::take(disk, directory);
+    let _ = CleanShutdown::read(disk, directory);
     let _ = read_recovery_points(disk, directory);
     let _ = read_start_offsets(disk, directory);
     let _ = read_topic_id(disk, dir);

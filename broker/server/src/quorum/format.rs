@@ -8,7 +8,7 @@
 //!
 //! These files are in the metadata log directory (`metadata.log.dir`, by default the first of `log.dirs`). Every other directory
 //! has its own `meta.properties`, with the same cluster id and node id but a different directory id (KIP-858). If such a
-//! directory cannot be read, it is offline until the next start.
+//! directory cannot be read or formatted, it is offline until the next start.
 //!
 //! If only the metadata log directory was lost, the cluster id comes from the other directories and the log from the other
 //! controllers. If the node is the only controller, the log cannot be recovered and startup fails.
@@ -140,8 +140,10 @@ fn join(
     dir: &Path,
     known: Option<MetaProperties>,
 ) -> anyhow::Result<Uuid> {
+    let entries =
+        disk.list(dir).map_err(|source| StorageError::Io { action: "list", path: dir.into(), source })?;
     ensure!(
-        disk.list(&dir.join(METADATA_PARTITION_DIR)).is_err(),
+        entries.iter().all(|entry| entry.name != METADATA_PARTITION_DIR),
         "log directory {} holds a metadata log, but the metadata log of this node is in {}",
         dir.display(),
         config.metadata_dir.display()

@@ -15,7 +15,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Context as _;
-use milena_storage::{Disk, may_be_snapshot};
+use milena_storage::{Disk, Open, StorageError, may_be_snapshot};
 
 use crate::config::Config;
 
@@ -31,12 +31,22 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     };
     let is_new = !entries.iter().any(|entry| entry.name.ends_with(".log"));
     let meta_file_id = disk.file_id(&config.metadata_dir.join(META_PROPERTIES)).unwrap_or_default();
-    let is_other = |id_file: &Path| disk.read(id_file).ok().map(|known| known != meta_file_id.as_bytes());
     let own = directory.join(HOME_FILE);
-    let others =
-        config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME_FILE));
-    let is_restored = others.clone().chain([own.clone()]).any(|id_file| is_other(&id_file) == Some(true))
-        || may_be_snapshot(disk, &config.metadata_dir);
+    let is_other = |id_file: &Path| match disk.read(id_file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(StorageError::Io { action: "read", path: id_file.to_owned(), source }),
+        Ok(known) => Ok(Some(known != meta_file_id.as_bytes())),
+    };
+    let is_own_other = is_other(&own)?;
+    let mut is_restored = is_own_other == Some(true) || may_be_snapshot(disk, &config.metadata_dir)?;
+    let mut outdated = Vec::new();
+    for id_file in
+        config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME_FILE))
+    {
+        let is_other = unless_broken(is_other(&id_file))?.flatten();
+        is_restored |= is_other == Some(true);
+        outdated.extend((is_other != Some(false)).then_some(id_file));
+    }
     if is_restored && !is_new {
         let directory = directory.display();
         tracing::warn!(%directory, "the metadata log was restored from a copy; this voter must catch up on records that it may lack");
@@ -45,16 +55,34 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
         disk.create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
         write(disk, &directory.join(MARKER_FILE), b"")?;
     }
-    if is_other(&own) != Some(false) {
+    if is_own_other != Some(false) {
         write(disk, &own, meta_file_id.as_bytes())?;
     }
-    for id_file in others.filter(|id_file| is_other(id_file) != Some(false)) {
-        // A failed partition log directory does not prevent the node from running.
-        if let Err(error) = write(disk, &id_file, meta_file_id.as_bytes()) {
-            tracing::warn!("{error:#}");
+    for id_file in outdated {
+        if unless_broken(disk.replace(&id_file, meta_file_id.as_bytes(), true))?.is_none() {
+            // The old id would make the earlier metadata volume look current. An empty file matches no volume and needs no space.
+            let emptied =
+                disk.open(&id_file, Open::Create).and_then(|file| file.set_len(0).and_then(|()| file.sync()));
+            unless_broken(emptied.map_err(|source| StorageError::Io {
+                action: "truncate",
+                path: id_file,
+                source,
+            }))?;
         }
     }
     Ok(())
+}
+
+/// Returns `None` for an error of a partition log directory, because the node runs without that directory. Running out of file
+/// descriptors is not a fault of the directory and fails the startup.
+fn unless_broken<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
+    match result {
+        Err(error) if !error.is_out_of_files() => {
+            tracing::warn!(%error, "this log directory may not record which metadata volume is in use");
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
 }
 
 fn write(disk: &dyn Disk, path: &Path, contents: &[u8]) -> anyhow::Result<()> {
@@ -78,4 +106,36 @@ pub(super) fn unmark(disk: &dyn Disk, dir: &Path) -> anyhow::Result<()> {
     let path = dir.join(MARKER_FILE);
     disk.remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
     disk.sync_dir(dir).with_context(|| format!("sync {}", dir.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_storage::{Call, MemDisk};
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn earlier_volume_is_detected_although_a_full_directory_could_not_record_its_successor() {
+        let (data, second) = (Path::new("/memory/data"), Path::new("/memory/second"));
+        let mut config = Config::load(None, &[], std::iter::empty()).unwrap();
+        (config.log_dirs, config.metadata_dir) = (vec![data.into(), second.into()], data.into());
+        let (disk, log) = (MemDisk::new(), data.join("__cluster_metadata-0"));
+        [&log, second].into_iter().for_each(|dir| disk.create_dir_all(dir).unwrap());
+        write(&disk, &data.join(META_PROPERTIES), b"").unwrap();
+        write(&disk, &log.join("00000000000000000000.log"), b"").unwrap();
+        mark_if_new(&disk, &config, &log).unwrap();
+        assert!(!is_marked(&disk, &log, 3).unwrap());
+
+        let other_volume = b"the id of another volume";
+        write(&disk, &second.join(HOME_FILE), other_volume).unwrap();
+        // A directory in place of the temporary file makes the replacement fail.
+        disk.create_dir_all(&second.join(format!("{HOME_FILE}.tmp"))).unwrap();
+        mark_if_new(&disk, &config, &log).unwrap();
+        assert!(is_marked(&disk, &log, 3).unwrap());
+        assert_eq!(disk.read(&second.join(HOME_FILE)).unwrap(), b"");
+
+        disk.inject_error(Call::Open, Some(Errno::MFILE.raw_os_error()));
+        mark_if_new(&disk, &config, &log).unwrap_err();
+    }
 }

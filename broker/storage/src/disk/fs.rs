@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt as _};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use milena_protocol::{FileSlice, Records, Timestamp};
@@ -47,7 +47,10 @@ impl Disk for FsDisk {
     }
 
     fn boot_id(&self) -> Option<String> {
-        fs::read_to_string(BOOT_ID).ok().map(|id| id.trim().to_owned())
+        // The id is read once, because a later read fails if the process has run out of file descriptors.
+        static ID: OnceLock<String> = OnceLock::new();
+        let read = || fs::read_to_string(BOOT_ID).ok().map(|id| ID.get_or_init(|| id.trim().to_owned()));
+        ID.get().or_else(read).cloned()
     }
 
     fn file_id(&self, path: &Path) -> Option<String> {

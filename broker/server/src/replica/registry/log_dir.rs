@@ -34,6 +34,8 @@ use crate::metrics::StorageMetrics;
 use crate::quorum::Directory;
 use crate::rpc::update_queue::Key;
 
+mod run_markers;
+
 /// One log directory.
 #[derive(Debug)]
 pub(crate) struct LogDir {
@@ -104,23 +106,28 @@ impl LogDir {
             },
             None => dir.health.fail("the directory was unreadable at startup"),
         }
-        dir.last_run = BrokerRun::read(disk, &dir.path);
-        if let (Some(CleanShutdown { broker_epoch }), None) = (dir.clean_shutdown, dir.last_run) {
-            // The clean shutdown marker was just removed. Keep its epoch in case this process is killed before it registers.
-            let run = BrokerRun { broker_epoch, registers_as: None };
-            dir.last_run = run.write_as(disk, &dir.path, dir.has_power_loss()).ok().map(|()| run);
-        }
         dir.was_online = dir.is_online();
+        if !dir.was_online {
+            // If this marker is readable, the replicas in the other directories stay electable.
+            dir.last_run = BrokerRun::read(disk, &dir.path).ok().flatten();
+        }
         Ok(dir)
     }
 
     fn read_last_run(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
         self.created_in_last_run = created_logs::read(disk, &self.path)?;
         self.closed_all_logs = CleanShutdown::has_closed_all_logs(disk, &self.path)?;
-        self.clean_shutdown = CleanShutdown::take(disk, &self.path)?;
+        self.clean_shutdown = CleanShutdown::read(disk, &self.path)?;
         self.machine_crashed = self.clean_shutdown.is_none() && machine_has_rebooted(disk, &self.path)?;
         self.has_power_loss = (self.machine_crashed || has_earlier_power_loss(disk, &self.path)?).into();
-        Ok(())
+        self.last_run = BrokerRun::read(disk, &self.path)?;
+        let Some(CleanShutdown { broker_epoch }) = self.clean_shutdown else { return Ok(()) };
+        if self.last_run.is_none() {
+            // Keep the epoch in case this process ends before it registers. Without it, that end counts as a power loss.
+            let run = BrokerRun { broker_epoch, registers_as: None };
+            self.last_run = run.write_as(disk, &self.path, self.has_power_loss()).ok().map(|()| run);
+        }
+        CleanShutdown::remove(disk, &self.path)
     }
 
     /// Returns the last run recorded in this directory, if none of its writes were lost.
@@ -202,15 +209,7 @@ pub(super) struct LogDirs {
     metadata_dir: Option<Arc<LogDir>>,
     live: LiveProperties,
     /// Locked while run marker files are written or removed.
-    run_marker: Mutex<Option<RunMarker>>,
-}
-
-/// The latest run marker of this process.
-#[derive(Debug)]
-struct RunMarker {
-    run: BrokerRun,
-    /// True if the marker was written to every online directory.
-    is_written: bool,
+    markers: Mutex<run_markers::Markers>,
 }
 
 impl LogDirs {
@@ -229,60 +228,7 @@ impl LogDirs {
         if let Some(dir) = &metadata_dir {
             ensure!(dir.is_online(), "log directory {} cannot be used", dir.path.display());
         }
-        Ok(Self { all, metadata_dir, live, run_marker: Mutex::default() })
-    }
-
-    /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
-    pub(super) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) {
-        let mut marker = self.run_marker.lock().unwrap_or_else(PoisonError::into_inner);
-        if marker.as_ref().is_none_or(|marker| marker.run.broker_epoch <= run.broker_epoch) {
-            let errors = self.write_markers(disk, run);
-            for error in &errors {
-                tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, a kill is treated as a power loss");
-            }
-            *marker = Some(RunMarker { run, is_written: errors.is_empty() });
-        }
-    }
-
-    /// Retries a failed [`LogDirs::mark_run`].
-    pub(super) fn retry_mark(&self, disk: &dyn Disk) {
-        let mut marker = self.run_marker.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(marker) = marker.as_mut().filter(|marker| !marker.is_written) {
-            marker.is_written = self.write_markers(disk, marker.run).is_empty();
-        }
-    }
-
-    /// Records that every log of `dir` was recovered from a power loss.
-    pub(super) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
-        dir.has_power_loss.store(false, Ordering::Relaxed);
-        let mut marker = self.run_marker.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(marker) = marker.as_mut() {
-            marker.is_written = self.write_markers(disk, marker.run).is_empty();
-        }
-    }
-
-    /// Writes the run marker to every online directory. If a write fails, the old marker is removed, because the next startup
-    /// must not register as an earlier run.
-    fn write_markers(&self, disk: &dyn Disk, run: BrokerRun) -> Vec<StorageError> {
-        let write = |dir: &Arc<LogDir>| {
-            let error = run.write_as(disk, &dir.path, dir.has_power_loss()).err()?;
-            if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
-                dir.health.fail(&error.to_string());
-            }
-            Some(error)
-        };
-        self.online().filter_map(write).collect()
-    }
-
-    /// Removes the run marker from failed directories, because writes to them may have been lost.
-    pub(super) fn unmark_failed(&self, disk: &dyn Disk) {
-        // Without the lock, a concurrent write could recreate the marker.
-        let _marker = self.run_marker.lock().unwrap_or_else(PoisonError::into_inner);
-        for dir in self.all.iter().filter(|dir| dir.was_online && !dir.is_online()) {
-            if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
-                tracing::warn!(%error, "cannot remove the run marker from a failed directory");
-            }
-        }
+        Ok(Self { all, metadata_dir, live, markers: Mutex::default() })
     }
 
     pub(super) fn all(&self) -> &[Arc<LogDir>] {
@@ -318,21 +264,6 @@ impl LogDirs {
             configured.iter().any(|name| *name == "*" || absolute(Path::new(name)) == absolute(&dir.path))
         };
         self.all.iter().filter(is_cordoned).map(|dir| dir.id).collect()
-    }
-
-    /// Returns the previous run if no directory lost any of its writes: it shut down cleanly, or it was killed and the machine
-    /// has not restarted since. Returns `None` after a machine crash.
-    ///
-    /// A run that was killed before it saw its registration may or may not be registered, and may have written its marker to only
-    /// some directories.
-    pub(super) fn last_run(&self) -> Option<BrokerRun> {
-        let runs = self.all.iter().map(|dir| dir.last_intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
-        let first = *runs.iter().find(|run| run.registers_as.is_some()).or(runs.first())?;
-        let is_same = |run: &BrokerRun| match first.registers_as {
-            Some(_) if run.registers_as.is_none() => run.broker_epoch >= first.broker_epoch,
-            _ => *run == first,
-        };
-        runs.iter().all(is_same).then_some(first)
     }
 
     /// Waits until the metadata log directory or all directories have failed, and returns the reason.

@@ -23,9 +23,7 @@ impl Partitions {
     pub(super) fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
         let disk = &*self.0.disk;
         if !self.0.is_recovered.load(Ordering::Acquire) {
-            // No log was opened, so restore the markers of the previous run.
-            let mut marked = self.0.dirs.online().filter_map(|dir| Some((dir, dir.clean_shutdown?)));
-            return Ok(marked.try_for_each(|(dir, end)| end.write_as(disk, &dir.path, dir.closed_all_logs))?);
+            return self.close_unrecovered(broker_epoch);
         }
         let _changes = self.0.lock_changes();
         let results = in_parallel(self.all(), self.0.threads(), |partition| {
@@ -50,7 +48,22 @@ impl Partitions {
             let has_unclosed_log = dir.has_stale_copy.load(Ordering::Relaxed)
                 || failed.iter().any(|(_, partition)| partition.is_in(dir))
                 || self.0.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir));
+            let broker_epoch = self.0.dirs.shutdown_epoch(broker_epoch);
             CleanShutdown { broker_epoch }.write_as(disk, &dir.path, !has_unclosed_log)?;
+        }
+        Ok(())
+    }
+
+    /// Restores the clean shutdown markers of the previous run, because nothing was appended since.
+    ///
+    /// After a registration, the controller accepts only the new epoch as proof of a clean shutdown. Recovery may also have
+    /// begun, and it cannot be stopped, so the logs do not count as closed.
+    fn close_unrecovered(&self, broker_epoch: i64) -> anyhow::Result<()> {
+        let is_registered = broker_epoch >= 0;
+        for (dir, previous) in self.0.dirs.online().filter_map(|dir| Some((dir, dir.clean_shutdown?))) {
+            let broker_epoch = if is_registered { broker_epoch } else { previous.broker_epoch };
+            let marker = CleanShutdown { broker_epoch: self.0.dirs.shutdown_epoch(broker_epoch) };
+            marker.write_as(&*self.0.disk, &dir.path, dir.closed_all_logs && !is_registered)?;
         }
         Ok(())
     }

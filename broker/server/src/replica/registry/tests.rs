@@ -18,10 +18,12 @@ use crate::replica::partition::{Isolation, ProduceOptions, ReadRequest, TableLim
 
 mod crashes;
 mod dirs;
+mod disk;
 mod lost;
 mod model;
 mod moves;
 mod offline;
+mod run_markers;
 
 const TOPIC: &str = "truck_gps";
 

@@ -60,6 +60,15 @@ pub(super) fn unrecovered(
     settings: &[&str],
     ids: [Option<Uuid>; 2],
 ) -> anyhow::Result<Partitions> {
+    unrecovered_on(Arc::new(disk.clone()), image, settings, ids)
+}
+
+pub(super) fn unrecovered_on(
+    disk: Arc<dyn Disk>,
+    image: &MetadataImage,
+    settings: &[&str],
+    ids: [Option<Uuid>; 2],
+) -> anyhow::Result<Partitions> {
     let settings: Vec<String> = settings.iter().map(|entry| (*entry).to_owned()).collect();
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
     config.log_dirs = DIR_PATHS.map(Into::into).to_vec();
@@ -68,7 +77,6 @@ pub(super) fn unrecovered(
     let directory = |(path, id): (&str, Option<Uuid>)| Directory { path: path.into(), id };
     let directories: Vec<_> = DIR_PATHS.into_iter().zip(ids).map(directory).collect();
     directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.path))?;
-    let disk = Arc::new(disk.clone());
     Partitions::open(&config, &directories, disk, live, StorageMetrics::default())
 }
 
@@ -155,14 +163,14 @@ async fn a_late_run_marker_does_not_replace_a_newer_one() {
     for epoch in [7, 12, 7] {
         partitions.mark_run(run(epoch)).await;
     }
-    assert!(DIR_PATHS.iter().all(|path| BrokerRun::read(&disk, Path::new(path)) == Some(run(12))));
+    assert!(DIR_PATHS.iter().all(|path| BrokerRun::read(&disk, Path::new(path)).unwrap() == Some(run(12))));
 }
 
 #[tokio::test]
 async fn a_rejected_run_marker_is_written_when_the_disk_has_space_again() {
     let disk = MemDisk::new();
     let partitions = open(&disk, &mk_image(&IDS), &[]).await;
-    let markers = || DIR_PATHS.map(|path| BrokerRun::read(&disk, Path::new(path)));
+    let markers = || DIR_PATHS.map(|path| BrokerRun::read(&disk, Path::new(path)).unwrap());
     partitions.mark_run(BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
     disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
     let registered = BrokerRun { broker_epoch: 12, registers_as: None };

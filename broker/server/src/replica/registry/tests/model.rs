@@ -15,7 +15,8 @@ use rustix::io::Errno;
 use run::Run;
 use steps::{Case, Disturbance};
 
-mod disk;
+use super::disk;
+
 mod expected;
 mod node;
 mod read;

@@ -1,0 +1,108 @@
+//! The run markers ([`BrokerRun`]) of all log directories. The next start registers with the previous broker epoch, and so keeps
+//! its replicas electable, only if all directories name the same run.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard, PoisonError};
+
+use milena_storage::{BrokerRun, Disk, StorageError};
+
+use super::{LogDir, LogDirs};
+
+/// The broker epoch that no registration has.
+const NO_EPOCH: i64 = -1;
+
+#[derive(Debug, Default)]
+pub(super) struct Markers {
+    /// The latest run of this process.
+    run: Option<BrokerRun>,
+    /// True if the marker was written to every online directory.
+    is_written: bool,
+    /// True if a failed directory still has its marker. The other directories then store [`NO_EPOCH`], so that they disagree
+    /// with it.
+    has_unrevoked: bool,
+}
+
+impl LogDirs {
+    fn markers(&self) -> MutexGuard<'_, Markers> {
+        self.markers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
+    pub(in crate::replica::registry) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) {
+        let mut markers = self.markers();
+        if markers.run.is_none_or(|last| last.broker_epoch <= run.broker_epoch) {
+            markers.run = Some(run);
+            for error in self.write_markers(disk, &mut markers) {
+                tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, a kill is treated as a power loss");
+            }
+        }
+    }
+
+    /// Retries a failed write of the markers.
+    pub(in crate::replica::registry) fn retry_mark(&self, disk: &dyn Disk) {
+        let mut markers = self.markers();
+        if !markers.is_written {
+            self.write_markers(disk, &mut markers);
+        }
+    }
+
+    /// Records that every log of `dir` was recovered from a power loss.
+    pub(in crate::replica::registry) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
+        dir.has_power_loss.store(false, Ordering::Relaxed);
+        self.write_markers(disk, &mut self.markers());
+    }
+
+    /// Writes the run marker to every online directory. If a write fails, the old marker is removed, because the next startup
+    /// must not register as an earlier run.
+    fn write_markers(&self, disk: &dyn Disk, markers: &mut Markers) -> Vec<StorageError> {
+        let Some(mut run) = markers.run else { return Vec::new() };
+        if markers.has_unrevoked {
+            run = BrokerRun { broker_epoch: NO_EPOCH, registers_as: None };
+        }
+        let write = |dir: &Arc<LogDir>| {
+            let error = run.write_as(disk, &dir.path, dir.has_power_loss()).err()?;
+            if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
+                dir.health.fail(&error.to_string());
+            }
+            Some(error)
+        };
+        let errors: Vec<_> = self.online().filter_map(write).collect();
+        markers.is_written = errors.is_empty();
+        errors
+    }
+
+    /// Makes the next start treat this run as a power loss, because writes to the failed directories may have been lost.
+    pub(in crate::replica::registry) fn unmark_failed(&self, disk: &dyn Disk) {
+        // Without the lock, a concurrent write could recreate the marker.
+        let mut markers = self.markers();
+        for dir in self.all.iter().filter(|dir| dir.was_online && !dir.is_online()) {
+            if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
+                tracing::warn!(%error, "cannot remove the run marker from a failed directory; invalidating the other markers");
+                markers.has_unrevoked = true;
+            }
+        }
+        if markers.has_unrevoked {
+            self.write_markers(disk, &mut markers);
+        }
+    }
+
+    /// Returns the broker epoch for the clean shutdown markers of a run with `broker_epoch`.
+    pub(in crate::replica::registry) fn shutdown_epoch(&self, broker_epoch: i64) -> i64 {
+        if self.markers().has_unrevoked { NO_EPOCH } else { broker_epoch }
+    }
+
+    /// Returns the previous run if no directory lost any of its writes: it shut down cleanly, or it was killed and the machine
+    /// has not restarted since. Returns `None` after a machine crash.
+    ///
+    /// A run that was killed before it saw its registration may or may not be registered, and may have written its marker to only
+    /// some directories.
+    pub(in crate::replica::registry) fn last_run(&self) -> Option<BrokerRun> {
+        let runs = self.all.iter().map(|dir| dir.last_intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
+        let first = *runs.iter().find(|run| run.registers_as.is_some()).or(runs.first())?;
+        let is_same = |run: &BrokerRun| match first.registers_as {
+            Some(_) if run.registers_as.is_none() => run.broker_epoch >= first.broker_epoch,
+            _ => *run == first,
+        };
+        runs.iter().all(is_same).then_some(first)
+    }
+}

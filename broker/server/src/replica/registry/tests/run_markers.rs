@@ -1,0 +1,101 @@
+//! Tests of the broker epoch that the next start registers with. Without it, the controller assumes a power loss and may elect a
+//! replica that really lost records. With it, the controller assumes that no write was lost.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::dirs::{IDS, mk_image, open, unrecovered, unrecovered_on};
+use super::*;
+
+fn run(broker_epoch: i64) -> BrokerRun {
+    BrokerRun { broker_epoch, registers_as: None }
+}
+
+fn start(disk: &MemDisk) -> Partitions {
+    unrecovered(disk, &mk_image(&IDS), &[], IDS.map(Some)).unwrap()
+}
+
+async fn mk_running(disk: &MemDisk) -> Partitions {
+    let partitions = open(disk, &mk_image(&IDS), &[]).await;
+    partitions.mark_run(run(7)).await;
+    partitions
+}
+
+/// Starts with EMFILE on the `nth` call that needs a file descriptor. Returns `None` if there are fewer calls.
+fn start_with_failed_open(memory: &MemDisk, nth: u32) -> Option<anyhow::Result<Partitions>> {
+    let (calls, mut started) = (Rc::new(Cell::new(0)), None);
+    let counted = calls.clone();
+    let hook = move |call: disk::Call| {
+        let fails = call.can_fail_with(Errno::MFILE) && counted.replace(counted.get() + 1) == nth;
+        if fails { Err(Errno::MFILE) } else { Ok(()) }
+    };
+    let open = || unrecovered_on(disk::hooked(memory), &mk_image(&IDS), &[], IDS.map(Some));
+    disk::with_hook(hook, || started = Some(open()));
+    started.filter(|_| calls.get() > nth)
+}
+
+#[tokio::test]
+async fn too_many_open_files_at_startup_do_not_pass_for_a_power_loss() {
+    for (is_clean, survival) in [(false, Survival::All), (true, Survival::All), (true, Survival::None)] {
+        let disk = MemDisk::new();
+        let partitions = mk_running(&disk).await;
+        if is_clean {
+            partitions.close(7).await.unwrap();
+        }
+        for nth in 0.. {
+            let disk = disk.crash(survival);
+            let Some(started) = start_with_failed_open(&disk, nth) else {
+                assert!(nth > 5, "only {nth} files were opened");
+                break;
+            };
+            let last_run = started.unwrap_or_else(|_| start(&disk)).last_run();
+            assert_eq!(last_run, Some(run(7)), "call {nth}, clean {is_clean}, {survival:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn shutdown_before_the_end_of_recovery_stores_the_latest_epoch() {
+    for (registered, survival) in
+        [None, Some(9)].into_iter().flat_map(|it| [(it, Survival::All), (it, Survival::None)])
+    {
+        let disk = MemDisk::new();
+        mk_running(&disk).await.close(7).await.unwrap();
+        let partitions = start(&disk);
+        if let Some(epoch) = registered {
+            partitions.mark_run(run(epoch)).await;
+        }
+        partitions.close(registered.unwrap_or(-1)).await.unwrap();
+        let next = start(&disk.crash(survival));
+        assert_eq!(next.last_run(), Some(run(registered.unwrap_or(7))), "{survival:?}");
+        assert_eq!(
+            next.dirs()[0].closed_all_logs,
+            registered.is_none(),
+            "recovery may have changed the logs"
+        );
+    }
+}
+
+#[tokio::test]
+async fn failed_directory_that_keeps_its_marker_counts_as_a_power_loss() {
+    for is_clean in [false, true] {
+        let memory = MemDisk::new();
+        mk_running(&memory).await;
+        let partitions = unrecovered_on(disk::hooked(&memory), &mk_image(&IDS), &[], IDS.map(Some)).unwrap();
+        partitions.recover(&mk_image(&IDS)).await.unwrap();
+        partitions.mark_run(run(9)).await;
+        partitions.dirs()[1].health.fail("a test");
+        // A revocation tries a rename, then a truncation.
+        let mut failures = 0..2;
+        let hook = move |call: disk::Call| match call.can_fail_with(Errno::IO) {
+            true => failures.next().map_or(Ok(()), |_| Err(Errno::IO)),
+            false => Ok(()),
+        };
+        disk::with_hook(hook, || partitions.take_dir_offline(&partitions.dirs()[1].clone()));
+        assert_eq!(BrokerRun::read(&memory, &partitions.dirs()[1].path).unwrap(), Some(run(9)));
+        if is_clean {
+            partitions.close(9).await.unwrap();
+        }
+        assert_eq!(start(&memory.crash(Survival::All)).last_run(), None, "clean {is_clean}");
+    }
+}
