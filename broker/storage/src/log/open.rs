@@ -16,6 +16,7 @@ use super::recover::Recovery;
 use super::replay::index_of;
 use super::{EpochStart, Log, LogConfig, LogOpenOptions, Writer, epochs};
 use crate::aborted;
+use crate::dir::EPOCHS_FILE;
 use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::segment::ListedSegment;
@@ -55,6 +56,11 @@ pub(super) fn open(
     let Recovery { mut epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
     epochs.retain(|start| start.start_offset < end);
     let has_stale_epochs = stored_epochs.as_deref().unwrap_or_default() != epochs;
+    if stored_epochs.iter().flatten().any(|stored| stored.start_offset < end && !epochs.contains(stored)) {
+        // A recovery after a later kill would trust the file. If it is missing, that recovery reads the epochs from the batches.
+        epochs::save(&*disk, dir, &epochs, false)
+            .or_else(|_| remove_if_exists(&*disk, &dir.join(EPOCHS_FILE)))?;
+    }
     let recovery_point =
         if options.clean { end } else { options.recovery_point.unwrap_or(Offset(0)).min(end) };
     let unsynced = &segments[index_of(&segments, recovery_point)..];

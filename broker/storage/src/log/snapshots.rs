@@ -21,7 +21,7 @@ impl Log {
     pub fn write_snapshot(&self, producers: &dyn ProducerState) -> Result<(), StorageError> {
         let _writer = self.lock_to_change()?;
         let end = self.end_offset();
-        if end == self.active_base_offset() && self.has_snapshot_at(end) {
+        if self.has_snapshot_at(end) {
             // A power loss can destroy a file that is being replaced, and retention may have deleted the batches behind this one.
             return Ok(());
         }

@@ -147,6 +147,8 @@ fn after_a_power_loss_the_unsynced_batches_decide_the_epochs() {
         let file = Path::new(LOG_DIR).join("leader-epoch-checkpoint");
         disk.replace(&file, format!("0\n2\n{stored}").as_bytes(), true).unwrap();
         assert_eq!(open(&disk, LogOpenOptions::default()).epochs(), log.epochs());
+        let after_a_kill = LogOpenOptions { has_kept_writes: true, ..LogOpenOptions::default() };
+        assert_eq!(open(&disk, after_a_kill).epochs(), log.epochs());
     }
 }
 
