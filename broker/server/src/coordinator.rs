@@ -19,7 +19,7 @@ use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage, topic_name};
 use milena_core::transaction::{Effect, Transactions};
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
@@ -369,9 +369,8 @@ async fn send_request<K: Kind>(
     calls: &mpsc::Sender<Call<K>>,
     request: K::Request,
 ) -> Result<K::Reply, ErrorCode> {
-    let (reply_sender, reply_receiver) = oneshot::channel();
-    calls.send(Call { request, reply_sender }).await.map_err(|_| ErrorCode::NotCoordinator)?;
-    reply_receiver.await.unwrap_or(Err(ErrorCode::NotCoordinator))
+    let reply = crate::runtime::mailbox::call(calls, |reply_sender| Call { request, reply_sender }).await;
+    reply.unwrap_or(Err(ErrorCode::NotCoordinator))
 }
 
 /// Computes Java's `String.hashCode`: over UTF-16 code units, with wrapping arithmetic.

@@ -27,7 +27,7 @@ use milena_storage::Disk;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Config;
-use crate::runtime::task;
+use crate::runtime::{mailbox, task};
 use format::LogDir;
 pub(crate) use format::{Directory, random_id as random_directory_id};
 use node::Node;
@@ -284,34 +284,18 @@ impl QuorumHandle {
 
     /// Returns the controller's response and the end offset of the records that it depends on.
     async fn send_to_controller(&self, request: ControllerRequest) -> (ControllerReply, Offset) {
-        let reply = self.call(|reply| Command::Submit { request, reply }).await;
+        let reply = mailbox::call(&self.0.commands, |reply| Command::Submit { request, reply }).await;
         reply.unwrap_or_else(|| (unavailable(), Offset::ZERO))
-    }
-
-    /// Sends a command to the quorum's thread and waits for the reply. Returns `None` if the quorum stops first.
-    async fn call<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
-        let (sender, reply) = oneshot::channel();
-        self.0.commands.send(command(sender)).await.ok()?;
-        self.await_reply(reply).await
-    }
-
-    async fn await_reply<T>(&self, mut reply: oneshot::Receiver<T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            reply = &mut reply => reply.ok(),
-            // A command that is queued while the thread drops its inbox stays in the channel, so its sender is never dropped.
-            () = self.0.commands.closed() => reply.try_recv().ok(),
-        }
     }
 
     /// Passes a Raft request from another node to the local replica. Returns `None` during shutdown.
     pub(crate) async fn handle_peer_request(&self, request: PeerRequest) -> Option<PeerResponse> {
-        self.call(|response| Command::PeerRequest { request, response }).await
+        mailbox::call(&self.0.commands, |response| Command::PeerRequest { request, response }).await
     }
 
     /// Returns the replication progress of all replicas, or `None` if this node is not the leader.
     pub(crate) async fn view(&self) -> Option<(QuorumView, VoterSet)> {
-        self.call(|view| Command::View { view }).await.flatten()
+        mailbox::call(&self.0.commands, |view| Command::View { view }).await.flatten()
     }
 
     /// Submits a client's request to the controller and waits at most `timeout_ms`. The request may still take effect after the
@@ -342,7 +326,7 @@ impl QuorumHandle {
     /// Stops the quorum after the queued commands are handled, and closes its log.
     pub(crate) async fn stop(&self) {
         self.0.stopping.store(true, Ordering::Relaxed);
-        self.call(|stopped| Command::Stop { stopped }).await;
+        mailbox::call(&self.0.commands, |stopped| Command::Stop { stopped }).await;
     }
 }
 

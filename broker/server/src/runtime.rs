@@ -1,4 +1,5 @@
 //! Sockets and tasks. With the feature `simulation` they come from `milena-sim-runtime` instead of tokio.
 
+pub(crate) mod mailbox;
 pub(crate) mod net;
 pub(crate) mod task;

@@ -43,9 +43,10 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     for id_file in
         config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME_FILE))
     {
-        let is_other = unless_broken(is_other(&id_file))?.flatten();
+        // An unreadable file is kept, so that a later start can still compare it.
+        let Some(is_other) = unless_broken(is_other(&id_file))? else { continue };
         is_restored |= is_other == Some(true);
-        outdated.extend((is_other != Some(false)).then_some(id_file));
+        outdated.extend((is_other != Some(false)).then_some((id_file, is_other.is_some())));
     }
     if is_restored && !is_new {
         let directory = directory.display();
@@ -58,11 +59,12 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     if is_own_other != Some(false) {
         write(disk, &own, meta_file_id.as_bytes())?;
     }
-    for id_file in outdated {
-        if unless_broken(disk.replace(&id_file, meta_file_id.as_bytes(), true))?.is_none() {
+    for (id_file, exists) in outdated {
+        if unless_broken(disk.replace(&id_file, meta_file_id.as_bytes(), true))?.is_none() && exists {
             // The old id would make the earlier metadata volume look current. An empty file matches no volume and needs no space.
-            let emptied =
-                disk.open(&id_file, Open::Create).and_then(|file| file.set_len(0).and_then(|()| file.sync()));
+            let emptied = disk
+                .open(&id_file, Open::Existing)
+                .and_then(|file| file.set_len(0).and_then(|()| file.sync()));
             unless_broken(emptied.map_err(|source| StorageError::Io {
                 action: "truncate",
                 path: id_file,
@@ -73,7 +75,7 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     Ok(())
 }
 
-/// Returns `None` for an error of a partition log directory, because the node runs without that directory. Running out of file
+/// Returns `None` for an error of a partition log directory, which must not stop the node. Running out of file
 /// descriptors is not a fault of the directory and fails the startup.
 fn unless_broken<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match result {

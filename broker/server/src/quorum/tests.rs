@@ -307,15 +307,3 @@ async fn the_metadata_log_may_have_a_directory_of_its_own() {
     let expected = "/memory/elsewhere is not: the metadata log of this cluster is missing";
     assert!(error.contains(expected), "{error}");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn command_that_is_queued_while_the_quorum_stops_gets_no_reply_instead_of_waiting() {
-    let quorum = start(&config(&[]), &Arc::new(MemDisk::new())).await;
-    // `send` first reserves a slot and then fills it. The thread can end between the two steps.
-    let slot = quorum.0.commands.reserve().await.unwrap();
-    quorum.stop().await;
-    quorum.0.failure.clone().changed().await.unwrap_err();
-    let (view, reply) = tokio::sync::oneshot::channel();
-    slot.send(super::Command::View { view });
-    assert!(matches!(futures::FutureExt::now_or_never(quorum.await_reply(reply)), Some(None)));
-}
