@@ -8,10 +8,13 @@
 //! | 4 | the file id of `meta.properties`, which differs in a copy of the directory; `-` if unavailable |
 //! | 5 | the mount id of the file system, which differs in a snapshot of the volume; `-` if unavailable |
 //! | 6 | `power-loss` from the first start after a power loss until every log is recovered, else `-` |
-//! | 7 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
+//! | 7 | `stopped` after a clean shutdown that no clean shutdown marker describes, else `-` |
+//! | 8 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
 //!
 //! If the process is killed, the next process on the same machine sees all its writes, synced or not. Writes may be missing after
 //! a reboot, in a directory that was restored from a copy, and on a remounted volume. In those cases the marker is not valid.
+//! A `stopped` marker stays valid after a reboot or a remount, because all writes of its run are durable.
+//!
 //! Markers written by version 0.1.0 end after the second or third field.
 //!
 //! The first marker of a directory is written durably, so that a later start can detect a reboot ([`machine_has_rebooted`]). After a
@@ -30,6 +33,7 @@ const RUN: &str = ".milena_run";
 /// The file name of a revoked marker. It is ignored if a newer marker exists.
 const REVOKED: &str = ".milena_run.revoked";
 const POWER_LOSS: &str = "power-loss";
+const STOPPED: &str = "stopped";
 /// The marker is padded with spaces to this size, so that it fits in one sector and can be overwritten in place.
 const MARKER_BYTES: usize = 256;
 /// The placeholder for an empty field.
@@ -51,6 +55,7 @@ struct MarkerFields<'a> {
     file_id: Option<&'a str>,
     mount_id: Option<&'a str>,
     has_power_loss: bool,
+    is_stopped: bool,
 }
 
 impl<'a> MarkerFields<'a> {
@@ -68,12 +73,14 @@ impl<'a> MarkerFields<'a> {
         };
         let (file_id, mount_id) = (words.next(), words.next());
         let has_power_loss = words.next() == Some(POWER_LOSS);
+        let is_stopped = words.next() == Some(STOPPED);
         Some(Self {
             boot_id,
             run: BrokerRun { broker_epoch, registers_as },
             file_id,
             mount_id,
             has_power_loss,
+            is_stopped,
         })
     }
 
@@ -98,9 +105,8 @@ impl BrokerRun {
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
         let is_valid = |marker: &MarkerFields<'_>| {
-            !marker.is_in_copy(disk, dir)
-                && !marker.is_on_other_mount(disk, dir)
-                && marker.is_from_this_boot(disk)
+            let has_same_cache = || !marker.is_on_other_mount(disk, dir) && marker.is_from_this_boot(disk);
+            !marker.is_in_copy(disk, dir) && (marker.is_stopped || has_same_cache())
         };
         Ok(MarkerFields::parse(&contents).filter(is_valid).map(|marker| marker.run))
     }
@@ -118,11 +124,54 @@ impl BrokerRun {
     /// # Errors
     /// Disk errors. The file may then contain the marker of an earlier run, or a mix of both.
     pub fn write_as(self, disk: &dyn Disk, dir: &Path, has_power_loss: bool) -> Result<(), StorageError> {
+        self.store(disk, dir, has_power_loss, false)
+    }
+
+    /// Like [`BrokerRun::write_as`], for a run that has ended. All other data must already be durable.
+    ///
+    /// # Errors
+    /// The same as [`BrokerRun::write_as`].
+    pub fn write_stopped(
+        self,
+        disk: &dyn Disk,
+        dir: &Path,
+        has_power_loss: bool,
+    ) -> Result<(), StorageError> {
+        self.store(disk, dir, has_power_loss, true)?;
+        sync(disk, dir)
+    }
+
+    /// Durably turns a `stopped` marker into that of a running broker. Call it before the directory is changed.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn resume(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
+        let stopped = MarkerFields::parse(&contents).filter(|it| it.is_stopped && !it.is_in_copy(disk, dir));
+        let Some(marker) = stopped else { return Ok(()) };
+        match marker.run.write_as(disk, dir, marker.has_power_loss) {
+            Err(error) if error.is_full() => {
+                Self::revoke(disk, dir)?;
+                disk.sync_dir(dir).context("sync directory", dir)
+            }
+            written => written.and_then(|()| sync(disk, dir)),
+        }
+    }
+
+    fn store(
+        self,
+        disk: &dyn Disk,
+        dir: &Path,
+        has_power_loss: bool,
+        is_stopped: bool,
+    ) -> Result<(), StorageError> {
         let Some(boot_id) = disk.boot_id() else { return Ok(()) };
         let incarnation = self.registers_as.map_or_else(|| EMPTY_FIELD.to_owned(), |id| id.to_string());
         let (file, mount) = (file_id(disk, dir), mount_id(disk, dir));
         let power_loss = if has_power_loss { POWER_LOSS } else { EMPTY_FIELD };
-        let words = format!("{boot_id} {} {incarnation} {file} {mount} {power_loss}", self.broker_epoch);
+        let stopped = if is_stopped { STOPPED } else { EMPTY_FIELD };
+        let words =
+            format!("{boot_id} {} {incarnation} {file} {mount} {power_loss} {stopped}", self.broker_epoch);
         let line = format!("{:<width$}\n", format!("{words} {}", crc(&words)), width = MARKER_BYTES - 1);
         let path = dir.join(RUN);
         let overwrite = || {
@@ -148,6 +197,15 @@ impl BrokerRun {
     }
 }
 
+fn sync(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    let path = dir.join(RUN);
+    match disk.open(&path, Open::Existing) {
+        // No marker is written on a machine without a boot id.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        file => file.and_then(|file| file.sync()).context("sync", &path),
+    }
+}
+
 /// Returns the contents of the marker file. A revoked marker reads as empty.
 fn read_contents(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     match read_optional(disk, &dir.join(RUN))? {
@@ -156,14 +214,15 @@ fn read_contents(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<u8>>, Storage
     }
 }
 
-/// Returns whether the machine has rebooted since the marker was written. A damaged or revoked marker counts as a reboot.
+/// Returns whether the machine has rebooted during the last run. A damaged or revoked marker counts as a reboot.
 ///
 /// # Errors
 /// Disk errors.
 pub fn machine_has_rebooted(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let Some(contents) = read_contents(disk, dir)? else { return Ok(false) };
     let has_rebooted = |marker: MarkerFields<'_>| {
-        !marker.is_in_copy(disk, dir) && disk.boot_id().is_some_and(|present| present != marker.boot_id)
+        let is_other_boot = disk.boot_id().is_some_and(|present| present != marker.boot_id);
+        is_other_boot && !marker.is_stopped && !marker.is_in_copy(disk, dir)
     };
     // A power loss or a revocation leaves a marker that cannot be parsed.
     Ok(MarkerFields::parse(&contents).is_none_or(has_rebooted))
@@ -186,8 +245,9 @@ pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, Stora
 /// Disk errors.
 pub fn may_be_snapshot(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
-    let is_remounted =
-        |marker: MarkerFields<'_>| marker.is_from_this_boot(disk) && marker.is_on_other_mount(disk, dir);
+    let is_remounted = |marker: MarkerFields<'_>| {
+        !marker.is_stopped && marker.is_from_this_boot(disk) && marker.is_on_other_mount(disk, dir)
+    };
     Ok(MarkerFields::parse(&contents).is_some_and(is_remounted) && CleanShutdown::read(disk, dir)?.is_none())
 }
 

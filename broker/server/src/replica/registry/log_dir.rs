@@ -121,11 +121,17 @@ impl LogDir {
         self.machine_crashed = self.clean_shutdown.is_none() && machine_has_rebooted(disk, &self.path)?;
         self.has_power_loss = (self.machine_crashed || has_earlier_power_loss(disk, &self.path)?).into();
         self.last_run = BrokerRun::read(disk, &self.path)?;
+        BrokerRun::resume(disk, &self.path)?;
         let Some(CleanShutdown { broker_epoch }) = self.clean_shutdown else { return Ok(()) };
         if self.last_run.is_none() {
             // Keep the epoch in case this process ends before it registers. Without it, that end counts as a power loss.
             let run = BrokerRun { broker_epoch, registers_as: None };
-            self.last_run = run.write_as(disk, &self.path, self.has_power_loss()).ok().map(|()| run);
+            match run.write_as(disk, &self.path, self.has_power_loss()) {
+                Ok(()) => self.last_run = Some(run),
+                // A full directory must still open.
+                Err(error) if error.is_full() => {}
+                Err(error) => return Err(error),
+            }
         }
         CleanShutdown::remove(disk, &self.path)
     }

@@ -13,7 +13,7 @@
 //!
 //! A power loss can remove unsynced records from any replica, so in that case the controller's unclean shutdown handling chooses
 //! the leader. After any other loss, the replica also waits until there is a leader, as long as another replica may have the
-//! records.
+//! records. In both cases, it waits while the partition has no leader and another replica led last.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, PoisonError};

@@ -1,70 +1,118 @@
 //! Clean shutdown: closes all logs in parallel, syncs each disk once, and writes the clean shutdown markers.
 //!
-//! If a log is offline or cannot be closed, the directory gets a Milena-specific marker instead. The broker then still registers
-//! as after a clean shutdown, but any version of Milena or Kafka recovers the logs from their recovery points.
+//! | directory | marker | next start |
+//! |---|---|---|
+//! | all logs are closed and all checkpoints are written | Kafka's | reads no batches |
+//! | a log or a checkpoint is not | Milena's | recovers the logs from their recovery points, and registers as after a clean shutdown |
+//! | no space for a marker file, or a registration is pending | `stopped` in the run marker | the same |
+//! | failed | none, and the run marker is revoked | registers as after a power loss |
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Context as _;
-use milena_storage::{CleanShutdown, dir};
+use milena_storage::{CleanShutdown, StorageError, dir};
 
-use super::Partitions;
 use super::checkpoints::File;
+use super::{Inner, LogDir, Partitions};
+use crate::replica::partition::Partition;
 use crate::runtime::task::{self, in_parallel};
 
 impl Partitions {
-    /// Flushes every log to disk and writes the clean shutdown markers. `broker_epoch` is the epoch of this run.
+    /// Flushes every log to disk and writes the clean shutdown markers. `broker_epoch` is the epoch of this run, or -1.
     pub(crate) async fn close(&self, broker_epoch: i64) -> anyhow::Result<()> {
         let partitions = self.clone();
         task::spawn_blocking(move || partitions.close_blocking(broker_epoch)).await.context("close logs")?
     }
 
+    /// Closes every directory that can be closed, and returns the first error.
     pub(super) fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
-        let disk = &*self.0.disk;
-        if !self.0.is_recovered.load(Ordering::Acquire) {
-            return self.close_unrecovered(broker_epoch);
-        }
-        let _changes = self.0.lock_changes();
-        let results = in_parallel(self.all(), self.0.threads(), |partition| {
-            if partition.close_future().is_err() {
-                self.0.cancel_move(&partition);
-            }
-            (partition.close().is_ok(), partition)
-        });
+        let inner = &*self.0;
+        let is_recovered = inner.is_recovered.load(Ordering::Acquire);
+        let _changes = is_recovered.then(|| inner.lock_changes());
+        let logs =
+            in_parallel(if is_recovered { self.all() } else { Vec::new() }, inner.threads(), |partition| {
+                if partition.close_future().is_err() {
+                    inner.cancel_move(&partition);
+                }
+                (partition.close().is_ok(), partition)
+            });
         for dir in self.dirs().iter().filter(|dir| !dir.is_online()) {
             tracing::warn!(path = %dir.path.display(), "not closing the logs of a failed directory");
         }
-        for dir in self.0.dirs.online() {
-            // One sync of the whole disk replaces several syncs per log.
-            disk.sync_all(&dir.path).with_context(|| format!("sync the disk of {}", dir.path.display()))?;
-        }
-        let (closed, failed): (Vec<_>, Vec<_>) = results.iter().partition(|(is_closed, _)| *is_closed);
-        closed.iter().for_each(|(_, partition)| partition.closed());
-        self.0.write_checkpoints(&self.0.hosted.load(), &File::ALL)?;
-        for dir in self.0.dirs.online() {
-            let here = closed.iter().filter(|(_, partition)| partition.is_in(dir));
-            dir::write_log_sizes(disk, &dir.path, here.map(|(_, it)| (it.key.clone(), it.size_bytes())))?;
-            let has_unclosed_log = dir.has_stale_copy.load(Ordering::Relaxed)
-                || failed.iter().any(|(_, partition)| partition.is_in(dir))
-                || self.0.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir));
-            let broker_epoch = self.0.dirs.shutdown_epoch(broker_epoch);
-            CleanShutdown { broker_epoch }.write_as(disk, &dir.path, !has_unclosed_log)?;
-        }
-        Ok(())
+        let close = |dir: &Arc<LogDir>| {
+            inner.sync(dir)?;
+            // Recovery begins after the registration, and it cannot be stopped.
+            let is_unchanged = dir.closed_all_logs && broker_epoch < 0;
+            if is_recovered { inner.store_state(dir, &logs) } else { Ok(is_unchanged) }
+        };
+        let closed: Vec<_> = inner.dirs.online().map(|dir| (dir, close(dir))).collect();
+        // This comes first, because it decides which epoch the other directories store.
+        inner.dirs.unmark_failed(&*inner.disk);
+        let mark = |(dir, closed): (&Arc<LogDir>, Result<bool, StorageError>)| {
+            let marked = closed.and_then(|closed_all_logs| {
+                inner.mark_shutdown(dir, broker_epoch, is_recovered, closed_all_logs)
+            });
+            marked.inspect_err(|error| _ = dir.health.report(error))
+        };
+        let marked: Vec<_> = closed.into_iter().map(mark).collect();
+        Ok(marked.into_iter().collect::<Result<(), _>>()?)
+    }
+}
+
+impl Inner {
+    /// Syncs the whole disk of `dir`, which replaces several syncs per log.
+    fn sync(&self, dir: &LogDir) -> Result<(), StorageError> {
+        self.disk.sync_all(&dir.path).map_err(|source| {
+            let error = StorageError::Io { action: "sync the disk of", path: dir.path.clone(), source };
+            if !error.is_out_of_files() {
+                dir.health.fail(&error.to_string());
+            }
+            error
+        })
     }
 
-    /// Restores the clean shutdown markers of the previous run, because nothing was appended since.
-    ///
-    /// After a registration, the controller accepts only the new epoch as proof of a clean shutdown. Recovery may also have
-    /// begun, and it cannot be stopped, so the logs do not count as closed.
-    fn close_unrecovered(&self, broker_epoch: i64) -> anyhow::Result<()> {
-        let is_registered = broker_epoch >= 0;
-        for (dir, previous) in self.0.dirs.online().filter_map(|dir| Some((dir, dir.clean_shutdown?))) {
-            let broker_epoch = if is_registered { broker_epoch } else { previous.broker_epoch };
-            let marker = CleanShutdown { broker_epoch: self.0.dirs.shutdown_epoch(broker_epoch) };
-            marker.write_as(&*self.0.disk, &dir.path, dir.closed_all_logs && !is_registered)?;
+    /// Writes the checkpoints and the log sizes of a synced directory. `logs` has each partition, and whether its log was closed.
+    /// Returns true if the next start can skip the recovery.
+    fn store_state(&self, dir: &Arc<LogDir>, logs: &[(bool, Arc<Partition>)]) -> Result<bool, StorageError> {
+        let here = || logs.iter().filter(|(_, partition)| partition.is_in(dir));
+        let closed = || here().filter(|(is_closed, _)| *is_closed).map(|(_, partition)| partition);
+        closed().for_each(|partition| partition.closed());
+        let sizes = closed().map(|it| (it.key.clone(), it.size_bytes()));
+        let written = self
+            .write_checkpoints_in(dir, &self.hosted.load(), &File::ALL)
+            .and_then(|()| dir::write_log_sizes(&*self.disk, &dir.path, sizes));
+        match written {
+            Err(error) if error.is_full() || error.is_out_of_files() => Ok(false),
+            Err(error) => {
+                dir.health.report(&error);
+                Err(error)
+            }
+            Ok(()) => Ok(!dir.has_stale_copy.load(Ordering::Relaxed)
+                && here().all(|(is_closed, _)| *is_closed)
+                && !self.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir))),
         }
-        Ok(())
+    }
+
+    /// Records in a synced directory that no write of this run was lost.
+    fn mark_shutdown(
+        &self,
+        dir: &LogDir,
+        broker_epoch: i64,
+        is_recovered: bool,
+        closed_all_logs: bool,
+    ) -> Result<(), StorageError> {
+        let Some(run) = self.dirs.ending_run(dir, broker_epoch) else { return Ok(()) };
+        let mark_stopped = || self.dirs.mark_stopped(&*self.disk, dir, run);
+        if dir.clean_shutdown.is_none() && !is_recovered {
+            // A clean shutdown marker would hide that the logs still need recovery from a power loss.
+            return mark_stopped();
+        }
+        let marker = CleanShutdown { broker_epoch: run.broker_epoch };
+        match marker.write_as(&*self.disk, &dir.path, closed_all_logs) {
+            Ok(()) if run.registers_as.is_none() => Ok(()),
+            Err(error) if !error.is_full() && !error.is_out_of_files() => Err(error),
+            _ => mark_stopped(),
+        }
     }
 }

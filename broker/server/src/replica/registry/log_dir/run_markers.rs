@@ -86,9 +86,29 @@ impl LogDirs {
         }
     }
 
-    /// Returns the broker epoch for the clean shutdown markers of a run with `broker_epoch`.
-    pub(in crate::replica::registry) fn shutdown_epoch(&self, broker_epoch: i64) -> i64 {
-        if self.markers().has_unrevoked { NO_EPOCH } else { broker_epoch }
+    /// Returns the run to record in `dir` at a shutdown. `broker_epoch` is [`NO_EPOCH`] if this process is not registered.
+    pub(in crate::replica::registry) fn ending_run(
+        &self,
+        dir: &LogDir,
+        broker_epoch: i64,
+    ) -> Option<BrokerRun> {
+        let markers = self.markers();
+        match broker_epoch {
+            _ if markers.has_unrevoked => Some(BrokerRun { broker_epoch: NO_EPOCH, registers_as: None }),
+            NO_EPOCH => markers.run.or_else(|| dir.last_intact_run()),
+            _ => Some(BrokerRun { broker_epoch, registers_as: None }),
+        }
+    }
+
+    /// Records the end of `run` in the run marker of `dir`, whose data must be durable.
+    pub(in crate::replica::registry) fn mark_stopped(
+        &self,
+        disk: &dyn Disk,
+        dir: &LogDir,
+        run: BrokerRun,
+    ) -> Result<(), StorageError> {
+        let _markers = self.markers();
+        run.write_stopped(disk, &dir.path, dir.has_power_loss())
     }
 
     /// Returns the previous run if no directory lost any of its writes: it shut down cleanly, or it was killed and the machine

@@ -21,12 +21,13 @@ async fn mk_running(disk: &MemDisk) -> Partitions {
     partitions
 }
 
-/// Starts with EMFILE on the `nth` call that needs a file descriptor. Returns `None` if there are fewer calls.
-fn start_with_failed_open(memory: &MemDisk, nth: u32) -> Option<anyhow::Result<Partitions>> {
+/// Starts with EMFILE on `count` calls that need a file descriptor, from the `nth` on. Returns `None` if there are fewer calls.
+fn start_with_failed_open(memory: &MemDisk, nth: u32, count: u32) -> Option<anyhow::Result<Partitions>> {
     let (calls, mut started) = (Rc::new(Cell::new(0)), None);
     let counted = calls.clone();
     let hook = move |call: disk::Call| {
-        let fails = call.can_fail_with(Errno::MFILE) && counted.replace(counted.get() + 1) == nth;
+        let fails = call.can_fail_with(Errno::MFILE)
+            && (nth..nth + count).contains(&counted.replace(counted.get() + 1));
         if fails { Err(Errno::MFILE) } else { Ok(()) }
     };
     let open = || unrecovered_on(disk::hooked(memory), &mk_image(&IDS), &[], IDS.map(Some));
@@ -42,9 +43,9 @@ async fn too_many_open_files_at_startup_do_not_pass_for_a_power_loss() {
         if is_clean {
             partitions.close(7).await.unwrap();
         }
-        for nth in 0.. {
+        for (nth, count) in (0..).flat_map(|nth| [(nth, 1), (nth, 100)]) {
             let disk = disk.crash(survival);
-            let Some(started) = start_with_failed_open(&disk, nth) else {
+            let Some(started) = start_with_failed_open(&disk, nth, count) else {
                 assert!(nth > 5, "only {nth} files were opened");
                 break;
             };
@@ -98,4 +99,54 @@ async fn failed_directory_that_keeps_its_marker_counts_as_a_power_loss() {
         }
         assert_eq!(start(&memory.crash(Survival::All)).last_run(), None, "clean {is_clean}");
     }
+}
+
+#[tokio::test]
+async fn failed_sync_during_a_shutdown_counts_as_a_power_loss() {
+    let disk = MemDisk::new();
+    let partitions = mk_running(&disk).await;
+    disk.inject_error(Call::Sync, Some(Errno::IO.raw_os_error()));
+    partitions.close(7).await.unwrap_err();
+    disk.inject_error(Call::Sync, None);
+    assert_eq!(start(&disk.crash(Survival::All)).last_run(), None);
+}
+
+#[tokio::test]
+async fn shutdown_on_a_full_disk_stays_clean_after_a_reboot_until_the_next_start() {
+    let disk = MemDisk::new();
+    let partitions = mk_running(&disk).await;
+    produce(&super::dirs::partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+    // Every new file is written under a temporary name.
+    disk.inject_error(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    partitions.close(7).await.unwrap();
+    disk.inject_error(Call::Rename, None);
+    let rebooted = disk.crash(Survival::None);
+    let next = open(&rebooted, &mk_image(&IDS), &[]).await;
+    assert_eq!(next.last_run(), Some(run(7)));
+    assert_eq!(super::dirs::partition_at(&next, 0).unwrap().log_end_offset(), Offset(1));
+    assert_eq!(start(&rebooted.crash(Survival::None)).last_run(), None, "that start lost power");
+}
+
+#[tokio::test]
+async fn pending_registration_survives_a_shutdown_and_a_reboot() {
+    let disk = MemDisk::new();
+    mk_running(&disk).await.close(7).await.unwrap();
+    let (partitions, pending) =
+        (start(&disk), BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) });
+    partitions.mark_run(pending).await;
+    partitions.close(-1).await.unwrap();
+    assert_eq!(start(&disk.crash(Survival::None)).last_run(), Some(pending));
+}
+
+#[tokio::test]
+async fn shutdown_before_recovery_does_not_hide_an_earlier_power_loss() {
+    let disk = MemDisk::new();
+    mk_running(&disk).await;
+    let rebooted = disk.crash(Survival::None);
+    start(&rebooted).close(-1).await.unwrap();
+    let partitions = start(&rebooted);
+    assert_eq!(partitions.last_run(), None);
+    partitions.mark_run(run(9)).await;
+    partitions.close(9).await.unwrap();
+    assert!(start(&rebooted.crash(Survival::None)).dirs()[0].has_power_loss());
 }
