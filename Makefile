@@ -28,7 +28,12 @@ build: ## release binaries of broker, operator and tools
 # Tests and the demo run debug binaries, which compile quickly. Both commands select the same features, so that each library
 # is compiled once: the whole workspace, with the dependencies of its tests, which `--examples` turns on.
 BINARIES := cargo build --locked --workspace --bins --examples
+# nextest gives each test its own process and a time limit. `cargo test` runs doc tests, tests that print a report, and suites
+# whose tests share a fixture.
 TEST := cargo test --locked --workspace
+NEXTEST := hack/tool.sh cargo-nextest nextest run --locked --workspace
+# The tests that start Apache Kafka servers. Their JVMs are slow, so only `ci-full` runs them.
+WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka)
 .PHONY: binaries
 binaries:
 	$(BINARIES)
@@ -41,7 +46,7 @@ fmt: ## format the Rust code
 check: ## the inner loop: formatting, clippy, repository rules and unit tests
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
-	$(TEST) --test tidy --lib --bins -- --skip registry::tests::model
+	$(NEXTEST) --test tidy --lib --bins -- --skip registry::tests::model
 
 # With Helm's longest release name, the names of Services and Jobs must stay within Kubernetes' limit of 63 characters.
 # Go gets the same options here, in test-unit and for the test client, so that its libraries are compiled once for the three.
@@ -56,6 +61,7 @@ lint: ## all linters, the repository rules, and the licences of the dependencies
 	hack/python.sh
 	hack/tool.sh cargo-deny --locked --log-level error check licenses bans sources
 	hack/tool.sh actionlint
+	hack/tool.sh cargo-nextest --version
 	helm lint --strict --quiet charts/milena
 	! helm template "$$(printf 'r%.0s' {1..53})" charts/milena | grep -E '^  name: .{64}'
 	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
@@ -66,8 +72,9 @@ test: setup $(TESTS) ## the tests that every commit must pass; they need no pods
 
 .PHONY: test-unit
 test-unit: binaries ## unit tests, repository rules, public surface, golden vectors
-	$(TEST) --lib --bins --test tidy --test surface --test golden --test fuzz
-	$(TEST) --exclude milena-tests --test '*'
+	$(NEXTEST) --lib --bins --test tidy --test surface --test fuzz
+	$(NEXTEST) --exclude milena-tests --test '*'
+	$(TEST) --test golden
 	$(TEST) --doc
 	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
 
@@ -78,17 +85,19 @@ test-sim: ## some seeds of the simulation, and injected bugs that it must find
 .PHONY: test-broker
 test-broker: kafka binaries ## crashes and hostile bytes against a broker process
 	@tests/clients/install.sh
-	$(TEST) --test broker -- --test-threads=2
-	$(TEST) --test differential
-	$(TEST) --test soak
+	$(NEXTEST) --test broker --test differential --test soak --test-threads=2 -E 'not ($(WITH_KAFKA))'
 
 .PHONY: test-cluster
-test-cluster: kafka binaries ## clusters of several processes, and quorums shared with Apache Kafka
+test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
-	$(TEST) --test cluster -- --test-threads=2
-	$(TEST) --test disks -- --test-threads=1
-	$(TEST) --test quorum -- --test-threads=2
-	$(TEST) --test checker
+	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA))'
+	$(NEXTEST) --test disks --test-threads=1
+	$(NEXTEST) --test checker
+
+.PHONY: test-kafka
+test-kafka: kafka binaries ## clusters, quorums and data directories that Milena shares with Apache Kafka servers
+	@tests/clients/install.sh
+	$(NEXTEST) --test broker --test cluster --test quorum --test-threads=2 -E '$(WITH_KAFKA)'
 
 .PHONY: test-disks
 test-disks: kafka binaries ## every way to lose a disk, as a table: TRIES=20 FLAVORS=kafka,milena CASES="older copy"
@@ -143,14 +152,13 @@ soak: kafka binaries ## a long mixed workload with kills, acknowledged records c
 .PHONY: test-clients
 test-clients: kafka binaries ## real clients of six families against a broker process
 	@tests/clients/install.sh
-	$(TEST) --test clients -- --test-threads=2
-	$(TEST) --test tools -- --test-threads=2
+	$(NEXTEST) --test clients --test tools --test-threads=2
 
 .PHONY: test-console
 test-console: kafka binaries ## the console over HTTP and in Chromium; PICTURE=file saves a screenshot
 	@tests/clients/install.sh
 	@tests/console/install.sh
-	$(if $(PICTURE),PICTURE=$(abspath $(PICTURE))) $(TEST) --test console -- --test-threads=3
+	$(if $(PICTURE),PICTURE=$(abspath $(PICTURE))) $(NEXTEST) --test console --test-threads=3
 
 .PHONY: test-docs
 test-docs: binaries ## the shell examples of README.md and docs/user, as written
@@ -159,12 +167,12 @@ test-docs: binaries ## the shell examples of README.md and docs/user, as written
 .PHONY: test-monitoring
 test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
 	@tests/monitoring/install.sh
-	$(TEST) --test monitoring -- --test-threads=1
+	$(NEXTEST) --test monitoring --test-threads=1
 
 .PHONY: test-ecosystem
 test-ecosystem: setup binaries ## Connect, MirrorMaker 2, Streams, the calls of Kafdrop and the test suite of franz-go
 	@tests/kafka/install.sh ecosystem
-	$(TEST) --test ecosystem -- --test-threads=1 --skip streams_kills
+	$(NEXTEST) --test ecosystem --test-threads=1 -- --skip streams_kills
 
 .PHONY: test-streams
 test-streams: setup binaries ## Kafka Streams counts exactly once while three brokers are killed in turn: KILLS=20
@@ -312,7 +320,7 @@ ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	$(MAKE) kubernetes-check
 
 .PHONY: ci-full
-ci-full: ci ## everything: ci, the ecosystem, Streams under kills, longer random runs, and security advisories
-	$(MAKE) test-ecosystem test-streams
+ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, longer random runs, and security advisories
+	$(MAKE) test-kafka test-ecosystem test-streams
 	$(MAKE) model CASES=100000 sim SEEDS=500
 	hack/tool.sh cargo-deny --locked --log-level error check advisories

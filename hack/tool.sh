@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs a pinned development tool, and installs it into the cache first if it is missing.
 # conda-forge has binaries; without micromamba the tool is compiled.
-# Usage: tool.sh actionlint|cargo-deny [ARGUMENT...]
+# Usage: tool.sh actionlint|cargo-deny|cargo-nextest [ARGUMENT...]
 set -euo pipefail
 
-declare -A version_of=([actionlint]=1.7.12 [cargo-deny]=0.19.0)
+declare -A version_of=([actionlint]=1.7.12 [cargo-deny]=0.19.0 [cargo-nextest]=0.9.132)
 name=$1
 version=${version_of[$name]}
 prefix=${XDG_CACHE_HOME:-$HOME/.cache}/milena/tools/$name-$version

@@ -406,7 +406,7 @@ fn consumer_is_sent_to_the_replica_in_its_rack() {
 
 /// Apache Kafka and Milena replicate from each other with either as leader, and vote in the same quorum.
 #[test]
-fn replicas_of_both_kinds_are_one_partition() {
+fn replicas_on_milena_and_apache_kafka_form_one_partition() {
     let mut fixture = Fixture::new(&[OURS, (Role::Combined, Flavor::Kafka), OURS]);
     fixture.await_isr(3);
     let mut led = BTreeSet::new();

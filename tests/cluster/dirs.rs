@@ -128,7 +128,7 @@ fn counts(bootstrap: &str, broker: i64) -> Vec<(String, usize)> {
 }
 
 #[test]
-fn several_directories_go_both_ways_between_kafka_and_us() {
+fn several_directories_migrate_from_and_to_apache_kafka() {
     let dirs = ("log.dirs", "{directory}/data,{directory}/b,{directory}/c");
     let mut broker = TestBroker::start_with(Flavor::Kafka, &[dirs]).unwrap();
     create(&broker.bootstrap(), 1);

@@ -185,7 +185,7 @@ fn raise_kraft_version(leading: Flavor) {
 }
 
 #[test]
-fn static_voters_are_named_by_the_log_once_our_leader_raises_the_level() {
+fn static_voters_with_apache_kafka_are_named_by_the_log_once_our_leader_raises_the_level() {
     raise_kraft_version(Flavor::Milena);
 }
 
