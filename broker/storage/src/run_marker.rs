@@ -84,6 +84,17 @@ impl<'a> MarkerFields<'a> {
         })
     }
 
+    fn intact_run(&self, disk: &dyn Disk, dir: &Path) -> Option<BrokerRun> {
+        if self.is_in_copy(disk, dir) {
+            None
+        } else if self.is_from_this_boot(disk) && !self.is_on_other_mount(disk, dir) {
+            Some(self.run)
+        } else {
+            // This may be a restored snapshot, and a later run may have used the incarnation id. Its epoch would differ.
+            self.is_stopped.then_some(BrokerRun { registers_as: None, ..self.run })
+        }
+    }
+
     fn is_in_copy(&self, disk: &dyn Disk, dir: &Path) -> bool {
         self.file_id.is_some_and(|id| id != file_id(disk, dir))
     }
@@ -104,11 +115,7 @@ impl BrokerRun {
     /// Disk errors. An unreadable marker must not pass for a power loss, which removes replicas from the eligible leaders.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
-        let is_valid = |marker: &MarkerFields<'_>| {
-            let has_same_cache = || !marker.is_on_other_mount(disk, dir) && marker.is_from_this_boot(disk);
-            !marker.is_in_copy(disk, dir) && (marker.is_stopped || has_same_cache())
-        };
-        Ok(MarkerFields::parse(&contents).filter(is_valid).map(|marker| marker.run))
+        Ok(MarkerFields::parse(&contents).and_then(|marker| marker.intact_run(disk, dir)))
     }
 
     /// Like [`BrokerRun::write_as`], for a directory whose logs are all recovered.
@@ -147,15 +154,16 @@ impl BrokerRun {
     /// Disk errors.
     pub fn resume(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
-        let stopped = MarkerFields::parse(&contents).filter(|it| it.is_stopped && !it.is_in_copy(disk, dir));
-        let Some(marker) = stopped else { return Ok(()) };
-        match marker.run.write_as(disk, dir, marker.has_power_loss) {
+        let Some(marker) = MarkerFields::parse(&contents).filter(|it| it.is_stopped) else { return Ok(()) };
+        let Some(run) = marker.intact_run(disk, dir) else { return Ok(()) };
+        match run.write_as(disk, dir, marker.has_power_loss) {
             Err(error) if error.is_full() => {
                 Self::revoke(disk, dir)?;
-                disk.sync_dir(dir).context("sync directory", dir)
+                disk.sync_dir(dir).context("sync directory", dir)?;
             }
-            written => written.and_then(|()| sync(disk, dir)),
+            written => written?,
         }
+        sync(disk, dir)
     }
 
     fn store(
@@ -200,7 +208,7 @@ impl BrokerRun {
 fn sync(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     let path = dir.join(RUN);
     match disk.open(&path, Open::Existing) {
-        // No marker is written on a machine without a boot id.
+        // The marker was revoked, or the machine has no boot id.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         file => file.and_then(|file| file.sync()).context("sync", &path),
     }

@@ -39,14 +39,13 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     };
     let is_own_other = is_other(&own)?;
     let mut is_restored = is_own_other == Some(true) || may_be_snapshot(disk, &config.metadata_dir)?;
-    let mut outdated = Vec::new();
+    let mut id_files = Vec::new();
     for id_file in
         config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME_FILE))
     {
-        // An unreadable file is kept, so that a later start can still compare it.
-        let Some(is_other) = unless_broken(is_other(&id_file))? else { continue };
-        is_restored |= is_other == Some(true);
-        outdated.extend((is_other != Some(false)).then_some((id_file, is_other.is_some())));
+        let is_other = unless_broken(is_other(&id_file))?;
+        is_restored |= is_other == Some(Some(true));
+        id_files.push((id_file, is_other));
     }
     if is_restored && !is_new {
         let directory = directory.display();
@@ -59,7 +58,13 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     if is_own_other != Some(false) {
         write(disk, &own, meta_file_id.as_bytes())?;
     }
-    for (id_file, exists) in outdated {
+    for (id_file, is_other) in id_files {
+        let exists = match is_other {
+            Some(Some(false)) => continue,
+            // An unreadable file is kept, so that a later start can still detect an earlier volume.
+            None if !is_new && !is_restored => continue,
+            is_other => is_other != Some(None),
+        };
         if unless_broken(disk.replace(&id_file, meta_file_id.as_bytes(), true))?.is_none() && exists {
             // The old id would make the earlier metadata volume look current. An empty file matches no volume and needs no space.
             let emptied = disk

@@ -56,11 +56,7 @@ pub(super) fn open(
     let Recovery { mut epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
     epochs.retain(|start| start.start_offset < end);
     let has_stale_epochs = stored_epochs.as_deref().unwrap_or_default() != epochs;
-    if stored_epochs.iter().flatten().any(|stored| stored.start_offset < end && !epochs.contains(stored)) {
-        // A recovery after a later kill would trust the file. If it is missing, that recovery reads the epochs from the batches.
-        epochs::save(&*disk, dir, &epochs, false)
-            .or_else(|_| remove_if_exists(&*disk, &dir.join(EPOCHS_FILE)))?;
-    }
+    correct_stored_epochs(&*disk, dir, stored_epochs.as_deref(), &epochs)?;
     let recovery_point =
         if options.clean { end } else { options.recovery_point.unwrap_or(Offset(0)).min(end) };
     let unsynced = &segments[index_of(&segments, recovery_point)..];
@@ -124,6 +120,20 @@ fn trusted_epochs(
         options.clean || options.has_kept_writes || Some(start.start_offset) < durable_end
     };
     stored.into_iter().flatten().filter(is_trusted).copied().collect()
+}
+
+/// Rewrites the file if it has an epoch that recovery rejected, because a recovery after a later kill would trust it.
+fn correct_stored_epochs(
+    disk: &dyn Disk,
+    dir: &Path,
+    stored: Option<&[EpochStart]>,
+    recovered: &[EpochStart],
+) -> Result<(), StorageError> {
+    if stored.into_iter().flatten().all(|start| recovered.contains(start)) {
+        return Ok(());
+    }
+    // Without the file, the next recovery reads the epochs from the batches.
+    epochs::save(disk, dir, recovered, false).or_else(|_| remove_if_exists(disk, &dir.join(EPOCHS_FILE)))
 }
 
 /// Returns whether a durable aborted index may have lost entries, through an interrupted deletion, a manual change or a failed

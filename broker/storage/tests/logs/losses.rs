@@ -140,7 +140,9 @@ fn zeros_are_a_loss_again_in_a_later_segment_that_was_not_preallocated() {
 #[test]
 fn after_a_power_loss_the_unsynced_batches_decide_the_epochs() {
     // The file is from before a truncation, or from after one that was undone.
-    for (stored, batch_epochs) in [("0 0\n3 2\n", [0, 2, 2]), ("0 0\n3 1\n", [0, 0, 0])] {
+    for (stored, batch_epochs) in
+        [("0 0\n3 2\n", [0, 2, 2]), ("0 0\n3 1\n", [0, 0, 0]), ("0 0\n3 5\n", [0, 2, 2])]
+    {
         let disk = MemDisk::new();
         let log = open(&disk, LogOpenOptions::default());
         batch_epochs.into_iter().for_each(|epoch| assert!(append(&log, &mk_batch(b""), epoch).is_ok()));

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | all logs are closed and all checkpoints are written | Kafka's | reads no batches |
 //! | a log or a checkpoint is not | Milena's | recovers the logs from their recovery points, and registers as after a clean shutdown |
-//! | no space for a marker file, or a registration is pending | `stopped` in the run marker | the same |
+//! | no space for a marker file | `stopped` in the run marker | the same |
 //! | failed | none, and the run marker is revoked | registers as after a power loss |
 
 use std::sync::Arc;
@@ -110,9 +110,8 @@ impl Inner {
         }
         let marker = CleanShutdown { broker_epoch: run.broker_epoch };
         match marker.write_as(&*self.disk, &dir.path, closed_all_logs) {
-            Ok(()) if run.registers_as.is_none() => Ok(()),
-            Err(error) if !error.is_full() && !error.is_out_of_files() => Err(error),
-            _ => mark_stopped(),
+            Err(error) if error.is_full() || error.is_out_of_files() => mark_stopped(),
+            written => written,
         }
     }
 }

@@ -128,14 +128,19 @@ async fn shutdown_on_a_full_disk_stays_clean_after_a_reboot_until_the_next_start
 }
 
 #[tokio::test]
-async fn pending_registration_survives_a_shutdown_and_a_reboot() {
-    let disk = MemDisk::new();
-    mk_running(&disk).await.close(7).await.unwrap();
-    let (partitions, pending) =
-        (start(&disk), BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) });
+async fn restored_snapshot_does_not_reuse_a_pending_registration() {
+    let (disk, pending) = (MemDisk::new(), BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) });
+    mk_running(&disk).await;
+    let partitions = start(&disk);
     partitions.mark_run(pending).await;
     partitions.close(-1).await.unwrap();
-    assert_eq!(start(&disk.crash(Survival::None)).last_run(), Some(pending));
+    assert_eq!(start(&disk.crash(Survival::All)).last_run(), Some(pending));
+    for dir in super::dirs::DIR_PATHS.map(Path::new) {
+        disk.mount(dir, Some(&disk.volume(dir)));
+    }
+    for _ in 0..2 {
+        assert_eq!(start(&disk).last_run(), Some(run(7)));
+    }
 }
 
 #[tokio::test]
