@@ -56,7 +56,7 @@ pub(super) fn open(
     let Recovery { mut epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
     epochs.retain(|start| start.start_offset < end);
     let has_stale_epochs = stored_epochs.as_deref().unwrap_or_default() != epochs;
-    correct_stored_epochs(&*disk, dir, stored_epochs.as_deref(), &epochs)?;
+    correct_stored_epochs(&*disk, dir, stored_epochs.as_deref().unwrap_or_default(), &epochs, end)?;
     let recovery_point =
         if options.clean { end } else { options.recovery_point.unwrap_or(Offset(0)).min(end) };
     let unsynced = &segments[index_of(&segments, recovery_point)..];
@@ -122,14 +122,18 @@ fn trusted_epochs(
     stored.into_iter().flatten().filter(is_trusted).copied().collect()
 }
 
-/// Rewrites the file if it has an epoch that recovery rejected, because a recovery after a later kill would trust it.
+/// Rewrites the file if it contradicts the recovered epochs, because a recovery after a later kill would trust it. A file that
+/// only lacks the last epochs is completed by every recovery. Extra epochs at the log end are dropped by every recovery.
 fn correct_stored_epochs(
     disk: &dyn Disk,
     dir: &Path,
-    stored: Option<&[EpochStart]>,
+    stored: &[EpochStart],
     recovered: &[EpochStart],
+    end: Offset,
 ) -> Result<(), StorageError> {
-    if stored.into_iter().flatten().all(|start| recovered.contains(start)) {
+    let has_only_unused_extras =
+        stored.strip_prefix(recovered).is_some_and(|extras| extras.iter().all(|it| it.start_offset >= end));
+    if recovered.starts_with(stored) || has_only_unused_extras {
         return Ok(());
     }
     // Without the file, the next recovery reads the epochs from the batches.

@@ -155,6 +155,19 @@ fn after_a_power_loss_the_unsynced_batches_decide_the_epochs() {
 }
 
 #[test]
+fn full_disk_keeps_an_epoch_file_whose_last_epoch_has_no_batch() {
+    const NO_SPACE: i32 = 28;
+    let disk = MemDisk::new();
+    let log = open(&disk, LogOpenOptions::default());
+    append(&log, &mk_batch(b""), 0).unwrap();
+    let (file, stored) = (Path::new(LOG_DIR).join("leader-epoch-checkpoint"), b"0\n2\n0 0\n3 1\n");
+    disk.replace(&file, stored, true).unwrap();
+    disk.inject_error(milena_storage::Call::Rename, Some(NO_SPACE));
+    assert_eq!(open(&disk, LogOpenOptions::default()).epochs(), log.epochs());
+    assert_eq!(disk.read(&file).unwrap(), stored);
+}
+
+#[test]
 fn damaged_epoch_of_a_batch_does_not_change_the_durable_epochs() {
     let disk = MemDisk::new();
     let log = open(&disk, LogOpenOptions::default());

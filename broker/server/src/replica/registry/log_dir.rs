@@ -123,7 +123,7 @@ impl LogDir {
         self.last_run = BrokerRun::read(disk, &self.path)?;
         BrokerRun::resume(disk, &self.path)?;
         let Some(CleanShutdown { broker_epoch }) = self.clean_shutdown else { return Ok(()) };
-        if self.last_run.is_none() {
+        if self.last_run != self.last_intact_run() {
             // Keep the epoch in case this process ends before it registers. Without it, that end counts as a power loss.
             let run = BrokerRun { broker_epoch, registers_as: None };
             match run.write_as(disk, &self.path, self.has_power_loss()) {
@@ -140,7 +140,12 @@ impl LogDir {
     fn last_intact_run(&self) -> Option<BrokerRun> {
         let ended =
             self.clean_shutdown.map(|end| BrokerRun { broker_epoch: end.broker_epoch, registers_as: None });
-        self.last_run.filter(|run| run.registers_as.is_some()).or(ended).or(self.last_run)
+        // A newer epoch in the clean shutdown marker shows that the registration completed. Repeating that registration would
+        // keep the epoch, and a copy of the stopped directory could later pass for the current one.
+        let is_pending = |run: &BrokerRun| {
+            run.registers_as.is_some() && ended.is_none_or(|end| end.broker_epoch <= run.broker_epoch)
+        };
+        self.last_run.filter(is_pending).or(ended).or(self.last_run)
     }
 
     /// Records which logs of the last run's checkpoint are not among the `found` logs.

@@ -155,3 +155,15 @@ async fn shutdown_before_recovery_does_not_hide_an_earlier_power_loss() {
     partitions.close(9).await.unwrap();
     assert!(start(&rebooted.crash(Survival::None)).dirs()[0].has_power_loss());
 }
+
+#[tokio::test]
+async fn registration_that_completed_before_a_shutdown_is_not_repeated() {
+    let disk = MemDisk::new();
+    mk_running(&disk).await.close(7).await.unwrap();
+    let partitions = start(&disk);
+    partitions.mark_run(BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
+    partitions.close(8).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(start(&disk).last_run(), Some(run(8)));
+    }
+}
