@@ -93,3 +93,18 @@ fn milena_commands_work_end_to_end() {
         assert_eq!(user.call(wrong, "").0, 2, "{wrong}");
     }
 }
+
+#[test]
+fn ready_connects_with_the_client_configuration_of_the_environment() {
+    let broker = TestBroker::start().unwrap();
+    let config = tempfile::NamedTempFile::new().unwrap();
+    for (protocol, is_ready) in [("PLAINTEXT", true), ("SSL", false)] {
+        std::fs::write(&config, format!("security.protocol={protocol}\n")).unwrap();
+        let mut ready = Command::new(paths::binary("milena"));
+        ready
+            .arg("ready")
+            .env("MILENA_BROKERS", broker.bootstrap())
+            .env("MILENA_CLIENT_CONFIG", config.path());
+        assert_eq!(ready.output().unwrap().status.success(), is_ready, "{protocol}");
+    }
+}

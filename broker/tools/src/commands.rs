@@ -100,7 +100,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
             let brokers = brokers.map_or_else(|| profile::brokers(profile.as_deref()), Ok)?;
             ready::wait_for(
                 &brokers,
-                &std::collections::BTreeMap::new(),
+                &connect::properties_from_env()?,
                 1,
                 std::time::Duration::from_secs(wait),
             )
