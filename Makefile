@@ -32,8 +32,9 @@ BINARIES := cargo build --locked --workspace --bins --examples
 # whose tests share a fixture.
 TEST := cargo test --locked --workspace
 NEXTEST := hack/tool.sh cargo-nextest nextest run --locked --workspace
-# The tests that start Apache Kafka servers. Their JVMs are slow, so only `ci-full` runs them.
-WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka)
+# Tests that start Apache Kafka servers, whose JVMs are slow. Only `ci-full` runs them. A few others stay in `test`: they compare
+# ACLs and random requests with Kafka, or are the only test of a client pitfall.
+WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka) - test(formatted_by_its_defaults)
 .PHONY: binaries
 binaries:
 	$(BINARIES)
@@ -187,7 +188,7 @@ test-packages: binaries ## the unpacked image and the installed packages serve a
 	tests/packages/check.sh $(DEBUG)/milena
 
 .PHONY: test-operator
-test-operator: binaries ## the operator against a real API server
+test-operator: kafka binaries ## the operator against a real API server
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
 	$(TEST) --test operator -- --test-threads=2
 
@@ -249,6 +250,7 @@ images: build ## optimised images of broker, operator and example, as archives, 
 .PHONY: package
 package: build ## for machines without Kubernetes: a tar file and a Debian package, and the chart, into ./dist
 	@hack/kubernetes/packages.sh binutils
+	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	packaging/linux/build.sh $(RELEASE)/milena dist
 	helm package charts/milena --destination dist
 
@@ -320,7 +322,10 @@ ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	$(MAKE) kubernetes-check
 
 .PHONY: ci-full
-ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, longer random runs, and security advisories
+ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
 	$(MAKE) test-kafka test-ecosystem test-streams
 	$(MAKE) model CASES=100000 sim SEEDS=500
+
+.PHONY: advisories
+advisories: ## known vulnerabilities of the dependencies; downloads the RustSec database from GitHub
 	hack/tool.sh cargo-deny --locked --log-level error check advisories

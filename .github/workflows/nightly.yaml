@@ -19,4 +19,4 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/make
         with:
-          targets: ci-full
+          targets: ci-full advisories

@@ -91,7 +91,7 @@ fn feature_levels_change_as_far_as_they_are_supported() {
 }
 
 #[test]
-fn the_feature_tool_of_apache_kafka_describes_and_upgrades() {
+fn kafka_features_describes_and_upgrades() {
     let broker = TestBroker::start().unwrap();
     let tool = |arguments: &[&str]| {
         let bootstrap = broker.bootstrap();
