@@ -63,6 +63,8 @@ const OWNED_KEYS: [&str; 17] = [
     "security.inter.broker.protocol",
 ];
 const OWNED_PREFIX: &str = "controller.quorum.";
+/// A key that Apache Kafka does not have. It makes a broker rebuild its indexes of aborted transactions.
+const REBUILD_KEY: &str = "log.txnindex.rebuild";
 /// Prefixes of the reserved environment variables, which identify the cluster or set broker config keys.
 const OWNED_VARIABLES: [&str; 4] = ["CLUSTER_ID", "KAFKA_", "MILENA_", "POD_IP"];
 
@@ -440,7 +442,12 @@ fn check_replicas(config: &BTreeMap<String, String>, brokers: i32) -> Result<(),
 /// Rejects a configuration with which a broker would fail to start. Running brokers then keep their current configuration.
 fn check_keys(config: &BTreeMap<String, String>) -> Result<(), ValidationError> {
     let mut properties = Properties::default();
-    let keys = config.iter().filter(|(key, _)| *key != security::ALLOW_IF_NO_ACL_KEY);
+    if config.get(REBUILD_KEY).is_some_and(|value| value.trim().to_lowercase().parse::<bool>().is_err()) {
+        return Err(ValidationError::InvalidConfig(format!("{REBUILD_KEY} must be true or false")));
+    }
+    let keys = config
+        .iter()
+        .filter(|(key, _)| ![security::ALLOW_IF_NO_ACL_KEY, REBUILD_KEY].contains(&key.as_str()));
     let read = keys.into_iter().try_for_each(|(key, value)| properties.set(key, value));
     let checked =
         read.and_then(|()| unsupported::check(&properties)).and_then(|()| constraints::check(&properties));

@@ -54,6 +54,7 @@ fn invalid_specs_are_rejected_with_a_specific_reason() {
         ),
         ("brokers: 1, config: {remote.log.storage.system.enable: true}", "InvalidConfig", "is not built yet"),
         ("brokers: 1, config: {create.topic.policy.class.name: a.B}", "InvalidConfig", "is not built yet"),
+        ("brokers: 1, config: {log.txnindex.rebuild: once}", "InvalidConfig", "must be true or false"),
         ("brokers: 1, config: {config.providers: vault}", "InvalidConfig", "is not built yet"),
         ("brokers: 1, config: {replica.selector.class: a.B}", "InvalidConfig", "a.B is not one of"),
         ("brokers: 1, config: {max.connections.per.ip: 0}", "InvalidConfig", "can be set to zero only if"),
@@ -181,4 +182,8 @@ fn reserved_and_invalid_security_settings_are_rejected() {
     }
     check("brokers: 1, config: {ssl.enabled.protocols: TLSv1.3, allow.everyone.if.no.acl.found: true}")
         .unwrap();
+    assert_eq!(
+        check("brokers: 1, config: {log.txnindex.rebuild: true}").unwrap().config[REBUILD_KEY],
+        "true"
+    );
 }
