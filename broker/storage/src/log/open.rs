@@ -38,13 +38,8 @@ pub(super) fn open(
         create_marker(&*disk, dir, REBUILD_MARKER)?;
     }
     let stored_epochs = epochs::load(&*disk, dir)?;
-    let mut recovery = Recovery::new(
-        &*disk,
-        dir,
-        config,
-        options,
-        trusted_epochs(stored_epochs.as_deref(), &listing, &options),
-    );
+    let trusted_epochs = trusted_epochs(stored_epochs.as_deref(), &listing, &options);
+    let mut recovery = Recovery::new(&*disk, dir, config, options, trusted_epochs);
     recovery.load(&listing)?;
     let (start_offset, end) = recovery.range();
     // A crash may lose a new start offset and keep the epochs that were trimmed to it.
@@ -55,8 +50,9 @@ pub(super) fn open(
     let has_lost_batches = AtomicBool::new(listing.has_loss_marker || recovery.has_lost_batches);
     let Recovery { mut epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
     epochs.retain(|start| start.start_offset < end);
-    let has_stale_epochs = stored_epochs.as_deref().unwrap_or_default() != epochs;
-    correct_stored_epochs(&*disk, dir, stored_epochs.as_deref().unwrap_or_default(), &epochs, end)?;
+    let stored_epochs = stored_epochs.unwrap_or_default();
+    let has_stale_epochs = stored_epochs != epochs;
+    correct_stored_epochs(&*disk, dir, &stored_epochs, &epochs, end)?;
     let recovery_point =
         if options.clean { end } else { options.recovery_point.unwrap_or(Offset(0)).min(end) };
     let unsynced = &segments[index_of(&segments, recovery_point)..];
