@@ -119,6 +119,8 @@ pub struct LogOpenOptions {
     pub rebuilds_aborted_index: bool,
     /// The machine has not lost power since the last recovery, so only the last write can be partial.
     pub has_kept_writes: bool,
+    /// The partition's current leader epoch. Recovery derives no higher epoch from a batch.
+    pub leader_epoch_max: Option<LeaderEpoch>,
 }
 
 /// A batch with its assigned offset and leader epoch, which replace the batch's first 16 bytes when it is written.

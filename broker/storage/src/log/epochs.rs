@@ -124,8 +124,37 @@ impl Log {
     }
 }
 
+/// The epochs that recovery derives from consecutive batches. No CRC covers the epoch of a batch. One that damage has raised
+/// would hide all later epochs, and make followers truncate committed records.
+pub(super) struct RecoveredEpochs {
+    pub(super) starts: Vec<EpochStart>,
+    epoch_max: Option<LeaderEpoch>,
+    /// True if the previous batch is the only evidence of the last epoch.
+    is_last_unconfirmed: bool,
+}
+
+impl RecoveredEpochs {
+    pub(super) fn new(trusted: Vec<EpochStart>, epoch_max: Option<LeaderEpoch>) -> Self {
+        Self { starts: trusted, epoch_max, is_last_unconfirmed: false }
+    }
+
+    /// Adds the epoch of the next batch. If only the previous batch is out of order, it counts as part of this epoch.
+    pub(super) fn add(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
+        let is_covered = self.starts.last().is_some_and(|last| base_offset < last.start_offset);
+        if is_covered || self.epoch_max.is_some_and(|max| epoch > max) {
+            return;
+        }
+        let before_last = self.starts.iter().nth_back(1).map_or(LeaderEpoch(0), |start| start.epoch);
+        let damaged =
+            self.starts.pop_if(|last| self.is_last_unconfirmed && (before_last..last.epoch).contains(&epoch));
+        let count = self.starts.len();
+        add(&mut self.starts, epoch, damaged.map_or(base_offset, |start| start.start_offset));
+        self.is_last_unconfirmed = self.starts.len() > count;
+    }
+}
+
 /// Adds `epoch` if it is newer than the last one.
-pub(super) fn add(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, start_offset: Offset) {
+fn add(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, start_offset: Offset) {
     if epochs.last().map_or(LeaderEpoch::NONE, |last| last.epoch) < epoch {
         epochs.push(EpochStart { epoch, start_offset });
     }

@@ -43,13 +43,13 @@ pub(super) fn open(
     recovery.load(&listing)?;
     let (start_offset, end) = recovery.range();
     // A crash may lose a new start offset and keep the epochs that were trimmed to it.
-    let covers_start = recovery.epochs.first().is_some_and(|first| first.start_offset <= start_offset);
+    let covers_start = recovery.epochs.starts.first().is_some_and(|first| first.start_offset <= start_offset);
     if stored_epochs.is_none() || start_offset < end && !covers_start {
         recovery.collect_epochs()?;
     }
     let has_lost_batches = AtomicBool::new(listing.has_loss_marker || recovery.has_lost_batches);
-    let Recovery { mut epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
-    epochs.retain(|start| start.start_offset < end);
+    let Recovery { epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
+    let epochs: Vec<_> = epochs.starts.into_iter().filter(|start| start.start_offset < end).collect();
     let stored_epochs = stored_epochs.unwrap_or_default();
     let has_stale_epochs = stored_epochs != epochs;
     correct_stored_epochs(&*disk, dir, &stored_epochs, &epochs, end)?;
@@ -132,8 +132,11 @@ fn correct_stored_epochs(
     if recovered.starts_with(stored) || has_only_unused_extras {
         return Ok(());
     }
-    // Without the file, the next recovery reads the epochs from the batches.
-    epochs::save(disk, dir, recovered, false).or_else(|_| remove_if_exists(disk, &dir.join(EPOCHS_FILE)))
+    match epochs::save(disk, dir, recovered, false) {
+        // Without the file, the next recovery reads the epochs from the batches.
+        Err(error) if error.is_transient() => remove_if_exists(disk, &dir.join(EPOCHS_FILE)),
+        saved => saved,
+    }
 }
 
 /// Returns whether a durable aborted index may have lost entries, through an interrupted deletion, a manual change or a failed

@@ -14,10 +14,11 @@ use milena_protocol::Offset;
 use milena_protocol::records::BatchHeader;
 
 use super::append::OFFSET_MAX;
+use super::epochs::RecoveredEpochs;
 use super::listing::Listing;
 use super::loss::{LOSS_MARKER, create_marker, ends_with_partial_write};
 use super::side_files::SideFiles;
-use super::{EpochStart, LogConfig, LogOpenOptions, Repair, epochs};
+use super::{EpochStart, LogConfig, LogOpenOptions, Repair};
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::segment::scan::{BatchCheck, CheckedBatch, find_whole_batch};
@@ -29,7 +30,7 @@ pub(super) struct Recovery<'a> {
     dir: &'a Path,
     config: LogConfig,
     options: LogOpenOptions,
-    pub(super) epochs: Vec<EpochStart>,
+    pub(super) epochs: RecoveredEpochs,
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) repair: Option<Repair>,
     pub(super) has_lost_batches: bool,
@@ -53,7 +54,7 @@ impl<'a> Recovery<'a> {
             dir,
             config,
             options,
-            epochs,
+            epochs: RecoveredEpochs::new(epochs, options.leader_epoch_max),
             segments,
             repair,
             has_lost_batches: false,
@@ -107,11 +108,11 @@ impl<'a> Recovery<'a> {
     }
 
     pub(super) fn collect_epochs(&mut self) -> Result<(), StorageError> {
-        self.epochs.clear();
+        self.epochs = RecoveredEpochs::new(Vec::new(), self.options.leader_epoch_max);
         for segment in &self.segments {
             for found in segment.walk(0, segment.end().position).with_large_reads() {
                 let (_, header) = found?;
-                epochs::add(&mut self.epochs, header.leader_epoch, header.base_offset);
+                self.epochs.add(header.leader_epoch, header.base_offset);
             }
         }
         Ok(())
@@ -233,7 +234,7 @@ impl<'a> Recovery<'a> {
                 )));
             }
             indexer.add(segment, end.position, &header, self.config.index_interval_bytes);
-            epochs::add(&mut self.epochs, header.leader_epoch, header.base_offset);
+            self.epochs.add(header.leader_epoch, header.base_offset);
             self.has_scanned_marker |= ends_transaction(&header);
             end = SegmentEnd { position: next_position, offset: header.next_offset() };
             segment.set_end(end);

@@ -177,3 +177,30 @@ fn damaged_epoch_of_a_batch_does_not_change_the_durable_epochs() {
     let options = LogOpenOptions { recovery_point: Some(Offset(3)), ..LogOpenOptions::default() };
     assert_eq!(open(&disk, options).epochs(), log.epochs());
 }
+
+#[test]
+fn epoch_that_damage_has_raised_does_not_become_an_epoch_of_the_log() {
+    let cases = [(after_kill(), true), (LogOpenOptions::default(), true), (after_kill(), false)];
+    for ((options, has_file), batch) in cases.into_iter().flat_map(|it| [(it, 0), (it, 2), (it, 3)]) {
+        let disk = MemDisk::new();
+        let log = open(&disk, LogOpenOptions::default());
+        for epoch in [0, 0, 3, 3, 3] {
+            append(&log, &mk_batch(&[7; 32]), epoch).unwrap();
+        }
+        change(&disk, batch * 100 + 15, &[67]);
+        if !has_file {
+            disk.remove_file(&Path::new(LOG_DIR).join("leader-epoch-checkpoint")).unwrap();
+        }
+        assert_eq!(open(&disk, options).epochs(), log.epochs(), "batch {batch}, {options:?}");
+    }
+}
+
+#[test]
+fn io_error_while_correcting_the_epochs_fails_the_recovery() {
+    const IO_ERROR: i32 = 5;
+    let disk = mk_disk(3);
+    disk.replace(&Path::new(LOG_DIR).join("leader-epoch-checkpoint"), b"0\n2\n0 0\n3 1\n", true).unwrap();
+    disk.inject_error(milena_storage::Call::Rename, Some(IO_ERROR));
+    let opened = Log::open(Arc::new(disk), LOG_DIR.as_ref(), mk_config(), LogOpenOptions::default());
+    assert!(opened.is_err_and(|error| error.to_string().contains("leader-epoch-checkpoint")));
+}

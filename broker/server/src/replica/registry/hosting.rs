@@ -79,6 +79,7 @@ impl LogToOpen<'_> {
             size_bytes: recovery.size_bytes,
             rebuilds_aborted_index: recovery.rebuilds_aborted_index,
             has_kept_writes: recovery.has_kept_writes,
+            leader_epoch_max: self.assigned().map(|assigned| assigned.leader_epoch),
             ..LogOpenOptions::default()
         }
     }

@@ -139,3 +139,18 @@ fn crash_at_any_write_keeps_guaranteed_records_and_does_not_mix_topics() {
     });
     assert!(crashes > 500, "{crashes}");
 }
+
+#[tokio::test]
+async fn recovery_ignores_a_batch_epoch_that_the_partition_has_not_reached() {
+    let (disk, image) = (MemDisk::new(), mk_image(1));
+    let partitions = open(&disk, &image).await;
+    for _ in 0..2 {
+        append(&only_partition(&partitions), 1).unwrap();
+    }
+    let before = only_partition(&partitions).position();
+    let (disk, path) = (disk.crash(Survival::All), format!("/memory/data/{TOPIC}-0/{:020}.log", 0));
+    let file = disk.open(path.as_ref(), milena_storage::Open::Existing).unwrap();
+    // No CRC covers the epoch, which ends at byte 15 of a batch.
+    file.write_all_at(&[&[67]], file.len().unwrap() / 2 + 15).unwrap();
+    assert_eq!(only_partition(&open(&disk, &image).await).position(), before);
+}
