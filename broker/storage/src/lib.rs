@@ -31,5 +31,7 @@ pub use log::{
     SegmentTimes, TimestampedOffset,
 };
 pub use producers::{ProducerEntry, ProducerState};
-pub use run_marker::{BrokerRun, has_earlier_power_loss, machine_has_rebooted, may_be_snapshot};
+pub use run_marker::{
+    BrokerRun, has_earlier_power_loss, has_run_marker, machine_has_rebooted, may_be_snapshot,
+};
 pub use transactions::Marker;

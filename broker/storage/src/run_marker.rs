@@ -236,6 +236,14 @@ pub fn machine_has_rebooted(disk: &dyn Disk, dir: &Path) -> Result<bool, Storage
     Ok(MarkerFields::parse(&contents).is_none_or(has_rebooted))
 }
 
+/// Returns whether the directory has a marker, even an invalid one. A directory of Apache Kafka has none.
+///
+/// # Errors
+/// Disk errors.
+pub fn has_run_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    Ok(read_contents(disk, dir)?.is_some())
+}
+
 /// Whether the last run may have left logs that are not recovered yet from an earlier power loss.
 ///
 /// # Errors

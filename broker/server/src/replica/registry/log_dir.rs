@@ -23,7 +23,8 @@ use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::Offsets;
 use milena_storage::{
-    BrokerRun, CleanShutdown, Disk, PartitionKey, StorageError, has_earlier_power_loss, machine_has_rebooted,
+    BrokerRun, CleanShutdown, Disk, PartitionKey, StorageError, has_earlier_power_loss, has_run_marker,
+    machine_has_rebooted,
 };
 
 use super::checkpoints::Checkpoints;
@@ -119,8 +120,10 @@ impl LogDir {
         self.closed_all_logs = CleanShutdown::has_closed_all_logs(disk, &self.path)?;
         self.clean_shutdown = CleanShutdown::read(disk, &self.path)?;
         self.machine_crashed = self.clean_shutdown.is_none() && machine_has_rebooted(disk, &self.path)?;
-        self.has_power_loss = (self.machine_crashed || has_earlier_power_loss(disk, &self.path)?).into();
         self.last_run = BrokerRun::read(disk, &self.path)?;
+        // A remounted volume or a restored copy can lack unsynced writes, just as after a reboot.
+        let may_lack_writes = self.last_intact_run().is_none() && has_run_marker(disk, &self.path)?;
+        self.has_power_loss = (may_lack_writes || has_earlier_power_loss(disk, &self.path)?).into();
         BrokerRun::resume(disk, &self.path)?;
         let Some(CleanShutdown { broker_epoch }) = self.clean_shutdown else { return Ok(()) };
         if self.last_run != self.last_intact_run() {

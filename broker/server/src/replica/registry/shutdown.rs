@@ -41,12 +41,15 @@ impl Partitions {
             tracing::warn!(path = %dir.path.display(), "not closing the logs of a failed directory");
         }
         let close = |dir: &Arc<LogDir>| {
-            inner.sync(dir)?;
             // Recovery begins after the registration, and it cannot be stopped.
             let is_unchanged = dir.closed_all_logs && broker_epoch < 0;
             if is_recovered { inner.store_state(dir, &logs) } else { Ok(is_unchanged) }
         };
-        let closed: Vec<_> = inner.dirs.online().map(|dir| (dir, close(dir))).collect();
+        let closed: Vec<_> = inner
+            .sync_dirs()
+            .into_iter()
+            .map(|(dir, synced)| (dir, synced.and_then(|()| close(dir))))
+            .collect();
         // This comes first, because it decides which epoch the other directories store.
         inner.dirs.unmark_failed(&*inner.disk);
         let mark = |(dir, closed): (&Arc<LogDir>, Result<bool, StorageError>)| {
@@ -61,12 +64,27 @@ impl Partitions {
 }
 
 impl Inner {
-    /// Syncs the whole disk of `dir`, which replaces several syncs per log.
+    /// Syncs the online directories. Omits those that failed because of the sync of another directory.
+    fn sync_dirs(&self) -> Vec<(&Arc<LogDir>, Result<(), StorageError>)> {
+        let mut synced: Vec<_> = self.dirs.online().map(|dir| (dir, self.sync(dir))).collect();
+        synced.retain(|(dir, result)| dir.is_online() || result.is_err());
+        synced
+    }
+
+    /// Syncs the whole file system of `dir`, which replaces several syncs per log. The kernel reports a failed write only once,
+    /// so an error fails every directory that may be on that file system.
     fn sync(&self, dir: &LogDir) -> Result<(), StorageError> {
         self.disk.sync_all(&dir.path).map_err(|source| {
             let error = StorageError::Io { action: "sync the disk of", path: dir.path.clone(), source };
             if !error.is_out_of_files() {
+                let mount = self.disk.mount_id(&dir.path);
+                let may_share_mount =
+                    |other: &&Arc<LogDir>| self.disk.mount_id(&other.path).is_none_or(|id| Some(id) == mount);
                 dir.health.fail(&error.to_string());
+                self.dirs
+                    .online()
+                    .filter(may_share_mount)
+                    .for_each(|other| other.health.fail(&error.to_string()));
             }
             error
         })

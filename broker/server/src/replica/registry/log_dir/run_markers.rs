@@ -118,11 +118,19 @@ impl LogDirs {
     /// some directories.
     pub(in crate::replica::registry) fn last_run(&self) -> Option<BrokerRun> {
         let runs = self.all.iter().map(|dir| dir.last_intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
-        let first = *runs.iter().find(|run| run.registers_as.is_some()).or(runs.first())?;
-        let is_same = |run: &BrokerRun| match first.registers_as {
-            Some(_) if run.registers_as.is_none() => run.broker_epoch >= first.broker_epoch,
-            _ => *run == first,
-        };
-        runs.iter().all(is_same).then_some(first)
+        let (mut pending, mut registered): (Vec<_>, Vec<_>) =
+            runs.into_iter().partition(|run| run.registers_as.is_some());
+        pending.dedup();
+        registered.dedup();
+        match (&pending[..], &registered[..]) {
+            ([run], []) | ([], [run]) => Some(*run),
+            // After an unclean start, the other marker may be from the run that lost writes.
+            ([pending], _) if pending.broker_epoch == NO_EPOCH => None,
+            ([pending], [other]) if other.broker_epoch == pending.broker_epoch => Some(*pending),
+            // The registration completed. If it were repeated, the controller would keep the state of that incarnation, such
+            // as a controlled shutdown.
+            ([pending], [other]) if other.broker_epoch > pending.broker_epoch => Some(*other),
+            _ => None,
+        }
     }
 }

@@ -167,3 +167,68 @@ async fn registration_that_completed_before_a_shutdown_is_not_repeated() {
         assert_eq!(start(&disk).last_run(), Some(run(8)));
     }
 }
+
+#[tokio::test]
+async fn offline_directory_does_not_repeat_a_completed_registration() {
+    let (disk, pending) = (MemDisk::new(), BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) });
+    mk_running(&disk).await;
+    start(&disk).mark_run(pending).await;
+    let partitions = unrecovered(&disk, &mk_image(&IDS), &[], [Some(IDS[0]), None]).unwrap();
+    partitions.mark_run(run(8)).await;
+    partitions.recover(&mk_image(&IDS)).await.unwrap();
+    partitions.close(8).await.unwrap();
+    assert_eq!(start(&disk).last_run(), Some(run(8)));
+}
+
+#[tokio::test]
+async fn pending_registration_is_compared_with_the_other_directories() {
+    let pending = |broker_epoch| BrokerRun { broker_epoch, registers_as: Some(Uuid::max()) };
+    for (markers, expected) in [
+        ([pending(7), run(7)], Some(pending(7))),
+        ([pending(-1), pending(-1)], Some(pending(-1))),
+        ([run(8), pending(7)], Some(run(8))),
+        ([pending(7), run(-1)], None),
+        ([pending(-1), run(-1)], None),
+        // The first directory may have lost writes of epoch 7.
+        ([pending(-1), run(7)], None),
+    ] {
+        let disk = MemDisk::new();
+        for (dir, marker) in mk_running(&disk).await.dirs().iter().zip(markers) {
+            marker.write(&disk, &dir.path).unwrap();
+        }
+        assert_eq!(start(&disk).last_run(), expected, "{markers:?}");
+    }
+}
+
+#[tokio::test]
+async fn failed_sync_counts_for_every_directory_of_the_file_system() {
+    for is_separate in [false, true] {
+        let (memory, image) = (MemDisk::new(), MetadataImage::default());
+        if is_separate {
+            memory.mount(super::dirs::DIR_PATHS[1].as_ref(), None);
+        }
+        let partitions = unrecovered_on(disk::hooked(&memory), &image, &[], IDS.map(Some)).unwrap();
+        partitions.recover(&image).await.unwrap();
+        partitions.mark_run(run(7)).await;
+        // Without logs, the first call is the sync of the first directory.
+        let mut error = Some(Errno::IO);
+        let hook = move |call: disk::Call| error.take_if(|it| call.can_fail_with(*it)).map_or(Ok(()), Err);
+        disk::with_hook(hook, || drop(partitions.close_blocking(7).unwrap_err()));
+        assert_eq!(start(&memory.crash(Survival::All)).dirs()[1].closed_all_logs, is_separate);
+    }
+}
+
+#[tokio::test]
+async fn records_lost_by_a_remount_do_not_pass_for_a_compaction_gap() {
+    let (disk, image, dir) = (MemDisk::new(), crashes::mk_compacted_image(1), Path::new("/memory/data"));
+    let partitions = super::open(&disk, &image).await;
+    partitions.mark_run(run(7)).await;
+    configure(&only_partition(&partitions), |config| config.segment_bytes = 100);
+    for _ in 0..3 {
+        crashes::append(&only_partition(&partitions), 1).unwrap();
+    }
+    let disk = disk.crash(Survival::All);
+    disk.replace(&dir.join(format!("{TOPIC}-0/{:020}.log", 1)), b"", true).unwrap();
+    disk.mount(dir, Some(&disk.volume(dir)));
+    assert_eq!(only_partition(&super::open(&disk, &image).await).log_end_offset(), Offset(1));
+}
