@@ -119,7 +119,7 @@ pub struct LogOpenOptions {
     pub rebuilds_aborted_index: bool,
     /// The machine has not lost power since the last recovery, so only the last write can be partial.
     pub has_kept_writes: bool,
-    /// The partition's current leader epoch. Recovery derives no higher epoch from a batch.
+    /// The current leader epoch of the partition or the quorum. Recovery derives no higher epoch from a batch.
     pub leader_epoch_max: Option<LeaderEpoch>,
 }
 

@@ -26,6 +26,7 @@ use milena_protocol::records::{BatchBuilder, ControlRecordType, RecordBatch, bat
 use milena_protocol::{LeaderEpoch, Message, NodeId, Offset, Timestamp};
 use milena_storage::{AssignedBatch, Disk, Log, LogConfig, LogOpenOptions, ReadLimits};
 
+use super::election_file::ElectionFile;
 use super::snapshot::{Contents, Snapshot, control_records, metadata_records, push_record, push_voters};
 use super::snapshots::{Limits, Snapshots, WrittenSnapshot};
 use super::unsynced::Unsynced;
@@ -70,7 +71,10 @@ impl MetadataLog {
     ) -> anyhow::Result<Self> {
         let mut snapshots = Snapshots::open(disk.clone(), dir, Limits::new(properties), now)?;
         let unsynced = Unsynced::new(disk.clone(), dir);
+        // An epoch is stored before any of its batches. Without the file, the epoch is 0.
+        let epoch = ElectionFile::new(disk.clone(), dir).read()?.epoch;
         let opening = LogOpenOptions {
+            leader_epoch_max: (epoch > LeaderEpoch(0)).then_some(epoch),
             recovery_point: snapshots.latest().map(|id| id.offset),
             now,
             one_unsynced_batch: true,
@@ -485,6 +489,23 @@ mod tests {
             builder.base_offset(Offset(offset)).leader_epoch(LeaderEpoch(1)).build()
         };
         (from..from + count).flat_map(|offset| batch(offset).bytes().to_vec()).collect()
+    }
+
+    #[test]
+    fn batch_epoch_above_that_of_the_quorum_state_is_ignored() {
+        let disk = MemDisk::new();
+        disk.create_dir_all(Path::new("/memory")).unwrap();
+        let election = br#"{"leaderId":1,"leaderEpoch":1,"votedId":-1,"data_version":1}"#;
+        disk.replace(Path::new("/memory/quorum-state"), election, true).unwrap();
+        let mut log = try_open(&disk).unwrap();
+        for _ in 0..2 {
+            log.append_records(&[NoOpRecord {}.into()], LeaderEpoch(1), Timestamp(1)).unwrap();
+            log.flush(Timestamp(1)).unwrap();
+        }
+        let path = format!("/memory/{:020}.log", 0);
+        let file = disk.open(path.as_ref(), milena_storage::Open::Existing).unwrap();
+        file.write_all_at(&[&[67]], file.len().unwrap() / 2 + 15).unwrap();
+        assert_eq!(try_open(&disk).unwrap().end(), log.end());
     }
 
     fn try_open(disk: &MemDisk) -> anyhow::Result<MetadataLog> {

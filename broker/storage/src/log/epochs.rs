@@ -41,9 +41,7 @@ impl Log {
 
     /// The epoch of the record at `offset`.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let epochs = self.epochs.load();
-        let count = epochs.partition_point(|start| start.start_offset <= offset);
-        count.checked_sub(1).and_then(|index| epochs.get(index)).map(|start| start.epoch)
+        epoch_at(&self.epochs.load(), offset)
     }
 
     /// Returns the largest epoch at or below `epoch` and its end offset, as needed for OffsetForLeaderEpoch.
@@ -128,29 +126,41 @@ impl Log {
 /// would hide all later epochs, and make followers truncate committed records.
 pub(super) struct RecoveredEpochs {
     pub(super) starts: Vec<EpochStart>,
+    /// The contents of the file. It may be stale, so it only decides about batches that are implausible.
+    stored: Vec<EpochStart>,
     epoch_max: Option<LeaderEpoch>,
     /// True if the previous batch is the only evidence of the last epoch.
     is_last_unconfirmed: bool,
 }
 
 impl RecoveredEpochs {
-    pub(super) fn new(trusted: Vec<EpochStart>, epoch_max: Option<LeaderEpoch>) -> Self {
-        Self { starts: trusted, epoch_max, is_last_unconfirmed: false }
+    pub(super) fn new(
+        trusted: Vec<EpochStart>,
+        stored: Vec<EpochStart>,
+        epoch_max: Option<LeaderEpoch>,
+    ) -> Self {
+        Self { starts: trusted, stored, epoch_max, is_last_unconfirmed: false }
     }
 
     /// Adds the epoch of the next batch. If only the previous batch is out of order, it counts as part of this epoch.
     pub(super) fn add(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
-        let is_covered = self.starts.last().is_some_and(|last| base_offset < last.start_offset);
-        if is_covered || self.epoch_max.is_some_and(|max| epoch > max) {
+        if self.starts.last().is_some_and(|last| base_offset < last.start_offset) {
             return;
         }
+        let stored = epoch_at(&self.stored, base_offset);
+        let is_possible = self.epoch_max.is_none_or(|max| epoch <= max);
+        let Some(epoch) = is_possible.then_some(epoch).or(stored) else { return };
         let before_last = self.starts.iter().nth_back(1).map_or(LeaderEpoch(0), |start| start.epoch);
         let damaged =
             self.starts.pop_if(|last| self.is_last_unconfirmed && (before_last..last.epoch).contains(&epoch));
-        let count = self.starts.len();
+        let is_new = self.starts.last().is_none_or(|last| last.epoch < epoch);
         add(&mut self.starts, epoch, damaged.map_or(base_offset, |start| start.start_offset));
-        self.is_last_unconfirmed = self.starts.len() > count;
+        self.is_last_unconfirmed = is_new && stored != Some(epoch);
     }
+}
+
+fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
+    epochs[..epochs.partition_point(|start| start.start_offset <= offset)].last().map(|start| start.epoch)
 }
 
 /// Adds `epoch` if it is newer than the last one.

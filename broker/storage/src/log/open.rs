@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use milena_protocol::Offset;
 
+use super::epochs::RecoveredEpochs;
 use super::listing::Listing;
 use super::loss::create_marker;
 use super::recover::Recovery;
@@ -38,8 +39,8 @@ pub(super) fn open(
         create_marker(&*disk, dir, REBUILD_MARKER)?;
     }
     let stored_epochs = epochs::load(&*disk, dir)?;
-    let trusted_epochs = trusted_epochs(stored_epochs.as_deref(), &listing, &options);
-    let mut recovery = Recovery::new(&*disk, dir, config, options, trusted_epochs);
+    let epochs = trusted_epochs(stored_epochs.as_deref().unwrap_or_default(), &listing, &options);
+    let mut recovery = Recovery::new(&*disk, dir, config, options, epochs);
     recovery.load(&listing)?;
     let (start_offset, end) = recovery.range();
     // A crash may lose a new start offset and keep the epochs that were trimmed to it.
@@ -105,17 +106,14 @@ pub(super) fn open(
 /// Returns the stored epochs that recovery starts from. After a power loss, the file and the unsynced batches can each be from
 /// before or after a truncation, so recovery derives the epochs of that range from the batches. Compaction may have removed the
 /// first batches of an epoch, so the epochs of the cleaned range are kept.
-fn trusted_epochs(
-    stored: Option<&[EpochStart]>,
-    listing: &Listing,
-    options: &LogOpenOptions,
-) -> Vec<EpochStart> {
+fn trusted_epochs(stored: &[EpochStart], listing: &Listing, options: &LogOpenOptions) -> RecoveredEpochs {
     let first_offset = listing.segments.first().map(|first| first.base_offset);
     let durable_end = options.recovery_point.max(options.cleaned_to).max(first_offset);
     let is_trusted = |start: &&EpochStart| {
         options.clean || options.has_kept_writes || Some(start.start_offset) < durable_end
     };
-    stored.into_iter().flatten().filter(is_trusted).copied().collect()
+    let trusted = stored.iter().filter(is_trusted).copied().collect();
+    RecoveredEpochs::new(trusted, stored.to_vec(), options.leader_epoch_max)
 }
 
 /// Rewrites the file if it contradicts the recovered epochs, because a recovery after a later kill would trust it. A file that

@@ -18,7 +18,7 @@ use super::epochs::RecoveredEpochs;
 use super::listing::Listing;
 use super::loss::{LOSS_MARKER, create_marker, ends_with_partial_write};
 use super::side_files::SideFiles;
-use super::{EpochStart, LogConfig, LogOpenOptions, Repair};
+use super::{LogConfig, LogOpenOptions, Repair};
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::segment::scan::{BatchCheck, CheckedBatch, find_whole_batch};
@@ -46,7 +46,7 @@ impl<'a> Recovery<'a> {
         dir: &'a Path,
         config: LogConfig,
         options: LogOpenOptions,
-        epochs: Vec<EpochStart>,
+        epochs: RecoveredEpochs,
     ) -> Self {
         let (segments, repair, indexer) = (Vec::new(), None, None);
         Self {
@@ -54,7 +54,7 @@ impl<'a> Recovery<'a> {
             dir,
             config,
             options,
-            epochs: RecoveredEpochs::new(epochs, options.leader_epoch_max),
+            epochs,
             segments,
             repair,
             has_lost_batches: false,
@@ -108,7 +108,7 @@ impl<'a> Recovery<'a> {
     }
 
     pub(super) fn collect_epochs(&mut self) -> Result<(), StorageError> {
-        self.epochs = RecoveredEpochs::new(Vec::new(), self.options.leader_epoch_max);
+        self.epochs.starts.clear();
         for segment in &self.segments {
             for found in segment.walk(0, segment.end().position).with_large_reads() {
                 let (_, header) = found?;

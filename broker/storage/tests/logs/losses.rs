@@ -204,3 +204,17 @@ fn io_error_while_correcting_the_epochs_fails_the_recovery() {
     let opened = Log::open(Arc::new(disk), LOG_DIR.as_ref(), mk_config(), LogOpenOptions::default());
     assert!(opened.is_err_and(|error| error.to_string().contains("leader-epoch-checkpoint")));
 }
+
+#[test]
+fn stored_epochs_decide_which_batch_is_damaged() {
+    for (batch, damaged) in [(2, 67), (4, 67), (2, 4), (3, 4), (3, 0), (3, 1)] {
+        let disk = MemDisk::new();
+        let log = open(&disk, LogOpenOptions::default());
+        for epoch in [0, 0, 3, 3, 3] {
+            append(&log, &mk_batch(&[7; 32]), epoch).unwrap();
+        }
+        change(&disk, batch * 100 + 15, &[damaged]);
+        let options = LogOpenOptions { leader_epoch_max: Some(LeaderEpoch(4)), ..LogOpenOptions::default() };
+        assert_eq!(open(&disk, options).epochs(), log.epochs(), "batch {batch}, epoch {damaged}");
+    }
+}

@@ -19,8 +19,8 @@ use std::path::Path;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use milena_core::partition::Replica;
-use milena_protocol::Uuid;
 use milena_protocol::records::{RecordBatch, batches};
+use milena_protocol::{LeaderEpoch, Uuid};
 use milena_storage::{Disk, Log, LogOpenOptions, ReadLimits, StorageError, dir};
 
 use super::follow::{groups, placed};
@@ -276,11 +276,12 @@ impl Future {
                 reason: format!("a batch from offset {from} on: {error}"),
             })?;
         for group in groups(checked, segment_bytes) {
-            self.log.append_copied(
-                &placed(&group),
-                now(),
-                &mut ReplicaProducers::new(&mut self.state, now()),
-            )?;
+            let mut assigned = placed(&group);
+            // No CRC covers the epoch of a batch, so the log's own epochs are more reliable.
+            for batch in assigned.iter_mut().filter(|batch| batch.leader_epoch != LeaderEpoch::NONE) {
+                batch.leader_epoch = log.epoch_of(batch.base_offset).unwrap_or(batch.leader_epoch);
+            }
+            self.log.append_copied(&assigned, now(), &mut ReplicaProducers::new(&mut self.state, now()))?;
             self.state.update_high_watermark(self.log.end_offset());
         }
         Ok(copied)

@@ -64,30 +64,21 @@ impl Partitions {
 }
 
 impl Inner {
-    /// Syncs the online directories. Omits those that failed because of the sync of another directory.
+    /// Syncs the whole file system of each online directory, which replaces several syncs per log. Directories may share a file
+    /// system, and the kernel reports a failed write only once. One failed sync therefore fails all directories, and only the
+    /// errors are returned.
     fn sync_dirs(&self) -> Vec<(&Arc<LogDir>, Result<(), StorageError>)> {
-        let mut synced: Vec<_> = self.dirs.online().map(|dir| (dir, self.sync(dir))).collect();
-        synced.retain(|(dir, result)| dir.is_online() || result.is_err());
+        let sync = |dir: &LogDir| {
+            let (action, path) = ("sync the disk of", dir.path.clone());
+            self.disk.sync_all(&dir.path).map_err(|source| StorageError::Io { action, path, source })
+        };
+        let mut synced: Vec<_> = self.dirs.online().map(|dir| (dir, sync(dir))).collect();
+        let mut errors = synced.iter().filter_map(|(_, result)| result.as_ref().err());
+        if let Some(error) = errors.find(|error| !error.is_out_of_files()) {
+            self.dirs.online().for_each(|dir| dir.health.fail(&error.to_string()));
+            synced.retain(|(_, result)| result.is_err());
+        }
         synced
-    }
-
-    /// Syncs the whole file system of `dir`, which replaces several syncs per log. The kernel reports a failed write only once,
-    /// so an error fails every directory that may be on that file system.
-    fn sync(&self, dir: &LogDir) -> Result<(), StorageError> {
-        self.disk.sync_all(&dir.path).map_err(|source| {
-            let error = StorageError::Io { action: "sync the disk of", path: dir.path.clone(), source };
-            if !error.is_out_of_files() {
-                let mount = self.disk.mount_id(&dir.path);
-                let may_share_mount =
-                    |other: &&Arc<LogDir>| self.disk.mount_id(&other.path).is_none_or(|id| Some(id) == mount);
-                dir.health.fail(&error.to_string());
-                self.dirs
-                    .online()
-                    .filter(may_share_mount)
-                    .for_each(|other| other.health.fail(&error.to_string()));
-            }
-            error
-        })
     }
 
     /// Writes the checkpoints and the log sizes of a synced directory. `logs` has each partition, and whether its log was closed.

@@ -118,19 +118,15 @@ impl LogDirs {
     /// some directories.
     pub(in crate::replica::registry) fn last_run(&self) -> Option<BrokerRun> {
         let runs = self.all.iter().map(|dir| dir.last_intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
-        let (mut pending, mut registered): (Vec<_>, Vec<_>) =
-            runs.into_iter().partition(|run| run.registers_as.is_some());
-        pending.dedup();
-        registered.dedup();
-        match (&pending[..], &registered[..]) {
-            ([run], []) | ([], [run]) => Some(*run),
-            // After an unclean start, the other marker may be from the run that lost writes.
-            ([pending], _) if pending.broker_epoch == NO_EPOCH => None,
-            ([pending], [other]) if other.broker_epoch == pending.broker_epoch => Some(*pending),
+        let newest = *runs.iter().max_by_key(|run| (run.broker_epoch, run.registers_as.is_some()))?;
+        let precedes_newest = |run: &BrokerRun| match run.registers_as {
+            // This directory, or another one, may have lost writes of the newest run.
+            _ if run.broker_epoch == NO_EPOCH => false,
             // The registration completed. If it were repeated, the controller would keep the state of that incarnation, such
             // as a controlled shutdown.
-            ([pending], [other]) if other.broker_epoch > pending.broker_epoch => Some(*other),
-            _ => None,
-        }
+            Some(_) => run.broker_epoch < newest.broker_epoch,
+            None => run.broker_epoch == newest.broker_epoch,
+        };
+        runs.iter().all(|run| *run == newest || precedes_newest(run)).then_some(newest)
     }
 }

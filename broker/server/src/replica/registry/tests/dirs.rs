@@ -138,8 +138,8 @@ async fn a_run_is_known_whenever_its_process_is_killed() {
     for (markers, known) in [
         ([registers, ended], registers),
         ([registers, registers], registers),
-        ([registered, registers], registers),
-        ([registers, registered], registers),
+        ([registered, registers], registered),
+        ([registers, registered], registered),
         ([registered, registered], registered),
     ] {
         for (marker, path) in markers.iter().zip(DIR_PATHS) {

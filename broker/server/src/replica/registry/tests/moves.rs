@@ -229,3 +229,21 @@ fn a_move_interrupted_at_any_write_loses_nothing() {
     });
     assert!(crashes > 100, "{crashes}");
 }
+
+#[tokio::test]
+async fn move_corrects_the_damaged_epoch_of_a_batch() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(&[IDS[0]]), &[]).await;
+    let partition = partition_at(&partitions, 0).unwrap();
+    fill(&partition, 3);
+    let (position, records) = (partition.position(), read(&partition));
+    let path = format!("{}/{TOPIC}-0/{:020}.log", DIR_PATHS[0], 0);
+    let file = disk.open(path.as_ref(), milena_storage::Open::Existing).unwrap();
+    file.write_all_at(&[&[67]], file.len().unwrap() / 3 + 15).unwrap();
+    begin(&partitions, DIR_PATHS[1]).unwrap();
+    copy(&partitions);
+    partitions.apply(&mk_image(&[IDS[1]]));
+    copy(&partitions);
+    assert_eq!((partition.dir().id, partition.position()), (IDS[1], position));
+    assert_eq!(read(&partition), records);
+}

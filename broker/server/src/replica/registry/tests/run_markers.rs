@@ -186,7 +186,7 @@ async fn pending_registration_is_compared_with_the_other_directories() {
     for (markers, expected) in [
         ([pending(7), run(7)], Some(pending(7))),
         ([pending(-1), pending(-1)], Some(pending(-1))),
-        ([run(8), pending(7)], Some(run(8))),
+        ([pending(8), pending(7)], Some(pending(8))),
         ([pending(7), run(-1)], None),
         ([pending(-1), run(-1)], None),
         // The first directory may have lost writes of epoch 7.
@@ -201,7 +201,8 @@ async fn pending_registration_is_compared_with_the_other_directories() {
 }
 
 #[tokio::test]
-async fn failed_sync_counts_for_every_directory_of_the_file_system() {
+async fn failed_sync_counts_for_every_directory() {
+    // Btrfs subvolumes have separate mount ids, but share their write errors.
     for is_separate in [false, true] {
         let (memory, image) = (MemDisk::new(), MetadataImage::default());
         if is_separate {
@@ -214,7 +215,7 @@ async fn failed_sync_counts_for_every_directory_of_the_file_system() {
         let mut error = Some(Errno::IO);
         let hook = move |call: disk::Call| error.take_if(|it| call.can_fail_with(*it)).map_or(Ok(()), Err);
         disk::with_hook(hook, || drop(partitions.close_blocking(7).unwrap_err()));
-        assert_eq!(start(&memory.crash(Survival::All)).dirs()[1].closed_all_logs, is_separate);
+        assert!(!start(&memory.crash(Survival::All)).dirs()[1].closed_all_logs);
     }
 }
 
