@@ -19,8 +19,8 @@ use std::path::Path;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use milena_core::partition::Replica;
+use milena_protocol::Uuid;
 use milena_protocol::records::{RecordBatch, batches};
-use milena_protocol::{LeaderEpoch, Uuid};
 use milena_storage::{Disk, Log, LogOpenOptions, ReadLimits, StorageError, dir};
 
 use super::follow::{groups, placed};
@@ -277,8 +277,8 @@ impl Future {
             })?;
         for group in groups(checked, segment_bytes) {
             let mut assigned = placed(&group);
-            // No CRC covers the epoch of a batch, so the log's own epochs are more reliable.
-            for batch in assigned.iter_mut().filter(|batch| batch.leader_epoch != LeaderEpoch::NONE) {
+            // No CRC covers the epoch of a batch, and one that damage has raised would hide all later epochs of the copy.
+            for batch in assigned.iter_mut().filter(|batch| Some(batch.leader_epoch) > log.last_epoch()) {
                 batch.leader_epoch = log.epoch_of(batch.base_offset).unwrap_or(batch.leader_epoch);
             }
             self.log.append_copied(&assigned, now(), &mut ReplicaProducers::new(&mut self.state, now()))?;

@@ -247,3 +247,22 @@ async fn move_corrects_the_damaged_epoch_of_a_batch() {
     assert_eq!((partition.dir().id, partition.position()), (IDS[1], position));
     assert_eq!(read(&partition), records);
 }
+
+#[tokio::test]
+async fn move_does_not_write_wrong_stored_epochs_into_batches() {
+    let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
+    let partitions = open(&disk, &image, &[]).await;
+    let partition = partition_at(&partitions, 0).unwrap();
+    fill(&partition, 3);
+    let (position, records) = (partition.position(), read(&partition));
+    partitions.close(7).await.unwrap();
+    let path = format!("{}/{TOPIC}-0/leader-epoch-checkpoint", DIR_PATHS[0]);
+    disk.replace(path.as_ref(), b"0\n1\n8 0\n", true).unwrap();
+    let partitions = open(&disk, &image, &[]).await;
+    begin(&partitions, DIR_PATHS[1]).unwrap();
+    copy(&partitions);
+    partitions.apply(&mk_image(&[IDS[1]]));
+    copy(&partitions);
+    let moved = partition_at(&partitions, 0).unwrap();
+    assert_eq!((moved.position(), read(&moved)), (position, records));
+}
