@@ -174,14 +174,15 @@ impl ClusterView {
             let (name, required) = (partition.name(), partition.required());
             return Some(format!("partition {name} would have fewer than {required} replicas in sync"));
         }
-        if !self.voters.keys().any(|id| stopped.contains(id)) {
+        // A single voter has to restart at some point. Two voters are always temporary, and if one of them returned without its
+        // volume, the other could never elect a leader again.
+        if self.only_voter().is_some() || !self.voters.keys().any(|id| stopped.contains(id)) {
             return None;
         }
         let majority = self.voters.len() / 2 + 1;
-        let required = majority.min(self.voters.len().saturating_sub(1));
         let stay =
             self.voters.iter().filter(|(id, replica)| replica.caught_up && !stopped.contains(id)).count();
-        (stay < required).then(|| "the metadata quorum would lose its majority".to_owned())
+        (stay < majority).then(|| "the metadata quorum would lose its majority".to_owned())
     }
 
     /// Returns true if any single node can be stopped safely now.

@@ -121,13 +121,9 @@ pub(crate) fn plan(
         }
         Some(ScaleDown::InProgress { step, message }) => {
             let progress = Some(("Shrinking", message));
-            return ScalingPlan {
-                step,
-                progress,
-                blocker: None,
-                balance: Balance::Even,
-                order: RollOrder::Last,
-            };
+            // Neither of two voters may restart, so the restart cannot finish first.
+            let order = if view.voters.len() == 2 { RollOrder::Any } else { RollOrder::Last };
+            return ScalingPlan { step, progress, blocker: None, balance: Balance::Even, order };
         }
     }
     if let Some(step) = scale_down::uncordon_retained(cluster, view, current) {

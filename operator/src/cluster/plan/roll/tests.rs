@@ -154,9 +154,17 @@ fn the_quorum_keeps_its_majority() {
     assert_eq!(view.stop_blocker(&BTreeSet::from([NodeId(1)])), None);
     let whole = cluster("abc", 2);
     assert_eq!(whole.stop_blocker(&BTreeSet::from([NodeId(0), NodeId(1)])), majority);
-    // A quorum of one or two voters cannot keep a majority, so it does not block a stop.
+    // A single voter cannot keep a majority, so it does not block a stop.
     assert_eq!(cluster("a", 0).stop_blocker(&BTreeSet::from([NodeId(0)])), None);
-    assert_eq!(cluster("ab", 0).stop_blocker(&BTreeSet::from([NodeId(1)])), None);
+}
+
+#[test]
+fn no_voter_stops_while_the_third_one_is_being_replaced() {
+    let mut view = cluster("abc", 0);
+    view.observers.extend(view.voters.remove_entry(&NodeId(2)));
+    waits(&next_pods(Some(&view), &pods("0:or 1:nr 2:nr"), false), "would lose its majority");
+    assert_eq!(budget(Some(&view), &pods("0:nr 1:nr 2:nr"), &Roll::Settled, false).brokers, 0);
+    assert_eq!(next_pods(Some(&view), &pods("0:or 1:or 2:or"), false), stops(&["p-2"]));
 }
 
 #[test]

@@ -51,6 +51,17 @@ fn partition(topic: &str, index: i32, replicas: &[i32]) -> PartitionView {
 }
 
 #[test]
+fn scale_down_with_two_voters_does_not_wait_for_the_roll_that_they_block() {
+    let current = CurrentNodes { pods: 3, volumes: 3, ..CurrentNodes::default() };
+    let waiting = Roll::Waiting { reason: "Rolling", message: String::new() };
+    for (view, runs) in [(view(&[0, 1, 2], &[], 3), false), (view(&[0, 1], &[2], 3), true)] {
+        let scaling = plan_beside(&cluster("brokers: 1"), &view, &[], current);
+        assert!(matches!(scaling.step, Some(Step::RemoveVoter { .. })), "{scaling:?}");
+        assert_eq!(scaling.step_during(&waiting).is_some(), runs);
+    }
+}
+
+#[test]
 fn no_scaling_step_runs_while_pods_stop() {
     let scaling = plan(&cluster("brokers: 3"), &view(&[0], &[1, 2], 3));
     assert!(scaling.step_during(&Roll::Settled).is_some());
