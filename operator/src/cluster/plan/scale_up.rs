@@ -1,5 +1,5 @@
 //! Plans the next step after the broker count has changed. This module does no I/O; all progress is read from the cluster. A
-//! scale-down comes first (`scale_down`). The remaining steps are, in order:
+//! scale-down comes first (`scale_down`), unless a voter must be replaced. The remaining steps are, in order:
 //!
 //! 1. Adjust the voters ([`quorum`]).
 //! 2. Raise the replication factor of the internal topics to the configured value. It is never lowered here.
@@ -10,9 +10,9 @@ use milena_client::admin::NewVoter;
 use milena_protocol::{NodeId, Uuid};
 
 use super::nodes::CurrentNodes;
-use super::quorum;
 use super::roll::{PodView, Roll};
 use super::scale_down::{self, ScaleDown};
+use super::{approval, quorum};
 use crate::cluster::observe::kafka::{ClusterView, PartitionView};
 use crate::cluster::resources::config::desired_min_in_sync;
 use crate::cluster::validate::ValidatedCluster;
@@ -108,7 +108,12 @@ pub(crate) fn plan(
     pods: &[PodView],
     current: CurrentNodes,
 ) -> ScalingPlan {
-    match scale_down::plan(cluster, view, pods, current) {
+    let quorum_change = quorum::next(cluster, view, pods, current);
+    let quorum_step = quorum_change.as_ref().and_then(|change| change.step.as_ref());
+    // A restart waits for a lost voter, and a scale-down waits for the restart.
+    let repairs_quorum = cluster.voters().len() > 1
+        && quorum_step.is_some_and(|step| approval::is_repair(step, cluster, view));
+    match scale_down::plan(cluster, view, pods, current).filter(|_| !repairs_quorum) {
         None => {}
         Some(ScaleDown::Blocked(message)) => {
             return ScalingPlan {
@@ -140,7 +145,7 @@ pub(crate) fn plan(
         count => Balance::Offered(count),
     };
     let capacity = MOVING_MAX.saturating_sub(moving);
-    if let Some(change) = quorum::next(cluster, view, pods, current) {
+    if let Some(change) = quorum_change {
         let progress = Some((change.reason, change.message));
         let order =
             if change.needs_roll || view.only_voter().is_none() { RollOrder::Any } else { RollOrder::First };

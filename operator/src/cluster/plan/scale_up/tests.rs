@@ -62,6 +62,37 @@ fn scale_down_with_two_voters_does_not_wait_for_the_roll_that_they_block() {
 }
 
 #[test]
+fn voters_are_repaired_during_a_scale_down() {
+    let current = CurrentNodes { pods: 5, volumes: 5, ..CurrentNodes::default() };
+    let waiting = Roll::Waiting { reason: "Rolling", message: String::new() };
+    let step = |view: &ClusterView| {
+        plan_beside(&cluster("brokers: 4"), view, &[], current).step_during(&waiting).cloned()
+    };
+    let mut lost = view(&[0, 1, 2], &[1, 3, 4], 5);
+    lost.voters.insert(NodeId(1), MetadataReplica { directory: uuid::Uuid::from_u128(99), caught_up: false });
+    assert!(matches!(step(&lost), Some(Step::RemoveVoter { .. })));
+    let mut blocked = view(&[0, 2], &[1, 3, 4], 5);
+    blocked.partitions = vec![partition("wide", 0, &[0, 1, 2, 3, 4])];
+    assert!(matches!(step(&blocked), Some(Step::AddVoter(_))));
+}
+
+#[test]
+fn outdated_pod_becomes_the_third_voter() {
+    let pods = [0, 1, 2].map(|id| PodView {
+        id: NodeId(id),
+        role: crate::names::Role::Broker,
+        name: format!("p-{id}"),
+        outdated: true,
+        ready: id != 1,
+        running: true,
+        stopping: false,
+    });
+    let scaling =
+        plan_beside(&cluster("brokers: 3"), &view(&[0, 1], &[2], 3), &pods, CurrentNodes::default());
+    assert!(matches!(scaling.step, Some(Step::AddVoter(_))));
+}
+
+#[test]
 fn no_scaling_step_runs_while_pods_stop() {
     let scaling = plan(&cluster("brokers: 3"), &view(&[0], &[1, 2], 3));
     assert!(scaling.step_during(&Roll::Settled).is_some());
