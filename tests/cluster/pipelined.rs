@@ -20,6 +20,7 @@ const SETTINGS: [(&str, &str); 2] =
 /// Two topics with the same leader and different followers.
 const WAITING: (&str, [i32; 2]) = ("waiting", [LEADER, SLOW]);
 const REJECTED: (&str, [i32; 2]) = ("refused", [LEADER, AWAY]);
+const PROBE: (&str, [i32; 2]) = ("probe", [LEADER, SLOW]);
 const LEADER: i32 = 2;
 const SLOW: i32 = 3;
 const AWAY: i32 = 4;
@@ -41,6 +42,10 @@ fn create(cluster: &TestCluster, (name, broker_ids): (&str, [i32; 2])) {
 
 /// Sends a record with `acks=all` without reading the response. A non-negative `sequence` makes the write idempotent.
 fn send(stream: &mut TcpStream, topic: &str, sequence: i32) {
+    send_all(stream, vec![mk_topic_data(topic, sequence)]);
+}
+
+fn mk_topic_data(topic: &str, sequence: i32) -> TopicProduceData {
     let mut batch = BatchBuilder::default();
     if sequence >= 0 {
         batch = batch.producer(ProducerId(7), ProducerEpoch(0), sequence);
@@ -49,10 +54,12 @@ fn send(stream: &mut TcpStream, topic: &str, sequence: i32) {
     batch.push(NewRecord { timestamp, value: Some(b"x"), ..Default::default() });
     let records = Some(Records::Bytes(batch.build().into_bytes()));
     let partition_data = vec![PartitionProduceData { index: 0, records }];
-    let topic = TopicProduceData { name: topic.into(), partition_data, ..Default::default() };
-    let request =
-        ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() };
-    stream.write_all(&frame::request_bytes(sequence, VERSION, &request)).unwrap();
+    TopicProduceData { name: topic.into(), partition_data, ..Default::default() }
+}
+
+fn send_all(stream: &mut TcpStream, topic_data: Vec<TopicProduceData>) {
+    let request = ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
+    stream.write_all(&frame::request_bytes(0, VERSION, &request)).unwrap();
 }
 
 /// Reads the next response and returns its error and offset.
@@ -89,6 +96,7 @@ fn a_request_is_rejected_only_after_earlier_requests_complete() {
     let mut cluster = TestCluster::prepare(&nodes, &SETTINGS).unwrap();
     cluster.launch_all().unwrap();
     cluster.await_all();
+    create(&cluster, PROBE);
     create(&cluster, WAITING);
     create(&cluster, REJECTED);
     cluster.stop(AWAY);
@@ -98,7 +106,14 @@ fn a_request_is_rejected_only_after_earlier_requests_complete() {
     let mut stream = frame::connect(&cluster.node(LEADER).bootstrap()).unwrap();
     send(&mut stream, WAITING.0, 0);
     // The ISR is too small now, but one replica will be enough when this request is processed.
-    send(&mut stream, REJECTED.0, 0);
+    if flavor == Flavor::Milena {
+        // Milena starts a request before the previous one completes. The second record shows when it has tried the first.
+        send_all(&mut stream, vec![mk_topic_data(REJECTED.0, 0), mk_topic_data(PROBE.0, -1)]);
+        let segment = cluster.node(LEADER).dir().join(format!("data/{}-0/{:020}.log", PROBE.0, 0));
+        eventually("the first attempt", TIMEOUT, || segment.metadata().ok().filter(|file| file.len() > 0));
+    } else {
+        send(&mut stream, REJECTED.0, 0);
+    }
     let end = 1 + set_min_isr(&cluster, "1", ErrorCode::None);
     send(&mut stream, REJECTED.0, 1);
     slow.signal("CONT");
