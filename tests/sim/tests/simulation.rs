@@ -4,16 +4,16 @@
 
 use std::process::Command;
 
-/// Maximum number of seeds in CI. `make sim SEEDS=10000` runs for about an hour.
+/// Maximum number of seeds in CI.
 const CI_SEEDS: &str = "200";
 /// After this many seconds, no further seed is started if all required events were reached.
 const CI_SECONDS: &str = "45";
-/// Number of seeds within which an injected bug must be found.
+/// Number of seeds within which an injected bug or a rare event must be found.
 const SEARCH: &str = "400";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 48] = [
+const REACHED: [&str; 46] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -50,8 +50,6 @@ const REACHED: [&str; 48] = [
     "disks whose logs were removed",
     "disks replaced",
     "disks not mounted",
-    "disks that came back as they were",
-    "snapshots of disks",
     "wrong clocks",
     "reassignments",
     "records acknowledged",
@@ -63,6 +61,8 @@ const REACHED: [&str; 48] = [
     "aborted records hidden",
     "replicas read in full",
 ];
+/// Events that about one seed in a hundred reaches, each with the seed at which its search starts.
+const RARE: [(&str, &str); 2] = [("snapshots of disks", "123"), ("disks that came back as they were", "164")];
 
 fn sim(arguments: &[&str]) -> (bool, String) {
     let output =
@@ -91,6 +91,15 @@ fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
     let fewest =
         output.split("at least ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
     assert!(fewest.is_some_and(|fewest| fewest >= EVENTS_MIN), "{output}");
+}
+
+#[test]
+fn rare_faults_keep_every_invariant() {
+    for (name, from) in RARE {
+        let (succeeded, output) =
+            sim(&["many", "--from", from, "--seeds", SEARCH, "--seconds", "0", "--until", name]);
+        assert!(succeeded && output.contains(&format!("  {name}\n")), "{name}:\n{output}");
+    }
 }
 
 #[test]
