@@ -4,6 +4,7 @@
 //! them, because a producer may retry a batch that has since been deleted.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -35,14 +36,40 @@ impl Log {
         writer: &mut Writer,
         producers: &mut dyn ProducerState,
     ) -> Result<Offset, StorageError> {
-        let (from, open) = self.replay_from(self.end_offset(), producers, &mut |_, _| Ok(()))?;
+        let end = self.end_offset();
+        let (from, open) = self.replay_range(end..end, producers, &mut |_, _| Ok(()))?;
         writer.transactions = Some(open);
         Ok(from)
     }
 
+    /// Returns the base offsets whose snapshots were not synced, in order. Pass each to [`Log::repair_snapshot`] after opening.
+    pub fn unsynced_base_offsets(&self) -> Vec<Offset> {
+        let segments = self.segments.load();
+        segments[index_of(&segments, self.recovery_point()) + 1..].iter().map(|it| it.base_offset).collect()
+    }
+
+    /// Rewrites the snapshot at the base offset of a segment if a power loss destroyed it. Once the earlier segments are deleted,
+    /// it is the only record of their producers. `scratch` must be empty.
+    ///
+    /// # Errors
+    /// Disk errors and `Corrupt`. The log stays open, without that snapshot.
+    pub fn repair_snapshot(
+        &self,
+        base_offset: Offset,
+        scratch: &mut dyn ProducerState,
+    ) -> Result<(), StorageError> {
+        let _writer = self.lock_to_change()?;
+        let (from, _) = self.replay_range(base_offset..base_offset, scratch, &mut |_, _| Ok(()))?;
+        if from == base_offset {
+            return Ok(());
+        }
+        self.names_changed.fetch_add(1, Ordering::AcqRel);
+        self.write_snapshot_at(base_offset, scratch)
+    }
+
     /// Checks that a rebuild of the whole aborted index can read everything that it needs. Changes nothing.
     pub(super) fn check_markers(&self) -> Result<(), StorageError> {
-        self.replay_from(self.first_base_offset(), &mut (), &mut |_, _| Ok(())).map(drop)
+        self.replay_range(self.first_base_offset()..self.end_offset(), &mut (), &mut |_, _| Ok(())).map(drop)
     }
 
     /// Makes the aborted index agree with the markers from `from` on. Correct entries are not written again.
@@ -53,7 +80,7 @@ impl Log {
         if let Some(first) = segments.first() {
             verified.insert(first.base_offset, first.aborted.count_below_after_crash(from)?);
         }
-        self.replay_from(from, &mut (), &mut |segment, aborted| {
+        self.replay_range(from..self.end_offset(), &mut (), &mut |segment, aborted| {
             if aborted.last_offset >= from {
                 let count = verified.entry(segment.base_offset).or_default();
                 if !segment.aborted.has_at(*count, aborted)? {
@@ -72,18 +99,19 @@ impl Log {
         Ok(())
     }
 
-    /// Replays from the newest snapshot at or below `limit`, or from the first batch, to the log end. Returns the
+    /// Replays from the newest snapshot at or below `offsets.start`, or from the first batch, to `offsets.end`. Returns the
     /// offset at which it began.
-    fn replay_from(
+    fn replay_range(
         &self,
-        limit: Offset,
+        offsets: Range<Offset>,
         producers: &mut dyn ProducerState,
         on_abort: &mut OnAbort<'_>,
     ) -> Result<(Offset, OpenTransactions), StorageError> {
-        let (from, entries) = self.read_snapshot(limit)?.unwrap_or((self.first_base_offset(), Vec::new()));
+        let (from, entries) =
+            self.read_snapshot(offsets.start)?.unwrap_or((self.first_base_offset(), Vec::new()));
         let mut open = OpenTransactions::from_snapshot(&entries);
         producers.restore(entries);
-        self.each_header(from, |segment, position, header| {
+        self.each_header(from..offsets.end, |segment, position, header| {
             let batch =
                 ends_transaction(header).then(|| segment.read_checked_batch(position, header)).transpose()?;
             let marker = batch.as_ref().and_then(Marker::from_batch);
@@ -102,19 +130,22 @@ impl Log {
         from: Offset,
         mut visit: impl FnMut(&BatchHeader),
     ) -> Result<(), StorageError> {
-        self.each_header(from, |_, _, header| {
+        self.each_header(from..self.end_offset(), |_, _, header| {
             visit(header);
             Ok(())
         })
     }
 
+    /// `offsets.end` must be the log end offset or the base offset of a segment.
     fn each_header(
         &self,
-        from: Offset,
+        offsets: Range<Offset>,
         mut visit: impl FnMut(&Segment, u32, &BatchHeader) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let segments = self.segments.load_full();
-        for segment in &segments[index_of(&segments, from)..] {
+        let (segments, from) = (self.segments.load_full(), offsets.start);
+        for segment in
+            segments[index_of(&segments, from)..].iter().take_while(|it| it.base_offset < offsets.end)
+        {
             let end = segment.end();
             let Some((position, _)) = segment.find(from.max(segment.base_offset), end)? else { continue };
             for found in segment.walk(position, end.position).with_large_reads() {

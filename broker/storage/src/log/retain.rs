@@ -106,13 +106,21 @@ impl Log {
     /// # Errors
     /// `OutOfRange` if `offset` is after the log end. Otherwise the same as [`Log::delete_old`].
     pub fn advance_start(&self, offset: Offset) -> Result<(), StorageError> {
+        self.advance_start_keeping(offset, offset)
+    }
+
+    /// Like [`Log::advance_start`], but keeps the segments that extend past `kept_from`.
+    ///
+    /// # Errors
+    /// The same as [`Log::advance_start`].
+    pub fn advance_start_keeping(&self, offset: Offset, kept_from: Offset) -> Result<(), StorageError> {
         let removed = {
             let mut writer = self.lock_to_change()?;
             if offset > self.end_offset() {
                 return Err(self.out_of_range(offset));
             }
             self.start_offset.fetch_max(offset.0, Ordering::AcqRel);
-            self.unlist_first(&mut writer, index_of(&self.segments.load(), offset))
+            self.unlist_first(&mut writer, index_of(&self.segments.load(), offset.min(kept_from)))
         };
         self.remove(&removed)
     }

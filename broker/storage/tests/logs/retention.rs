@@ -1,9 +1,13 @@
 //! Which segments retention deletes.
 
+use milena_protocol::records::BatchHeader;
 use milena_protocol::{Offset, Timestamp};
-use milena_storage::{Call, Disk, Log, LogConfig, LogOpenOptions, MemDisk, Retention, Survival};
+use milena_storage::{
+    Call, Disk, Log, LogConfig, LogOpenOptions, Marker, MemDisk, ProducerEntry, ProducerState, Retention,
+    Survival,
+};
 
-use crate::support::{append, files, mk_config, mk_plain, open, segment_file};
+use crate::support::{append, files, mk_config, mk_disk, mk_plain, open, overwrite, segment_file};
 
 const NOW: Timestamp = Timestamp(1_000);
 const SEGMENT_BYTES: u64 = 600;
@@ -124,4 +128,43 @@ fn start_moves_up_to_the_end_and_no_further() {
     assert!(log.advance_start(Offset(7)).is_err());
     log.advance_start(Offset(6)).unwrap();
     assert_eq!(log.start_offset(), Offset(6));
+}
+
+#[test]
+fn start_can_move_past_a_segment_that_is_kept() {
+    let log = mk_log(&MemDisk::new(), &[1, 1, 1]);
+    log.advance_start_keeping(Offset(12), Offset(6)).unwrap();
+    assert_eq!((log.start_offset(), log.segment_count()), (Offset(12), 2));
+}
+
+/// Collects the base offsets of the batches that a replay applies.
+struct Replayed(Vec<i64>);
+
+impl ProducerState for Replayed {
+    fn snapshot(&self) -> Option<Vec<ProducerEntry>> {
+        Some(Vec::new())
+    }
+
+    fn restore(&mut self, _: Vec<ProducerEntry>) {}
+
+    fn apply(&mut self, header: &BatchHeader, _: Option<Marker>) {
+        self.0.push(header.base_offset.0);
+    }
+}
+
+#[test]
+fn missing_and_damaged_snapshots_are_rebuilt_from_the_previous_one() {
+    let disk = mk_disk(20);
+    disk.sync_all("/".as_ref()).unwrap();
+    overwrite(&disk, &segment_file(18, "snapshot"), 0, &[0; 4]);
+    let log = open(&disk, LogOpenOptions { recovery_point: Some(Offset(6)), ..LogOpenOptions::default() });
+    assert_eq!(log.unsynced_base_offsets(), [Offset(12), Offset(18)]);
+    for (base_offset, expected) in [(12, 0..12), (18, 12..18), (18, 0..0)] {
+        let mut replayed = Replayed(Vec::new());
+        log.repair_snapshot(Offset(base_offset), &mut replayed).unwrap();
+        assert_eq!(replayed.0, Vec::from_iter(expected));
+    }
+    log.flush().unwrap();
+    let after = open(&disk.crash(Survival::None), LogOpenOptions::default());
+    assert_eq!(after.replay(&mut ()).unwrap(), Offset(18));
 }

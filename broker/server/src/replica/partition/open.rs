@@ -69,8 +69,11 @@ impl Partition {
             let side_files = &repair.side_files;
             tracing::warn!(%topic, partition, %segment, position, bytes, reason, ?side_files, "recovery truncated the log");
         }
-        let mut replica =
-            Replica::new(params.node_id, log.end_offset(), replica_rules(&params.config, params.lag_ms_max));
+        let new_replica = || {
+            Replica::new(params.node_id, log.end_offset(), replica_rules(&params.config, params.lag_ms_max))
+        };
+        producers::repair_snapshots(&log, new_replica, now)?;
+        let mut replica = new_replica();
         replica.restore_high_watermark(params.high_watermark.unwrap_or_default().max(log.start_offset()));
         producers::restore(&log, &mut replica, now)?;
         let progress = Progress {

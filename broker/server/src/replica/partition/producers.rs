@@ -39,6 +39,23 @@ impl ProducerState for ReplicaProducers<'_> {
     }
 }
 
+/// Rewrites the snapshots that a power loss destroyed. `new_replica` returns a replica without producers.
+pub(super) fn repair_snapshots(
+    log: &Log,
+    new_replica: impl Fn() -> Replica,
+    now: Timestamp,
+) -> Result<(), StorageError> {
+    let repair = |offset| log.repair_snapshot(offset, &mut ReplicaProducers::new(&mut new_replica(), now));
+    match log.unsynced_base_offsets().into_iter().try_for_each(repair) {
+        // The log must still open, so that retention can free the space or delete the damaged segment.
+        Err(error) if error.is_full() || matches!(error, StorageError::Corrupt { .. }) => {
+            tracing::warn!(%error, "cannot repair a producer snapshot; opening the log without it");
+            Ok(())
+        }
+        repaired => repaired,
+    }
+}
+
 /// Restores the producer state of a replica from its log. The state must be empty.
 pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Result<(), StorageError> {
     let snapshot_offset = log.replay(&mut ReplicaProducers::new(replica, now))?;

@@ -23,10 +23,13 @@ impl Partition {
                 let producers = ReplicaProducers::new(&mut state, now);
                 self.change_log(|log| log.roll_if_expired(now, retention, high_watermark, &producers))
             };
+            // The flush does not cover the snapshot of a concurrent roll, so the segment that is active now must stay.
+            let kept_from = self.log().active_base_offset();
             // The flush protects the producer state against a power loss. Delete segments even if the roll or flush fails, as on
             // a full disk.
             let prepared = rolled.and_then(|()| self.flush_if_old());
-            let deleted = self.change_log(|log| log.delete_old(now, retention, self.high_watermark()));
+            let deleted =
+                self.change_log(|log| log.delete_old(now, retention, self.high_watermark().min(kept_from)));
             self.publish(&self.lock());
             prepared.and(deleted)
         })?;
@@ -58,6 +61,8 @@ impl Partition {
             if offset > self.high_watermark() {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
+            // A concurrent roll must not add a segment to the deletion, because its snapshot would not be durable.
+            let kept_from = self.log().active_base_offset();
             let unsynced = self.recovery_point() + 1..=offset;
             if !unsynced.is_empty()
                 && self.log().segments().iter().any(|it| unsynced.contains(&it.base_offset))
@@ -66,7 +71,7 @@ impl Partition {
                 // continue without it.
                 self.flush().ok();
             }
-            let moved = self.change_log(|log| log.advance_start(offset));
+            let moved = self.change_log(|log| log.advance_start_keeping(offset, kept_from));
             self.publish(&self.lock());
             Ok(moved?)
         });

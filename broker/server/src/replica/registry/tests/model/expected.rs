@@ -115,7 +115,8 @@ impl Expected {
     /// Sets the model's end to the actual log end, after an operation that may have completed only partly.
     pub(super) fn end_at(&mut self, end: i64, allowed: RangeInclusive<i64>) {
         assert!(allowed.contains(&end), "the log ends at {end}, not in {allowed:?}");
-        self.has_rebuilt_producers |= end < self.end();
+        // A cleaning may have removed a producer's earlier batches, because its last batch was still there.
+        self.has_rebuilt_producers |= end < self.end() && self.cleaned_end > 0;
         let mut lost = self.batches.iter().filter(|batch| (end..self.cleaned_end).contains(&batch.base));
         self.has_lost_cleaned_marker |= lost.any(|batch| matches!(batch.kind, Kind::Marker { .. }));
         self.batches.retain(|batch| batch.end() <= end);

@@ -249,3 +249,31 @@ fn power_loss_during_a_shutdown_keeps_the_producers_of_deleted_batches() {
         at_every_call(&case, 2, |call| Disturbance::Crash { call, stop: Stop::PowerLoss(seed) });
     }
 }
+
+fn roll_during(deletion: &Operation) {
+    let topic = Topic { retention_bytes: Some(0), ..DELETED };
+    let first = produce(&[Kind::Idempotent(0), Kind::Plain]);
+    for seed in 0..16 {
+        let case = case(topic, [first.clone(), deletion.clone(), restart(Stop::PowerLoss(seed)), Retry(0)]);
+        run_beside_every_call(&case, 1, &produce(&[Kind::Plain; 2]));
+    }
+}
+
+#[test]
+fn roll_during_delete_records_keeps_the_producers_of_deleted_batches() {
+    roll_during(&DeleteRecords(0));
+}
+
+#[test]
+fn roll_during_retention_keeps_the_producers_of_deleted_batches() {
+    roll_during(&Retention);
+}
+
+#[test]
+fn deletion_after_a_power_loss_keeps_the_producers_of_deleted_batches() {
+    for seed in 0..64 {
+        let (first, roll) = (produce(&[Kind::Idempotent(0)]), produce(&[Kind::Plain]));
+        let power_loss = restart(Stop::PowerLoss(seed));
+        run(&case(DELETED, [first, Flush, roll, power_loss, DeleteRecords(0), KILL, Retry(0)]));
+    }
+}

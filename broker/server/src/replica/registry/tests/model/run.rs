@@ -176,6 +176,8 @@ impl Run {
             self.node.borrow_mut().recreate_topic();
         }
         self.node.borrow_mut().start(recreate == Some(Recreate::DuringRecovery));
+        // On a full disk, recovery cannot replace the snapshots that a power loss destroyed.
+        self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
         if recreate.is_some() {
             self.reset_model();
         }
