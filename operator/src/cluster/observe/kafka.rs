@@ -182,7 +182,8 @@ impl ClusterView {
         let majority = self.voters.len() / 2 + 1;
         let stay =
             self.voters.iter().filter(|(id, replica)| replica.caught_up && !stopped.contains(id)).count();
-        (stay < majority).then(|| "the metadata quorum would lose its majority".to_owned())
+        let hint = if self.voters.len() == 2 { ", because its third voter is missing" } else { "" };
+        (stay < majority).then(|| format!("the metadata quorum would lose its majority{hint}"))
     }
 
     /// Returns true if any single node can be stopped safely now.

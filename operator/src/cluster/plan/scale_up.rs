@@ -111,7 +111,7 @@ pub(crate) fn plan(
     let quorum_change = quorum::next(cluster, view, pods, current);
     let quorum_step = quorum_change.as_ref().and_then(|change| change.step.as_ref());
     // A restart waits for a lost voter, and a scale-down waits for the restart.
-    let repairs_quorum = cluster.voters().len() > 1
+    let repairs_quorum = quorum_survives_restart(cluster)
         && quorum_step.is_some_and(|step| approval::is_repair(step, cluster, view));
     match scale_down::plan(cluster, view, pods, current).filter(|_| !repairs_quorum) {
         None => {}
@@ -127,7 +127,9 @@ pub(crate) fn plan(
         Some(ScaleDown::InProgress { step, message }) => {
             let progress = Some(("Shrinking", message));
             // Neither of two voters may restart, so the restart cannot finish first.
-            let order = if view.voters.len() == 2 { RollOrder::Any } else { RollOrder::Last };
+            let removes_voter = quorum::surplus_voters(cluster, view, current).next().is_some();
+            let order =
+                if view.voters.len() == 2 && removes_voter { RollOrder::Any } else { RollOrder::Last };
             return ScalingPlan { step, progress, blocker: None, balance: Balance::Even, order };
         }
     }
@@ -146,9 +148,8 @@ pub(crate) fn plan(
     };
     let capacity = MOVING_MAX.saturating_sub(moving);
     if let Some(change) = quorum_change {
+        let order = roll_order(&change, view, pods);
         let progress = Some((change.reason, change.message));
-        let order =
-            if change.needs_roll || view.only_voter().is_none() { RollOrder::Any } else { RollOrder::First };
         return ScalingPlan { step: change.step, progress, blocker: None, balance, order };
     }
     let (desired, left) = internal_topics(cluster, view);
@@ -171,6 +172,24 @@ pub(crate) fn plan(
     };
     let step = step.or_else(|| unthrottle(cluster, view));
     ScalingPlan { step, progress: None, blocker: None, balance, order: RollOrder::Any }
+}
+
+/// Returns false if the spec leaves a single voter that loses its metadata log when its pod is replaced.
+fn quorum_survives_restart(cluster: &ValidatedCluster) -> bool {
+    cluster.voters().len() > 1 || !cluster.storage_of(cluster.voting_role()).ephemeral
+}
+
+/// A quorum that cannot lose a voter is extended before other pods restart. Each restart opens the PodDisruptionBudget, which a
+/// node drain could use to evict a voter.
+fn roll_order(change: &quorum::Change, view: &ClusterView, pods: &[PodView]) -> RollOrder {
+    let is_first = match &change.step {
+        // An outdated pod may lack the controller role until it restarts.
+        Some(Step::AddVoter(voter)) if view.voters.len() == 2 => {
+            !pods.iter().any(|pod| pod.id == voter.id && pod.outdated)
+        }
+        _ => view.only_voter().is_some() && !change.needs_roll,
+    };
+    if is_first { RollOrder::First } else { RollOrder::Any }
 }
 
 /// Removes the throttle from topics that no longer move. Does nothing without `moveRate`, because users may throttle topics

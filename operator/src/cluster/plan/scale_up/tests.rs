@@ -90,6 +90,7 @@ fn outdated_pod_becomes_the_third_voter() {
     let scaling =
         plan_beside(&cluster("brokers: 3"), &view(&[0, 1], &[2], 3), &pods, CurrentNodes::default());
     assert!(matches!(scaling.step, Some(Step::AddVoter(_))));
+    assert_eq!(scaling.blocks_roll(), None);
 }
 
 #[test]
@@ -182,4 +183,31 @@ fn throttle_is_removed_when_the_reassignments_finish() {
     assert_eq!(limited.move_rate, Some(50 << 20));
     assert_eq!(plan(&limited, &view).step, Some(Step::Unthrottle(vec!["still".to_owned()])));
     assert_eq!(plan(&cluster("brokers: 2"), &view).step, None, "the operator did not set the throttle");
+}
+
+#[test]
+fn two_dedicated_voters_do_not_let_a_scale_down_precede_the_roll() {
+    let current = CurrentNodes { pods: 3, volumes: 3, controllers: 3, ..CurrentNodes::default() };
+    let mut view = view(&[1000, 1001], &[0, 1, 2], 3);
+    view.partitions = vec![partition("__consumer_offsets", 0, &[0, 1, 2])];
+    let scaling =
+        plan_beside(&cluster("brokers: 1, controllers: {storage: {size: 1Gi}}"), &view, &[], current);
+    assert!(scaling.step.is_some());
+    assert_eq!(scaling.order, RollOrder::Last);
+}
+
+#[test]
+fn lost_voter_does_not_block_a_scale_down_to_one_voter() {
+    let current = CurrentNodes { pods: 3, volumes: 3, ..CurrentNodes::default() };
+    let mut lost = view(&[0, 1, 2], &[1], 3);
+    lost.voters.insert(NodeId(1), MetadataReplica { directory: uuid::Uuid::from_u128(99), caught_up: false });
+    let scaling = plan_beside(&cluster("brokers: 2"), &lost, &[], current);
+    let waiting = Roll::Waiting { reason: "Rolling", message: String::new() };
+    assert!(matches!(scaling.step_during(&waiting), Some(Step::RemoveVoter { id: NodeId(1), .. })));
+}
+
+#[test]
+fn roll_waits_while_the_third_voter_is_added() {
+    let scaling = plan(&cluster("brokers: 5"), &view(&[0, 1], &[2, 3, 4], 5));
+    assert_eq!(scaling.blocks_roll(), Some("node 2 becomes a voter"));
 }
