@@ -197,3 +197,46 @@ pub(super) fn save(
     let lines = epochs.iter().map(|start| format!("{} {}", start.epoch, start.start_offset));
     checkpoint::write(disk, &dir.join(EPOCHS_FILE), lines, durable)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemDisk;
+
+    fn starts(pairs: &[(i32, i64)]) -> Vec<EpochStart> {
+        pairs
+            .iter()
+            .map(|(epoch, at)| EpochStart { epoch: LeaderEpoch(*epoch), start_offset: Offset(*at) })
+            .collect()
+    }
+
+    fn recover(trusted: &[(i32, i64)], batches: &[(i32, i64)]) -> Vec<EpochStart> {
+        let mut epochs = RecoveredEpochs::new(starts(trusted), Vec::new(), None);
+        starts(batches).iter().for_each(|batch| epochs.add(batch.epoch, batch.start_offset));
+        epochs.starts
+    }
+
+    #[test]
+    fn epoch_can_begin_where_an_epoch_without_batches_began() {
+        assert_eq!(recover(&[(1, 5)], &[(2, 5)]), starts(&[(1, 5), (2, 5)]));
+    }
+
+    #[test]
+    fn second_batch_confirms_an_epoch() {
+        assert_eq!(recover(&[], &[(4, 0), (2, 1)]), starts(&[(2, 0)]));
+        assert_eq!(recover(&[], &[(4, 0), (4, 1), (2, 2)]), starts(&[(4, 0)]));
+    }
+
+    #[test]
+    fn file_whose_entries_do_not_ascend_is_ignored() {
+        let (disk, dir) = (MemDisk::new(), Path::new("/log"));
+        disk.create_dir_all(dir).unwrap();
+        for (second, is_valid) in
+            [((3, 6), true), ((3, 5), true), ((3, 4), false), ((2, 6), false), ((1, 6), false)]
+        {
+            let epochs = starts(&[(2, 5), second]);
+            save(&disk, dir, &epochs, false).unwrap();
+            assert_eq!(load(&disk, dir).unwrap(), is_valid.then_some(epochs));
+        }
+    }
+}

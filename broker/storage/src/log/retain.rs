@@ -72,7 +72,7 @@ impl Log {
         self.remove(&removed).map(|()| removed.len())
     }
 
-    /// Returns how many of the oldest segments have expired. As in Kafka, the size limit applies first.
+    /// Returns how many of the oldest segments have expired. As in Kafka, the log start offset and the size limit apply first.
     fn count_expired(
         &self,
         now: Timestamp,
@@ -91,6 +91,7 @@ impl Log {
             retention.bytes_max.is_some_and(|max| left >= max)
         };
         let mut count = segments[..committed].iter().take_while(is_excess).count();
+        count = count.max(index_of(&segments, self.start_offset()).min(committed));
         if let Some(age_ms_max) = retention.age_ms_max {
             while count < committed
                 && segments[count].largest_timestamp()?.is_some_and(|at| now.ms_since(at) > age_ms_max)

@@ -38,7 +38,24 @@ impl Log {
         self.disk.replace(&self.snapshot_path(end), &producers::encode(&entries), false)?;
         self.snapshots().insert(end);
         let earlier: Vec<_> = self.snapshots().range(self.active_base_offset() + 1..).copied().collect();
-        earlier.into_iter().filter(|at| *at < end).try_for_each(|at| self.remove_snapshots(at..=at))
+        // The new snapshot is not durable yet, so keep the last durable one if a replay cannot replace it.
+        let durable = earlier.iter().rfind(|at| **at <= self.recovery_point() && **at < end).copied();
+        let kept = durable.filter(|_| !self.can_replay_from_start());
+        earlier
+            .into_iter()
+            .filter(|at| *at < end && Some(*at) != kept)
+            .try_for_each(|at| self.remove_snapshots(at..=at))
+    }
+
+    /// Returns whether the first segment and its snapshot cover all producers. They do not after a move or a roll on a full disk.
+    fn can_replay_from_start(&self) -> bool {
+        self.first_base_offset() == Offset::ZERO || self.has_snapshot_at(self.first_base_offset())
+    }
+
+    /// Returns whether segments were deleted and no snapshot records their producers.
+    pub fn lacks_snapshot(&self) -> bool {
+        let first = self.first_base_offset();
+        first > Offset::ZERO && self.snapshots().range(first..).next().is_none()
     }
 
     pub(super) fn has_snapshot_at(&self, offset: Offset) -> bool {

@@ -131,10 +131,12 @@ fn start_moves_up_to_the_end_and_no_further() {
 }
 
 #[test]
-fn start_can_move_past_a_segment_that_is_kept() {
+fn segment_below_the_start_is_kept_until_retention_runs() {
     let log = mk_log(&MemDisk::new(), &[1, 1, 1]);
     log.advance_start_keeping(Offset(12), Offset(6)).unwrap();
     assert_eq!((log.start_offset(), log.segment_count()), (Offset(12), 2));
+    assert_eq!(log.delete_old(NOW, Retention::default(), Offset(6)).unwrap(), 0);
+    assert_eq!(log.delete_old(NOW, Retention::default(), Offset(18)).unwrap(), 1);
 }
 
 /// Collects the base offsets of the batches that a replay applies.

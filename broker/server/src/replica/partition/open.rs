@@ -144,6 +144,11 @@ impl Partition {
         if unchecked < CHECKPOINT_BYTES || grown >= CHECKPOINT_BYTES {
             return Ok(());
         }
+        self.checkpoint()
+    }
+
+    /// Writes a producer snapshot, syncs the log, and advances the recovery point to the log end.
+    pub(super) fn checkpoint(&self) -> Result<(), Failure> {
         let checkpoint = |log: &Log| {
             // With this snapshot, a restart restores the producers without reading below the recovery point.
             log.write_snapshot(&ReplicaProducers::new(&mut self.lock(), now()))?;

@@ -23,17 +23,28 @@ impl Partition {
                 let producers = ReplicaProducers::new(&mut state, now);
                 self.change_log(|log| log.roll_if_expired(now, retention, high_watermark, &producers))
             };
-            // The flush does not cover the snapshot of a concurrent roll, so the segment that is active now must stay.
-            let kept_from = self.log().active_base_offset();
-            // The flush protects the producer state against a power loss. Delete segments even if the roll or flush fails, as on
-            // a full disk.
-            let prepared = rolled.and_then(|()| self.flush_if_old());
+            let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());
             let deleted =
                 self.change_log(|log| log.delete_old(now, retention, self.high_watermark().min(kept_from)));
             self.publish(&self.lock());
-            prepared.and(deleted)
+            rolled.and(flushed).and(deleted)
         })?;
+        if self.producer_count() > 0 && self.log().lacks_snapshot() {
+            // The disk was too full for the snapshot until the segments were deleted.
+            self.checkpoint()?;
+        }
         Ok(deleted.unwrap_or(0))
+    }
+
+    /// Runs `flush` to sync the producer snapshots that replace deleted batches. Returns the offset from which segments must
+    /// stay, and the result of the flush.
+    fn prepare_deletion(&self, flush: impl FnOnce() -> Result<(), Failure>) -> (Offset, Result<(), Failure>) {
+        // The flush does not cover the snapshot of a concurrent roll.
+        let active = self.log().active_base_offset();
+        let flushed = flush();
+        // On a full disk, only the deletion can make space for the flush.
+        let can_delete = flushed.is_ok() || self.dir().health.is_full();
+        (if can_delete { active } else { active.min(self.recovery_point()) }, flushed)
     }
 
     /// `file.delete.delay.ms`.
@@ -61,16 +72,13 @@ impl Partition {
             if offset > self.high_watermark() {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
-            // A concurrent roll must not add a segment to the deletion, because its snapshot would not be durable.
-            let kept_from = self.log().active_base_offset();
-            let unsynced = self.recovery_point() + 1..=offset;
-            if !unsynced.is_empty()
-                && self.log().segments().iter().any(|it| unsynced.contains(&it.base_offset))
-            {
-                // Flush the producer snapshot of the new first segment, which replaces the deleted batches. On a full disk,
-                // continue without it.
-                self.flush().ok();
-            }
+            // The start offset moves even if the flush fails. Retention then deletes the segments below it.
+            let (kept_from, _) = self.prepare_deletion(|| {
+                let unsynced = self.recovery_point() + 1..=offset;
+                let needs_flush = !unsynced.is_empty()
+                    && self.log().segments().iter().any(|it| unsynced.contains(&it.base_offset));
+                if needs_flush { self.flush() } else { Ok(()) }
+            });
             let moved = self.change_log(|log| log.advance_start_keeping(offset, kept_from));
             self.publish(&self.lock());
             Ok(moved?)

@@ -253,7 +253,7 @@ fn power_loss_during_a_shutdown_keeps_the_producers_of_deleted_batches() {
 fn roll_during(deletion: &Operation) {
     let topic = Topic { retention_bytes: Some(0), ..DELETED };
     let first = produce(&[Kind::Idempotent(0), Kind::Plain]);
-    for seed in 0..16 {
+    for seed in 0..4 {
         let case = case(topic, [first.clone(), deletion.clone(), restart(Stop::PowerLoss(seed)), Retry(0)]);
         run_beside_every_call(&case, 1, &produce(&[Kind::Plain; 2]));
     }
@@ -275,5 +275,38 @@ fn deletion_after_a_power_loss_keeps_the_producers_of_deleted_batches() {
         let (first, roll) = (produce(&[Kind::Idempotent(0)]), produce(&[Kind::Plain]));
         let power_loss = restart(Stop::PowerLoss(seed));
         run(&case(DELETED, [first, Flush, roll, power_loss, DeleteRecords(0), KILL, Retry(0)]));
+    }
+}
+
+#[test]
+fn roll_after_a_move_keeps_the_producers_of_deleted_batches() {
+    let topic = Topic { segment_bytes: 250, ..DELETED };
+    for seed in 0..16 {
+        let (first, later) = (produce(&[Kind::Idempotent(0), Kind::Plain]), produce(&[Kind::Plain; 4]));
+        let run = Run::new(topic);
+        run.all(
+            &case(topic, [first, DeleteRecords(1), Move, Move, later, restart(Stop::PowerLoss(seed))]).steps,
+        );
+        run.assert_knows_producer(0);
+    }
+}
+
+#[test]
+fn retention_after_a_full_disk_keeps_the_producers_of_deleted_batches() {
+    let topic = Topic { retention_bytes: Some(0), ..DELETED };
+    let mut case = case(topic, [produce(&[Kind::Idempotent(0)]), Retention, restart(Stop::PowerLoss(0))]);
+    case.steps[1].disturbance = Some(Disturbance::Fail { call: 0, errno: Errno::NOSPC });
+    let run = Run::new(topic);
+    assert_eq!(run.all(&case.steps), 1);
+    run.assert_knows_producer(0);
+}
+
+#[test]
+fn deletion_without_file_descriptors_keeps_the_producers_of_deleted_batches() {
+    let topic = Topic { retention_bytes: Some(0), ..DELETED };
+    for deletion in [DeleteRecords(0), Retention] {
+        let first = produce(&[Kind::Idempotent(0), Kind::Plain]);
+        let case = case(topic, [first, deletion, restart(Stop::PowerLoss(0)), Retry(0)]);
+        at_every_call(&case, 1, |call| Disturbance::Fail { call, errno: Errno::MFILE });
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct State {
     stored_high_watermark: Cell<i64>,
     /// True if a disk call of the current step has failed.
     has_failed: Cell<bool>,
+    /// True if it failed with ENOSPC.
+    was_full: Cell<bool>,
     /// Number of disturbances that occurred.
     disturbances: Cell<usize>,
 }
@@ -63,6 +65,7 @@ impl Run {
             retained_start: Cell::default(),
             stored_high_watermark: Cell::default(),
             has_failed: Cell::default(),
+            was_full: Cell::default(),
             disturbances: Cell::default(),
         }))
     }
@@ -72,6 +75,12 @@ impl Run {
         let operation = Operation::Restart { stop: Stop::Kill, recreate: None };
         steps.iter().chain([&Step { operation, disturbance: None }]).for_each(|step| self.step(step));
         self.disturbances.get()
+    }
+
+    /// Checks that a retry is a duplicate, even where the model lets a replica forget the producer.
+    pub(super) fn assert_knows_producer(&self, producer: u8) {
+        self.expected.borrow_mut().has_rebuilt_producers = false;
+        self.step(&Step { operation: Operation::Retry(producer), disturbance: None });
     }
 
     fn partition(&self) -> Arc<Partition> {
@@ -131,6 +140,7 @@ impl Run {
                 return Ok(());
             }
             run.has_failed.set(true);
+            run.was_full.set(errno == Errno::NOSPC);
             run.disturbances.update(|count| count + 1);
             Err(errno)
         };
@@ -177,7 +187,7 @@ impl Run {
         }
         self.node.borrow_mut().start(recreate == Some(Recreate::DuringRecovery));
         // On a full disk, recovery cannot replace the snapshots that a power loss destroyed.
-        self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
+        self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
         if recreate.is_some() {
             self.reset_model();
         }
@@ -262,6 +272,7 @@ impl Run {
         let expected_end = expected.end();
         expected.end_at(end, self.end_min.take().unwrap_or(expected_end)..=expected_end);
         self.has_failed.set(false);
+        self.was_full.set(false);
         let reported = std::mem::take(&mut self.node.borrow_mut().reported);
         let is_reported = reported.contains(&INCOMPLETE);
         assert!(

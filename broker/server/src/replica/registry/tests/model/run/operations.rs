@@ -30,7 +30,7 @@ impl Run {
             Operation::Retention => {
                 let start = self.allow_retention();
                 partitions.clean();
-                self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
+                self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
                 let is_done = partition.log_start_offset().0 >= start;
                 assert!(is_done || self.has_failed.get(), "retention keeps records below {start}");
                 if !self.has_failed.get() {
@@ -167,7 +167,7 @@ impl Run {
         let start_max = self.expected.borrow().start_max.max(offset.0);
         self.expected.borrow_mut().start_max = start_max;
         let moved = partitions.move_starts(vec![Ok(NewStart { partition, offset })]).remove(0);
-        self.expected.borrow_mut().has_rebuilt_producers |= self.has_failed.get();
+        self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
         if let Some(start) = self.succeeded(moved) {
             assert!(start >= offset, "DeleteRecords returns {start} for {offset}");
             self.expected.borrow_mut().start_min = start.0;
@@ -194,7 +194,9 @@ impl Run {
             left -= size(segment);
             self.topic.retention_bytes.is_some_and(|bytes| left >= bytes)
         });
-        let by_size = by_size.count();
+        let below_start =
+            ends[..ends.len() - 1].partition_point(|end| *end <= partition.log_start_offset().0);
+        let by_size = by_size.count().max(below_start.min(committed));
         let by_age = segments[by_size..committed].iter().take_while(|segment| {
             let newest = segment.batches.iter().map(|batch| batch.header().max_timestamp).max();
             self.topic.has_retention_ms && newest == Some(OLD)
