@@ -131,8 +131,9 @@ model: ## random sequences on one replica, compared with a model: CASES=1000000 
 
 .PHONY: mutants
 mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"
-	@cargo mutants --version > /dev/null 2>&1 || cargo install --locked cargo-mutants
-	cargo mutants --in-place --config tests/mutants.toml --package milena-storage --output $(CACHE) $(ARGS)
+	@hack/tool.sh cargo-nextest --version > /dev/null
+	NEXTEST_PROFILE=mutants hack/tool.sh cargo-mutants mutants --in-place --config tests/mutants.toml \
+		--package milena-storage --output $(CACHE) $(ARGS)
 
 .PHONY: differential
 differential: kafka binaries ## random requests to both brokers, responses compared: SEED=7 STEPS=20000
