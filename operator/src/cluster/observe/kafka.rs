@@ -182,7 +182,7 @@ impl ClusterView {
         let majority = self.voters.len() / 2 + 1;
         let stay =
             self.voters.iter().filter(|(id, replica)| replica.caught_up && !stopped.contains(id)).count();
-        let hint = if self.voters.len() == 2 { ", because its third voter is missing" } else { "" };
+        let hint = if self.voters.len() == 2 { ", because it has only two voters" } else { "" };
         (stay < majority).then(|| format!("the metadata quorum would lose its majority{hint}"))
     }
 
