@@ -63,7 +63,6 @@ impl Log {
         if from == base_offset {
             return Ok(());
         }
-        self.names_changed.fetch_add(1, Ordering::AcqRel);
         self.write_snapshot_at(base_offset, scratch)
     }
 

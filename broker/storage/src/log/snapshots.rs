@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeBounds;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{MutexGuard, PoisonError};
 
 use milena_protocol::Offset;
@@ -35,7 +36,10 @@ impl Log {
         producers: &dyn ProducerState,
     ) -> Result<(), StorageError> {
         let Some(entries) = producers.snapshot() else { return Ok(()) };
-        self.disk.replace(&self.snapshot_path(end), &producers::encode(&entries), false)?;
+        // A snapshot at the recovery point counts as durable, which matters if it is the only one.
+        let durable = end <= self.recovery_point() && !entries.is_empty() && self.lacks_snapshot();
+        self.disk.replace(&self.snapshot_path(end), &producers::encode(&entries), durable)?;
+        self.names_changed.fetch_add(1, Ordering::AcqRel);
         self.snapshots().insert(end);
         let earlier: Vec<_> = self.snapshots().range(self.active_base_offset() + 1..).copied().collect();
         // The new snapshot is not durable yet, so keep the last durable one if a replay cannot replace it.
@@ -52,10 +56,11 @@ impl Log {
         self.first_base_offset() == Offset::ZERO || self.has_snapshot_at(self.first_base_offset())
     }
 
-    /// Returns whether segments were deleted and no snapshot records their producers.
+    /// Returns whether segments were deleted and no durable snapshot records their producers.
     pub fn lacks_snapshot(&self) -> bool {
         let first = self.first_base_offset();
-        first > Offset::ZERO && self.snapshots().range(first..).next().is_none()
+        first > Offset::ZERO
+            && self.snapshots().range(first..).next().is_none_or(|at| *at > self.recovery_point())
     }
 
     pub(super) fn has_snapshot_at(&self, offset: Offset) -> bool {

@@ -29,10 +29,6 @@ impl Partition {
             self.publish(&self.lock());
             rolled.and(flushed).and(deleted)
         })?;
-        if self.producer_count() > 0 && self.log().lacks_snapshot() {
-            // The disk was too full for the snapshot until the segments were deleted.
-            self.checkpoint()?;
-        }
         Ok(deleted.unwrap_or(0))
     }
 
@@ -55,8 +51,14 @@ impl Partition {
     /// Removes the files of deleted segments after `file.delete.delay.ms`, or at once if the disk is full.
     pub(crate) fn sweep(&self) -> Result<(), Failure> {
         let is_full = self.dir().health.is_full();
-        self.with_dir_lock(|| self.change_log(|log| if is_full { log.sweep_now() } else { log.sweep(now()) }))
-            .map(drop)
+        self.with_dir_lock(|| {
+            self.change_log(|log| if is_full { log.sweep_now() } else { log.sweep(now()) })
+        })?;
+        if self.producer_count() > 0 && self.log().lacks_snapshot() {
+            // On a full disk, the producer snapshot fits only after these files are removed.
+            self.checkpoint()?;
+        }
+        Ok(())
     }
 
     /// Returns the log start offset that results from deleting the records below `requested`. -1 means the high watermark.

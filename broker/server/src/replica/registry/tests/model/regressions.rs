@@ -292,13 +292,22 @@ fn roll_after_a_move_keeps_the_producers_of_deleted_batches() {
 }
 
 #[test]
-fn retention_after_a_full_disk_keeps_the_producers_of_deleted_batches() {
+fn retention_on_a_full_disk_keeps_the_producers_of_deleted_batches() {
     let topic = Topic { retention_bytes: Some(0), ..DELETED };
-    let mut case = case(topic, [produce(&[Kind::Idempotent(0)]), Retention, restart(Stop::PowerLoss(0))]);
+    let (first, power_loss) = (produce(&[Kind::Idempotent(0)]), restart(Stop::PowerLoss(0)));
+    let mut case = case(topic, [first, Retention, Maintain, Maintain, power_loss]);
     case.steps[1].disturbance = Some(Disturbance::Fail { call: 0, errno: Errno::NOSPC });
-    let run = Run::new(topic);
-    assert_eq!(run.all(&case.steps), 1);
-    run.assert_knows_producer(0);
+    for errno in [Errno::NOSPC, Errno::MFILE] {
+        for call in 0.. {
+            case.steps[2].disturbance = Some(Disturbance::FailFrom { call, errno });
+            let run = Run::new(topic);
+            let disturbances = run.all(&case.steps);
+            run.assert_knows_producer(0);
+            if disturbances == 1 {
+                break;
+            }
+        }
+    }
 }
 
 #[test]
