@@ -10,6 +10,8 @@ use milena_storage::{Disk, Log, LogConfig, LogOpenOptions, MemDisk, Open, Surviv
 
 use crate::support::{LOG_DIR, append, mk_config, mk_disk, open, overwrite, segment_file};
 
+const NO_SPACE: i32 = 28;
+
 const MIB: u64 = 1 << 20;
 
 fn after_kill() -> LogOpenOptions {
@@ -156,7 +158,6 @@ fn after_a_power_loss_the_unsynced_batches_decide_the_epochs() {
 
 #[test]
 fn full_disk_keeps_an_epoch_file_whose_last_epoch_has_no_batch() {
-    const NO_SPACE: i32 = 28;
     let disk = MemDisk::new();
     let log = open(&disk, LogOpenOptions::default());
     append(&log, &mk_batch(b""), 0).unwrap();
@@ -198,8 +199,7 @@ fn epoch_that_damage_has_raised_does_not_become_an_epoch_of_the_log() {
 #[test]
 fn io_error_while_correcting_the_epochs_fails_the_recovery() {
     const IO_ERROR: i32 = 5;
-    let disk = mk_disk(3);
-    disk.replace(&Path::new(LOG_DIR).join("leader-epoch-checkpoint"), b"0\n2\n0 0\n3 1\n", true).unwrap();
+    let disk = mk_disk_with_stored_epoch(1);
     disk.inject_error(milena_storage::Call::Rename, Some(IO_ERROR));
     let opened = Log::open(Arc::new(disk), LOG_DIR.as_ref(), mk_config(), LogOpenOptions::default());
     assert!(opened.is_err_and(|error| error.to_string().contains("leader-epoch-checkpoint")));
@@ -216,5 +216,37 @@ fn stored_epochs_decide_which_batch_is_damaged() {
         change(&disk, batch * 100 + 15, &[damaged]);
         let options = LogOpenOptions { leader_epoch_max: Some(LeaderEpoch(4)), ..LogOpenOptions::default() };
         assert_eq!(open(&disk, options).epochs(), log.epochs(), "batch {batch}, epoch {damaged}");
+    }
+}
+
+/// A log of three batches of epoch 0, whose file claims that epoch 3 begins at `start_offset`.
+fn mk_disk_with_stored_epoch(start_offset: i64) -> MemDisk {
+    let (disk, stored) = (mk_disk(3), format!("0\n2\n0 0\n3 {start_offset}\n"));
+    disk.replace(&Path::new(LOG_DIR).join("leader-epoch-checkpoint"), stored.as_bytes(), true).unwrap();
+    disk
+}
+
+#[test]
+fn stored_epoch_is_trusted_only_where_no_power_loss_can_have_changed_the_log() {
+    let power_loss = LogOpenOptions::default();
+    for (options, start_offset, last_epoch) in [
+        (after_kill(), 1, 3),
+        (after_kill(), 3, 0),
+        (LogOpenOptions { clean: true, ..power_loss }, 1, 3),
+        (LogOpenOptions { cleaned_to: Some(Offset(2)), ..power_loss }, 1, 3),
+        (LogOpenOptions { recovery_point: Some(Offset(2)), ..power_loss }, 1, 3),
+        (LogOpenOptions { recovery_point: Some(Offset(2)), ..power_loss }, 2, 0),
+    ] {
+        let log = open(&mk_disk_with_stored_epoch(start_offset), options);
+        assert_eq!(log.last_epoch(), Some(LeaderEpoch(last_epoch)), "{start_offset}, {options:?}");
+    }
+}
+
+#[test]
+fn full_disk_removes_an_epoch_file_that_contradicts_the_batches() {
+    let disk = mk_disk_with_stored_epoch(1);
+    disk.inject_error(milena_storage::Call::Rename, Some(NO_SPACE));
+    for options in [LogOpenOptions::default(), after_kill()] {
+        assert_eq!(open(&disk, options).last_epoch(), Some(LeaderEpoch(0)));
     }
 }

@@ -170,3 +170,14 @@ fn missing_and_damaged_snapshots_are_rebuilt_from_the_previous_one() {
     let after = open(&disk.crash(Survival::None), LogOpenOptions::default());
     assert_eq!(after.replay(&mut ()).unwrap(), Offset(18));
 }
+
+#[test]
+fn log_lacks_a_snapshot_from_a_deletion_until_one_is_durable() {
+    let log = mk_log(&MemDisk::new(), &[1, 1]);
+    assert!(!log.lacks_snapshot());
+    log.advance_start(Offset(6)).unwrap();
+    log.write_snapshot(&Vec::new()).unwrap();
+    assert!(log.lacks_snapshot());
+    log.checkpoint().unwrap();
+    assert!(!log.lacks_snapshot());
+}
