@@ -253,7 +253,7 @@ fn power_loss_during_a_shutdown_keeps_the_producers_of_deleted_batches() {
 fn roll_during(deletion: &Operation) {
     let topic = Topic { retention_bytes: Some(0), ..DELETED };
     let first = produce(&[Kind::Idempotent(0), Kind::Plain]);
-    for seed in 0..4 {
+    for seed in 0..16 {
         let case = case(topic, [first.clone(), deletion.clone(), restart(Stop::PowerLoss(seed)), Retry(0)]);
         run_beside_every_call(&case, 1, &produce(&[Kind::Plain; 2]));
     }

@@ -187,7 +187,8 @@ impl Run {
         }
         self.node.borrow_mut().start(recreate == Some(Recreate::DuringRecovery));
         // On a full disk, recovery cannot replace the snapshots that a power loss destroyed.
-        self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
+        self.expected.borrow_mut().has_rebuilt_producers |=
+            self.was_full.get() && matches!(stop, Stop::PowerLoss(_));
         if recreate.is_some() {
             self.reset_model();
         }
