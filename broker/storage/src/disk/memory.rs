@@ -37,6 +37,8 @@ pub enum Survival {
 pub enum Call {
     /// Opening a file, whether it exists or not.
     Open,
+    /// Opening a directory to sync it.
+    OpenDir,
     /// Writing to a file or changing its length.
     Write,
     /// Syncing a file or a directory.
@@ -348,7 +350,9 @@ impl Disk for MemDisk {
     }
 
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
-        lock(&self.0).change(Call::Sync)
+        let mut state = lock(&self.0);
+        state.allow(Call::OpenDir)?;
+        state.change(Call::Sync)
     }
 
     fn sync_all(&self, _path: &Path) -> io::Result<()> {

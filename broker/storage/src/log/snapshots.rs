@@ -38,7 +38,14 @@ impl Log {
         let Some(entries) = producers.snapshot() else { return Ok(()) };
         // A snapshot at the recovery point counts as durable, which matters if it is the only one.
         let durable = end <= self.recovery_point() && !entries.is_empty() && self.lacks_snapshot();
-        self.disk.replace(&self.snapshot_path(end), &producers::encode(&entries), durable)?;
+        let path = self.snapshot_path(end);
+        let written = self.disk.replace(&path, &producers::encode(&entries), durable);
+        if matches!(written, Err(StorageError::Io { action: "sync", .. })) {
+            // The file exists although the directory sync failed. A truncation removes only the snapshots that the log tracks.
+            self.names_changed.fetch_add(1, Ordering::AcqRel);
+            self.or_close(|| remove_if_exists(&*self.disk, &path))?;
+        }
+        written?;
         self.names_changed.fetch_add(1, Ordering::AcqRel);
         self.snapshots().insert(end);
         let earlier: Vec<_> = self.snapshots().range(self.active_base_offset() + 1..).copied().collect();

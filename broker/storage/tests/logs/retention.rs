@@ -1,11 +1,12 @@
 //! Which segments retention deletes.
 
 use milena_protocol::records::BatchHeader;
-use milena_protocol::{Offset, Timestamp};
+use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_storage::{
     Call, Disk, Log, LogConfig, LogOpenOptions, Marker, MemDisk, ProducerEntry, ProducerState, Retention,
     Survival,
 };
+use rustix::io::Errno;
 
 use crate::support::{append, files, mk_config, mk_disk, mk_plain, open, overwrite, segment_file};
 
@@ -180,4 +181,38 @@ fn log_lacks_a_snapshot_from_a_deletion_until_one_is_durable() {
     assert!(log.lacks_snapshot());
     log.checkpoint().unwrap();
     assert!(!log.lacks_snapshot());
+}
+
+#[test]
+fn checkpoint_syncs_the_name_of_a_new_snapshot() {
+    let disk = MemDisk::new();
+    let log = mk_log(&disk, &[1]);
+    log.checkpoint().unwrap();
+    disk.inject_error(Call::OpenDir, Some(Errno::MFILE.raw_os_error()));
+    log.checkpoint().unwrap();
+    log.write_snapshot(&Vec::new()).unwrap();
+    log.checkpoint().unwrap_err();
+}
+
+#[test]
+fn snapshot_whose_name_cannot_be_synced_does_not_outlive_a_truncation() {
+    let disk = MemDisk::new();
+    let log = mk_log(&disk, &[1, 1]);
+    log.advance_start(Offset(6)).unwrap();
+    log.checkpoint().unwrap();
+    let producer = ProducerEntry {
+        producer_id: ProducerId(1),
+        epoch: ProducerEpoch(0),
+        last_sequence: 0,
+        last_offset: Offset(11),
+        offset_delta: 0,
+        timestamp: NOW,
+        coordinator_epoch: -1,
+        transaction_start: Offset(-1),
+    };
+    disk.inject_error(Call::OpenDir, Some(Errno::MFILE.raw_os_error()));
+    log.write_snapshot(&vec![producer]).unwrap_err();
+    disk.inject_error(Call::OpenDir, None);
+    log.truncate_to(Offset(9)).unwrap();
+    assert!(files(&disk, ".snapshot").is_empty());
 }
