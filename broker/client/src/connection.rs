@@ -111,7 +111,8 @@ impl Connection {
     pub async fn dial(address: &str, options: Options) -> Result<Self, ClientError> {
         let failed = |reason: String| ClientError::Dial { address: address.to_owned(), reason };
         let connect_timeout = options.connect_timeout;
-        timeout(connect_timeout, Self::open(address, options))
+        // The TLS handshake makes this future large. Without the box, every request that may connect would contain a copy.
+        timeout(connect_timeout, Box::pin(Self::open(address, options)))
             .await
             .unwrap_or_else(|_| Err(failed(format!("no response within {} ms", connect_timeout.as_millis()))))
             .map_err(|error| match &error {

@@ -2,6 +2,7 @@
 //! transaction with its coordinator before a leader appends its first batch.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 
 use bytestring::ByteString;
@@ -87,12 +88,13 @@ pub(crate) fn effect_executor(
     move |effect, cancel| {
         let Some(broker) = broker.upgrade() else { return };
         task::spawn(async move {
-            let work = async {
+            let work = pin!(async {
                 match effect {
                     Effect::WriteMarkers(markers) => markers::write(&broker, markers).await,
-                    Effect::TimeOut(id, producer) => time_out(&broker, id, producer).await,
+                    // Boxed to keep this task small, because every transaction spawns one.
+                    Effect::TimeOut(id, producer) => Box::pin(time_out(&broker, id, producer)).await,
                 }
-            };
+            });
             cancel.run_until_cancelled(work).await;
         });
     }
