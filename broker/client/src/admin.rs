@@ -39,7 +39,7 @@ pub use cluster::{BrokerDescription, ClusterDescription};
 pub use configs::{ConfigChange, ConfigEntries, ConfigEntry, ConfigKind, ConfigResource, ConfigSource};
 pub use group_offsets::{CommittedOffset, GroupMember};
 pub use groups::{GroupDescription, GroupEpochs, GroupListing, MemberDescription};
-pub use log_dirs::LogDirDescription;
+pub use log_dirs::{LogDirDescription, LogDirs};
 pub use offsets::{FoundOffset, OffsetSpec};
 pub use passwords::PasswordChange;
 pub use quorum::{NewVoter, QuorumDescription, QuorumReplica};

@@ -15,22 +15,28 @@ pub struct LogDirDescription {
     pub total_bytes: Option<u64>,
     /// Whether the directory accepts no new partitions (KIP-1066).
     pub is_cordoned: bool,
-    /// Whether the broker reports an error for the directory. An offline directory lists no partitions, unless it is a full
-    /// directory of a Milena broker.
-    pub is_offline: bool,
     /// The partitions in it, and their size in bytes.
     pub partitions: Vec<(TopicPartition, u64)>,
+}
+
+/// All log directories of a broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogDirs {
+    /// The directories without an error.
+    pub online: Vec<LogDirDescription>,
+    /// The directories with an error. They list no partitions, except for a full directory of a Milena broker.
+    pub offline: Vec<LogDirDescription>,
 }
 
 impl Admin {
     /// Describes the log directories of a broker that are online.
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDirDescription>, ClientError> {
-        let dirs = self.describe_all_log_dirs(node).await?;
-        Ok(dirs.into_iter().filter(|dir| !dir.is_offline).collect())
+        Ok(self.describe_all_log_dirs(node).await?.online)
     }
 
     /// Describes the log directories of a broker, including those that are full or have failed.
-    pub async fn describe_all_log_dirs(&self, node: NodeId) -> Result<Vec<LogDirDescription>, ClientError> {
+    pub async fn describe_all_log_dirs(&self, node: NodeId) -> Result<LogDirs, ClientError> {
         let request = DescribeLogDirsRequest { topics: None };
         let response = self.broker(node).await?.send(&request).await?;
         Refused::check(response.error_code, None)?;
@@ -48,10 +54,14 @@ impl Admin {
                 usable_bytes: u64::try_from(dir.usable_bytes).ok(),
                 total_bytes: u64::try_from(dir.total_bytes).ok(),
                 is_cordoned: dir.is_cordoned,
-                is_offline: dir.error_code != 0,
                 partitions: partitions.collect(),
             }
         };
-        Ok(response.results.into_iter().map(describe).collect())
+        let (online, offline): (Vec<_>, Vec<_>) =
+            response.results.into_iter().partition(|dir| dir.error_code == 0);
+        Ok(LogDirs {
+            online: online.into_iter().map(describe).collect(),
+            offline: offline.into_iter().map(describe).collect(),
+        })
     }
 }

@@ -64,16 +64,16 @@ impl Collector<'_> {
 
     async fn partitions(&mut self, broker: NodeId) -> Result<(), ClientError> {
         let dirs = self.admin.describe_all_log_dirs(broker).await?;
-        let disks = dirs
-            .iter()
+        let disks = (dirs.online.iter().chain(&dirs.offline))
             .filter_map(|dir| Some(Disk { free_bytes: dir.usable_bytes?, total_bytes: dir.total_bytes? }));
         self.next.disks.extend(disks.min_by_key(|disk| disk.free_percent()).map(|disk| (broker, disk)));
-        for key in dirs.iter().filter(|dir| dir.is_offline).flat_map(|dir| &dir.partitions).map(|it| &it.0) {
+        for key in dirs.offline.iter().flat_map(|dir| &dir.partitions).map(|it| &it.0) {
             if let Some(partition) = self.partition(key) {
                 partition.on_full_disk.push(broker);
             }
         }
-        let hosted: Vec<_> = dirs.into_iter().flat_map(|dir| dir.partitions).collect();
+        let hosted: Vec<_> =
+            dirs.online.into_iter().chain(dirs.offline).flat_map(|dir| dir.partitions).collect();
         for chunk in hosted.chunks(PARTITIONS_PER_REQUEST_MAX) {
             let mut offset_specs = BTreeMap::new();
             for (key, size) in chunk {
