@@ -17,18 +17,19 @@ mod source;
 /// The entries of one kind, one per line.
 type Entries = BTreeSet<String>;
 
-/// Compares `current` with `snapshot/NAME.txt`, or writes that file if `MILENA_WRITE_SURFACE` is set.
+/// Compares `current` with `snapshot/NAME.txt`, and adds the new entries to that file if `MILENA_WRITE_SURFACE` is set.
 fn compare(name: &str, current: &Entries) {
     assert!(!current.is_empty(), "found no {name}");
     let path = paths::repository().join(format!("tests/surface/snapshot/{name}.txt"));
-    if std::env::var_os("MILENA_WRITE_SURFACE").is_some() {
-        let text: String = current.iter().map(|entry| format!("{entry}\n")).collect();
-        fs::write(&path, text).expect("write the snapshot");
-    }
     let text = fs::read_to_string(&path).expect("read the snapshot");
     let recorded: Entries = text.lines().map(str::to_owned).collect();
     let removed: Vec<_> = recorded.difference(current).collect();
     assert!(removed.is_empty(), "released {name} must keep working, but these are gone: {removed:#?}");
+    if std::env::var_os("MILENA_WRITE_SURFACE").is_some() {
+        let text: String = current.iter().map(|entry| format!("{entry}\n")).collect();
+        fs::write(&path, text).expect("write the snapshot");
+        return;
+    }
     let added: Vec<_> = current.difference(&recorded).collect();
     assert!(added.is_empty(), "new {name}; run `make surface`: {added:#?}");
 }
