@@ -251,9 +251,14 @@ images: build ## optimised images of broker, operator and example, as archives, 
 .PHONY: package
 package: build ## for machines without Kubernetes: a tar file and a Debian package, and the chart, into ./dist
 	@hack/kubernetes/packages.sh binutils
-	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	packaging/linux/build.sh $(RELEASE)/milena dist
+	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	helm package charts/milena --destination dist
+
+# The release workflow passes the name of its tag as TAG.
+.PHONY: check-tag
+check-tag:
+	@grep -qxF "version = \"$${TAG#v}\"" Cargo.toml || { echo "the tag $$TAG differs from the version in Cargo.toml" >&2; exit 1; }
 
 # The same images of the binaries that the tests run.
 .PHONY: quick-images

@@ -17,11 +17,21 @@ python3 -c 'import ensurepip, venv' 2> /dev/null || missing+=(python3-venv)
 for tool in cargo go; do
   command -v "$tool" > /dev/null || { echo "setup: $tool is needed and is not a package: install Rust and Go first" >&2; exit 1; }
 done
+# In a module, Go 1.21 and newer download the toolchain that the module requires.
+module=$(dirname "$0")/../examples/truck_gps
+go_required=$(sed -n 's/^go //p' "$module/go.mod")
+go_found=$(cd "$module" && go env GOVERSION)
+if ! printf '%s\n' "$go_required" "${go_found#go}" | sort --version-sort --check=quiet; then
+  echo "setup: Go $go_required or newer is needed, but this is $go_found" >&2
+  exit 1
+fi
 
 if ((${#missing[@]})); then
   mapfile -t missing < <(printf '%s\n' "${missing[@]}" | sort -u)
   echo "setup: installing ${missing[*]}"
   sudo=$([[ $EUID -eq 0 ]] || echo sudo)
   $sudo apt-get update -q
+  # Kafka needs Java 17 or newer. Releases that no longer have 17 have a newer default.
+  apt-cache show openjdk-17-jdk-headless 2> /dev/null | grep '^Version' > /dev/null || missing=("${missing[@]/openjdk-17/default}")
   DEBIAN_FRONTEND=noninteractive $sudo apt-get install -q -y --no-install-recommends "${missing[@]}"
 fi

@@ -16,6 +16,7 @@ download() {
 }
 
 compile() {
+  echo "compiling $name $version, which takes several minutes" >&2
   case $name in
     actionlint) GOBIN=$prefix/bin go install "github.com/rhysd/actionlint/cmd/actionlint@v$version" ;;
     *) env -u CARGO_TARGET_DIR cargo install --quiet --locked --debug --root "$prefix" "$name@$version" ;;

@@ -19,4 +19,8 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/make
         with:
-          targets: ci-full advisories
+          targets: ci-full
+      - uses: ./.github/actions/make
+        if: ${{ !cancelled() }}
+        with:
+          targets: advisories

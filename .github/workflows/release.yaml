@@ -18,7 +18,7 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/make
         with:
-          targets: advisories ci-full package images
+          targets: check-tag TAG=${{ github.ref_name }} advisories ci-full package images
       - uses: actions/upload-artifact@v4
         with:
           name: milena-${{ github.ref_name }}
