@@ -74,9 +74,9 @@ fn read(path: &Path) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("read {}: {error}", path.display()))
 }
 
-/// The part of a source file before its unit tests.
+/// The part of a source file before its inline test module.
 fn without_tests(source: &str) -> &str {
-    source.split("#[cfg(test)]").next().unwrap_or(source)
+    source.split("mod tests {").next().unwrap_or(source)
 }
 
 fn assert_none(broken: &[String]) {

@@ -31,14 +31,12 @@
 
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-use crate::machine::CallId;
-
 mod ballot;
 mod election;
+mod events;
 mod follower;
 mod inbound;
 mod leader;
@@ -50,6 +48,7 @@ mod recovering;
 mod tests;
 mod voters;
 
+pub use events::{Input, Output, RequestFailure, RequestId};
 pub use leader::{Progress, QuorumView};
 pub use message::{
     FetchContent, FetchRequest, PeerRequest, PeerResponse, ResponseStatus, SnapshotChunk, VoteRequest,
@@ -153,113 +152,6 @@ pub struct Settings {
     pub auto_join: bool,
     /// True if the log was newly created in this directory and has never caught up with a leader. See [`Output::CaughtUp`].
     pub has_new_log: bool,
-}
-
-/// Identifies an outgoing request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestId(pub u64);
-
-/// The reason why a request got no response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequestFailure {
-    /// The connection failed or was closed.
-    Closed,
-    /// No response arrived in time.
-    TimedOut,
-    /// The peer does not support the request.
-    Unsupported,
-}
-
-/// An event for the state machine.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Input {
-    /// The process starts. This must be the first input, and must be given only once.
-    Start,
-    /// The deadline was reached.
-    Deadline,
-    /// A request from another node. An [`Output::Respond`] with the same call id responds to it, in this step or a later one.
-    Request {
-        /// Identifies the call.
-        call_id: CallId,
-        /// The request.
-        request: PeerRequest,
-    },
-    /// An outgoing request has completed or failed.
-    Response {
-        /// The id from [`Output::Send`].
-        id: RequestId,
-        /// The response, or the reason why there is none.
-        response: Result<PeerResponse, RequestFailure>,
-    },
-    /// The log is flushed to disk up to here. Sent after appends, truncations and the installation of a snapshot.
-    Flushed(LogEnd),
-    /// An [`Output::Append`] failed because the records were not valid batches that continue the log.
-    Rejected,
-    /// The log has a voters record at `offset`. It takes effect whether or not it is committed.
-    Voters {
-        /// The offset of the record.
-        offset: Offset,
-        /// The new voter set.
-        voters: VoterSet,
-    },
-    /// The log was truncated. All records at or after `end` were removed.
-    Truncated {
-        /// The new end.
-        end: LogEnd,
-    },
-    /// The process is shutting down, so another voter should become leader.
-    Resign,
-}
-
-/// An action that the caller must execute. Outputs must be executed in order.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Output {
-    /// Write `quorum-state` and sync it.
-    Persist(ElectionState),
-    /// Send a request, and report its result as [`Input::Response`].
-    Send {
-        /// Identifies the request.
-        id: RequestId,
-        /// The destination.
-        to: Address,
-        /// The request.
-        request: PeerRequest,
-    },
-    /// Respond to a request.
-    Respond {
-        /// The call id of the request.
-        call_id: CallId,
-        /// The response.
-        response: PeerResponse,
-    },
-    /// This node became leader. Append a LeaderChangeMessage as the first batch of the epoch, append the voters if the log does
-    /// not have them yet, and flush.
-    Lead {
-        /// The new leader epoch.
-        epoch: LeaderEpoch,
-        /// All voters.
-        voters: Vec<ReplicaKey>,
-        /// The voters that voted for this node.
-        granting: Vec<ReplicaKey>,
-    },
-    /// This node is no longer the leader.
-    Resigned,
-    /// Append a KRaftVoters record, then flush.
-    AppendVoters(VoterSet),
-    /// Append the leader's batches and flush, or report [`Input::Rejected`].
-    Append(Bytes),
-    /// Truncate the log where it diverges from the leader's. The value is the diverging epoch with its end offset on the leader.
-    Truncate(LogEnd),
-    /// Store a chunk of the leader's snapshot. After the last chunk, replace the log with the snapshot.
-    StoreSnapshot(SnapshotChunk),
-    /// All records below this offset are committed.
-    Commit(Offset),
-    /// The leader, its epoch or its address changed.
-    LeaderChanged,
-    /// The log has caught up and is no longer new ([`Settings::has_new_log`]). Persist this before executing later outputs.
-    CaughtUp,
-    /// The log contradicts committed data, so the process must exit.
-    Fail(String),
 }
 
 #[derive(Debug, Clone)]
