@@ -4,7 +4,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp};
 
 use super::voters::{Address, Endpoint};
 use super::{
-    Ballot, EPOCH_NEVER, ElectionState, FollowerState, PeerRequest, Raft, ReplicaKey, RequestFailure,
+    Ballot, EPOCH_NEVER, ElectionState, FollowerState, Output, PeerRequest, Raft, ReplicaKey, RequestFailure,
     ResponseStatus, Role, StepContext, VoteRequest,
 };
 
@@ -23,8 +23,19 @@ impl Raft {
         self.count(context);
     }
 
+    /// Returns the next epoch, or fails the node if none is left. Only a damaged file or a faulty peer raises the epoch that far.
+    pub(super) fn next_epoch(&self, context: &mut StepContext<'_>) -> Option<LeaderEpoch> {
+        let next = LeaderEpoch(self.election.epoch.0.saturating_add(1));
+        if next == EPOCH_NEVER {
+            let reason = format!("the quorum epoch is {} and cannot increase", self.election.epoch.0);
+            context.outputs.push(Output::Fail(reason));
+            return None;
+        }
+        Some(next)
+    }
+
     fn become_candidate(&mut self, context: &mut StepContext<'_>) {
-        let epoch = LeaderEpoch(self.election.epoch.0 + 1);
+        let Some(epoch) = self.next_epoch(context) else { return };
         self.election = ElectionState { epoch, leader: None, voted: Some(self.settings.local) };
         self.leader_endpoints.clear();
         self.persist(context);

@@ -223,7 +223,8 @@ impl Raft {
         let (unacknowledged, successors, deadline) = (unacknowledged.clone(), successors.clone(), *deadline);
         if deadline <= context.now && !self.is_stopping {
             // Move to a higher epoch, so that other nodes stop treating this node as the leader of the old one.
-            self.become_unattached(context, LeaderEpoch(self.election.epoch.0 + 1), None);
+            let epoch = self.next_epoch(context)?;
+            self.become_unattached(context, epoch, None);
             return Some(context.now);
         }
         for (key, to) in self.others() {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use milena_protocol::{Bytes, ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
 
 use super::*;
+use crate::machine::CallId;
 use cluster::{Cluster, Counters, address, key, settings, voters};
 use log::MemoryLog;
 
@@ -40,6 +41,17 @@ fn epochs_too_far_ahead_are_rejected() {
         assert_eq!(node.epoch(), LeaderEpoch(4));
     }
     assert!(request_vote(&mut node, &log, vote_request(2, 4 + EPOCHS_AHEAD_MAX, (5, 1), false)).1);
+}
+
+#[test]
+fn voter_fails_when_no_epoch_is_left() {
+    let log = MemoryLog::from_epochs(&[1]);
+    for epoch in [i32::MAX - 1, i32::MAX] {
+        let mut node = raft(&[1], at(epoch, None, None), &log);
+        let outputs = node.step(Timestamp(0), &log, Input::Start);
+        assert!(matches!(outputs[..], [Output::Fail(_)]), "{outputs:?}");
+        assert_eq!(node.epoch(), LeaderEpoch(epoch));
+    }
 }
 
 /// Returns the status that a follower of node 5 in epoch 4 responds with.
