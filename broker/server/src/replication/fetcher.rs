@@ -175,7 +175,7 @@ impl Followers {
         fetching.follow(key, partition.clone(), epoch);
         table.fetchers.insert(id, fetching.clone());
         let (shared, run) = (self.0.clone(), fetching);
-        let span = tracing::info_span!(parent: None, "fetcher", leader = leader.0);
+        let span = tracing::info_span!(parent: None, "fetcher", leader = leader.0, number = id.number);
         task::spawn_essential("fetcher", async move {
             run.run(&shared.links, &shared.partitions, &shared.stop).instrument(span).await
         });
