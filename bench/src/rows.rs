@@ -81,12 +81,7 @@ impl Bench {
     /// Reports several measurements that have no goal.
     fn record_all<const N: usize>(&mut self, label: &str, measures: [&str; N], results: &[(Peer, [f64; N])]) {
         for (index, name) in measures.into_iter().enumerate() {
-            self.record(
-                &format!("{label}: {name}"),
-                results,
-                None,
-                (|all: &[f64; N]| all[index], Goal::None),
-            );
+            self.record(&format!("{label}: {name}"), results, None, |all: &[f64; N]| all[index], Goal::None);
         }
     }
 
@@ -118,7 +113,8 @@ impl Bench {
         label: &str,
         results: &[(Peer, T)],
         floor: Option<f64>,
-        (measure, goal): (impl Fn(&T) -> f64, Goal),
+        measure: impl Fn(&T) -> f64,
+        goal: Goal,
     ) {
         let value_for =
             |target: Peer| results.iter().find(|(peer, _)| *peer == target).map(|(_, value)| measure(value));

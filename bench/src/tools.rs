@@ -14,7 +14,8 @@ const CLIENT_JVM: &[&str] = &["-Xmx512m", "-Dlog4j2.level=ERROR"];
 pub(crate) fn producer_performance(
     address: &str,
     topic: &str,
-    (records, record_bytes): (u64, usize),
+    records: u64,
+    record_bytes: usize,
     client: &[&str],
 ) -> anyhow::Result<f64> {
     let (records, record_bytes) = (records.to_string(), record_bytes.to_string());

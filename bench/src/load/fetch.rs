@@ -30,7 +30,8 @@ impl Fetch {
         let mut connections = JoinSet::new();
         for partition in 0..self.partitions {
             let frame = FetchFrame::new(topic, partition, PARTITION_BYTES_MAX)?;
-            connections.spawn(connection(*self, target.connect().await?, frame));
+            let (reader, writer) = target.connect().await?;
+            connections.spawn(connection(*self, reader, writer, frame));
         }
         let mut totals = Totals::default();
         while let Some(ended) = connections.join_next().await {
@@ -42,7 +43,8 @@ impl Fetch {
 
 async fn connection(
     load: Fetch,
-    (reader, mut writer): (Reader, Writer),
+    reader: Reader,
+    mut writer: Writer,
     mut frame: FetchFrame,
 ) -> anyhow::Result<Totals> {
     let (mut reader, mut response) = (BufReader::with_capacity(16, reader), Vec::new());

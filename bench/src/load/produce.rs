@@ -45,8 +45,8 @@ impl Produce {
         for index in 0..self.connections {
             let partition = index % self.partitions;
             let frame = ProduceFrame::new(topic, partition, self.partitions, &self.shape)?;
-            let stream = targets[partition % targets.len()].connect().await?;
-            connections.spawn_local(connection(*self, stream, frame, left.clone()));
+            let (reader, writer) = targets[partition % targets.len()].connect().await?;
+            connections.spawn_local(connection(*self, reader, writer, frame, left.clone()));
         }
         let mut totals = Totals::default();
         while let Some(ended) = connections.join_next().await {
@@ -58,7 +58,8 @@ impl Produce {
 
 async fn connection(
     load: Produce,
-    (reader, mut writer): (Reader, Writer),
+    reader: Reader,
+    mut writer: Writer,
     mut frame: ProduceFrame,
     left: Rc<Cell<u64>>,
 ) -> anyhow::Result<Totals> {

@@ -94,7 +94,7 @@ pub(super) fn three_brokers(bench: &mut Bench) -> anyhow::Result<()> {
         ("processor time of each with them, idle, %", |it| it.idle_percent, Goal::AtMost(1.0)),
     ];
     for (label, it, goal) in rows {
-        bench.record(&format!("three brokers: {label}"), &results, None, (it, goal));
+        bench.record(&format!("three brokers: {label}"), &results, None, it, goal);
     }
     Ok(())
 }

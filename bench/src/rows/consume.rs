@@ -51,26 +51,40 @@ fn consume(bench: &mut Bench, size: &str, shape: Shape, requests: u64, cpu_goal:
     let (pread, sendfile) = (pread?, sendfile?);
     let rate = |(totals, cost): &(Totals, Cost)| totals.bytes as f64 / MB / cost.seconds;
     let cpu = |(totals, cost): &(Totals, Cost)| cost.cpu_seconds / (totals.bytes as f64 / GIB);
-    let native = (|result: &ConsumeResults| rate(&result.native), Goal::AtLeastTimesKafka(1.0));
-    bench.record(&format!("consume {size}: MB/s (floor: sendfile)"), &results, Some(rate(&sendfile)), native);
-    let native = (|result: &ConsumeResults| cpu(&result.native), Goal::AtMost(cpu_goal));
+    bench.record(
+        &format!("consume {size}: MB/s (floor: sendfile)"),
+        &results,
+        Some(rate(&sendfile)),
+        |result: &ConsumeResults| rate(&result.native),
+        Goal::AtLeastTimesKafka(1.0),
+    );
     bench.record(
         &format!("consume {size}: CPU s per GiB (floor: sendfile)"),
         &results,
         Some(cpu(&sendfile)),
-        native,
+        |result: &ConsumeResults| cpu(&result.native),
+        Goal::AtMost(cpu_goal),
     );
-    let native = (|result: &ConsumeResults| cpu(&result.native), Goal::None);
     bench.record(
         &format!("consume {size}: CPU s per GiB (floor: pread)"),
         &results,
         Some(cpu(&pread)),
-        native,
+        |result: &ConsumeResults| cpu(&result.native),
+        Goal::None,
     );
-    let tool = (|result: &ConsumeResults| result.tool.0, Goal::AtLeastTimesKafka(1.0));
-    bench.record(&format!("ConsumerPerformance {size}: MB/s"), &results, None, tool);
-    let tool =
-        (|result: &ConsumeResults| result.tool.1.cpu_seconds / (bytes as f64 / GIB), Goal::AtMost(cpu_goal));
-    bench.record(&format!("ConsumerPerformance {size}: CPU s per GiB"), &results, None, tool);
+    bench.record(
+        &format!("ConsumerPerformance {size}: MB/s"),
+        &results,
+        None,
+        |result: &ConsumeResults| result.tool.0,
+        Goal::AtLeastTimesKafka(1.0),
+    );
+    bench.record(
+        &format!("ConsumerPerformance {size}: CPU s per GiB"),
+        &results,
+        None,
+        |result: &ConsumeResults| result.tool.1.cpu_seconds / (bytes as f64 / GIB),
+        Goal::AtMost(cpu_goal),
+    );
     Ok(())
 }

@@ -16,7 +16,8 @@ fn run<const N: usize>(
     server: &Server,
     topic: &str,
     protocol: &str,
-    [members, partitions]: [usize; 2],
+    members: usize,
+    partitions: usize,
 ) -> anyhow::Result<[f64; N]> {
     let mut program = Command::new(paths::cache().join("clients/franz"));
     program.args([
@@ -52,7 +53,7 @@ pub(super) fn rebalances(bench: &mut Bench) -> anyhow::Result<()> {
             let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
             let response = frame::exchange(&mut frame::connect(&server.address)?, 1, &request)?;
             ensure!(response.responses.iter().all(|it| it.error_code == 0), "{response:?}");
-            run(server, topic, protocol, [members, partitions])
+            run(server, topic, protocol, members, partitions)
         })?;
         let measures = ["s after a start", "s after a crash", "longest pause of the others, ms"];
         bench.record_all(&format!("{protocol} group of {members}"), measures, &results);
@@ -62,8 +63,7 @@ pub(super) fn rebalances(bench: &mut Bench) -> anyhow::Result<()> {
 
 pub(super) fn sharing(bench: &mut Bench) -> anyhow::Result<()> {
     let results = bench.each(4, |server, topic| {
-        let ([rate, records, p50_ms, p99_ms], cost) =
-            measure(server, || run(server, topic, "share", [8, 4]))?;
+        let ([rate, records, p50_ms, p99_ms], cost) = measure(server, || run(server, topic, "share", 8, 4))?;
         Ok([rate, cost.cpu_seconds * 1e6 / records, p50_ms, p99_ms])
     })?;
     let measures =

@@ -45,6 +45,6 @@ fn record_latency(bench: &mut Bench, label: &str, results: &[(Peer, Latency)], f
         [("p50", |latency| latency.p50), ("p99", |latency| latency.p99), ("p99.9", |latency| latency.p999)];
     let goal = Goal::AtMostTimesKafka(THIRD);
     for (name, quantile) in quantiles {
-        bench.record(&format!("{label}: {name} ms"), results, floor.as_ref().map(quantile), (quantile, goal));
+        bench.record(&format!("{label}: {name} ms"), results, floor.as_ref().map(quantile), quantile, goal);
     }
 }

@@ -24,12 +24,7 @@ pub(super) fn start(bench: &mut Bench) -> anyhow::Result<()> {
         }
         results.push((peer, slowest));
     }
-    bench.record(
-        "start to the first response, s",
-        &results,
-        None,
-        (Duration::as_secs_f64, Goal::AtMost(0.1)),
-    );
+    bench.record("start to the first response, s", &results, None, Duration::as_secs_f64, Goal::AtMost(0.1));
     Ok(())
 }
 
@@ -48,6 +43,6 @@ fn record_memory(bench: &mut Bench, label: &str, limit: f64) -> anyhow::Result<(
     let memory = |(peer, broker): &(Peer, Server)| anyhow::Ok((*peer, broker.memory()?));
     let results = bench.brokers.iter().map(memory).collect::<anyhow::Result<Vec<_>>>()?;
     let total = |memory: &Memory| (memory.anonymous + memory.file) / MIB;
-    bench.record(label, &results, None, (total, Goal::AtMost(limit)));
+    bench.record(label, &results, None, total, Goal::AtMost(limit));
     Ok(())
 }

@@ -103,9 +103,9 @@ fn native(bench: &mut Bench, row: &Native) -> anyhow::Result<()> {
     let floor = run(&floor, "floor", Produce { checked: false, ..row.load })?;
     let rate = |(totals, cost): &(Totals, Cost)| totals.records as f64 / cost.seconds;
     let cpu = |(totals, cost): &(Totals, Cost)| cost.cpu_seconds / row.per.units(totals, &row.load);
-    bench.record(&format!("{}: records/s", row.name), &results, Some(rate(&floor)), (rate, row.rate));
+    bench.record(&format!("{}: records/s", row.name), &results, Some(rate(&floor)), rate, row.rate);
     let label = format!("{}: CPU s per {}", row.name, row.per.name());
-    bench.record(&label, &results, Some(cpu(&floor)), (cpu, row.cpu));
+    bench.record(&label, &results, Some(cpu(&floor)), cpu, row.cpu);
     Ok(())
 }
 
@@ -131,15 +131,16 @@ pub(super) fn perf_hundred_kilobytes(bench: &mut Bench) -> anyhow::Result<()> {
 fn perf(bench: &mut Bench, size: &str, records: u64, record_bytes: usize) -> anyhow::Result<()> {
     let client = ["acks=1", "batch.size=65536"];
     let results = bench.each(1, |broker, topic| {
-        let work = (records, record_bytes);
         broker.touch_memory(records * record_bytes as u64)?;
-        measure(broker, || tools::producer_performance(&broker.address, topic, work, &client))
+        measure(broker, || {
+            tools::producer_performance(&broker.address, topic, records, record_bytes, &client)
+        })
     })?;
     let rate = |(rate, _): &(f64, Cost)| *rate;
     let gibibytes = records as f64 * record_bytes as f64 / GIB;
     let cpu = |(_, cost): &(f64, Cost)| cost.cpu_seconds / gibibytes;
     let goal = Goal::AtLeastTimesKafka(1.0);
-    bench.record(&format!("ProducerPerformance {size}: records/s"), &results, None, (rate, goal));
-    bench.record(&format!("ProducerPerformance {size}: CPU s per GiB"), &results, None, (cpu, Goal::None));
+    bench.record(&format!("ProducerPerformance {size}: records/s"), &results, None, rate, goal);
+    bench.record(&format!("ProducerPerformance {size}: CPU s per GiB"), &results, None, cpu, Goal::None);
     Ok(())
 }

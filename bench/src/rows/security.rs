@@ -184,8 +184,8 @@ pub(super) fn tls(bench: &mut Bench) -> anyhow::Result<()> {
         let cpu =
             move |both: &[(Totals, Cost); 2]| both[index].1.cpu_seconds / (both[index].0.bytes as f64 / GIB);
         let label = format!("{label} 1 KB over TLS");
-        bench.record(&format!("{label}: MiB/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
-        bench.record(&format!("{label}: CPU s per GiB"), &results, None, (cpu, Goal::AtMostTimesKafka(0.5)));
+        bench.record(&format!("{label}: MiB/s"), &results, None, rate, Goal::AtLeastTimesKafka(2.0));
+        bench.record(&format!("{label}: CPU s per GiB"), &results, None, cpu, Goal::AtMostTimesKafka(0.5));
     }
     Ok(())
 }
@@ -207,10 +207,10 @@ pub(super) fn acls(bench: &mut Bench) -> anyhow::Result<()> {
         Ok([few, least()?])
     })?;
     let label = "produce 100 B a request over TLS: CPU us a request";
-    bench.record(&format!("{label}, 1 ACL"), &results, None, (|both: &[f64; 2]| both[0], Goal::None));
-    bench.record(&format!("{label}, 10,000 ACLs"), &results, None, (|both: &[f64; 2]| both[1], Goal::None));
+    bench.record(&format!("{label}, 1 ACL"), &results, None, |both: &[f64; 2]| both[0], Goal::None);
+    bench.record(&format!("{label}, 10,000 ACLs"), &results, None, |both: &[f64; 2]| both[1], Goal::None);
     let more = |both: &[f64; 2]| (both[1] - both[0]).max(0.0);
-    bench.record("10,000 ACLs: additional CPU us a request", &results, None, (more, Goal::AtMost(1.0)));
+    bench.record("10,000 ACLs: additional CPU us a request", &results, None, more, Goal::AtMost(1.0));
     Ok(())
 }
 
@@ -234,12 +234,13 @@ pub(super) fn authentication(bench: &mut Bench) -> anyhow::Result<()> {
     })?;
     let rate = |((), cost): &((), Cost)| AUTHENTICATIONS as f64 / cost.seconds;
     let cpu = |((), cost): &((), Cost)| cost.cpu_seconds * 1000.0 / AUTHENTICATIONS as f64;
-    bench.record("SCRAM-SHA-512: authentications/s", &results, None, (rate, Goal::AtLeastTimesKafka(1.0)));
+    bench.record("SCRAM-SHA-512: authentications/s", &results, None, rate, Goal::AtLeastTimesKafka(1.0));
     bench.record(
         "SCRAM-SHA-512: CPU ms per authentication",
         &results,
         None,
-        (cpu, Goal::AtMostTimesKafka(0.5)),
+        cpu,
+        Goal::AtMostTimesKafka(0.5),
     );
     Ok(())
 }

@@ -38,7 +38,8 @@ fn run(
     server: &Server,
     topic: &str,
     mode: &str,
-    [seconds, producers]: [&str; 2],
+    seconds: &str,
+    producers: &str,
 ) -> anyhow::Result<RunTotals> {
     let mut program = Command::new(paths::cache().join("clients/franz"));
     program.args([&server.address, topic, "measure", mode, seconds, producers]);
@@ -57,22 +58,21 @@ pub(super) fn producers(bench: &mut Bench) -> anyhow::Result<()> {
         ("one record a transaction, 16 producers", "single", "16"),
         ("one record a transaction, 1,000 producers", "single", "1000"),
     ] {
-        let results =
-            bench.each(PARTITIONS, |server, topic| run(server, topic, mode, [SECONDS, producers]))?;
+        let results = bench.each(PARTITIONS, |server, topic| run(server, topic, mode, SECONDS, producers))?;
         let rate = |totals: &RunTotals| match mode {
             "interval" => totals.records / totals.seconds,
             _ => totals.transactions / totals.seconds,
         };
         let unit = if mode == "interval" { "records/s" } else { "transactions/s" };
-        bench.record(&format!("{label}: {unit}"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
+        bench.record(&format!("{label}: {unit}"), &results, None, rate, Goal::AtLeastTimesKafka(2.0));
         let cpu = format!("{label}: CPU ms per transaction");
-        bench.record(&cpu, &results, None, (RunTotals::cpu_ms_each, THIRD));
+        bench.record(&cpu, &results, None, RunTotals::cpu_ms_each, THIRD);
     }
     for producers in ["16", "1000"] {
         let results =
-            bench.each(PARTITIONS, |server, topic| run(server, topic, "paced", [SECONDS, producers]))?;
+            bench.each(PARTITIONS, |server, topic| run(server, topic, "paced", SECONDS, producers))?;
         let label = format!("400 transactions a second of {producers} producers: p99 of a commit, ms");
-        bench.record(&label, &results, None, (|totals: &RunTotals| totals.p99_ms, THIRD));
+        bench.record(&label, &results, None, |totals: &RunTotals| totals.p99_ms, THIRD);
     }
     Ok(())
 }
@@ -83,14 +83,14 @@ pub(super) fn copies(bench: &mut Bench) -> anyhow::Result<()> {
     let results = bench.each(PARTITIONS, |server, topic| {
         let copies = format!("{topic}-copies");
         server.create_topic(&copies, PARTITIONS)?;
-        let totals = run(server, topic, "copy", [SECONDS, "2"])?;
+        let totals = run(server, topic, "copy", SECONDS, "2")?;
         server.delete_topic(&copies)?;
         Ok(totals)
     })?;
     let rate = |totals: &RunTotals| totals.records / totals.seconds;
-    bench.record(&format!("{label}: records/s"), &results, None, (rate, Goal::AtLeastTimesKafka(2.0)));
+    bench.record(&format!("{label}: records/s"), &results, None, rate, Goal::AtLeastTimesKafka(2.0));
     let cpu = format!("{label}: CPU ms per transaction");
-    bench.record(&cpu, &results, None, (RunTotals::cpu_ms_each, THIRD));
+    bench.record(&cpu, &results, None, RunTotals::cpu_ms_each, THIRD);
     Ok(())
 }
 
@@ -98,14 +98,14 @@ pub(super) fn copies(bench: &mut Bench) -> anyhow::Result<()> {
 pub(super) fn recovery(bench: &mut Bench) -> anyhow::Result<()> {
     let mut results = Vec::new();
     for (peer, server) in std::mem::take(&mut bench.brokers) {
-        run(&server, "none", "begin", ["0", IDS]).with_context(|| format!("with {}", peer.name()))?;
+        run(&server, "none", "begin", "0", IDS).with_context(|| format!("with {}", peer.name()))?;
         let killed = Instant::now();
         let server = server.restart()?;
-        run(&server, "none", "begin", ["0", "200"])?;
+        run(&server, "none", "begin", "0", "200")?;
         results.push((peer, killed.elapsed().as_secs_f64()));
         bench.brokers.push((peer, server));
     }
     let label = "killed with 10,000 transactional ids: s until 200 of all partitions are served";
-    bench.record(label, &results, None, (|seconds: &f64| *seconds, THIRD));
+    bench.record(label, &results, None, |seconds: &f64| *seconds, THIRD);
     Ok(())
 }
