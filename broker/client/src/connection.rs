@@ -131,10 +131,13 @@ impl Connection {
         let end = Arc::new(CloseSignal::default());
         let (bytes_max, ended) = (options.response_bytes_max, end.clone());
         match &options.security.tls {
-            None => spawn(transport::run(stream.into_split(), queue, bytes_max, ended)),
+            None => {
+                let (reader, writer) = stream.into_split();
+                spawn(transport::run(reader, writer, queue, bytes_max, ended))
+            }
             Some(tls) => {
-                let halves = tokio::io::split(tls.connect(address, stream).await.map_err(failed)?);
-                spawn(transport::run(halves, queue, bytes_max, ended))
+                let (reader, writer) = tokio::io::split(tls.connect(address, stream).await.map_err(failed)?);
+                spawn(transport::run(reader, writer, queue, bytes_max, ended))
             }
         };
         let connection = Self {

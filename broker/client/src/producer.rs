@@ -220,11 +220,11 @@ impl Producer {
         let queue = partitions.entry(key).or_insert_with_key(|(topic, index)| {
             // The buffer permits limit the queue, because every queued record holds some.
             let (queue, records) = mpsc::unbounded_channel();
-            let topic_partition = (topic.clone(), *index);
             spawn(
                 partition::Sender::new(
                     self.shared.clone(),
-                    topic_partition,
+                    topic.clone(),
+                    *index,
                     records,
                     self.flushes.subscribe(),
                 )

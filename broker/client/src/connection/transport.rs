@@ -46,7 +46,8 @@ impl PendingCalls {
 
 /// Runs until the last handle is dropped, the peer closes the connection, or an error occurs. Pending calls then fail.
 pub(super) async fn run(
-    (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    reader: impl AsyncRead + Unpin,
+    writer: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Call>,
     response_bytes_max: usize,
     end: Arc<CloseSignal>,

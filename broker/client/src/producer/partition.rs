@@ -38,7 +38,8 @@ pub(super) struct Sender {
 impl Sender {
     pub(super) fn new(
         shared: Arc<Shared>,
-        (topic, index): (String, PartitionIndex),
+        topic: String,
+        index: PartitionIndex,
         records: mpsc::UnboundedReceiver<QueuedRecord>,
         flushes: watch::Receiver<usize>,
     ) -> Self {
