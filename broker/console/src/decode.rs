@@ -85,15 +85,16 @@ impl Decoder {
                 Err(error) => note = Some(format!("Schema {id}: {error}")),
             }
         }
-        let decoded = known.unwrap_or_else(|| without_schema(field, format, self.bytes_max));
-        DisplayValue { note, ..DisplayValue::new(field, decoded, self.bytes_max) }
+        let (format, text) = known.unwrap_or_else(|| without_schema(field, format, self.bytes_max));
+        DisplayValue { note, ..DisplayValue::new(field, format, text, self.bytes_max) }
     }
 }
 
 /// Decodes the name or value of a header.
 pub(crate) fn header(field: Option<&Field>, bytes_max: usize) -> DisplayValue {
     field.map_or_else(DisplayValue::null, |field| {
-        DisplayValue::new(field, without_schema(field, "auto", bytes_max), bytes_max)
+        let (format, text) = without_schema(field, "auto", bytes_max);
+        DisplayValue::new(field, format, text, bytes_max)
     })
 }
 
@@ -162,7 +163,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 impl DisplayValue {
-    fn new(field: &Field, (format, mut text): Decoded, bytes_max: usize) -> Self {
+    fn new(field: &Field, format: &'static str, mut text: String, bytes_max: usize) -> Self {
         let is_cut = text.len() > bytes_max;
         text.truncate(text.floor_char_boundary(bytes_max));
         Self { text, format, size_bytes: field.size_bytes, is_cut, note: None }

@@ -6,7 +6,8 @@ use super::*;
 
 fn display(bytes: &[u8], format: &str, bytes_max: usize) -> (&'static str, String) {
     let field = Field { bytes: bytes.to_vec().into(), size_bytes: bytes.len() };
-    let displayed = DisplayValue::new(&field, without_schema(&field, format, bytes_max), bytes_max);
+    let (format, text) = without_schema(&field, format, bytes_max);
+    let displayed = DisplayValue::new(&field, format, text, bytes_max);
     (displayed.format, displayed.to_string())
 }
 

@@ -87,7 +87,10 @@ async fn write(user: ConsoleUser, search: Search, cells: Option<Decoder>, file: 
         while let Some(record) = reader.next().await? {
             match &cells {
                 _ if !search.matches(&record) => {}
-                Some(cells) => text += &lines::csv(*index, &record, &cells.record(&record).await),
+                Some(cells) => {
+                    let [key, value] = cells.record(&record).await;
+                    text += &lines::csv(*index, &record, &key, &value);
+                }
                 None => text += &lines::json(*index, &record)?,
             }
             if text.len() >= CHUNK_BYTES {

@@ -92,7 +92,12 @@ pub(super) fn json(partition: PartitionIndex, record: &Excerpt) -> Result<String
     Ok(format!("{{{position},{key},{value},\"headers\":[{headers}]}}\n"))
 }
 
-pub(super) fn csv(partition: PartitionIndex, record: &Excerpt, [key, value]: &[DisplayValue; 2]) -> String {
+pub(super) fn csv(
+    partition: PartitionIndex,
+    record: &Excerpt,
+    key: &DisplayValue,
+    value: &DisplayValue,
+) -> String {
     let displayed = |field| decode::header(field, CSV_HEADER_BYTES_MAX);
     let headers = record
         .headers
