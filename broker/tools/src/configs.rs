@@ -232,7 +232,7 @@ async fn alter(
         return Err(Failure::Usage(message.to_owned()));
     }
     if entity.has_quotas() {
-        return quotas::alter(cluster, entities, (&added, &deleted), out).await;
+        return quotas::alter(cluster, entities, &added, &deleted, out).await;
     }
     let config = |name: &str, config_operation, value: &str| AlterableConfig {
         name: name.into(),

@@ -170,15 +170,15 @@ fn partition(options: &Options) -> Result<(String, i32), Failure> {
 }
 
 /// Returns the leader of a partition.
-async fn leader(cluster: &Cluster, (topic, partition): &(String, i32)) -> Result<NodeId, ClientError> {
+async fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<NodeId, ClientError> {
     let absent = |code| ClientError::from(Refused { code, message: None });
     cluster
         .retry(async || {
-            let mut topics = cluster.admin.describe_topics(std::slice::from_ref(topic)).await?;
+            let mut topics = cluster.admin.describe_topics(&[topic.to_owned()]).await?;
             let found = topics
                 .remove(topic)
                 .unwrap_or(Err(Refused { code: ErrorCode::UnknownTopicOrPartition, message: None }))?;
-            let found = found.partitions.iter().find(|found| found.index.0 == *partition);
+            let found = found.partitions.iter().find(|found| found.index.0 == partition);
             found
                 .ok_or_else(|| absent(ErrorCode::UnknownTopicOrPartition))?
                 .leader
@@ -210,7 +210,7 @@ async fn describe_producers(options: &Options, cluster: &Cluster, out: &mut Out)
     let described = async {
         let node = match broker {
             Some(broker) => NodeId(broker),
-            None => leader(cluster, &partition).await?,
+            None => leader(cluster, &partition.0, partition.1).await?,
         };
         producers(cluster, node, &partition.0, vec![partition.1]).await
     };
@@ -244,7 +244,7 @@ async fn abort(options: &Options, cluster: &Cluster) -> Result<(), Failure> {
     let partition = partition(options)?;
     let name = format!("{}-{}", partition.0, partition.1);
     let action = format!("Failed to validate producer state for partition {name}");
-    let leader = leader(cluster, &partition).await.map_err(|error| failed(&action, &error))?;
+    let leader = leader(cluster, &partition.0, partition.1).await.map_err(|error| failed(&action, &error))?;
     let (producer_id, epoch, coordinator_epoch) = match options.number::<i64>("start-offset")? {
         Some(start) => {
             let producers = producers(cluster, leader, &partition.0, vec![partition.1]);

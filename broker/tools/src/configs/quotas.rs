@@ -31,7 +31,8 @@ impl Entity {
 pub(super) async fn alter(
     cluster: &Cluster,
     entities: &[Entity],
-    (added, deleted): (&[(String, String)], &[String]),
+    added: &[(String, String)],
+    deleted: &[String],
     out: &mut Out,
 ) -> Result<(), Failure> {
     let fail = |message: String| Err(Failure::Failed(message));
@@ -49,7 +50,7 @@ pub(super) async fn alter(
             let message = "Cannot alter both quota and SCRAM credential configs simultaneously for 'users'";
             return fail(message.to_owned());
         }
-        return users::alter(cluster, user, (added, deleted), out).await;
+        return users::alter(cluster, user, added, deleted, out).await;
     }
     let kind = entities[0].kind;
     let known = if kind == "ips" { &IP_QUOTA_KEYS[..] } else { &CLIENT_QUOTA_KEYS };

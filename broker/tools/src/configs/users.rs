@@ -31,7 +31,8 @@ fn mechanism(name: &str) -> Result<(Mechanism, i8), Failure> {
 pub(super) async fn alter(
     cluster: &Cluster,
     user: &str,
-    (added, deleted): (&[(String, String)], &[String]),
+    added: &[(String, String)],
+    deleted: &[String],
     out: &mut Out,
 ) -> Result<(), Failure> {
     let deletions = deleted.iter().map(|name| {

@@ -58,11 +58,12 @@ pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, Sc
         let bare = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
         Ok((name, bare.unwrap_or(value)))
     });
-    from_parts((mechanism, hash), parts.collect::<Result<_, ScramError>>()?)
+    from_parts(mechanism, hash, parts.collect::<Result<_, ScramError>>()?)
 }
 
 fn from_parts(
-    (mechanism, hash): (&str, Hash),
+    mechanism: &str,
+    hash: Hash,
     mut parts: BTreeMap<&str, &str>,
 ) -> Result<UserScramCredentialRecord, ScramError> {
     let name = parts.remove("name").ok_or(ScramError::NoName)?;
