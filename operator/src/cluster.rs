@@ -186,7 +186,7 @@ async fn update_budgets(
         .and_then(Result::ok);
     let budget = roll::budget(view.as_ref(), &pods, &Roll::Settled, false);
     for role in observed.stateful_sets.keys() {
-        let manifest = resources::disruption_budget((&key, uid), *role, budget);
+        let manifest = resources::disruption_budget(&key, uid, *role, budget);
         apply_one(operator, &key, observed, &manifest).await?;
     }
     let is_settled = view.is_some_and(|view| view.can_stop_any_node());

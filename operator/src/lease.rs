@@ -44,7 +44,8 @@ impl Candidate {
     /// Creates a candidate for the Lease `name` in `namespace`.
     pub(crate) fn new(
         client: Client,
-        (namespace, name): (&str, &str),
+        namespace: &str,
+        name: &str,
         identity: &str,
         duration: Duration,
     ) -> Self {

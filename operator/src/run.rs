@@ -66,8 +66,13 @@ pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
     let config = Config::infer().await.context("find the API server")?;
     let client = connect(&config, RESPONSE_TIMEOUT)?;
     let watch_client = connect(&config, WATCH_TIMEOUT)?;
-    let lease = (options.namespace.as_str(), options.lease.as_str());
-    let candidate = Candidate::new(client.clone(), lease, &options.identity, options.lease_duration);
+    let candidate = Candidate::new(
+        client.clone(),
+        &options.namespace,
+        &options.lease,
+        &options.identity,
+        options.lease_duration,
+    );
     let acquired = stop.run_until_cancelled(candidate.acquire(|reached| readiness.set(reached))).await;
     let Some(lease) = acquired else { return Ok(()) };
     let process = Process { options, client, watch_client, metrics, readiness, stop, tasks };

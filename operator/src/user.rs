@@ -141,8 +141,7 @@ async fn with_cluster(
 async fn ensure_certificate(operator: &Operator, managed_user: ManagedUser, issuer: &Issuer) -> ManagedUser {
     let Credential::Certificate(validity) = *managed_user.credential() else { return managed_user };
     let applied = managed_user.resource.status.as_ref().and_then(status::applied_secret);
-    let secret_state =
-        certificate::ensure(operator, &managed_user.resource, (validity, applied), issuer).await;
+    let secret_state = certificate::ensure(operator, &managed_user.resource, validity, applied, issuer).await;
     ManagedUser { certificate: secret_state.map(Some).map_err(|error| error.health()), ..managed_user }
 }
 

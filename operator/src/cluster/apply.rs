@@ -191,8 +191,7 @@ fn check_owner(manifest: &Manifest, found: &Value) -> Result<(), ApplyError> {
     let ours = &manifest.body["metadata"]["ownerReferences"][0];
     let field = |name: &str| ours[name].as_str().unwrap_or_default();
     let is_labelled = covers(&found["metadata"]["labels"], &manifest.body["metadata"]["labels"]);
-    let (object, ours) = ((manifest.kind, manifest.name.as_str()), (field("name"), field("uid")));
-    check_owners(object, ours, &owners, is_labelled)
+    check_owners(manifest.kind, &manifest.name, field("name"), field("uid"), &owners, is_labelled)
 }
 
 /// Checks that a Secret is owned by this cluster.
@@ -202,13 +201,15 @@ pub(crate) fn check_secret(
     name: &str,
     owners: &[OwnerReference],
 ) -> Result<(), ApplyError> {
-    check_owners((Kind::Secret, name), (&key.name, uid), owners, false)
+    check_owners(Kind::Secret, name, &key.name, uid, owners, false)
 }
 
 /// Checks the controller owner of an object. `may_adopt` allows an object that has no owner.
 fn check_owners(
-    (kind, name): (Kind, &str),
-    (cluster, uid): (&str, &str),
+    kind: Kind,
+    name: &str,
+    cluster: &str,
+    uid: &str,
     owners: &[OwnerReference],
     may_adopt: bool,
 ) -> Result<(), ApplyError> {

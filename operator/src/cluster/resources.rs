@@ -182,14 +182,16 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Ve
     for (kind, body) in console::objects(cluster, context.console_broker) {
         parts.push((kind, Role::Broker, key.console(), body));
     }
-    let owner = (key, cluster.uid.as_str());
-    parts.into_iter().map(|(kind, role, name, body)| manifest(owner, kind, role, name, body)).collect()
+    parts
+        .into_iter()
+        .map(|(kind, role, name, body)| manifest(key, &cluster.uid, kind, role, name, body))
+        .collect()
 }
 
 /// Builds the PodDisruptionBudget of a role. It does not depend on the spec.
-pub(crate) fn disruption_budget(owner: (&ClusterKey, &str), role: Role, budget: Budget) -> Manifest {
-    let body = policies::disruption_budget(owner.0, role, budget.for_role(role));
-    manifest(owner, Kind::PodDisruptionBudget, role, owner.0.pods(role), body)
+pub(crate) fn disruption_budget(key: &ClusterKey, uid: &str, role: Role, budget: Budget) -> Manifest {
+    let body = policies::disruption_budget(key, role, budget.for_role(role));
+    manifest(key, uid, Kind::PodDisruptionBudget, role, key.pods(role), body)
 }
 
 /// Returns the bootstrap servers of each listener, for the status.
@@ -206,13 +208,7 @@ pub(crate) fn bootstrap_servers(cluster: &ValidatedCluster, external: &Addresses
 }
 
 /// Adds the fields that all objects have: type, name, labels, owner (a cluster and its UID), and the hash of the manifest.
-fn manifest(
-    (key, uid): (&ClusterKey, &str),
-    kind: Kind,
-    role: Role,
-    name: String,
-    mut body: Value,
-) -> Manifest {
+fn manifest(key: &ClusterKey, uid: &str, kind: Kind, role: Role, name: String, mut body: Value) -> Manifest {
     let resource = kind.resource();
     body["apiVersion"] = json!(resource.api_version);
     body["kind"] = json!(resource.kind);

@@ -42,7 +42,8 @@ impl Validity {
 pub(super) async fn ensure(
     operator: &Operator,
     user: &KafkaUser,
-    (validity, applied): (Validity, Option<AppliedSecret>),
+    validity: Validity,
+    applied: Option<AppliedSecret>,
     issuer: &Issuer,
 ) -> Result<AppliedSecret, SecretError> {
     let ca = issuer.ca.as_ref().map_err(Clone::clone)?;

@@ -245,7 +245,7 @@ fn initial_voters_are_cleared_without_restarting_pods() {
 #[test]
 fn budget_is_the_same_for_valid_and_rejected_specs() {
     let key = ClusterKey::new("ns", "demo");
-    let alone = disruption_budget((&key, "uid"), Role::Broker, Budget { brokers: 1, controllers: 1 });
+    let alone = disruption_budget(&key, "uid", Role::Broker, Budget { brokers: 1, controllers: 1 });
     assert!(built("brokers: 3").contains(&alone), "{alone:?}");
 }
 
