@@ -94,8 +94,14 @@ impl Socket {
     }
 }
 
-/// A connection id and one of its ends: 0 is the client, 1 is the server.
-type Side = (u64, usize);
+/// Identifies one end of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SocketKey {
+    /// The id of the connection.
+    id: u64,
+    /// 0 is the client, 1 is the server.
+    side: usize,
+}
 
 #[derive(Debug, Default)]
 struct ListenerState {
@@ -111,7 +117,7 @@ pub(crate) struct Network {
     connections: BTreeMap<u64, [Socket; 2]>,
     listening: BTreeMap<(HostId, u16), ListenerState>,
     /// The arrival times of the segments in flight, earliest first.
-    due: BinaryHeap<Reverse<(u64, u64, Side)>>,
+    due: BinaryHeap<Reverse<(u64, u64, SocketKey)>>,
     /// A sequence number that keeps segments with the same arrival time in order.
     count: u64,
     next_port: u16,
@@ -149,10 +155,10 @@ impl Network {
             .retain(|_, [a, b]| a.is_open || b.is_open || !a.sent.is_empty() || !b.sent.is_empty());
     }
 
-    fn schedule(&mut self, at: u64, side: Side) {
+    fn schedule(&mut self, at: u64, socket: SocketKey) {
         let is_next = self.due.peek().is_none_or(|Reverse((next, ..))| at < *next);
         self.count += 1;
-        self.due.push(Reverse((at, self.count, side)));
+        self.due.push(Reverse((at, self.count, socket)));
         if is_next {
             self.schedule_changed.notify_one();
         }
@@ -160,7 +166,8 @@ impl Network {
 }
 
 impl World {
-    fn send(&mut self, (id, side): Side, segment: Segment) {
+    fn send(&mut self, socket: SocketKey, segment: Segment) {
+        let SocketKey { id, side } = socket;
         let (min, max) = self.network.latency_ms;
         let latency = self.random.between(min, max);
         let now = self.now_ms();
@@ -170,7 +177,7 @@ impl World {
         end.last_at = end.last_at.max(if is_local { now } else { now + latency });
         end.sent.push_back(segment);
         let at = end.last_at;
-        self.network.schedule(at, (id, side));
+        self.network.schedule(at, socket);
     }
 
     fn is_reachable(&self, from: HostId, to: HostId) -> bool {
@@ -192,7 +199,7 @@ impl World {
             let end = &mut ends[side];
             end.last_at = end.last_at.max(now + latency);
             let (count, at) = (std::mem::take(&mut end.stalled), end.last_at);
-            (0..count).for_each(|_| self.network.schedule(at, (id, side)));
+            (0..count).for_each(|_| self.network.schedule(at, SocketKey { id, side }));
         }
     }
 
@@ -228,12 +235,13 @@ impl World {
         let mut ends = [Socket::new(from, own), Socket::new(to_host, to)];
         ends[1].is_open = false;
         network.connections.insert(id, ends);
-        self.send((id, 0), Segment::Syn);
+        self.send(SocketKey { id, side: 0 }, Segment::Syn);
         Ok(id)
     }
 
     /// Closes a socket after its last owner has dropped it.
-    fn close(&mut self, (id, side): Side) {
+    fn close(&mut self, socket: SocketKey) {
+        let SocketKey { id, side } = socket;
         let Some(ends) = self.network.connections.get_mut(&id) else { return };
         let end = &mut ends[side];
         if !end.is_open {
@@ -244,9 +252,9 @@ impl World {
         end.arrived.clear();
         let (has_finished, is_reset) = (std::mem::replace(&mut end.has_sent_fin, true), end.is_reset);
         if is_unread {
-            self.send((id, side), Segment::Rst);
+            self.send(socket, Segment::Rst);
         } else if !has_finished && !is_reset {
-            self.send((id, side), Segment::Fin);
+            self.send(socket, Segment::Fin);
         }
         self.remove_if_closed(id);
     }
@@ -259,7 +267,8 @@ impl World {
     }
 
     /// Delivers the next segment of a side to the other side, or marks it as blocked.
-    fn arrive(&mut self, (id, side): Side) {
+    fn arrive(&mut self, socket: SocketKey) {
+        let SocketKey { id, side } = socket;
         let Some(ends) = self.network.connections.get(&id) else { return };
         let (from, to) = (ends[side].host, ends[1 - side].host);
         let reachable = self.is_reachable(from, to);
@@ -276,11 +285,12 @@ impl World {
         self.network.deliveries += 1;
         let length = if let Segment::Data(bytes) = &segment { bytes.len() as u64 } else { 0 };
         self.record_event(1000 + side as u64, (id << 20) | length);
-        self.receive((id, 1 - side), segment);
+        self.receive(SocketKey { id, side: 1 - side }, segment);
         self.remove_if_closed(id);
     }
 
-    fn receive(&mut self, (id, side): Side, segment: Segment) {
+    fn receive(&mut self, socket: SocketKey, segment: Segment) {
+        let SocketKey { id, side } = socket;
         let Some(ends) = self.network.connections.get_mut(&id) else { return };
         let end = &mut ends[side];
         match segment {
@@ -291,16 +301,16 @@ impl World {
                         (end.is_open, end.is_established) = (true, true);
                         listening.backlog.push_back(id);
                         listening.waiting.take().into_iter().for_each(Waker::wake);
-                        self.send((id, side), Segment::SynAck);
+                        self.send(socket, Segment::SynAck);
                     }
-                    None => self.send((id, side), Segment::Rst),
+                    None => self.send(socket, Segment::Rst),
                 }
             }
             Segment::SynAck => {
                 end.is_established = true;
                 end.wake();
             }
-            Segment::Data(_) if !end.is_open => self.send((id, side), Segment::Rst),
+            Segment::Data(_) if !end.is_open => self.send(socket, Segment::Rst),
             Segment::Data(bytes) => {
                 end.arrived.push_back(bytes);
                 end.wake();
@@ -320,12 +330,12 @@ impl World {
     /// Delivers all segments that are due.
     fn arrive_due(&mut self) {
         let now = self.now_ms();
-        while let Some(Reverse((at, _, side))) = self.network.due.peek().copied() {
+        while let Some(Reverse((at, _, socket))) = self.network.due.peek().copied() {
             if at > now {
                 return;
             }
             self.network.due.pop();
-            self.arrive(side);
+            self.arrive(socket);
         }
     }
 }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{ListenerState, Resolve, Segment, Side, Socket, WINDOW_BYTES};
+use super::{ListenerState, Resolve, Segment, Socket, SocketKey, WINDOW_BYTES};
 use crate::{CURRENT, HostId, with};
 
 /// Maximum size of a segment. A write is split into segments of random size up to this limit.
@@ -56,7 +56,7 @@ impl TcpListener {
                 };
                 while let Some(id) = listening.backlog.pop_front() {
                     if let Some(ends) = network.connections.get(&id) {
-                        return Poll::Ready(Ok((TcpStream::new((id, 1)), ends[0].address)));
+                        return Poll::Ready(Ok((TcpStream::new(SocketKey { id, side: 1 }), ends[0].address)));
                     }
                 }
                 listening.waiting = Some(context.waker().clone());
@@ -80,8 +80,8 @@ impl Drop for TcpListener {
         with(|world| {
             let listening = world.network.listening.remove(&(self.host, self.address.port()));
             for id in listening.into_iter().flat_map(|listening| listening.backlog) {
-                world.send((id, 1), Segment::Rst);
-                world.close((id, 1));
+                world.send(SocketKey { id, side: 1 }, Segment::Rst);
+                world.close(SocketKey { id, side: 1 });
             }
         });
     }
@@ -89,7 +89,7 @@ impl Drop for TcpListener {
 
 /// Owns one end of a connection, and closes it when the last half is dropped.
 #[derive(Debug)]
-struct SocketHandle(Side);
+struct SocketHandle(SocketKey);
 
 impl Drop for SocketHandle {
     fn drop(&mut self) {
@@ -99,12 +99,12 @@ impl Drop for SocketHandle {
 
 impl SocketHandle {
     fn end<R>(&self, act: impl FnOnce(&mut Socket) -> R) -> Option<R> {
-        let (id, side) = self.0;
+        let SocketKey { id, side } = self.0;
         with(|world| world.network.connections.get_mut(&id).map(|ends| act(&mut ends[side])))
     }
 
     fn poll_read(&self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (id, side) = self.0;
+        let SocketKey { id, side } = self.0;
         with(|world| {
             let Some(ends) = world.network.connections.get_mut(&id) else {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -134,7 +134,7 @@ impl SocketHandle {
     }
 
     fn poll_write(&self, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let (id, side) = self.0;
+        let SocketKey { id, side } = self.0;
         with(|world| {
             let bytes_max = usize::try_from(world.random.between(1024, SEGMENT_BYTES_MAX)).unwrap_or(1024);
             let Some(ends) = world.network.connections.get_mut(&id) else {
@@ -152,18 +152,18 @@ impl SocketHandle {
             let count = bytes.len();
             if count > 0 {
                 end.unread_bytes += count;
-                world.send((id, side), Segment::Data(bytes));
+                world.send(self.0, Segment::Data(bytes));
             }
             Poll::Ready(Ok(count))
         })
     }
 
     fn finish(&self) {
-        let (id, side) = self.0;
+        let SocketKey { id, side } = self.0;
         with(|world| {
             let Some(ends) = world.network.connections.get_mut(&id) else { return };
             if !std::mem::replace(&mut ends[side].has_sent_fin, true) {
-                world.send((id, side), Segment::Fin);
+                world.send(self.0, Segment::Fin);
             }
         });
     }
@@ -183,8 +183,8 @@ fn gathered(slices: &[IoSlice<'_>], bytes_max: usize) -> Bytes {
 pub struct TcpStream(SocketHandle);
 
 impl TcpStream {
-    fn new(side: Side) -> Self {
-        Self(SocketHandle(side))
+    fn new(socket: SocketKey) -> Self {
+        Self(SocketHandle(socket))
     }
 
     /// Connects to an address. Waits without a timeout if the peer does not respond.
@@ -193,7 +193,8 @@ impl TcpStream {
     /// `ConnectionRefused` if there is no listener, and name resolution errors.
     pub async fn connect(address: impl Resolve) -> io::Result<Self> {
         let (from, to) = (current_host(), address.resolve()?);
-        let stream = Self::new((with(|world| world.connect(from, to))?, 0));
+        let id = with(|world| world.connect(from, to))?;
+        let stream = Self::new(SocketKey { id, side: 0 });
         let poll_connected = |context: &mut Context<'_>| -> Poll<io::Result<()>> {
             let poll = stream.0.end(|end| {
                 if end.is_reset {
