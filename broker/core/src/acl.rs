@@ -187,9 +187,11 @@ impl Acls {
     /// Checks whether `principal` (such as `User:alice`), connected from `address`, may perform `operation` on the resource.
     pub fn authorize(
         &self,
-        (principal, address): (&ByteString, IpAddr),
+        principal: &ByteString,
+        address: IpAddr,
         operation: Operation,
-        (kind, name): (Kind, &ByteString),
+        kind: Kind,
+        name: &ByteString,
     ) -> Verdict {
         let address = address.to_canonical();
         let mut is_allowed = false;
@@ -236,7 +238,8 @@ impl Acls {
     /// whose resource pattern is not fully covered by a Deny ACL.
     pub fn allows_any(
         &self,
-        (principal, address): (&ByteString, IpAddr),
+        principal: &ByteString,
+        address: IpAddr,
         operation: Operation,
         kind: Kind,
     ) -> bool {

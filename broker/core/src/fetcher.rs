@@ -340,7 +340,8 @@ impl Fetcher {
     pub fn on_position(
         &mut self,
         now: Timestamp,
-        (key, leader_epoch): (Key, LeaderEpoch),
+        key: Key,
+        leader_epoch: LeaderEpoch,
         position: Result<Position, StepError>,
     ) {
         let backoff_ms = self.settings.backoff_ms;

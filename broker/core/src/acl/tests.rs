@@ -35,7 +35,7 @@ fn acls(lines: &[&str]) -> Acls {
 }
 
 fn authorize(acls: &Acls, principal: &str, operation: Operation, topic: &str) -> Verdict {
-    acls.authorize((&principal.into(), LOCALHOST), operation, (Kind::Topic, &topic.into()))
+    acls.authorize(&principal.into(), LOCALHOST, operation, Kind::Topic, &topic.into())
 }
 
 #[test]
@@ -68,14 +68,13 @@ fn deny_takes_precedence_and_the_default_is_deny() {
         );
     }
     let from = |address: &str| {
-        let bob = (&"User:bob".into(), address.parse().unwrap());
-        acls.authorize(bob, Read, (Kind::Topic, &"orders".into()))
+        acls.authorize(&"User:bob".into(), address.parse().unwrap(), Read, Kind::Topic, &"orders".into())
     };
     assert_eq!(
         [from("10.0.0.1"), from("::ffff:10.0.0.1"), from("10.0.0.2")].map(|it| it == Verdict::Allowed),
         [true, true, false]
     );
-    let group = acls.authorize((&"User:alice".into(), LOCALHOST), Read, (Kind::Group, &"orders".into()));
+    let group = acls.authorize(&"User:alice".into(), LOCALHOST, Read, Kind::Group, &"orders".into());
     assert_eq!(group, Verdict::NoAcls);
 }
 
@@ -108,7 +107,7 @@ fn removed_acls_leave_no_index_entries() {
 
 #[test]
 fn one_resource_is_enough_for_any() {
-    let allows = |lines: &[&str]| acls(lines).allows_any((&"User:a".into(), LOCALHOST), Write, Kind::Topic);
+    let allows = |lines: &[&str]| acls(lines).allows_any(&"User:a".into(), LOCALHOST, Write, Kind::Topic);
     assert!(allows(&["allow User:a write topic t"]));
     assert!(allows(&["allow User:* write topic t~", "deny User:a write topic ta"]));
     assert!(allows(&["allow User:a write topic *", "deny User:a write topic t~"]));

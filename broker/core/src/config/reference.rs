@@ -51,18 +51,20 @@ pub fn markdown() -> String {
         ),
         ("Broker: tiered storage", "Not implemented yet.", broker::tier::KEYS),
     ];
-    for section in areas {
-        table(&mut page, section, update, effect::for_broker_key);
+    for (title, about, keys) in areas {
+        table(&mut page, title, about, keys, update, effect::for_broker_key);
     }
     let topics = "Set with `kafka-topics.sh --create --config` or `kafka-configs.sh --entity-type topics`. An unset key \
                   takes its value from the broker key in the column *default from*.";
-    table(&mut page, ("Topic", topics, topic::KEYS), from_broker, effect::for_topic_key);
+    table(&mut page, "Topic", topics, topic::KEYS, from_broker, effect::for_topic_key);
     let groups = "Set with `kafka-configs.sh --entity-type groups`.";
-    table(&mut page, ("Group", groups, group::KEYS), from_group, effect::for_group_key);
+    table(&mut page, "Group", groups, group::KEYS, from_group, effect::for_group_key);
     let metrics = "Set with `kafka-client-metrics.sh`.";
     table(
         &mut page,
-        ("Client metrics", metrics, client_metrics::KEYS),
+        "Client metrics",
+        metrics,
+        client_metrics::KEYS,
         |_| String::new(),
         |_| Effect::Unimplemented,
     );
@@ -72,7 +74,9 @@ pub fn markdown() -> String {
 /// Appends one table to the page. `extra` fills the column that differs between tables.
 fn table(
     page: &mut String,
-    (title, about, keys): Section,
+    title: &str,
+    about: &str,
+    keys: &[&'static Key],
     extra: fn(&Key) -> String,
     effect: fn(&Key) -> Effect,
 ) {

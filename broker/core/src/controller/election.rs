@@ -85,7 +85,7 @@ impl Controller {
         for topic in self.image.topics() {
             let mut partitions = Vec::new();
             for (index, partition) in topic.partitions() {
-                match self.elect(requested, topic, (index, partition)) {
+                match self.elect(requested, topic, index, partition) {
                     Err(rejection) if rejection.code == ErrorCode::ElectionNotNeeded => {}
                     result => partitions.push((index, result.map(|record| records.push(record.into())))),
                 }
@@ -108,7 +108,7 @@ impl Controller {
             let partition = topic.partition(PartitionIndex(*index));
             let partition =
                 partition.ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
-            self.elect(requested, topic, (PartitionIndex(*index), partition))
+            self.elect(requested, topic, PartitionIndex(*index), partition)
                 .map(|record| records.push(record.into()))
         };
         (name.clone(), named.partitions.iter().map(|index| (PartitionIndex(*index), elect(index))).collect())
@@ -118,7 +118,8 @@ impl Controller {
         &self,
         requested: ElectionType,
         topic: &TopicImage,
-        (index, partition): (PartitionIndex, &PartitionImage),
+        index: PartitionIndex,
+        partition: &PartitionImage,
     ) -> Result<PartitionChangeRecord, Rejection> {
         let (is_needless, election, failed) = match requested {
             ElectionType::Preferred => (
@@ -185,7 +186,8 @@ impl Controller {
         let all =
             self.image.topics().flat_map(|topic| topic.partitions().map(move |partition| (topic, partition)));
         let selected = all.filter(|(topic, (_, partition))| select(topic, partition));
-        let elected = selected.filter_map(|(topic, partition)| self.elect(requested, topic, partition).ok());
+        let elected = selected
+            .filter_map(|(topic, (index, partition))| self.elect(requested, topic, index, partition).ok());
         elected.take(ELECTIONS_AT_ONCE_MAX).map(MetadataRecord::from).collect()
     }
 }

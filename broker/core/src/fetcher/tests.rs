@@ -85,7 +85,7 @@ fn session_names_only_what_changed() {
     assert_eq!(shape(next(&mut fetcher).unwrap()), (0, 0, vec![(0, 10), (1, 10)], vec![]));
     let steps = fetcher.on_response(NOW, mk_response(77, vec![mk_data(0, 10, b""), mk_data(1, 12, b"xx")]));
     assert_eq!(steps.len(), 2);
-    fetcher.on_position(NOW, (key(1), EPOCH), Ok(at(12, 5)));
+    fetcher.on_position(NOW, key(1), EPOCH, Ok(at(12, 5)));
     assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 1, vec![(1, 12)], vec![]));
     assert_eq!(fetcher.on_response(NOW, mk_response(77, vec![])), []);
     fetcher.unfollow(key(0));
@@ -127,7 +127,7 @@ fn without_a_session_those_that_waited_come_first() {
     let mut fetcher = mk_fetcher(3);
     next(&mut fetcher);
     fetcher.on_response(NOW, mk_response(0, vec![mk_data(0, 12, b"xx")]));
-    fetcher.on_position(NOW, (key(0), EPOCH), Ok(at(12, 5)));
+    fetcher.on_position(NOW, key(0), EPOCH, Ok(at(12, 5)));
     assert_eq!(shape(next(&mut fetcher).unwrap()), (0, 0, vec![(1, 10), (2, 10), (0, 12)], vec![]));
 }
 
@@ -266,7 +266,7 @@ fn leader_waits_only_where_all_that_is_asked_for_is_caught_up() {
     fetcher.on_response(NOW, mk_response(0, vec![mk_data(0, 10, b""), mk_data(1, 12, b"xx")]));
     next(&mut fetcher);
     assert!(!fetcher.is_caught_up(), "the fetched records are not appended yet");
-    fetcher.on_position(NOW, (key(1), EPOCH), Ok(at(12, 5)));
+    fetcher.on_position(NOW, key(1), EPOCH, Ok(at(12, 5)));
     next(&mut fetcher);
     assert!(fetcher.is_caught_up());
     fetcher.follow(key(1), "truck_gps".into(), LeaderEpoch(6), at(12, 5));
@@ -294,7 +294,7 @@ fn records_appended_before_a_rejection_are_not_fetched_again() {
     let mut fetcher = mk_fetcher(1);
     next(&mut fetcher);
     fetcher.on_response(NOW, mk_response(0, vec![mk_data(0, 12, b"xx")]));
-    fetcher.on_position(NOW, (key(0), EPOCH), Err(StepError::Rejected(at(11, 5))));
+    fetcher.on_position(NOW, key(0), EPOCH, Err(StepError::Rejected(at(11, 5))));
     assert_eq!(next(&mut fetcher), None, "the partition backs off");
     let request = fetcher.next_fetch(NOW.plus_ms(DELAY_MS_MIN), 31, &FakeLogs::default()).unwrap();
     assert_eq!(shape(request), (0, 0, vec![(0, 11)], vec![]));

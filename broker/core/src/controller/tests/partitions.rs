@@ -14,9 +14,15 @@ use super::brokers::{Cluster, CodeAndMessage};
 use super::*;
 use crate::metadata::PartitionImage;
 
+/// One partition of an AlterPartition request, and the broker that sends it.
+pub(super) struct Alteration {
+    pub(super) broker_id: i32,
+    pub(super) requested: RequestPartitionData,
+}
+
 impl Cluster {
     /// Returns the leader's id and its AlterPartition request for `isr`. All other fields keep their current values.
-    pub(super) fn mk_alteration(&self, index: i32, isr: &[i32]) -> (i32, RequestPartitionData) {
+    pub(super) fn mk_alteration(&self, index: i32, isr: &[i32]) -> Alteration {
         let partition = self.partition(index);
         let replica = |id: &i32| BrokerState {
             broker_id: *id,
@@ -30,13 +36,14 @@ impl Cluster {
             leader_recovery_state: 0,
             ..Default::default()
         };
-        (partition.leader.0, requested)
+        Alteration { broker_id: partition.leader.0, requested }
     }
 
     pub(super) fn alter(
         &mut self,
-        (broker_id, requested): (i32, RequestPartitionData),
+        alteration: Alteration,
     ) -> (Vec<MetadataRecord>, Result<PartitionImage, ErrorCode>) {
+        let Alteration { broker_id, requested } = alteration;
         let topic = RequestTopicData { topic_id: self.topic_id(), partitions: vec![requested] };
         let broker_epoch = self.epoch(broker_id);
         let request = AlterPartitionRequest { broker_id, broker_epoch, topics: vec![topic] };
@@ -163,9 +170,9 @@ fn invalid_alter_partition_requests_get_the_right_error() {
     cluster.alter(cluster.mk_alteration(0, &[1, 2])).1.unwrap();
     let mk = |isr: &[i32]| cluster.mk_alteration(0, isr);
     let with = |change: fn(&mut RequestPartitionData)| {
-        let (broker, mut requested) = mk(&[1]);
+        let Alteration { broker_id, mut requested } = mk(&[1]);
         change(&mut requested);
-        (broker, requested)
+        Alteration { broker_id, requested }
     };
     let table = [
         ("no such partition", with(|w| w.partition_index = 9), UnknownTopicOrPartition),
@@ -173,7 +180,7 @@ fn invalid_alter_partition_requests_get_the_right_error() {
         ("newer partition epoch", with(|w| w.partition_epoch += 1), NotController),
         ("older leader epoch", with(|w| w.leader_epoch -= 1), FencedLeaderEpoch),
         ("older partition epoch", with(|w| w.partition_epoch -= 1), InvalidUpdateVersion),
-        ("not the leader", (2, mk(&[1]).1), InvalidRequest),
+        ("not the leader", Alteration { broker_id: 2, ..mk(&[1]) }, InvalidRequest),
         ("no replica", mk(&[1, 5]), InvalidRequest),
         ("twice", mk(&[1, 1]), InvalidRequest),
         ("without the leader", mk(&[2]), InvalidRequest),
@@ -184,9 +191,9 @@ fn invalid_alter_partition_requests_get_the_right_error() {
         (
             "restarted since",
             {
-                let (broker, mut requested) = mk(&[1, 4]);
+                let Alteration { broker_id, mut requested } = mk(&[1, 4]);
                 requested.new_isr_with_epochs[1].broker_epoch -= 1;
-                (broker, requested)
+                Alteration { broker_id, requested }
             },
             IneligibleReplica,
         ),
@@ -200,8 +207,10 @@ fn invalid_alter_partition_requests_get_the_right_error() {
     let reply = cluster.send(ControllerRequest::AlterPartition(stale)).1;
     let ControllerReply::PartitionsAltered(Err(rejection)) = reply else { panic!("{reply:?}") };
     assert_eq!(rejection.code, ErrorCode::StaleBrokerEpoch);
-    let gone =
-        RequestTopicData { topic_id: Uuid::from_u128(9), partitions: vec![cluster.mk_alteration(0, &[1]).1] };
+    let gone = RequestTopicData {
+        topic_id: Uuid::from_u128(9),
+        partitions: vec![cluster.mk_alteration(0, &[1]).requested],
+    };
     let request = AlterPartitionRequest { broker_id: 1, broker_epoch: cluster.epoch(1), topics: vec![gone] };
     let reply = cluster.send(ControllerRequest::AlterPartition(request)).1;
     let ControllerReply::PartitionsAltered(Ok(topics)) = reply else { panic!("{reply:?}") };
@@ -379,8 +388,8 @@ fn leader_reports_its_recovery() {
     cluster.elect(1, 0).unwrap();
     cluster.start(1);
     let still = |cluster: &Cluster, isr: &[i32]| {
-        let (leader, requested) = cluster.mk_alteration(0, isr);
-        (leader, RequestPartitionData { leader_recovery_state: 1, ..requested })
+        let Alteration { broker_id, requested } = cluster.mk_alteration(0, isr);
+        Alteration { broker_id, requested: RequestPartitionData { leader_recovery_state: 1, ..requested } }
     };
     assert_eq!(cluster.alter(still(&cluster, &[2, 1])).1, Err(ErrorCode::InvalidRequest));
     cluster.alter(still(&cluster, &[2])).1.unwrap();

@@ -101,10 +101,10 @@ impl Cluster {
                 self.send(ControllerRequest::UnregisterBroker(UnregisterBroker { broker: NodeId(*id) }));
             }
             Action::Alter { index, isr, is_recovering } => {
-                let (leader, mut requested) = self.mk_alteration(*index, isr);
-                requested.leader_recovery_state = i8::from(*is_recovering);
-                if leader >= 0 {
-                    self.alter((leader, requested)).1.ok();
+                let mut alteration = self.mk_alteration(*index, isr);
+                alteration.requested.leader_recovery_state = i8::from(*is_recovering);
+                if alteration.broker_id >= 0 {
+                    self.alter(alteration).1.ok();
                 }
             }
             Action::Reassign { index, replicas } => drop(self.reassign(*index, Some(replicas), true)),

@@ -223,8 +223,7 @@ fn leave(
     let (id, epoch) = (&request.member_id, request.member_epoch);
     let current = &pending.group.caller(id, request.instance_id.as_ref())?.current;
     if epoch == STATIC_LEAVE_EPOCH {
-        let retained =
-            CurrentAssignment::stable((current.previous_epoch, 0), current.assigned.keys().copied());
+        let retained = CurrentAssignment::stable(current.previous_epoch, 0, current.assigned.keys().copied());
         pending.write(Change::Current(id.clone(), Some(Arc::new(CurrentAssignment { epoch, ..retained }))));
     } else {
         pending.fence(context, std::slice::from_ref(id));

@@ -88,7 +88,7 @@ impl PendingChanges {
             let (subscription, owned) = subscription_of(context, member).ok_or(MALFORMED)?;
             let mut held = assigned(context, member)?.unwrap_or(owned);
             held.retain(|partition| !self.group.holders.contains_key(partition));
-            let current = CurrentAssignment::stable((epoch, epoch), held.iter().copied());
+            let current = CurrentAssignment::stable(epoch, epoch, held.iter().copied());
             self.subscribe(id, subscription);
             self.write(Change::Target(id.clone(), Some(Arc::new(held))));
             self.write(Change::Current(id.clone(), Some(Arc::new(current))));

@@ -39,13 +39,14 @@ pub(super) struct CurrentAssignment {
 
 impl Default for CurrentAssignment {
     fn default() -> Self {
-        Self::stable((-1, 0), [])
+        Self::stable(-1, 0, [])
     }
 }
 
 impl CurrentAssignment {
     pub(super) fn stable(
-        (previous_epoch, epoch): (i32, i32),
+        previous_epoch: i32,
+        epoch: i32,
         partitions: impl IntoIterator<Item = TopicPartition>,
     ) -> Self {
         let assigned = partitions.into_iter().map(|partition| (partition, epoch)).collect();
@@ -79,7 +80,7 @@ impl ModernGroup {
         let target: Partitions =
             self.target(id).iter().filter(|(topic, _)| topics.contains(topic)).copied().collect();
         if self.kind == ModernType::Share {
-            return CurrentAssignment::stable((current.epoch, self.target_epoch), target);
+            return CurrentAssignment::stable(current.epoch, self.target_epoch, target);
         }
         let owns_any =
             |held: &PartitionEpochs| held.keys().any(|it| owned.is_none_or(|owned| owned.contains(it)));

@@ -241,5 +241,5 @@ fn from_share_current(value: &ShareCurrent) -> CurrentAssignment {
         .assigned_partitions
         .iter()
         .flat_map(|topic| topic_partitions(topic.topic_id, &topic.partitions));
-    CurrentAssignment::stable((value.previous_member_epoch, value.member_epoch), partitions)
+    CurrentAssignment::stable(value.previous_member_epoch, value.member_epoch, partitions)
 }
