@@ -267,7 +267,7 @@ impl<K: Kind> Coordinators<K> {
             settings: self.settings.clone(),
             effects: self.effects.clone(),
             image: self.context.image.clone(),
-            epoch: term.1,
+            epoch: term.first_epoch,
         };
         let span = tracing::info_span!(parent: None, "coordinator", topic = K::TOPIC, partition = index.0);
         let run = task::run(coordinator_log, context, received, serves, stop.clone()).instrument(span);

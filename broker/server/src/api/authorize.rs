@@ -98,8 +98,7 @@ impl Access {
     /// Like `authorize`, but logs nothing. Used to filter resources out of a response.
     pub(crate) fn is_allowed(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
         let Some(settings) = &self.settings else { return true };
-        let client = (&self.principal, self.address);
-        match self.image.acls().authorize(client, operation, (kind, name)) {
+        match self.image.acls().authorize(&self.principal, self.address, operation, kind, name) {
             Verdict::Allowed => true,
             Verdict::Denied => false,
             Verdict::NoAcls => settings.allow_if_no_acl,
@@ -125,8 +124,8 @@ impl Access {
     /// Returns true if the client may perform the operation on at least one topic.
     fn is_allowed_on_any_topic(&self, operation: Operation) -> bool {
         let Some(settings) = &self.settings else { return true };
-        let client = (&self.principal, self.address);
-        self.image.acls().allows_any(client, operation, Kind::Topic) || settings.allow_if_no_acl
+        self.image.acls().allows_any(&self.principal, self.address, operation, Kind::Topic)
+            || settings.allow_if_no_acl
     }
 
     /// Checks an operation on a topic that is given by `id`, or by `name` if the id is nil.

@@ -11,7 +11,11 @@ use crate::replica::registry::Partitions;
 
 /// Identifies one continuous leadership by its first epoch. A coordinator runs for exactly one term. The epoch can increase
 /// without a leader change, for example when a reassignment completes.
-pub(super) type Term = (TopicId, LeaderEpoch);
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Term {
+    pub(super) topic_id: TopicId,
+    pub(super) first_epoch: LeaderEpoch,
+}
 
 /// Gives coordinators access to the broker's metadata and partitions.
 #[derive(Clone)]
@@ -33,16 +37,16 @@ impl CoordinatorContext {
     ) -> Result<(Term, LeaderLog), ErrorCode> {
         let partition = self.partitions.by_name(topic, index)?;
         let since = partition.progress().led_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
-        Ok(((partition.topic_id, since), LeaderLog::new(partition, since)))
+        Ok((Term { topic_id: partition.topic_id, first_epoch: since }, LeaderLog::new(partition, since)))
     }
 
     /// Waits until the metadata has reached the term. The metadata then contains every topic that the partition's log refers to,
     /// except deleted topics.
-    pub(super) async fn wait_for_term(mut self, index: PartitionIndex, (topic, since): Term) {
+    pub(super) async fn wait_for_term(mut self, index: PartitionIndex, term: Term) {
         let has_term = |_: &Offset| {
             let image = (self.image)();
-            let partition = image.topic_by_id(topic).and_then(|topic| topic.partition(index));
-            partition.is_some_and(|partition| partition.leader_epoch >= since)
+            let partition = image.topic_by_id(term.topic_id).and_then(|topic| topic.partition(index));
+            partition.is_some_and(|partition| partition.leader_epoch >= term.first_epoch)
         };
         // The sender lives as long as `image`.
         self.applied.wait_for(has_term).await.ok();

@@ -56,7 +56,10 @@ impl Kind for Coordinator {
             Some(GroupRecord::Ended(end_txn)) => return vec![end_txn_batch(end_txn, now)],
             Some(GroupRecord::Pending { producer, epoch, guard, .. }) => {
                 let mut batch = empty().producer(*producer, *epoch, -1).transactional();
-                records.iter().for_each(|record| push(&mut batch, now, &record.encode()));
+                for record in records {
+                    let (key, value) = record.encode();
+                    push(&mut batch, now, &key, value.as_deref());
+                }
                 return vec![(batch.build(), AppendOrigin::Transaction { guard: *guard })];
             }
             _ => {}

@@ -76,8 +76,8 @@ pub(crate) struct Settings<S> {
 }
 
 /// Adds a record to a batch.
-pub(super) fn push(batch: &mut BatchBuilder, now: Timestamp, (key, value): &(Bytes, Option<Bytes>)) {
-    batch.push(NewRecord { timestamp: now, key: Some(key), value: value.as_deref(), headers: &[] });
+pub(super) fn push(batch: &mut BatchBuilder, now: Timestamp, key: &[u8], value: Option<&[u8]>) {
+    batch.push(NewRecord { timestamp: now, key: Some(key), value, headers: &[] });
 }
 
 /// Puts records into as few batches as their size allows.
@@ -93,7 +93,7 @@ pub(super) fn in_batches(
         if !batch.is_empty() && batch.size_bytes() + size > BATCH_BYTES_MAX {
             batches.push(std::mem::replace(&mut batch, empty()).build());
         }
-        push(&mut batch, now, &(key, value));
+        push(&mut batch, now, &key, value.as_deref());
     }
     batches.push(batch.build());
     batches.into_iter().map(|batch| (batch, AppendOrigin::Coordinator)).collect()

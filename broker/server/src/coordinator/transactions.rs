@@ -34,7 +34,10 @@ impl Kind for Transactions {
 
     fn encode(records: &[TransactionRecord], now: Timestamp, compression: Compression) -> Vec<Encoded> {
         let mut batch = BatchBuilder::default().compression(compression);
-        records.iter().for_each(|record| push(&mut batch, now, &record.encode()));
+        for record in records {
+            let (key, value) = record.encode();
+            push(&mut batch, now, &key, value.as_deref());
+        }
         vec![(batch.build(), AppendOrigin::Coordinator)]
     }
 

@@ -125,17 +125,11 @@ async fn check(quorum: &QuorumHandle, config: &Config, suspect: RegistrationId) 
     if !quorum.leader().borrow().is_local {
         return;
     }
-    let Some(address) = address(config, &quorum.committed(), suspect) else { return };
-    if !is_gone(&address).await || !quorum.leader().borrow().is_local {
+    let Some((host, port)) = address(config, &quorum.committed(), suspect) else { return };
+    if !is_gone(&host, port).await || !quorum.leader().borrow().is_local {
         return;
     }
-    tracing::info!(
-        broker = id.0,
-        broker_epoch,
-        host = address.0,
-        port = address.1,
-        "broker refuses connections; fencing it"
-    );
+    tracing::info!(broker = id.0, broker_epoch, host, port, "broker refuses connections; fencing it");
     let gone = ProcessGone { broker: id, broker_epoch };
     if let Err(rejection) = quorum.submit_for_peer(gone).await.flatten() {
         tracing::info!(broker = id.0, ?rejection, "broker was not fenced");
@@ -164,10 +158,10 @@ enum ConnectOutcome {
 }
 
 /// Returns true if the address refuses connections, which means that the process has exited.
-async fn is_gone((host, port): &(String, u16)) -> bool {
+async fn is_gone(host: &str, port: u16) -> bool {
     let mut refused_count = 0;
     for _ in 0..CONNECT_ATTEMPTS_MAX {
-        match try_connect(host, *port).await {
+        match try_connect(host, port).await {
             ConnectOutcome::Refused => refused_count += 1,
             ConnectOutcome::Dropped => refused_count = 0,
             ConnectOutcome::StayedOpen | ConnectOutcome::Unclear => return false,
@@ -258,11 +252,10 @@ mod tests {
     async fn only_a_refused_connection_shows_that_the_process_has_exited() {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let port = socket.local_addr().unwrap().port();
-        let address = ("127.0.0.1".to_owned(), port);
-        assert!(!is_gone(&address).await, "the connection stays open in the backlog");
-        assert!(!is_gone(&("no-such-host.invalid".to_owned(), port)).await);
+        assert!(!is_gone("127.0.0.1", port).await, "the connection stays open in the backlog");
+        assert!(!is_gone("no-such-host.invalid", port).await);
         drop(socket);
-        assert!(is_gone(&address).await);
+        assert!(is_gone("127.0.0.1", port).await);
     }
 
     #[tokio::test]
@@ -278,8 +271,8 @@ mod tests {
     #[tokio::test]
     async fn an_exiting_process_is_probed_until_it_has_exited() {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let address = ("127.0.0.1".to_owned(), socket.local_addr().unwrap().port());
-        let gone = tokio::spawn(async move { is_gone(&address).await });
+        let port = socket.local_addr().unwrap().port();
+        let gone = tokio::spawn(is_gone("127.0.0.1", port));
         for _ in 0..3 {
             drop(socket.accept().await.unwrap());
         }

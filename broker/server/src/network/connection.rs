@@ -97,7 +97,10 @@ impl InFlight {
 }
 
 /// The result of a request and its timestamps.
-type Completed = (Result<Option<Outgoing>, Close>, Timing);
+struct Completed {
+    result: Result<Option<Outgoing>, Close>,
+    timing: Timing,
+}
 
 /// The reason why a connection was closed, for the log. `None` is a normal close.
 type CloseReason = Option<String>;
@@ -398,7 +401,8 @@ impl Connection<'_> {
         Ok(())
     }
 
-    async fn respond(&mut self, (result, timing): Completed) -> Result<(), Close> {
+    async fn respond(&mut self, completed: Completed) -> Result<(), Close> {
+        let Completed { result, timing } = completed;
         let bytes = match result? {
             Some(outgoing) => {
                 self.broker.metrics.requests.record_errors(&timing, outgoing.response.errors());
@@ -459,7 +463,7 @@ async fn front_if_any(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseM
     let mut timing = first.timing;
     timing.mark_completed();
     in_flight.pop_front();
-    Some((response, timing))
+    Some(Completed { result: response, timing })
 }
 
 async fn sleep(duration: Option<Duration>) {

@@ -256,8 +256,10 @@ impl MetadataLog {
     /// Appends the first batch of an epoch: the leader change record, plus the voter set if the log does not contain it yet.
     pub(super) fn append_epoch_start(
         &mut self,
-        (leader, epoch): (NodeId, LeaderEpoch),
-        (voters, granting): (&[ReplicaKey], &[ReplicaKey]),
+        leader: NodeId,
+        epoch: LeaderEpoch,
+        voters: &[ReplicaKey],
+        granting: &[ReplicaKey],
         recorded: Option<&VoterSet>,
         now: Timestamp,
     ) -> anyhow::Result<()> {

@@ -258,8 +258,14 @@ impl Node {
                 let current = self.raft.voters();
                 let is_recorded = self.log.end().offset > Offset(0);
                 let recorded = Some(current).filter(|set| set.kraft_version > 0 && !is_recorded).cloned();
-                let (term, keys) = ((self.config.node_id, epoch), (&*voters, &*granting));
-                self.log.append_epoch_start(term, keys, recorded.as_ref(), now)?;
+                self.log.append_epoch_start(
+                    self.config.node_id,
+                    epoch,
+                    &voters,
+                    &granting,
+                    recorded.as_ref(),
+                    now,
+                )?;
                 self.log.flush(now)?;
                 self.activate_at = Some(self.log.end().offset);
                 inputs.push_back(Input::Flushed(self.log.end()));

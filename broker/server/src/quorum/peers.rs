@@ -162,8 +162,8 @@ impl Peers {
                 wire::from_fetch_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::FetchSnapshot { replica, epoch, id, position } => {
-                let bounds = (cluster, self.0.snapshot_bytes_max);
-                let wire_request = wire::snapshot_request(replica, epoch, id, position, bounds);
+                let wire_request =
+                    wire::snapshot_request(replica, epoch, id, position, cluster, self.0.snapshot_bytes_max);
                 wire::from_snapshot_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::ApiVersions => {

@@ -89,7 +89,8 @@ fn address(response: &ResponseStatus, listener: &str) -> Option<(i32, Address)> 
 /// Builds the common part of a quorum response: the error code and the leader information.
 fn build_reply(
     error: i16,
-    (leader, epoch): (i32, i32),
+    leader: i32,
+    epoch: i32,
     endpoint: Option<(ByteString, u16)>,
     listener: &ByteString,
 ) -> ResponseStatus {
@@ -107,7 +108,7 @@ fn build_reply(
 
 /// Builds the reply for a top-level error, which has no leader information.
 fn failed(error: i16, listener: &ByteString) -> ResponseStatus {
-    build_reply(error, (NO_NODE, -1), None, listener)
+    build_reply(error, NO_NODE, -1, None, listener)
 }
 
 pub(super) fn fetch_request(
@@ -225,8 +226,7 @@ pub(super) fn from_fetch_response(response: fetch::FetchResponse, listener: &Byt
     let leader = partition.current_leader;
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == leader.leader_id);
     let endpoint = endpoint.and_then(|at| Some((at.host, u16::try_from(at.port).ok()?)));
-    let reply =
-        build_reply(partition.error_code, (leader.leader_id, leader.leader_epoch), endpoint, listener);
+    let reply = build_reply(partition.error_code, leader.leader_id, leader.leader_epoch, endpoint, listener);
     let (diverging, id) = (partition.diverging_epoch, partition.snapshot_id);
     let content = if diverging.epoch >= 0 {
         let end = LogEnd { offset: Offset(diverging.end_offset), epoch: LeaderEpoch(diverging.epoch) };
@@ -247,7 +247,8 @@ pub(super) fn snapshot_request(
     epoch: LeaderEpoch,
     id: LogEnd,
     position: u64,
-    (cluster_id, bytes_max): (&ByteString, i32),
+    cluster_id: &ByteString,
+    bytes_max: i32,
 ) -> snapshot::FetchSnapshotRequest {
     let partition = snapshot::RequestPartitionSnapshot {
         partition: 0,
@@ -338,9 +339,13 @@ pub(super) fn from_snapshot_response(
     };
     let leader = partition.current_leader;
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == leader.leader_id);
-    let leader_and_epoch = (leader.leader_id, leader.leader_epoch);
-    let response =
-        build_reply(partition.error_code, leader_and_epoch, endpoint.map(|at| (at.host, at.port)), listener);
+    let response = build_reply(
+        partition.error_code,
+        leader.leader_id,
+        leader.leader_epoch,
+        endpoint.map(|at| (at.host, at.port)),
+        listener,
+    );
     let sizes = u64::try_from(partition.size).ok().zip(u64::try_from(partition.position).ok());
     let chunk = match (sizes, partition.unaligned_records) {
         (Some((size, position)), Records::Bytes(bytes)) if response.error == ErrorCode::None => {

@@ -64,7 +64,8 @@ impl IsrChanges {
         F: Future<Output = Result<AlterPartitionResponse, ClientError>>,
     {
         let send_batch = |changes| {
-            let pending = send(request(broker(), &changes));
+            let (broker_id, broker_epoch) = broker();
+            let pending = send(request(broker_id, broker_epoch, &changes));
             async { apply_response(changes, pending.await) }
         };
         self.0.run(BATCH_LIMITS, send_batch, &stop).await;
@@ -72,7 +73,8 @@ impl IsrChanges {
 }
 
 fn request(
-    (NodeId(broker_id), broker_epoch): (NodeId, i64),
+    NodeId(broker_id): NodeId,
+    broker_epoch: i64,
     changes: &BTreeMap<Key, Change>,
 ) -> AlterPartitionRequest {
     let mut topics: Vec<RequestTopicData> = Vec::new();

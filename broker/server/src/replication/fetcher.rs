@@ -139,14 +139,14 @@ impl Followers {
                 && assigned.replicas.contains(&node_id);
             match self.0.partitions.by_id(topic.id, index) {
                 Ok(partition) if is_followed => {
-                    self.follow(key, &partition, (assigned.leader, assigned.leader_epoch));
+                    self.follow(key, &partition, assigned.leader, assigned.leader_epoch);
                 }
                 _ => self.release(key),
             }
         }
     }
 
-    fn follow(&self, key: Key, partition: &Arc<Partition>, (leader, epoch): (NodeId, LeaderEpoch)) {
+    fn follow(&self, key: Key, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
         let id = FetcherId { leader, number: fetcher_number(key, self.0.per_leader) };
         let (is_elsewhere, is_followed) = {
             let table = self.table();

@@ -155,7 +155,7 @@ impl ListenerTls {
         if next == *current {
             return Ok(false);
         }
-        check_names(properties, &self.spec.name, [&current.tls, &next.tls])?;
+        check_names(properties, &self.spec.name, &current.tls, &next.tls)?;
         let acceptor = self.acceptor.as_ref().map(|_| next.acceptor()).transpose()?;
         if let Some(tls) = &self.to_others {
             tls.replace(&next.tls)?;
@@ -233,7 +233,8 @@ fn files(properties: &Properties, listener: &str) -> Files {
 fn check_names(
     properties: &Properties,
     listener: &str,
-    [before, after]: [&TlsSettings; 2],
+    before: &TlsSettings,
+    after: &TlsSettings,
 ) -> anyhow::Result<()> {
     let first = |tls: &TlsSettings| Certificate::parse(tls.identity.as_ref()?.chain.first()?);
     let (Some(before), Some(after)) = (first(before), first(after)) else { return Ok(()) };

@@ -104,7 +104,8 @@ async fn removal_of_a_deleted_topic_is_retried_after_a_rejected_append() {
     let coordinators = Coordinators::for_groups(context, &Properties::default());
     let memory = MemoryLog::default();
     let (calls, stop, ready) = begin(&memory, DEADLINE);
-    let (term, task) = ((topic.id, LeaderEpoch(0)), tokio::spawn(async {}));
+    let term = Term { topic_id: topic.id, first_epoch: LeaderEpoch(0) };
+    let task = tokio::spawn(async {});
     let running = CoordinatorHandle {
         term,
         calls: calls.clone(),

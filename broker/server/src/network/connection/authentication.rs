@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_core::clamp;
 use milena_core::config::Properties;
 use milena_core::config::broker::security;
 use milena_protocol::Request as _;
@@ -33,9 +34,7 @@ pub(super) fn frame_bytes_max(session: &Session, properties: &Properties, authen
     if session.auth_state() == AuthState::Ready {
         return authenticated_max;
     }
-    usize::try_from(properties.int(&security::SASL_SERVER_MAX_RECEIVE_SIZE))
-        .unwrap_or_default()
-        .min(authenticated_max)
+    clamp::count(properties.int(&security::SASL_SERVER_MAX_RECEIVE_SIZE)).min(authenticated_max)
 }
 
 /// Parses a frame if the authentication state allows it. A raw SASL token is treated as the body of a SaslAuthenticate request.

@@ -76,9 +76,13 @@ pub(in crate::quorum) fn from_vote_response(
         return PeerResponse::Vote(failed(response.error_code, listener), false);
     };
     let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == partition.leader_id);
-    let leader_and_epoch = (partition.leader_id, partition.leader_epoch);
-    let response =
-        build_reply(partition.error_code, leader_and_epoch, endpoint.map(|at| (at.host, at.port)), listener);
+    let response = build_reply(
+        partition.error_code,
+        partition.leader_id,
+        partition.leader_epoch,
+        endpoint.map(|at| (at.host, at.port)),
+        listener,
+    );
     PeerResponse::Vote(response, partition.vote_granted)
 }
 
@@ -192,10 +196,10 @@ macro_rules! status_responses {
                 return PeerResponse::Plain(failed(response.error_code, listener));
             };
             let endpoint = response.node_endpoints.into_iter().find(|at| at.node_id == partition.leader_id);
-            let leads = (partition.leader_id, partition.leader_epoch);
             PeerResponse::Plain(build_reply(
                 partition.error_code,
-                leads,
+                partition.leader_id,
+                partition.leader_epoch,
                 endpoint.map(|at| (at.host, at.port)),
                 listener,
             ))

@@ -75,6 +75,11 @@ pub(in crate::quorum) fn from_update_response(
 ) -> PeerResponse {
     let leader = response.current_leader;
     let endpoint = u16::try_from(leader.port).ok().map(|port| (leader.host, port));
-    let leader_and_epoch = (leader.leader_id, leader.leader_epoch);
-    PeerResponse::Plain(build_reply(response.error_code, leader_and_epoch, endpoint, listener))
+    PeerResponse::Plain(build_reply(
+        response.error_code,
+        leader.leader_id,
+        leader.leader_epoch,
+        endpoint,
+        listener,
+    ))
 }

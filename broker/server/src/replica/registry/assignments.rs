@@ -50,7 +50,8 @@ impl Assignments {
         F: Future<Output = Result<AssignReplicasToDirsResponse, ClientError>>,
     {
         let send_batch = |assigned| {
-            let pending = send(request(broker(), &assigned));
+            let (broker_id, broker_epoch) = broker();
+            let pending = send(request(broker_id, broker_epoch, &assigned));
             async { to_retry(assigned, pending.await) }
         };
         self.0.run(BATCH_LIMITS, send_batch, &stop).await;
@@ -58,7 +59,8 @@ impl Assignments {
 }
 
 fn request(
-    (NodeId(broker_id), broker_epoch): (NodeId, i64),
+    NodeId(broker_id): NodeId,
+    broker_epoch: i64,
     assigned: &BTreeMap<Key, Uuid>,
 ) -> AssignReplicasToDirsRequest {
     let mut directories = BTreeMap::<Uuid, Vec<RequestTopicData>>::new();

@@ -206,7 +206,7 @@ impl FetcherTask {
         let (mut truncations, mut appends) = (Vec::new(), Vec::new());
         for Step { key, leader_epoch, action } in steps {
             let Some(partition) = self.state().targets.partitions.get(&key).cloned() else {
-                self.state().fetcher.on_position(now(), (key, leader_epoch), Err(StepError::Failed));
+                self.state().fetcher.on_position(now(), key, leader_epoch, Err(StepError::Failed));
                 continue;
             };
             match action {
@@ -256,7 +256,7 @@ impl FetcherTask {
         let (key, mut state) =
             (Key { topic_id: partition.topic_id, partition: partition.index }, self.state());
         if state.targets.partitions.get(&key).is_none_or(|it| Arc::ptr_eq(it, partition)) {
-            state.fetcher.on_position(now(), (key, epoch), position);
+            state.fetcher.on_position(now(), key, epoch, position);
         }
     }
 

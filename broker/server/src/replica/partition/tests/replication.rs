@@ -305,7 +305,7 @@ impl Cluster {
         let (event, target) = match action {
             Action::Append(fetched) => {
                 let position = node.partition.append_fetched(fetched, leader_epoch);
-                node.fetcher.on_position(now(), (key, leader_epoch), position);
+                node.fetcher.on_position(now(), key, leader_epoch, position);
                 return;
             }
             Action::Diverged(end) => ("diverged", TruncationTarget::Diverged(end)),
@@ -315,7 +315,7 @@ impl Cluster {
         let position = node.partition.truncate_as_follower(leader_epoch, target);
         node.seen_high_watermark = node.seen_high_watermark.min(node.partition.log_end_offset());
         node.recovery_point = node.partition.recovery_point();
-        node.fetcher.on_position(now(), (key, leader_epoch), position);
+        node.fetcher.on_position(now(), key, leader_epoch, position);
         self.count(event);
     }
 

@@ -73,7 +73,7 @@ fn assignment_of_a_removed_replica_is_not_retried() {
         (ErrorCode::UnknownTopicId, false),
         (ErrorCode::NotController, true),
     ] {
-        let response = mk_response(&request((NodeId(1), 7), &assigned), code);
+        let response = mk_response(&request(NodeId(1), 7, &assigned), code);
         assert_eq!(to_retry(assigned.clone(), Ok(response)).len(), usize::from(should_retry), "{code}");
     }
     let as_a_whole =
