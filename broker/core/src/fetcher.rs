@@ -300,8 +300,8 @@ impl Fetcher {
         if diverging.epoch >= 0 || diverging.end_offset >= 0 {
             let (epoch, end_offset) = (LeaderEpoch(diverging.epoch), Offset(diverging.end_offset));
             let log_start = Offset(data.log_start_offset);
-            // The leader has deleted all records that both logs share, along with their epochs, so the diverging epoch is not
-            // reliable.
+            // If the logs diverge at or below the leader's log start offset, the leader has deleted all shared records and their
+            // epochs. The diverging epoch is then not reliable, so restart with an empty log.
             let is_below = end_offset >= Offset::ZERO && end_offset <= log_start;
             let diverged = Action::Diverged(EpochEnd { epoch, end_offset });
             let action = if is_below { Action::Restart(log_start) } else { diverged };

@@ -10,7 +10,7 @@
 //! | [`Replica::apply`] | the planned batch is in the log | log end, producers and high watermark advance |
 //! | [`Replica::hold`], [`Replica::release`] | before and after a required sync | the high watermark waits for the sync |
 //! | [`Replica::plan_new_start`] | before records are deleted | none; returns the new log start offset |
-//! | [`Replica::fetched`], [`Replica::shrink`] ... | a follower fetches or lags | high watermark and ISR may change ([`isr`]) |
+//! | [`Replica::on_follower_fetch`], [`Replica::shrink`] ... | a follower fetches or lags | updates high watermark, [`isr`] |
 //! | [`Replica::apply`], [`Replica::truncated`], [`Replica::update_high_watermark`] | this follower fetched | its log is updated |
 //!
 //! A leader's high watermark is the smallest log end offset in the ISR. It also waits for a follower that is about to join the
@@ -163,9 +163,9 @@ impl Replica {
         self.producers.restore(entry);
     }
 
-    /// Returns true if a batch that was rejected for its sequence may be a retry of a batch that is in the log but not in the
-    /// snapshot. The caller must then pass the newest batches of the log to [`Replica::reload_batch`]. This happens at most once, for
-    /// all producers together.
+    /// Returns true if a batch that failed the sequence check may be a retry: the original batch may be in the log but not in the
+    /// producer snapshot. The caller must then pass the newest batches of the log to [`Replica::reload_batch`]. One reload covers
+    /// all producers, so it happens at most once.
     pub fn needs_batch_reload(&mut self, header: &BatchHeader) -> bool {
         self.producers.needs_batch_reload(header)
     }

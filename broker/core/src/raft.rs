@@ -21,9 +21,11 @@
 //!
 //! A pre-vote does not change the epoch. A node that is not a voter is an observer: it fetches, but never starts an election.
 //!
-//! Deliberate differences from Apache Kafka: an unattached voter requests pre-votes immediately at startup. A broken connection
-//! to the leader starts a pre-vote immediately, staggered by voter id. A candidate that lost retries after a short random
-//! backoff. Pre-votes keep all three from disrupting a live leader.
+//! There are three deliberate differences from Apache Kafka. None disrupts a live leader, because each uses a pre-vote.
+//!
+//! - An unattached voter requests pre-votes immediately at startup.
+//! - A broken connection to the leader starts a pre-vote immediately, staggered by voter id.
+//! - A candidate that lost retries after a short random backoff.
 //!
 //! The high watermark is the largest offset that a majority of voters has flushed, once that covers a record of the
 //! leader's own epoch. Source: KIP-595, KIP-630, KIP-853, KIP-996, KIP-1166; `KafkaRaftClient`, `QuorumState` and

@@ -9,9 +9,9 @@
 //! | 18 | 8 | offset of its abort marker |
 //! | 26 | 8 | last stable offset when it was aborted |
 //!
-//! An entry is in the segment of its marker, in the order of the markers. The file is created with the first entry. The
-//! index keeps a handle to the file and the number of entries, so a missing or damaged entry is an error and never means
-//! that nothing was aborted.
+//! Each entry belongs to the segment that contains the abort marker, and entries are sorted by marker offset. The file is created
+//! with the first entry. The index keeps a file handle and the entry count in memory. A missing or damaged entry is therefore an
+//! error, and never means that nothing was aborted.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -11,7 +11,7 @@
 //! | `.kafka_cleanshutdown` | exists after a clean shutdown, with the broker's epoch (KIP-966) |
 //! | `.milena_partial_shutdown` | the same, if a log was offline and still needs recovery |
 //! | `.milena_log_sizes` | per partition, the size of the log at the last clean shutdown |
-//! | `.milena_run` | the broker epoch of the current or upcoming registration: see [`Run`](crate::Run) |
+//! | `.milena_run` | the broker epoch of the current or upcoming registration: see [`BrokerRun`](crate::BrokerRun) |
 //! | `<topic>-<partition>/` | a log, with `partition.metadata`: the topic's id |
 //! | `<topic>-<partition>.<32 hex digits>-delete/` | a log that is being deleted |
 

@@ -17,7 +17,7 @@ use crate::error::{Context, StorageError};
 
 /// Maximum number of entries buffered in memory.
 const TAIL_ENTRIES_MAX: usize = 128;
-/// A binary search reads the last this many candidate entries in one block.
+/// When at most this many candidate entries remain, a binary search reads all of them in one block.
 const BLOCK_ENTRIES: u32 = 256;
 
 /// One entry of an index.

@@ -103,13 +103,13 @@ pub struct LogOpenOptions {
     pub start_offset: Option<Offset>,
     /// The current time, for `segment.ms`.
     pub now: Timestamp,
-    /// The owner never left more than one batch unsynced, and left no gaps between offsets. A crash then cannot explain valid
-    /// batches after a damaged one, so opening fails instead of truncating them.
+    /// True if the owner never left more than one batch unsynced, and left no gaps between offsets. A crash then cannot leave
+    /// valid batches after a damaged one. If recovery finds such batches, it fails instead of truncating them.
     pub one_unsynced_batch: bool,
     /// An exception to `one_unsynced_batch`: from this offset on, several batches in one segment may be unsynced.
     pub unsynced_from: Option<Offset>,
-    /// A gap between two segments after the recovery point does not mean data loss, because the log was compacted or Apache Kafka
-    /// copied it from a compacted one. If this is false, recovery truncates the log at such a gap.
+    /// True if the log was compacted, or Apache Kafka copied it from a compacted log. A gap between two segments after the
+    /// recovery point then does not mean data loss. If false, recovery truncates the log at such a gap.
     pub may_have_gaps: bool,
     /// The offset up to which the cleaner has written and synced the log. A gap that starts below it is also allowed.
     pub cleaned_to: Option<Offset>,

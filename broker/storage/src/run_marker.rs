@@ -90,7 +90,8 @@ impl<'a> MarkerFields<'a> {
         } else if self.is_from_this_boot(disk) && !self.is_on_other_mount(disk, dir) {
             Some(self.run)
         } else {
-            // This may be a restored snapshot, and a later run may have used the incarnation id. Its epoch would differ.
+            // Drop the incarnation id. The directory may be a restored volume snapshot, and a later run may have used that id.
+            // That later run would have a different broker epoch.
             self.is_stopped.then_some(BrokerRun { registers_as: None, ..self.run })
         }
     }
@@ -112,7 +113,8 @@ impl BrokerRun {
     /// Returns the marker of the previous run, if the directory is known to contain all writes of that run.
     ///
     /// # Errors
-    /// Disk errors. An unreadable marker must not pass for a power loss, which removes replicas from the eligible leaders.
+    /// Disk errors. An unreadable marker is an error and not `None`, because `None` would be treated as a power loss, which
+    /// removes replicas from the eligible leader replicas.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
         Ok(MarkerFields::parse(&contents).and_then(|marker| marker.intact_run(disk, dir)))
@@ -196,7 +198,7 @@ impl BrokerRun {
     /// Disk errors.
     pub fn revoke(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         let path = dir.join(RUN);
-        // A rename needs no file descriptor, and a truncation needs no space.
+        // Rename the marker, which needs no file descriptor. If that fails, truncate the marker, which needs no disk space.
         let empty = |_| disk.open(&path, Open::Existing)?.set_len(0);
         match disk.rename(&path, &dir.join(REVOKED)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),

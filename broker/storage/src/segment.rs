@@ -140,7 +140,8 @@ impl Segment {
         if known != TIMESTAMP_UNREAD {
             return Ok(Timestamp(known));
         }
-        // For an inactive segment it is in the last time index entry. If a concurrent append has set it, that value wins.
+        // The last time index entry of an inactive segment has the largest timestamp. If a concurrent append has set
+        // `max_timestamp` in the meantime, keep the value from the append.
         let last = self.times.last()?.map_or(-1, |entry| entry.timestamp);
         let unread = (TIMESTAMP_UNREAD, Ordering::AcqRel, Ordering::Acquire);
         let known = self.max_timestamp.compare_exchange(unread.0, last, unread.1, unread.2);

@@ -21,8 +21,9 @@ impl Controller {
         complete.any(|other| *other != id && self.sessions.is_known_alive(*other))
     }
 
-    /// Removes restarted brokers that are still fenced from each ISR that has another live replica after `records` are applied.
-    /// Call this on a broker's first heartbeat and whenever a broker is fenced or unfenced.
+    /// Removes each restarted broker that is still fenced from the ISRs of partitions that have another live replica. The check
+    /// uses the state after `records` are applied. Call this on a broker's first heartbeat and whenever a broker is fenced or
+    /// unfenced.
     pub(super) fn remove_restarted_from_isrs(&mut self, records: &mut Vec<MetadataRecord>) {
         for id in std::mem::take(&mut self.returning) {
             let image = self.image_after(records);

@@ -3,8 +3,8 @@
 //! - If the broker is not a replica of the partition, the error is NOT_LEADER_OR_FOLLOWER.
 //! - A replica in an offline directory leaves the ISR and loses its leadership.
 //! - A replica that is reported as [`LOST`] has no log, so it also leaves the eligible leader replicas.
-//! - The same applies to an [`INCOMPLETE`] replica. Once the broker reports its directory again, it is treated like a replica
-//!   after an unclean shutdown.
+//! - An [`INCOMPLETE`] replica also leaves the ISR and the eligible leader replicas. Once the broker reports the real directory
+//!   again, the replica is treated as after an unclean shutdown.
 //! - A new log that replaces a lost one stays [`LOST`] until the replica is in sync, because other replicas have more records
 //!   until then. Apache Kafka allows such an empty replica to lead.
 //!

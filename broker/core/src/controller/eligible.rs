@@ -1,8 +1,8 @@
 //! Updates eligible leader replicas (ELR) when `min.insync.replicas` or the ELR feature level changes.
 //!
-//! As in Apache Kafka, a change of `min.insync.replicas` clears the ELR, because a smaller ISR may commit records without these
-//! replicas. Partitions with an empty ISR keep their ELR: they commit nothing, and only their ELR members can lead without data
-//! loss. Apache Kafka clears these too, so the partition stays leaderless even after its brokers return.
+//! As in Apache Kafka, a change of `min.insync.replicas` clears the ELR, because a smaller ISR may commit records that the ELR
+//! members lack. A partition with an empty ISR keeps its ELR: it commits nothing, and only its ELR members can lead without data
+//! loss. Apache Kafka clears the ELR of such a partition too, so the partition stays leaderless even after its brokers return.
 
 use milena_protocol::messages::metadata_records::{
     ClearElrRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,

@@ -2,13 +2,15 @@
 //!
 //! - A broker registers with a new incarnation id. Its broker epoch is the offset of its record. It starts fenced.
 //! - Registering the same incarnation again updates the registration and keeps the epoch.
-//! - While another incarnation has a session, registration fails with DUPLICATE_BROKER_REGISTRATION, unless the other incarnation
-//!   has certainly exited. That is the case if the new one holds one of its directories (only one process can lock a directory),
-//!   or runs in this controller's process. A directory id may be derived from the node id, so the new incarnation must also
-//!   report the broker epoch that is stored in the directory.
-//! - A new incarnation leaves all ISRs, except those in which no other in-sync replica is known to be alive (`returning`). If the
-//!   previous incarnation did not shut down cleanly (the new one cannot report its epoch), the broker also leaves the eligible
-//!   leader replicas (KIP-966).
+//! - While the previous incarnation has a session, registration fails with DUPLICATE_BROKER_REGISTRATION, unless that incarnation
+//!   has certainly exited. The exit is certain in two cases:
+//!   - The new incarnation runs in this controller's process.
+//!   - The new incarnation holds a directory of the previous one (only one process can lock a directory), and reports the broker
+//!     epoch that is stored there. The directory id alone is no proof, because it may be derived from the node id.
+//! - A new incarnation leaves all ISRs. After a clean shutdown, it stays in those in which no other in-sync replica is known to
+//!   be alive (see `clean_restart.rs`).
+//! - The shutdown counts as unclean if the new incarnation cannot report the previous broker epoch. The broker then also leaves
+//!   the eligible leader replicas (KIP-966).
 //! - If a replica's directory is missing from the new registration, its log is lost, and the broker is not eligible to lead that
 //!   partition. Apache Kafka misses this case after a clean shutdown.
 //! - The broker must support the finalized level of every feature that Milena implements. Otherwise registration fails with

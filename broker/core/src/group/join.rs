@@ -231,8 +231,8 @@ fn write_static_replacement(
     let joined = if may_skip_assignment {
         JoinResult { skip_assignment: after.is_leader(&new.id), ..joined }
     } else {
-        // An older client that was the leader must not see itself as the leader, or it would compute an assignment that is never
-        // used. The response therefore names its previous member id as the leader.
+        // An older client cannot be told to skip the assignment. If it saw itself as the leader, it would compute an assignment
+        // that is never used. So if the client was the leader, the response names its previous member id as the leader.
         JoinResult { leader: group.leader.clone().unwrap_or_default(), members: Vec::new(), ..joined }
     };
     context.reply(call_id, Reply::Join(Ok(joined)));

@@ -111,7 +111,7 @@ fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, PatternError> 
             return Err(PatternError::InvalidEscape);
         }
         '<' | '>' => out.push(letter),
-        // As in RE2 these are ASCII, which also keeps their repetitions small.
+        // As in RE2, `\w` and `\d` match only ASCII. This also keeps the compiled size of their repetitions small.
         'w' => out.push_str("[[:word:]]"),
         'd' => out.push_str("[0-9]"),
         'p' | 'P' | 'x' if rest.starts_with('{') => {

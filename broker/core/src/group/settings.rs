@@ -29,8 +29,8 @@ pub(super) const PENDING_MEMBERS_MAX: usize = 10_000;
 /// The maximum number of protocols per member, which bounds the cost of comparing them with those of all other members. Real
 /// clients list only a few.
 pub(super) const PROTOCOLS_MAX: usize = 100;
-/// How long after loading the members of streams groups are assumed to be alive. This is the longest session timeout that Kafka's
-/// defaults allow.
+/// How long the members of streams groups are assumed to be alive after the coordinator has loaded the log. This is the longest
+/// session timeout that Kafka's defaults allow.
 pub(super) const STREAMS_SESSION_MS_MAX: i64 = 60_000;
 /// The maximum length of a name in a record, where string lengths have 16 bits. A longer name would be truncated to a different
 /// name.

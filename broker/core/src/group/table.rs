@@ -122,7 +122,7 @@ impl Groups {
         })
     }
 
-    /// Inserts a classic group. A non-classic group with the same id is kept inside it until that group's records are removed.
+    /// Inserts a classic group. A non-classic group with the same id stays in `group.replaces` until its records are removed.
     pub(super) fn insert(&mut self, mut group: ClassicGroup) {
         let id = group.id.clone();
         group.replaces = match self.by_id.remove(&id) {

@@ -10,8 +10,8 @@
 //! | the next sequence, which is 0 after `i32::MAX` | accepted |
 //! | any other sequence | `OUT_OF_ORDER_SEQUENCE_NUMBER` |
 //!
-//! After a first batch was rejected with `NOT_ENOUGH_REPLICAS`, Kafka accepts any sequence, so later batches can be appended
-//! without it.
+//! After a producer's first batch was rejected with `NOT_ENOUGH_REPLICAS`, Kafka accepts any sequence. Kafka can therefore append
+//! later batches although the first batch is missing.
 //!
 //! A snapshot stores only the last batch of each producer. When a sequence is rejected after a restore, the caller reloads the
 //! earlier batches from the log. Otherwise retries would fail after a restart of all replicas, as they do in Kafka.
@@ -19,9 +19,9 @@
 //! A transaction is open from its first batch to its marker. The last stable offset stays at the transaction's first offset until
 //! the marker is committed. A producer with an open transaction does not expire.
 //!
-//! A batch must not start a transaction that its coordinator does not know, because an abort that arrived earlier would leave it
-//! open forever. The leader therefore creates a verification *guard*, checks with the coordinator, and appends only if the guard
-//! is unchanged (KIP-890). A producer's guard is invalidated by its next append or marker.
+//! A batch must not start a transaction that its coordinator does not know. If the abort marker arrived before the batch, that
+//! transaction would stay open forever. The leader therefore creates a verification *guard*, checks with the coordinator, and
+//! appends only if the guard is unchanged (KIP-890). A producer's guard is invalidated by its next append or marker.
 //!
 //! Source: `ProducerStateManager`, `ProducerAppendInfo` and `ProducerStateEntry` of Apache Kafka. Deliberate difference:
 //! producers expire by the broker's clock. Kafka uses record timestamps, which may be old or absent.
@@ -128,8 +128,8 @@ pub struct Producers {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Guard {
     number: u64,
-    /// The lowest sequence that has waited for verification. No batch may be appended before that one, whose response may have
-    /// been lost.
+    /// The lowest sequence that has waited for verification. The batch with this sequence must be appended first. Its response
+    /// may have been lost.
     lowest_sequence: i32,
     since: Timestamp,
 }

@@ -138,8 +138,8 @@ impl Raft {
         }
     }
 
-    /// Returns true if this node should follow a reported leader of the current epoch. A prospective voter that lost contact with
-    /// its leader returns to it only by losing the pre-vote, not because a peer names that same leader.
+    /// Returns true if this node should follow a reported leader of the current epoch. A prospective voter ignores reports of the
+    /// leader that it lost contact with. The voter follows that leader again only after losing the pre-vote.
     fn may_follow(&self, leader: NodeId) -> bool {
         match &self.role {
             Role::Unattached { .. } => true,

@@ -1,16 +1,19 @@
-//! Voting rules for a recovering voter, whose log is new or was restored from a copy. It may lack records that it once
-//! acknowledged, so its vote could elect a leader without committed records. On its own, it cannot tell whether the whole quorum
-//! is new too.
+//! Voting rules for a recovering voter, whose log is new or was restored from a copy. Such a voter may lack records that it once
+//! acknowledged, so its vote could elect a leader that lacks committed records. On its own, the voter cannot tell whether the
+//! whole quorum is new too.
 //!
 //! | request | from | granted |
 //! |---|---|---|
 //! | pre-vote | any voter | as by every voter, by comparing the logs |
-//! | vote | a voter without records | if its own log is empty too, and it has seen no voter with records |
-//! | vote | a voter with records | if it has seen all other voters, and none of them has a longer log |
+//! | vote | a voter without records | if the recovering voter has an empty log too, and has seen no voter with records |
+//! | vote | a voter with records | if the recovering voter has seen all other voters, and no log is longer than the candidate's |
 //!
-//! It learns the log ends of the other voters from their requests and from the responses to its own pre-votes. It becomes a
-//! candidate only if it would vote for itself. It becomes an ordinary voter when it is elected, when a candidate without records
-//! that it voted for is elected, or when it has all records that its leader has committed.
+//! A recovering voter learns the log ends of the other voters from their requests and from the responses to its own pre-votes. It
+//! becomes a candidate only if it would vote for itself. It becomes an ordinary voter in any of these cases:
+//!
+//! - It is elected.
+//! - It voted for a candidate without records, and that candidate is elected.
+//! - It has all records that its leader has committed.
 //!
 //! Apache Kafka has no such protection: static voters, and controllers that were formatted with their previous directory id, vote
 //! with whatever log they have.

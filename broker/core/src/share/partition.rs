@@ -222,9 +222,9 @@ impl SharePartition {
         acquired
     }
 
-    /// Returns the limit on records per delivery for records that have failed repeatedly. After half of the allowed deliveries,
-    /// they are delivered in ever smaller groups, and finally alone. This keeps a record that crashes its consumers from using up
-    /// the deliveries of its neighbours.
+    /// Returns how many records may be delivered together after `count` failed deliveries. Once half of the allowed deliveries
+    /// are used, the limit shrinks with each delivery, and is 1 for the last. Otherwise a record that crashes its consumers would
+    /// use up the deliveries of its neighbours.
     fn portion(&self, count: i16, batch_size: i64) -> Option<i64> {
         let max = self.settings.deliveries_max;
         let halvings = u32::try_from(count - (max - max / 2).max(2)).ok()? + 1;

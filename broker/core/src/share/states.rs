@@ -278,7 +278,8 @@ impl Machine for ShareStates {
                 state.merge(stored);
                 self.states.insert(key.clone(), state);
             }
-            // If there is no state, its snapshot was deleted with the start of the log, and a later snapshot follows.
+            // Skip an update for an unknown share partition. The earlier snapshot was deleted with the start of the log, and a
+            // later snapshot follows.
             ShareRecord::Update(key, update) => {
                 if let Some(state) = self.states.get_mut(key) {
                     state.merge(update);

@@ -1,10 +1,12 @@
 //! A disk wrapper that limits the number of open files. A file is opened on first use, and closed again when other files are used
 //! more often.
 //!
-//! Eviction uses the clock algorithm: a file that was used since the last sweep stays open for one more. A slice that is being
-//! sent to a socket keeps its file open by itself. On any disk, an open file stays readable after it is removed or replaced. To
-//! preserve this, the wrapper opens a file before its name is removed, and tracks renames of files and directories. A handle
-//! never opens a different file that has taken its name.
+//! Eviction uses the clock algorithm: a file that was used since the last sweep stays open for one more sweep. A slice that is
+//! being sent to a socket keeps its file open by itself.
+//!
+//! On any disk, an open file stays readable after it is removed or replaced. To keep this guarantee, the wrapper opens a file
+//! before its name is removed, and tracks renames of files and directories. A handle never opens a different file that now has
+//! the same path.
 //!
 //! Closing a file with unsynced writes loses nothing, because the writes belong to the inode. If writeback fails, the kernel
 //! reports the error to the next sync on any descriptor (since Linux 4.16), unless it has evicted the inode in between.

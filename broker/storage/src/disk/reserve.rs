@@ -19,7 +19,7 @@ const RESERVE_FILE: &str = ".milena_reserve";
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
 /// The reserve is at most the file system's size divided by this value.
 const VOLUME_DIVISOR: u64 = 64;
-/// The space that is released at once. It is less than a full log directory needs to accept appends again.
+/// The space that is released in one step. A full log directory needs more free space than this to accept appends again.
 const STEP_BYTES: u64 = 64 << 10;
 
 /// The real file system, with reserved space for some files.
@@ -41,7 +41,7 @@ impl ReservingDisk {
 #[derive(Debug)]
 struct Reserve {
     path: PathBuf,
-    /// Whether the file has its full size. Held while the size changes.
+    /// Whether the file has its full size. The mutex is held while the size changes.
     is_complete: Mutex<bool>,
 }
 

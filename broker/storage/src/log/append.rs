@@ -89,8 +89,8 @@ impl Log {
         Ok(AppendResult { end_offset })
     }
 
-    /// Appends batches copied from another log, whose start offset may be inside its first batch. If this log is empty and ends
-    /// at such an offset, it stores the whole batch and keeps its start offset.
+    /// Appends batches copied from another log. The start offset of that source log may be inside its first batch. If this log is
+    /// empty and ends inside the first batch, this log stores the whole batch and keeps its own start offset.
     ///
     /// # Errors
     /// As [`Log::append_with`].
@@ -106,7 +106,7 @@ impl Log {
         else {
             return self.append_with(batches, now, producers);
         };
-        // A stored recovery point is still valid: the batch ends after it, so it does not cover the batch.
+        // A stored recovery point is still valid. It is below the end of the batch, so it does not mark the batch as durable.
         self.or_close(|| {
             self.truncate_fully(first.base_offset)?;
             let appended = self.append_with(batches, now, producers)?;
@@ -143,7 +143,8 @@ impl Log {
         Ok(active)
     }
 
-    /// Thousands of logs are created without waiting for the disk, so the first change syncs the topic id.
+    /// Syncs the topic id before the first change. Creating a log does not sync it, so that thousands of logs can be created
+    /// without waiting for the disk.
     pub(super) fn sync_topic_id_once(&self, writer: &mut Writer) -> Result<(), StorageError> {
         if writer.is_unused {
             dir::sync_topic_id(&*self.disk, &self.dir)?;
@@ -165,7 +166,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the batches last. Unless the power fails, a batch on disk therefore always has its epoch and aborted index entries.
+    /// Writes the leader epochs and the aborted index before the batches. Unless the power fails, a batch on disk therefore
+    /// always has its entries in both files.
     fn write(
         &self,
         writer: &mut Writer,
@@ -245,8 +247,8 @@ fn undo(
     if !error.is_out_of_files() {
         active.truncate_to_end()?;
         if batches.len() > 1 {
-            // The write may have left complete batches. Sync the truncation, so that a power loss cannot restore them in place of
-            // later ones.
+            // The failed write may have left complete batches. Sync the truncation. Otherwise, after a power loss, those batches
+            // could reappear in place of batches that were appended later.
             active.sync()?;
         }
     }

@@ -98,7 +98,8 @@ pub struct SegmentGroup {
     segments: Vec<Arc<Segment>>,
     /// The base offset of the next segment.
     end: Offset,
-    /// The log's truncation count at the start of the run. A later truncation may remove the records that supersede this group's.
+    /// The log's truncation count at the start of the run. Compaction drops a record because a newer record has the same key, and
+    /// a later truncation may remove that newer record.
     truncations: u64,
 }
 

@@ -122,11 +122,11 @@ impl Log {
     }
 }
 
-/// The epochs that recovery derives from consecutive batches. No CRC covers the epoch of a batch. One that damage has raised
-/// would hide all later epochs, and make followers truncate committed records.
+/// The epochs that recovery derives from consecutive batches. No CRC covers the epoch of a batch, so damage can raise it. If
+/// recovery accepted such an epoch, it would miss all later epochs, and followers would truncate committed records.
 pub(super) struct RecoveredEpochs {
     pub(super) starts: Vec<EpochStart>,
-    /// The contents of the file. It may be stale, so it only decides about batches that are implausible.
+    /// The epochs in the checkpoint file. They may be stale, so they matter only if the epoch of a batch is implausible.
     stored: Vec<EpochStart>,
     epoch_max: Option<LeaderEpoch>,
     /// True if the previous batch is the only evidence of the last epoch.
@@ -142,7 +142,8 @@ impl RecoveredEpochs {
         Self { starts: trusted, stored, epoch_max, is_last_unconfirmed: false }
     }
 
-    /// Adds the epoch of the next batch. If only the previous batch is out of order, it counts as part of this epoch.
+    /// Adds the epoch of the next batch. If only the previous batch has an out-of-order epoch, that previous batch is treated as
+    /// part of `epoch`.
     pub(super) fn add(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
         if self.starts.last().is_some_and(|last| base_offset < last.start_offset) {
             return;

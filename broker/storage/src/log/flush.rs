@@ -57,7 +57,7 @@ impl Log {
         let Some((active, finished)) = segments.split_last() else { return Ok(()) };
         let end = active.end().offset;
         for segment in finished.iter().filter(|segment| segment.end().offset > indexed) {
-            // Its records may already be durable, but its final file length may not be.
+            // The segment's records may already be durable, but its final file length may not be.
             segment.sync_with_indexes()?;
         }
         if end > durable {

@@ -16,7 +16,8 @@ use crate::segment::scan::{BatchCheck, find_whole_batch};
 
 /// An empty marker file in the log's directory, which records that batches were lost.
 pub(super) const LOSS_MARKER: &str = ".milena_lost_batches";
-/// An empty file in the directory of a log whose last segment was preallocated. The configuration may have changed since.
+/// An empty marker file in the log's directory, which records that the last segment was preallocated. Recovery cannot rely on the
+/// `preallocate` setting, which may have changed since the segment was created.
 pub(super) const PREALLOCATION_MARKER: &str = ".milena_preallocated";
 /// A batch that ends with this many zeros in a preallocated file counts as partly written.
 const UNWRITTEN_BYTES_MIN: usize = 8;
@@ -49,8 +50,8 @@ pub(super) fn create_marker(disk: &dyn Disk, dir: &Path, name: &str) -> Result<(
     disk.sync_dir(dir).context("sync directory", dir)
 }
 
-/// Whether the bytes after the end of `segment` are the beginning of one batch, followed by the end of the file or by the
-/// zeros of a preallocated one.
+/// Returns whether the bytes after the end of `segment` are one partly written batch. Nothing may follow that batch, except the
+/// zeros of a preallocated file.
 pub(super) fn ends_with_partial_write(
     segment: &Segment,
     is_preallocated: bool,
@@ -59,7 +60,7 @@ pub(super) fn ends_with_partial_write(
     let mut check = BatchCheck::new(segment, segment.end().position);
     check.next().transpose()?;
     let is_partial = if matches!(check.damage(), Some(BatchError::Truncated { .. })) {
-        // With a correct CRC up to the end of the file, only the length is damaged.
+        // If the CRC matches the bytes up to the end of the file, the batch is complete and only its length field is damaged.
         check.check_in_pieces(size - position)?.is_some()
     } else {
         let mut last = [0; UNWRITTEN_BYTES_MIN];

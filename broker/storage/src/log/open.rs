@@ -35,7 +35,8 @@ pub(super) fn open(
     let listing = Listing::read(&*disk, dir)?;
     let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(&listing, &options);
     if rebuilds {
-        // Recovery is about to create the missing indexes, which are the only sign of the loss.
+        // Missing sparse indexes may be the only sign that the aborted index has lost entries. Recovery is about to recreate
+        // them, so first record that a rebuild is needed.
         create_marker(&*disk, dir, REBUILD_MARKER)?;
     }
     let stored_epochs = epochs::load(&*disk, dir)?;
@@ -43,7 +44,8 @@ pub(super) fn open(
     let mut recovery = Recovery::new(&*disk, dir, config, options, epochs);
     recovery.load(&listing)?;
     let (start_offset, end) = recovery.range();
-    // A crash may lose a new start offset and keep the epochs that were trimmed to it.
+    // After a crash, the log may have its old start offset although the epochs were already trimmed to the new one. The first
+    // records then have no stored epoch.
     let covers_start = recovery.epochs.starts.first().is_some_and(|first| first.start_offset <= start_offset);
     if stored_epochs.is_none() || start_offset < end && !covers_start {
         recovery.collect_epochs()?;
@@ -103,9 +105,11 @@ pub(super) fn open(
     Ok(log)
 }
 
-/// Returns the stored epochs that recovery starts from. After a power loss, the file and the unsynced batches can each be from
-/// before or after a truncation, so recovery derives the epochs of that range from the batches. Compaction may have removed the
-/// first batches of an epoch, so the epochs of the cleaned range are kept.
+/// Returns the stored epochs that recovery starts from.
+///
+/// After a power loss, the checkpoint file may be from before a truncation and the unsynced batches from after it, or the
+/// reverse. Recovery therefore derives the epochs of the unsynced range from the batches. The stored epochs of the cleaned range
+/// are kept, because compaction may have removed the first batches of an epoch.
 fn trusted_epochs(stored: &[EpochStart], listing: &Listing, options: &LogOpenOptions) -> RecoveredEpochs {
     let first_offset = listing.segments.first().map(|first| first.base_offset);
     let durable_end = options.recovery_point.max(options.cleaned_to).max(first_offset);
@@ -116,8 +120,9 @@ fn trusted_epochs(stored: &[EpochStart], listing: &Listing, options: &LogOpenOpt
     RecoveredEpochs::new(trusted, stored.to_vec(), options.leader_epoch_max)
 }
 
-/// Rewrites the file if it contradicts the recovered epochs, because a recovery after a later kill would trust it. A file that
-/// only lacks the last epochs is completed by every recovery. Extra epochs at the log end are dropped by every recovery.
+/// Rewrites the checkpoint file if it contradicts the recovered epochs. If the process is killed later, the next recovery trusts
+/// that file. Two differences need no rewrite, because every recovery corrects them: missing last epochs, and extra epochs at the
+/// log end.
 fn correct_stored_epochs(
     disk: &dyn Disk,
     dir: &Path,
@@ -155,7 +160,8 @@ fn may_lack_aborts(listing: &Listing, options: &LogOpenOptions) -> bool {
 }
 
 fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
-    // A repair that stopped at damage would have removed the later entries of the old index.
+    // Check for damage first. A repair that stops at a damaged batch would already have removed the later entries of the old
+    // index.
     log.check_markers().map_err(|mut error| {
         if let StorageError::Corrupt { reason, .. } = &mut error {
             *reason = format!(

@@ -79,7 +79,7 @@ impl<'a> Recovery<'a> {
             let (from, damage) = self.check(&segment, next)?;
             let damage = damage.or_else(|| self.damage_before(next, segment.end().offset));
             if let Some(reason) = damage {
-                // Apache Kafka and version 0.1.0 write no marker.
+                // Apache Kafka and Milena 0.1.0 write no preallocation marker, so also check the setting and the file size.
                 let is_preallocated = listing.has_preallocation_marker
                     || self.config.preallocate
                     || listed.log_bytes == u64::from(self.config.segment_bytes);
@@ -204,7 +204,7 @@ impl<'a> Recovery<'a> {
             return Ok(());
         }
         match segment.offsets.write().and_then(|()| segment.times.write()) {
-            // The next flush writes them.
+            // The entries stay buffered, and the next flush writes them.
             Err(error) if error.is_full() => Ok(()),
             written => written,
         }

@@ -49,7 +49,7 @@ impl Log {
     }
 
     /// Rewrites the snapshot at the base offset of a segment if a power loss destroyed it. Once the earlier segments are deleted,
-    /// it is the only record of their producers. `scratch` must be empty.
+    /// only this snapshot has the state of their producers. `scratch` must be empty.
     ///
     /// # Errors
     /// Disk errors and `Corrupt`. The log stays open, without that snapshot.

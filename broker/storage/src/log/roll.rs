@@ -75,7 +75,7 @@ impl Log {
         config.segment_age_ms_max - jitter.cast_signed()
     }
 
-    /// Finishes the active segment and begins a new one. The next flush writes the last entries of its indexes.
+    /// Finishes the active segment and begins a new one. The next flush writes the last index entries of the finished segment.
     pub(super) fn roll(
         &self,
         writer: &mut Writer,

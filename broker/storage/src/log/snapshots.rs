@@ -23,7 +23,8 @@ impl Log {
         let _writer = self.lock_to_change()?;
         let end = self.end_offset();
         if self.has_snapshot_at(end) {
-            // A power loss can destroy a file that is being replaced, and retention may have deleted the batches behind this one.
+            // Keep the existing snapshot. A power loss can destroy a file that is being replaced, and retention may have deleted
+            // the batches that are needed to rebuild the snapshot.
             return Ok(());
         }
         self.close_unless_transient(|| self.write_snapshot_at(end, producers))
@@ -36,12 +37,14 @@ impl Log {
         producers: &dyn ProducerState,
     ) -> Result<(), StorageError> {
         let Some(entries) = producers.snapshot() else { return Ok(()) };
-        // A snapshot at the recovery point counts as durable, which matters if it is the only one.
+        // A snapshot at the recovery point is assumed to be durable. Sync it now if no other durable snapshot has the producers
+        // of the deleted segments.
         let durable = end <= self.recovery_point() && !entries.is_empty() && self.lacks_snapshot();
         let path = self.snapshot_path(end);
         let written = self.disk.replace(&path, &producers::encode(&entries), durable);
         if matches!(written, Err(StorageError::Io { action: "sync", .. })) {
-            // The file exists although the directory sync failed. A truncation removes only the snapshots that the log tracks.
+            // The file exists although the directory sync failed. Remove it now: the log does not track this snapshot, so a
+            // truncation would not remove it.
             self.names_changed.fetch_add(1, Ordering::AcqRel);
             self.or_close(|| remove_if_exists(&*self.disk, &path))?;
         }
@@ -49,7 +52,8 @@ impl Log {
         self.names_changed.fetch_add(1, Ordering::AcqRel);
         self.snapshots().insert(end);
         let earlier: Vec<_> = self.snapshots().range(self.active_base_offset() + 1..).copied().collect();
-        // The new snapshot is not durable yet, so keep the last durable one if a replay cannot replace it.
+        // The new snapshot is not durable yet. Keep the last durable snapshot, unless a replay from the first segment can restore
+        // all producers.
         let durable = earlier.iter().rfind(|at| **at <= self.recovery_point() && **at < end).copied();
         let kept = durable.filter(|_| !self.can_replay_from_start());
         earlier
@@ -58,7 +62,8 @@ impl Log {
             .try_for_each(|at| self.remove_snapshots(at..=at))
     }
 
-    /// Returns whether the first segment and its snapshot cover all producers. They do not after a move or a roll on a full disk.
+    /// Returns whether a replay from the first segment restores all producers. This requires that the segment starts at offset 0
+    /// or has a snapshot at its base offset. That snapshot is missing after the log was moved, or was rolled on a full disk.
     fn can_replay_from_start(&self) -> bool {
         self.first_base_offset() == Offset::ZERO || self.has_snapshot_at(self.first_base_offset())
     }
@@ -100,7 +105,8 @@ impl Log {
         Ok(())
     }
 
-    /// Syncs the snapshots from `from` on. One that a concurrent change has removed is no longer needed.
+    /// Syncs the snapshots at or after `from`. Skips a snapshot that a concurrent change has removed, because it is no longer
+    /// needed.
     pub(super) fn sync_snapshots(&self, from: Offset) -> Result<(), StorageError> {
         let offsets: Vec<_> = self.snapshots().range(from..).copied().collect();
         for path in offsets.into_iter().map(|offset| self.snapshot_path(offset)) {

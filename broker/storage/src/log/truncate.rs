@@ -15,8 +15,8 @@ use crate::error::{Context as _, StorageError};
 use crate::segment::{Indexer, Segment};
 
 impl Log {
-    /// Returns the log end offset that [`Log::truncate_to`] would leave. The owner must first lower its stored recovery point to
-    /// it.
+    /// Returns the log end offset that [`Log::truncate_to`] would leave. Before truncating, the owner must lower its stored
+    /// recovery point to this offset.
     ///
     /// # Errors
     /// Disk errors and `Corrupt`.

@@ -155,7 +155,8 @@ impl<'a> BatchCheck<'a> {
                     if left == 0 {
                         return Ok(None);
                     }
-                    // A damaged length must not reserve memory for the rest of the file.
+                    // A damaged length field must not cause an allocation as large as the rest of the file. A large batch is
+                    // therefore first checked in pieces.
                     let size = (needed as u64).max(CHECK_BYTES as u64).min(left);
                     // A legacy entry can be shorter than the header of a batch.
                     let knows_format = self.chunk.len() as u64 >= left.min(BATCH_HEADER_BYTES as u64);
@@ -228,7 +229,8 @@ pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u6
             if position == from && !is_legacy {
                 first_end = from + bytes;
             }
-            // Binary records often look like legacy headers. Kafka limited such entries to 1 MB by default.
+            // Binary record data often looks like a legacy header. Ignore such a header if it is inside the first batch, or
+            // declares more than 1 MB, which was Kafka's default limit for legacy entries.
             let is_unlikely = is_legacy && (position < first_end || bytes > CHECK_BYTES as u64);
             if !can_follow || is_unlikely || position + bytes > size {
                 continue;

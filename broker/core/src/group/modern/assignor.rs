@@ -100,7 +100,8 @@ impl Pool {
             share.map(|share| share.push(*partition)).is_none()
         });
         for (member, share) in &mut self.shares {
-            // Members give up partitions from the end. Sorting by index first spreads those over many topics.
+            // Balancing takes partitions from the end of this list. Sort by index first, so that the partitions that move come
+            // from many topics.
             share.sort_by_key(|(topic, index)| (*index, *topic));
             loads[*member] += share.len();
         }

@@ -122,7 +122,7 @@ pub(in crate::group) fn heartbeat(
 ) -> Result<(), ErrorCode> {
     let mut pending = open(groups, &caller.group)?;
     let member = validate_and_renew(&pending.group, context, caller)?;
-    // The group may have no other member whose heartbeat would do this.
+    // Update the group epoch and the target assignment here too. The group may have no other member whose heartbeat updates them.
     pending.update_epoch(context);
     pending.update_target(context, pending.group.timeouts(context));
     let (group, current) = (&pending.group, &member.current);

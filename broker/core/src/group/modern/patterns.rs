@@ -10,7 +10,7 @@ use super::{Change, Matches, ModernType, PendingChanges};
 use crate::group::StepContext;
 use crate::group::table::Groups;
 
-/// The time that one request handler has to resolve an expression before the work is given to the next one.
+/// How long a request handler may take to resolve an expression. After this time, another request handler gets the work.
 const RESOLVING_MS: i64 = 1_000;
 /// The minimum time between two resolutions of the same expression, however many topics are created.
 const SEARCH_PAUSE_MS: i64 = 10_000;

@@ -152,8 +152,8 @@ impl PendingChanges {
         Initialization { state_epoch: self.group.epoch, starts }
     }
 
-    /// Ends the attempt with `state_epoch`. Only the latest attempt is accepted, because a request of a later attempt could still
-    /// reset a partition that members are reading.
+    /// Ends the initialization attempt with `state_epoch`, and fails unless it is the latest attempt. If an earlier attempt were
+    /// accepted, members would start to read a partition that a request of the later attempt could still reset.
     fn end_attempt(
         &mut self,
         context: &StepContext<'_>,

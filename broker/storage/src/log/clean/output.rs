@@ -28,8 +28,8 @@ pub struct CleanedSegment {
 }
 
 impl Log {
-    /// Creates the segment for the remaining batches of `group`. The caller passes it to [`Log::swap`], or the group to
-    /// [`Log::discard`], before it begins another one.
+    /// Creates the segment for the remaining batches of `group`. Before beginning another segment, the caller must either pass
+    /// this segment to [`Log::swap`] or pass the group to [`Log::discard`].
     ///
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
