@@ -221,7 +221,7 @@ fn owning_cluster(object: &impl ResourceExt) -> Option<ClusterKey> {
     Some(ClusterKey::new(object.namespace().unwrap_or_default(), name))
 }
 
-/// Removes metadata that the operator never reads. For a small resource, it is larger than the rest of the object.
+/// Removes metadata that the operator never reads. In a small object, this metadata is larger than all other fields together.
 fn strip_unused_metadata<K: Resource<DynamicType = ()>>(object: &mut K) {
     let metadata = object.meta_mut();
     metadata.managed_fields = None;

@@ -35,7 +35,7 @@ use crate::operator::{Operator, is_paused};
 use crate::queue::Requeue;
 use crate::report::{self, ReportError};
 
-/// Delay between reconciles while a cluster with several nodes does not match its spec.
+/// Upper bound of the delay between reconciles while a cluster with several nodes does not match its spec.
 const REQUEUE_DELAY: Duration = Duration::from_secs(1);
 /// Lower bound of that delay, for clusters that reconcile quickly.
 const REQUEUE_DELAY_MIN: Duration = Duration::from_millis(200);

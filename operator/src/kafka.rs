@@ -116,7 +116,8 @@ fn tls_security(secret: &Secret) -> Result<Security, ClientTlsError> {
         ("ssl.keystore.key", issued.key),
         ("ssl.keystore.certificate.chain", issued.certificate),
         ("ssl.truststore.certificates", plan::trusted(&files)),
-        // The operator connects to pod IPs, so host names cannot be verified. Only nodes have server certificates.
+        // The operator connects to pod IPs, so host names cannot be verified. A user still cannot impersonate a node, because
+        // only node certificates are valid for server authentication.
         ("ssl.endpoint.identification.algorithm", String::new()),
     ];
     let settings = TlsSettings::read(&|key| Some(keys.iter().find(|(name, _)| *name == key)?.1.clone()));

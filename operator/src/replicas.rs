@@ -17,7 +17,8 @@ pub(crate) type Assignments = BTreeMap<TopicPartition, Vec<NodeId>>;
 
 /// Maximum number of partitions that the operator reassigns at a time.
 pub(crate) const MOVING_MAX: usize = 100;
-/// Brokers count as balanced if their replica counts differ by at most the mean divided by this number.
+/// Brokers count as balanced if their replica counts differ by at most `mean / TOLERANCE_PARTS`, where `mean` is the mean replica
+/// count per broker. A difference of one is always tolerated.
 const TOLERANCE_PARTS: usize = 10;
 
 /// The distribution of replicas across the brokers that can receive them.

@@ -38,8 +38,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Read timeout for API server responses. It is the only way to detect a dead connection in the pool.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Read timeout for watches. It must outlast an idle watch, which the API server ends after 290 seconds and the watcher after
-/// 295.
+/// Read timeout for watches. It must be longer than the lifetime of an idle watch: the API server ends such a watch after 290
+/// seconds, and the client's watcher ends it after 295 seconds.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// State shared by all tasks of the process.

@@ -235,8 +235,9 @@ impl Owner {
         self.is_terminating() && validate::deletes(&self.resource) && finalizer::is_set(&*self.resource)
     }
 
-    /// Returns true if `existing` is this resource's topic: its id is recorded in the status, or it matches the spec and has not
-    /// been recorded yet. A pre-existing topic for which the resource was rejected does not belong to the resource.
+    /// Returns true if `existing` is this resource's topic. Either the status records the topic's id, or the id is not recorded
+    /// yet and the topic matches the spec. A pre-existing topic for which the resource was rejected does not belong to the
+    /// resource.
     fn owns(&self, existing: &ObservedTopic) -> bool {
         let is_recorded = self
             .resource
@@ -248,8 +249,8 @@ impl Owner {
     }
 }
 
-/// Before any change in Kafka, records the state needed to undo it: the finalizer that deletes the topic, and the config keys to
-/// reset. Returns the owners for which both are in place.
+/// Prepares each resource so that its changes in Kafka can be undone later: sets the finalizer that deletes the topic, and
+/// records the config keys to reset. Runs before any change in Kafka. Returns the owners for which both steps are complete.
 async fn prepare_owners(operator: &Operator, owners: Vec<Owner>) -> Result<Vec<Owner>, TopicError> {
     let set = |owner: Owner| async move {
         let desired = validate::deletes(&owner.resource);

@@ -111,7 +111,8 @@ impl Connection {
     pub async fn dial(address: &str, options: Options) -> Result<Self, ClientError> {
         let failed = |reason: String| ClientError::Dial { address: address.to_owned(), reason };
         let connect_timeout = options.connect_timeout;
-        // The TLS handshake makes this future large. Without the box, every request that may connect would contain a copy.
+        // The TLS handshake makes this future large. Without the box, the future of every request that may connect would be at
+        // least as large.
         timeout(connect_timeout, Box::pin(Self::open(address, options)))
             .await
             .unwrap_or_else(|_| Err(failed(format!("no response within {} ms", connect_timeout.as_millis()))))

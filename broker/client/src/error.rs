@@ -21,7 +21,8 @@ pub enum ClientError {
         /// Why the connection closed.
         reason: String,
     },
-    /// The request timed out. The connection was closed, because responses arrive in order.
+    /// The request timed out. The connection was closed, because responses arrive in order and the missing response would block
+    /// all later ones.
     #[error("no response from {address} within {timeout_ms} ms")]
     Timeout {
         /// The broker's `host:port`.

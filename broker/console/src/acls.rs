@@ -13,8 +13,8 @@ use crate::page::{Page, Pagination, link, table};
 use crate::route::Done;
 use crate::user::ConsoleUser;
 
-/// Valid values for an ACL, the default first. Kafka's tables also contain filter values, which are excluded because a deletion
-/// would match many ACLs.
+/// Valid values for an ACL, the default first. Kafka's tables also contain values that are meant for filters. Those values are
+/// excluded, because a deletion that used one would match many ACLs.
 const ACL_PERMISSIONS: &[&str] = &["Allow", "Deny"];
 const ACL_OPERATIONS: &[&str] = OPERATIONS.split_at(1).1;
 const ACL_RESOURCE_TYPES: &[&str] = KINDS.split_at(1).1;
@@ -75,7 +75,8 @@ pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
     Ok(Done { see: link("rules", &[]) })
 }
 
-/// Builds an ACL from the form fields. `text` reads each name: user input is trimmed, but a stored name must keep its whitespace.
+/// Builds an ACL from the form fields. `text` reads the text fields, so that the caller decides whether to trim them. User input
+/// is trimmed, but the names in a stored ACL must keep their whitespace.
 fn parse_acl<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result<AccessRule, Failure> {
     let number = |field, choices, table: &[&str]| {
         let chosen = fields.choice(field, choices)?;

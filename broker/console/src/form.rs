@@ -71,7 +71,7 @@ pub(crate) fn textarea(label: &str, name: &str) -> Markup {
     html! { label class="long" { (label) textarea name=(name) rows="4" spellcheck="false" {} } }
 }
 
-/// Renders the confirmation input that `Fields::confirms` checks. A link cannot prefill it.
+/// Renders the confirmation input that `Fields::require_confirmation` checks. A link cannot prefill the input.
 pub(crate) fn confirmation() -> Markup {
     html! { label { "Type its name to confirm" input name="confirm" autocomplete="off" required; } }
 }

@@ -62,8 +62,8 @@ pub(crate) fn frame(title: &str, body: &Markup, forms: &Forms) -> String {
             }
         }
     };
-    // Angle brackets in text are escaped, so the remaining ones delimit tags. Attribute values stay unchanged, because forms
-    // submit them back.
+    // Replace invisible characters, but only outside tags: attribute values must stay unchanged, because forms submit them back.
+    // Angle brackets in text are already escaped, so every remaining `<` or `>` delimits a tag.
     let mut is_in_tag = false;
     let displayed = document.0.chars().map(|letter| {
         is_in_tag = letter == '<' || is_in_tag && letter != '>';

@@ -162,7 +162,8 @@ fn stored_keys(console: &Console, credentials: Option<&Credentials>) -> [Option<
     [Hash::Sha256, Hash::Sha512].map(|hash| Some(image.credential(user, hash as i8)?.stored_key.clone()))
 }
 
-/// Returns the password mechanisms, the most likely one first. Each failed attempt is recorded in the audit log.
+/// Returns the password mechanisms to try. The mechanism that is most likely to succeed comes first, because each failed attempt
+/// is recorded in the audit log.
 fn mechanisms(console: &Console, user: &str, mut offered: Vec<Mechanism>) -> Vec<Mechanism> {
     let image = console.view.image();
     offered.retain(|mechanism| *mechanism != Mechanism::OAuthBearer);
@@ -174,8 +175,8 @@ fn mechanisms(console: &Console, user: &str, mut offered: Vec<Mechanism>) -> Vec
     offered
 }
 
-/// Returns a client that uses the first of `logins` that the broker accepts. The error names no mechanism, because their order
-/// depends on the user.
+/// Tries `logins` in order, and returns a client for the first login that the broker accepts. The error names no mechanism,
+/// because the order of the mechanisms depends on the user's stored credentials.
 async fn authenticate(console: &Console, logins: Vec<Login>) -> Result<Arc<Admin>, Failure> {
     for login in logins {
         let admin = client(console, Some(login))?;

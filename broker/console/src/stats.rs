@@ -1,8 +1,8 @@
 //! Cluster-wide statistics: topic sizes and rates, group lag, and free disk space.
 //!
-//! One task collects them from all brokers once a minute, and earlier for a page request if collecting is cheap. Pages sort and
-//! filter the latest statistics in memory, so their latency depends neither on the number of users nor on the slowest broker.
-//! Statistics are collected with the node's permissions, so pages must filter them by the user's permissions.
+//! One task collects the statistics from all brokers once a minute. If collecting is fast, a page request can start a collection
+//! earlier. Pages sort and filter the latest statistics in memory, so page latency depends neither on the number of users nor on
+//! the slowest broker. Statistics are collected with the node's permissions, so pages must filter them by the user's permissions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

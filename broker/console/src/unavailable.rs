@@ -1,7 +1,8 @@
 //! Finds the replicas, on any broker, that cannot serve reads or cannot append.
 //!
-//! The directory ids in the metadata identify most of them. Two cases keep their directory id while no other replica can become
-//! leader: a replica on a full disk, and a replica whose log cannot be created. The cluster statistics identify those.
+//! The directory ids in the metadata identify most unavailable replicas. There are two exceptions: a replica on a full disk, and
+//! a replica whose log cannot be created. Such a replica keeps its directory id as long as no other replica can become leader, so
+//! the console finds it in the cluster statistics instead.
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
 use milena_core::metadata::{MetadataImage, PartitionImage};

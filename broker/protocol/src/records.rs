@@ -289,7 +289,7 @@ impl RecordBatch {
         &self.bytes
     }
 
-    /// All bytes of the batch, without the view.
+    /// Consumes the batch and returns all of its bytes.
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }

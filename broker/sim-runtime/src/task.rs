@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use crate::{CURRENT, HostId, SKEW_MS, State, with};
 
-/// A ready task yields with a probability of 1 in this value, so that different seeds give different interleavings.
+/// A ready task yields with a probability of `1 / YIELD_ONE_IN`, so that different seeds give different interleavings.
 const YIELD_ONE_IN: u64 = 16;
 /// Blocking work is slow with a probability of 1 in `SLOW_ONE_IN`, and then lasts up to `SLOW_MS_MAX`.
 const SLOW_ONE_IN: u64 = 4;
@@ -56,7 +56,7 @@ where
     task
 }
 
-/// Runs blocking work in a new task: in one step, unless [`set_blocking_runner`] was called.
+/// Runs blocking work in a new task. No other task runs during the work, unless [`set_blocking_runner`] was called.
 pub fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> JoinHandle<R> {
     let Some(runner) = BLOCKING_RUNNER.get() else { return spawn(async move { work() }) };
     spawn(async move {

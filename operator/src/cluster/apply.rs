@@ -165,7 +165,8 @@ pub(crate) async fn apply(
     };
     match cached {
         Some(cached) => check_owner(manifest, cached)?,
-        // The object may exist without our label, and so be missing from the cache. Applying would then take it from its owner.
+        // An object without the operator's label is not in the cache, so query the API server. Applying the manifest without this
+        // check could take an existing object from its owner.
         None => {
             if let Some(found) = api.get_opt(&manifest.name).await.map_err(failed)? {
                 check_owner(manifest, &serde_json::to_value(found).unwrap_or_default())?;

@@ -120,8 +120,8 @@ impl ObservedCluster {
         }
     }
 
-    /// Reads the PVCs directly from the API server. The settings that a cluster is created with cannot change later, and the
-    /// cache may not yet have PVCs that were created together with the KafkaCluster.
+    /// Reads the PVCs directly from the API server, because the cache may not yet have PVCs that were created together with the
+    /// KafkaCluster. A new cluster takes settings from existing PVCs, and those settings cannot be corrected later.
     pub(crate) async fn read_pvcs(&mut self, client: &Client, key: &ClusterKey) -> Result<(), kube::Error> {
         let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
         let ours = ListParams::default().labels(&format!("{MANAGED_BY_LABEL}={MANAGER}"));
@@ -206,9 +206,9 @@ impl ObservedCluster {
         ids.map(|(((_, id), _), _)| id + 1 - role.first_id()).max().unwrap_or(0)
     }
 
-    /// Returns true if the PodDisruptionBudgets allow evicting all of `pods` together. A raised budget takes a moment to update
-    /// its status, and an eviction that is sent too early is retried only much later. The budget of a single broker is never
-    /// raised.
+    /// Returns true if the PodDisruptionBudgets allow evicting all of `pods` together. After the operator raises a budget,
+    /// Kubernetes needs a moment to update the budget's status. An eviction that is sent before that update is blocked, and is
+    /// retried only much later. A cluster with a single pod skips the check, because its budget is never raised.
     pub(crate) fn allows_eviction(&self, key: &ClusterKey, pods: &[String]) -> bool {
         let is_single = self.pods.len() == 1;
         let of_role = |role: Role| {

@@ -38,14 +38,14 @@ struct Reconciler<'a> {
     observed: &'a ObservedCluster,
     cluster_id: &'a str,
     pods: Vec<PodView>,
-    /// Set while the StatefulSets have not caught up with the last change. It replaces the planned roll.
+    /// The waiting state that replaces the planned roll until the StatefulSet controller has observed the last change.
     applying: Option<Roll>,
     current: CurrentNodes,
     /// The cluster has one node, so the operator restarts it without checking its state in Kafka.
     is_single: bool,
     /// The state that Kafka reported. `None` for a single node, or if no broker is ready.
     response: Option<Result<ClusterView, ClientError>>,
-    /// The approval that the operator needs for any change other than a repair.
+    /// The message about a plan that is waiting for approval. Repairs do not need that approval.
     pending_approval: Option<String>,
 }
 
@@ -163,7 +163,8 @@ impl<'a> Reconciler<'a> {
             Err(applying) => (Vec::new(), Some(applying)),
         };
         let current = observed.present(&cluster.key, resource.status.as_ref());
-        // The volumes of removed nodes may still need to be cleaned up.
+        // A cluster that still has volumes of removed nodes does not count as a single node, because those volumes may need to be
+        // cleaned up.
         let is_single = cluster.is_single() && observed.nodes() <= 1 && current.volumes <= 1;
         let brokers = cluster.brokers.max(current.pods);
         let mut response =

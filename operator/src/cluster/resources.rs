@@ -107,7 +107,8 @@ pub(crate) struct PvcTemplate {
     pub(crate) size: String,
     /// The storage class, or `None` for the default class.
     pub(crate) class: Option<String>,
-    /// The number of controllers that the metadata quorum started with, or its target size if these nodes joined later.
+    /// The number of controllers that the metadata quorum started with. If the nodes of this role joined the quorum later, this
+    /// is the desired number of voters instead.
     pub(crate) initial_controllers: i32,
 }
 

@@ -160,8 +160,9 @@ impl ValidatedCluster {
         if self.controllers.is_some() { Role::Controller } else { Role::Broker }
     }
 
-    /// Returns the host of a node's controller listener. The metadata quorum stores it, so its address must outlive the pod.
-    /// Cluster DNS caches names for 30 seconds, and voters that all restart with new addresses would not find each other.
+    /// Returns the host name of a node's controller listener. The metadata quorum stores this name, so the IP address behind it
+    /// must outlive the pod. Cluster DNS caches names for 30 seconds, so voters that all restart with new IP addresses would not
+    /// find each other.
     pub(crate) fn controller_host(&self, role: Role, id: impl fmt::Display) -> String {
         match self.layout.is_first {
             true => self.key.pod_host(role, id),
@@ -169,8 +170,8 @@ impl ValidatedCluster {
         }
     }
 
-    /// Returns the ids of the desired voters. Two brokers get a single voter, because two voters would not tolerate a failure
-    /// either.
+    /// Returns the ids of the desired voters. A cluster of two brokers gets a single voter, because a quorum of two tolerates no
+    /// more failures than a quorum of one.
     pub(crate) fn voters(&self) -> Range<i32> {
         match self.controllers {
             Some(_) => self.ids(Role::Controller),
@@ -307,13 +308,14 @@ pub(crate) fn validate(
     })
 }
 
-/// Checks that the cluster can adopt the PVCs of an earlier cluster with the same name. `left` returns their node count per role.
-/// The new cluster inherits the old metadata, so it would miss the data on any PVC that no node adopts.
+/// Checks that the cluster can adopt the PVCs of an earlier cluster with the same name. The new cluster inherits the old
+/// metadata, so it would miss the data on any PVC that no node adopts. `left` returns how many nodes of a role left PVCs.
 pub(crate) fn check_adoption(
     cluster: &ValidatedCluster,
     left: impl Fn(Role) -> i32,
 ) -> Result<(), ValidationError> {
-    // In this case the metadata is on the brokers' volumes. New controllers would start without it, under the same cluster id.
+    // If the earlier cluster left only broker PVCs, its metadata is on those volumes. New dedicated controllers would start
+    // without that metadata, but with the same cluster id.
     let is_without_quorum = left(cluster.voting_role()) == 0 && left(Role::Broker) > 0;
     for role in Role::ALL {
         let (has, wants) = (left(role), cluster.replicas(role));

@@ -1,8 +1,8 @@
 //! Decides which resource owns each topic, and validates its spec. This module does no I/O.
 //!
-//! If two resources name the same topic, the older one owns it. If that one is being deleted, the other takes over the topic with
-//! its records. Creation timestamps have a resolution of one second. In a tie, the owner is the resource that already has the
-//! topic, and then the first by namespace and name.
+//! If two resources name the same topic, the older resource owns the topic. If the older resource is being deleted, the newer one
+//! takes over the topic with its records. Creation timestamps have a resolution of one second, so they can be equal. The owner is
+//! then the resource whose status already has a topic id, or else the first resource by namespace and name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -31,8 +31,8 @@ impl Batch {
         }
     }
 
-    /// Sends the requests. New ACLs are created before old ones are deleted, so that an operation that both allow is never denied
-    /// in between.
+    /// Sends the requests. New ACLs are created before old ones are deleted. Otherwise an operation that both the old and the new
+    /// ACLs allow would be denied between the two requests.
     pub(super) async fn run(self, admin: &Admin) -> Result<Rejections, ClientError> {
         let mut rejections = Rejections::new();
         let with_principal = |(name, result): (String, _)| (principal(&name), result);

@@ -30,7 +30,8 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    /// Returns true if the certificate must be renewed and the CA, which expires at `end`, can sign one that expires later.
+    /// Returns true if the certificate is in its renewal period and a new certificate would expire later. `end` is the expiry
+    /// time of the CA, which limits the validity of a new certificate.
     fn is_due(self, expires: Timestamp, end: Timestamp, now: Timestamp) -> bool {
         let days = |count: u32| SignedDuration::from_hours(24 * i64::from(count));
         let later = |count| now.saturating_add(days(count)).unwrap_or(Timestamp::MAX);

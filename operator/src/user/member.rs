@@ -38,7 +38,7 @@ pub(super) struct Work<'a> {
 }
 
 impl ManagedUser {
-    /// Returns the state to report as the error if the resource has no state in the cluster and should have none.
+    /// Fails if the resource has no state in the cluster and should have none. The error is the `Health` to report.
     pub(super) fn new(resource: &Arc<KafkaUser>, ownership: Ownership) -> Result<Self, Health> {
         let status = resource.status.clone().unwrap_or_default();
         let written = ManagedState::from(&status.written);

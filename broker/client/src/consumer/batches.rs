@@ -71,7 +71,8 @@ fn corrupt(reason: String) -> ClientError {
     Refused { code: ErrorCode::CorruptMessage, message: Some(reason) }.into()
 }
 
-/// Tracks the aborted transactions still to come, and the producers that are currently inside one.
+/// Tracks aborted transactions while batches are read. `ahead` holds the transactions that start after the current batch. `open`
+/// holds the ids of producers whose aborted transaction has started, until their abort marker is read.
 struct AbortedTransactions {
     ahead: VecDeque<AbortedTransaction>,
     open: BTreeSet<i64>,

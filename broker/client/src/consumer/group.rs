@@ -99,7 +99,7 @@ pub struct GroupConsumer {
     coordinator: Option<Connection>,
     member: ByteString,
     membership: Option<Membership>,
-    /// The next offsets after the records that were returned before the latest poll. These are safe to commit.
+    /// The offset that is safe to commit for each partition. It follows the last record returned before the latest poll.
     finished: BTreeMap<TopicPartition, i64>,
     committed: BTreeMap<TopicPartition, i64>,
     commit_at: Instant,

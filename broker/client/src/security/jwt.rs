@@ -180,7 +180,7 @@ impl TokenRules {
 
     fn validation(&self, algorithm: Algorithm) -> Validation {
         let mut validation = Validation::new(algorithm);
-        // `jsonwebtoken` subtracts the leeway from the current Unix time, so it must not be larger than that.
+        // `jsonwebtoken` subtracts the leeway from the current Unix time. Cap the leeway so that this cannot underflow.
         validation.leeway = self.clock_skew.as_secs().min(jsonwebtoken::get_current_timestamp());
         validation.validate_nbf = true;
         if !self.audiences.is_empty() {

@@ -50,7 +50,7 @@ impl FileResolver for Resolver {
         if self.public_imports.get() > PUBLIC_IMPORTS_MAX {
             return Err(protox::Error::new(format!("it has more than {PUBLIC_IMPORTS_MAX} public imports")));
         }
-        // The compiler would search all source locations for each error and each option.
+        // Drop the source locations. Otherwise the compiler would search all of them for each error and each option.
         file.source_code_info = None;
         let scope_bytes = file.package().len();
         prepare_scope(&mut file.message_type, &mut file.enum_type, scope_bytes, 0)
@@ -113,14 +113,14 @@ fn longest_name_bytes(source: &str) -> usize {
     code_chars(source).map(length).max().unwrap_or(0)
 }
 
-/// Counts the option bytes that the parser copies in all statements. It copies the options of an `extensions` statement once for
-/// each comma before them.
+/// Returns the total bytes of options that the parser would copy for `source`. An `extensions` statement lists comma-separated
+/// ranges, followed by options. The parser copies those options once for each comma between the ranges.
 fn copied_option_bytes(source: &str) -> usize {
     let (mut commas, mut braces, mut copied) = (0_usize, 0_usize, 0_usize);
     let (mut start, mut previous) = (None, ' ');
     for (position, letter) in code_chars(source).filter(|(_, letter)| !letter.is_whitespace()) {
         match letter {
-            // In the value of an option the parser pairs only braces.
+            // Inside an option's value, the parser only matches `{` with `}`, so ignore all other punctuation there.
             '{' if braces > 0 || previous == '=' => braces += 1,
             '}' if braces > 0 => braces -= 1,
             _ if braces > 0 => {}

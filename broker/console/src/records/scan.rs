@@ -1,9 +1,11 @@
 //! Fills one page with the matching records of all partitions, ordered by timestamp.
 //!
-//! Partitions are read round-robin, one window of offsets at a time. A partition's window doubles as long as reads are fast. The
-//! page keeps the best-ranked rows so far. Once a row of a partition no longer fits, that partition is finished for this page,
-//! and the next page resumes at that row. Timestamps can decrease within a partition, but ranks cannot, so every record appears
-//! on exactly one page.
+//! Partitions are read round-robin, one window (a range of offsets) at a time. A partition's window doubles as long as reads are
+//! fast. Each row has a sort key, its `Rank`, and the page keeps the rows with the lowest ranks. Once a row of a partition no
+//! longer fits, that partition is finished for this page, and the next page resumes at that row.
+//!
+//! Timestamps can decrease within a partition, so a rank uses the highest timestamp of the partition's rows so far (the lowest in
+//! a backward search). Ranks therefore never decrease within a partition, and every record appears on exactly one page.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -90,8 +92,8 @@ impl<'a> Scan<'a> {
         let mut reader = Reader::new(self.user, (search.topic.clone(), index), range.clone(), mode);
         let mut found = VecDeque::new();
         while let Some(record) = reader.next().await? {
-            // A window that grew across a compacted gap can be huge. The first window is always completed, so every page makes
-            // progress.
+            // Check the deadline for each record, because a window can become huge while it crosses offsets that compaction
+            // removed. The first window is always completed, so that every page makes progress.
             if !is_first && Instant::now() > deadline {
                 return Ok(());
             }

@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 /// Maximum length of a string in bytes. As in Apache Kafka, it applies to both the flexible and the non-flexible encoding.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
-/// Maximum bytes of memory that a message's collections may use per byte of its frame. Legitimate messages stay within the limit:
-/// their smallest elements, one-character strings, use 16 bytes per byte.
+/// Maximum bytes of memory that a message's collections may use per byte of its frame. Legitimate messages stay within the limit.
+/// Their smallest elements are one-character strings, which use 16 bytes of memory for each byte on the wire.
 pub const DECODED_BYTES_PER_BYTE_MAX: usize = 16;
 /// Memory that a message's collections may always use, regardless of the frame size.
 const DECODED_BYTES_FREE: usize = 1024 * 1024;

@@ -1,4 +1,5 @@
-//! Writes primitives into one buffer; records, and slices of files, are spliced between its parts without a copy.
+//! Writes primitives into one buffer. Records and file slices are spliced: instead of being copied into the buffer, they become
+//! separate segments between the parts of the buffer.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,7 +12,7 @@ use uuid::Uuid;
 
 use super::{Records, STRING_BYTES_MAX};
 
-/// Byte fields from this length on are spliced; below it a copy is cheaper than one more segment.
+/// Minimum length of a byte field that is spliced. For a shorter field, a copy is cheaper than one more segment.
 const SPLICE_BYTES_MIN: usize = 1024;
 /// First size of an encoder's buffer, in bytes: most responses fit.
 const BUFFER_BYTES: usize = 256;
@@ -282,7 +283,7 @@ impl Encoder {
         let size = u32::try_from(self.len() - before).unwrap_or(u32::MAX);
         let end = self.buffer.len();
         self.uvarint(size);
-        // The size precedes the field but is only known after writing it, so rotate it to the front.
+        // The size must precede the field, but is known only after the field is written. Rotate the size bytes to the front.
         let size_bytes = self.buffer.len() - end;
         self.buffer[start..].rotate_right(size_bytes);
         for (position, _) in self.splices.iter_mut().filter(|(position, _)| *position >= start) {

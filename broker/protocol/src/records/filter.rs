@@ -134,7 +134,7 @@ impl RecordBatch {
     /// Builds a batch from `header` and a new records block, and recomputes the length and the CRC.
     pub(super) fn with_block(header: &BatchHeader, block: &[u8]) -> Self {
         let length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES + block.len();
-        // A filtered block is at most slightly longer than the original, whose length fitted.
+        // A filtered block is at most slightly longer than the original block, whose length fitted into an `i32`.
         let batch_length = i32::try_from(length).unwrap_or(i32::MAX);
         Self::assemble(BatchHeader { batch_length, ..*header }, block)
     }

@@ -3,8 +3,8 @@
 //! The layout and limits are those of [`super::record`]. Before a byte is skipped, it is counted against the record's declared
 //! length and against [`DECOMPRESSED_BYTES_MAX`].
 //!
-//! Almost every record is completely in the reader's buffer and is checked there in one step ([`scan_buffered`]). Any other record, and
-//! any malformed one, is read byte by byte, which also identifies the error.
+//! Almost every record is completely in the reader's buffer, and [`scan_buffered`] checks it there in one step. A record that is
+//! not completely buffered, or is malformed, is read byte by byte. That slower path also identifies the error.
 
 use std::io::{self, BufRead};
 
@@ -68,7 +68,7 @@ impl From<io::Error> for ScanError {
 /// Reads records from a stream and skips their contents.
 struct Scanner<R> {
     reader: R,
-    /// Bytes left in the current record. While the length field is read, the bytes that this field may still use.
+    /// Bytes left in the current record. While the record's length field is being read, this limits the size of that field.
     left: u64,
     /// Bytes read so far.
     total: u64,

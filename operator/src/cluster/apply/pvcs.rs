@@ -18,7 +18,7 @@ use crate::quantity;
 use crate::report::error_message;
 
 /// Applies `deleteClaims: false` even though the spec is rejected, because the cluster may be deleted before the spec is
-/// corrected. A rejected spec never has the opposite effect of allowing PVC deletion. The next valid spec takes over the field
+/// corrected. `deleteClaims: true` is never applied from a rejected spec. The next valid spec sets the PVC retention policy
 /// again.
 pub(crate) async fn retain_on_deletion(
     client: &Client,

@@ -37,7 +37,7 @@ const NEXT_KEY: &str = "next.key";
 /// The previous CAs. `FORMER_UNTIL` holds the time until which they are trusted.
 const FORMER: &str = "former.crt";
 const FORMER_UNTIL: &str = "former-until";
-/// A chain of cross-signed CAs: the current CA signed by the previous one, that one signed by its predecessor, and so on.
+/// A chain of cross-signed CA certificates that starts with the current CA. Each CA is signed by the CA that it replaced.
 const CROSS_SIGNED: &str = "endorsed.crt";
 /// The CA generation in the spec when the newest CA was created.
 const GENERATION: &str = "generation";

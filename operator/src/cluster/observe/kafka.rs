@@ -1,9 +1,13 @@
 //! The state of a cluster as read through the Kafka protocol, and the safety checks based on it. Only `observe` does I/O.
 //!
-//! A broker may stop if two conditions hold. Every partition keeps at least `min.insync.replicas` replicas in sync, and at least
-//! one. The remaining caught-up voters are a majority of all voters. Sometimes a condition cannot hold even when everything is in
-//! sync: a partition with one replica, a partition with two replicas that must both be in sync, or a quorum with one voter. The
-//! broker then waits only until everything is in sync, because otherwise it could never stop.
+//! A broker may stop if both conditions hold without it:
+//!
+//! - Every partition has at least `min.insync.replicas` replicas in sync, and never fewer than one.
+//! - The caught-up voters are a majority of all voters.
+//!
+//! Sometimes a condition cannot hold even when everything is in sync: a partition with one replica, a partition with two replicas
+//! that must both be in sync, or a quorum with one voter. The broker then waits only until everything is in sync, because
+//! otherwise it could never stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -174,8 +178,9 @@ impl ClusterView {
             let (name, required) = (partition.name(), partition.required());
             return Some(format!("partition {name} would have fewer than {required} replicas in sync"));
         }
-        // A single voter has to restart at some point. Two voters are always temporary, and if one of them returned without its
-        // volume, the other could never elect a leader again.
+        // A single voter is exempt from the majority check, because it has to restart at some point. A quorum of two voters is
+        // not exempt, because it is always temporary. Also, if one of the two returned without its volume, the other could never
+        // elect a leader again.
         if self.only_voter().is_some() || !self.voters.keys().any(|id| stopped.contains(id)) {
             return None;
         }
@@ -213,7 +218,8 @@ pub(crate) async fn observe(admin: &Admin) -> Result<ClusterView, ClientError> {
     let mut partitions = Vec::new();
     let mut resources = vec![ConfigResource::all_brokers()];
     let topics = admin.list_topics().await?;
-    // List them again: a reassignment that started in between would otherwise look like a permanently higher replication factor.
+    // List the reassignments again. A reassignment that started after the first listing would otherwise look like a permanently
+    // higher replication factor.
     moving.extend(admin.list_reassignments().await?);
     for (name, topic) in topics {
         let topic = topic?;

@@ -55,7 +55,8 @@ pub(crate) fn running(
     }
 }
 
-/// Returns the broker count: that of the spec, raised to include the highest broker id that still has replicas or is a voter.
+/// Returns the number of brokers that must run. This is the count in the spec, or more if a broker with a higher id still has
+/// replicas or is a voter.
 fn brokers(cluster: &ValidatedCluster, current: CurrentNodes, view: Option<&ClusterView>) -> i32 {
     let most = current.pods.max(current.volumes).max(cluster.brokers);
     let Some(view) = view else { return current.pods.max(cluster.brokers) };
@@ -66,7 +67,8 @@ fn brokers(cluster: &ValidatedCluster, current: CurrentNodes, view: Option<&Clus
     // Higher ids are controllers, or brokers that this operator does not manage.
     let ids = ids.filter(|id| id.0 < most);
     let needed = ids.map(|id| id.0 + 1).max().unwrap_or(0);
-    // The voters' Services depend on the broker count, so scaling below three brokers happens in one step.
+    // The voters' Services depend on the broker count. A scale-down to fewer than three brokers therefore keeps the first three
+    // until it can reach the final count in one step.
     let is_small = cluster.brokers < COMBINED_CONTROLLERS
         && (needed > cluster.brokers || surplus_voters(cluster, view, current).any(|id| id.0 < most));
     let least = if is_small { current.pods.min(COMBINED_CONTROLLERS) } else { 0 };

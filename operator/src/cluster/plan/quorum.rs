@@ -64,7 +64,8 @@ fn remove_lost_voter(view: &ClusterView) -> Option<Change> {
 /// have the controller role.
 fn add_missing_voter(cluster: &ValidatedCluster, view: &ClusterView, pods: &[PodView]) -> Option<Change> {
     let id = cluster.voters().find(|id| !view.voters.contains_key(&NodeId(*id)))?;
-    // Two voters can block the restart, so their third one does not wait for it.
+    // A quorum of two voters can block the rolling restart, because neither voter may stop. The third voter is therefore added
+    // without waiting for its pod to restart.
     let is_third = view.voters.len() == 2 && view.voters.keys().all(|id| cluster.voters().contains(&id.0));
     let is_outdated = pods.iter().any(|pod| pod.id.0 == id && pod.outdated && (pod.stopping || !is_third));
     let observer = view.observers.get(&NodeId(id)).filter(|it| it.caught_up && !is_outdated);

@@ -158,9 +158,9 @@ fn choose(view: &ClusterView, outdated: &[&PodView]) -> Roll {
     rolling(blocker.unwrap_or_default())
 }
 
-/// Returns how many pods the PodDisruptionBudgets allow to be unavailable. During a restart step, this is the number of ready
-/// pods in that step. Otherwise it is one if any single node can stop safely. New pods that have not joined the cluster yet are
-/// added, because their being unavailable does no harm.
+/// Returns how many pods the PodDisruptionBudgets allow to be unavailable. During a restart step, the budget is the number of
+/// ready pods in that step. Otherwise the budget is one if any single node can stop safely. A budget above zero is raised by the
+/// number of new pods that have not joined the cluster yet, because the cluster does not depend on those pods.
 pub(crate) fn budget(view: Option<&ClusterView>, pods: &[PodView], roll: &Roll, single: bool) -> Budget {
     if single {
         return Budget { brokers: 1, controllers: 1 };

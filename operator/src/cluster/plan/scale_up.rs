@@ -110,7 +110,8 @@ pub(crate) fn plan(
 ) -> ScalingPlan {
     let quorum_change = quorum::next(cluster, view, pods, current);
     let quorum_step = quorum_change.as_ref().and_then(|change| change.step.as_ref());
-    // A restart waits for a lost voter, and a scale-down waits for the restart.
+    // A quorum repair must come before a scale-down. The scale-down waits for the rolling restart, and the rolling restart waits
+    // until a voter that lost its metadata log is added again.
     let repairs_quorum = quorum_survives_restart(cluster)
         && quorum_step.is_some_and(|step| approval::is_repair(step, cluster, view));
     match scale_down::plan(cluster, view, pods, current).filter(|_| !repairs_quorum) {
@@ -126,7 +127,8 @@ pub(crate) fn plan(
         }
         Some(ScaleDown::InProgress { step, message }) => {
             let progress = Some(("Shrinking", message));
-            // Neither of two voters may restart, so the restart cannot finish first.
+            // A scale-down normally waits for the rolling restart. In a quorum of two voters neither voter may stop, so the
+            // restart cannot finish. A scale-down that removes one of those voters therefore does not wait.
             let removes_voter = quorum::surplus_voters(cluster, view, current).next().is_some();
             let order =
                 if view.voters.len() == 2 && removes_voter { RollOrder::Any } else { RollOrder::Last };
@@ -179,8 +181,8 @@ fn quorum_survives_restart(cluster: &ValidatedCluster) -> bool {
     cluster.voters().len() > 1 || !cluster.storage_of(cluster.voting_role()).ephemeral
 }
 
-/// A quorum that cannot lose a voter is extended before other pods restart. Each restart opens the PodDisruptionBudget, which a
-/// node drain could use to evict a voter.
+/// Decides whether a quorum change runs before the rolling restart. A quorum that cannot tolerate the loss of a voter gets its
+/// new voter first. Each pod restart raises the PodDisruptionBudget, and a node drain could use that budget to evict a voter.
 fn roll_order(change: &quorum::Change, view: &ClusterView, pods: &[PodView]) -> RollOrder {
     let is_first = match &change.step {
         // An outdated pod may lack the controller role until it restarts.

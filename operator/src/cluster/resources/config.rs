@@ -50,9 +50,9 @@ pub(super) fn server_properties(cluster: &ValidatedCluster, role: Role) -> Strin
 
 /// Returns the properties that a broker reads only at startup. Changing them does not restart pods.
 ///
-/// An empty volume is formatted with the quorum's initial voters, even if the quorum has grown since. Once several voters have
-/// formed the quorum, the list is empty. A node that starts without its data then follows the others, and can neither start a
-/// separate quorum nor vote with an empty log.
+/// An empty volume is formatted with the voters in `first_voters`, even if the quorum has grown since it started. Once several
+/// voters have formed the quorum, `first_voters` is empty. A node that starts without its data then follows the existing quorum.
+/// It can neither start a separate quorum nor vote with an empty log.
 pub(super) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32]) -> String {
     let port = cluster.layout.controller_port;
     let address = |(role, id)| format!("{}:{port}", cluster.controller_host(role, id));

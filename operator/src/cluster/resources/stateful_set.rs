@@ -22,7 +22,8 @@ use crate::names::{
 const USER: i64 = 10001;
 /// Time allowed for a broker's clean shutdown.
 const GRACE_SECONDS: i64 = 60;
-/// How long a stopping broker keeps serving requests. kube-proxy is notified of the pod's deletion no earlier than the broker.
+/// How long a stopping broker keeps serving requests. kube-proxy is notified of the pod's deletion no earlier than the broker, so
+/// without this delay a Service would send clients to a closed port.
 const LINGER_MS: u32 = 1000;
 /// Mount path of the configuration.
 pub(super) const CONFIG_DIR: &str = "/etc/milena";
@@ -221,9 +222,9 @@ fn concat<T: Serialize>(mut ours: Vec<Value>, theirs: &[T]) -> Value {
     Value::Array(ours)
 }
 
-/// Returns the advertised listeners. Clients get the broker's Service, and other brokers get its pod IP. Brokers therefore need
-/// no DNS, which would return the old address for a while. A "connection refused" also shows the controller that the process is
-/// gone.
+/// Returns the advertised listeners. Clients connect to the broker's Service, and other brokers connect to its pod IP. The pod IP
+/// avoids DNS, which would return the old address for a while after a restart. Also, "connection refused" from the pod IP tells
+/// the controller that the broker process has exited.
 fn advertised(cluster: &ValidatedCluster, role: Role) -> Vec<String> {
     let mut advertised = Vec::new();
     if role == Role::Broker {
@@ -309,8 +310,8 @@ fn pvc_template(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_
     })
 }
 
-/// Sets a field unless `value` is empty. The API server does not store an empty field, so the object would always differ from its
-/// manifest.
+/// Sets a field unless `value` is empty. The API server does not store empty fields, so a manifest with an empty field would
+/// always differ from the stored object.
 pub(crate) fn set(object: &mut Value, field: &str, value: Value) {
     let is_empty = match &value {
         Value::Null => true,

@@ -1,6 +1,8 @@
 //! Decompresses a zstd block: in one call if the result fits into the buffer, otherwise as a stream. Streaming needs a separate
-//! window (2 MiB for most producers) and an extra copy out of it. Creating a context costs more than decompressing a small batch,
-//! so each thread caches its last context unless that has grown large.
+//! window (2 MiB for most producers) and an extra copy out of that window.
+//!
+//! Creating a zstd context costs more than decompressing a small batch. Each thread therefore caches its last context, unless the
+//! context has grown large.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, Read};
