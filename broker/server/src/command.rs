@@ -67,7 +67,8 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
     let http_listen = arguments.http_listen.map_or(HttpListen::Anywhere, HttpListen::At);
     let audit = config.audit.clone();
     let result = runtime.block_on(run(config, &http_listen, Duration::from_millis(arguments.linger_ms)));
-    // A log recovery may still run. The directories are no longer locked, so it must end with the process.
+    // Do not wait for a log recovery that may still be running. The log directories are no longer locked, so the process must
+    // exit now, which ends the recovery.
     runtime.shutdown_background();
     audit.drain();
     result

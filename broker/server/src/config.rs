@@ -107,7 +107,7 @@ impl Config {
     /// Reads the configuration from its three sources.
     ///
     /// # Errors
-    /// Returns a one-line error for a key that is unknown, has an invalid value, or enables an unimplemented feature.
+    /// Returns a one-line error for an unknown security key, an invalid value, or a key that enables an unimplemented feature.
     pub fn load(
         file: Option<&Path>,
         overrides: &[String],

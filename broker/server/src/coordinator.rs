@@ -291,7 +291,8 @@ impl<K: Kind> Coordinators<K> {
 
     fn stop_others(&self, leader_logs: &BTreeMap<PartitionIndex, (Term, LeaderLog)>) {
         self.table().retain(|index, running| {
-            // A task that stopped by itself has lost its log. It is restarted if this broker leads the partition again.
+            // A task that stopped by itself can no longer use its log, so remove it too. `apply` starts a new task if this broker
+            // leads the partition.
             let is_led = leader_logs.get(index).is_some_and(|(term, _)| *term == running.term);
             let keep = is_led && !running.task.is_finished();
             if !keep {

@@ -36,8 +36,8 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=
 
 /// The default port of the HTTP endpoints.
 const PORT: u16 = 9644;
-/// Maximum number of open connections. A further connection closes the oldest one. If it had to wait instead, idle peers could
-/// make a liveness probe fail.
+/// Maximum number of open connections. At this limit, a new connection closes the oldest one. If new connections had to wait
+/// instead, idle peers could make a liveness probe fail.
 const CONNECTIONS_MAX: usize = 32;
 /// Pause after a failed accept, for example when the process has no free file descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

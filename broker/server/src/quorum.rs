@@ -172,8 +172,8 @@ pub(crate) fn format(
     format::write_bootstrap(&**disk, &dir, levels, credentials, now)
 }
 
-/// Returns true if the file may use the reserved disk space, because the process would exit if it could not write it. A failure
-/// to write a local snapshot is not fatal.
+/// Returns true if the file may use the reserved disk space. This applies to the metadata log's files, because the process exits
+/// if it cannot write them. A snapshot that this node creates is excluded, because a failure to write it is not fatal.
 pub(crate) fn may_use_reserve(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.parent().is_some_and(|parent| parent.ends_with(format::METADATA_PARTITION_DIR))
@@ -256,8 +256,8 @@ impl QuorumHandle {
         }
     }
 
-    /// Submits a request to the controller. Completes when the result is committed and, if this broker already applies images,
-    /// when it has applied the image that contains the result.
+    /// Submits a request to the controller and waits until the result is committed. If [`QuorumHandle::follow`] is already
+    /// running, also waits until this broker has applied the image that contains the result.
     pub(crate) async fn submit<Q: TypedRequest<Controller>>(
         &self,
         request: Q,
@@ -267,7 +267,7 @@ impl QuorumHandle {
             tokio::select! {
                 biased;
                 () = self.applied(offset) => {}
-                // A quorum that has stopped may not have published that image.
+                // Stop waiting if the quorum has stopped, because it may not have published the image with the result.
                 () = self.0.commands.closed() => {}
             }
         }

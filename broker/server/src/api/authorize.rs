@@ -144,7 +144,7 @@ impl Access {
         } else {
             return if self.settings.is_some() { Err(ErrorCode::UnknownTopicId) } else { Ok(()) };
         };
-        // No topic has an empty name, and the handler has its own error for it.
+        // Let an empty name pass: no topic has this name, and the handler rejects it with a different error.
         if name.is_empty() || self.authorize_topic(operation, name) {
             Ok(())
         } else {

@@ -93,8 +93,8 @@ fn serve<R: ServedApi>(
     let processing = async move {
         let mut is_denied = false;
         let mut reply = execute(&broker, &context, request, &mut is_denied).await?;
-        // Any client can send an inter-node request. As in Kafka, such a request counts against the client's quota if it is
-        // denied.
+        // Inter-node requests are exempt from quotas, but any client can send one. As in Kafka, a denied inter-node request
+        // therefore counts against the client's quota.
         match is_exempt && !is_denied {
             true => broker.quotas.exempt(&context),
             false => throttle::<R>(&broker, &context, &frame, &mut reply),
@@ -117,7 +117,8 @@ async fn execute<R: ServedApi>(
     mut request: R,
     is_denied: &mut bool,
 ) -> Result<HandlerResult<R::Response>, Close> {
-    // If only the active controller can handle the request and it runs on another node, return its response.
+    // Some requests need the active controller. If that controller runs on another node, forward the request and return the
+    // controller's response.
     let forwarded = match R::SCOPE {
         ListenerScope::A => forward(broker, context, &request).await,
         _ => None,

@@ -6,8 +6,9 @@ use milena_core::config::broker::server;
 
 use crate::config::Config;
 
-/// The largest frame of the protocol. A leader sends the first batch whole, whatever size was requested (KIP-74), and
-/// no setting of this node limits the batches in the leader's log. The buffer grows only with the bytes that arrive.
+/// Maximum size of a Fetch response from another node: the largest frame that the protocol allows. A lower limit could reject a
+/// valid response, because a leader sends the whole first batch regardless of the requested size (KIP-74). No setting of this
+/// node limits the size of the leader's batches. The receive buffer grows only with the bytes that arrive.
 pub(crate) const FETCH_RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Returns a dialer that connects to `listener` on other nodes, with that listener's security settings. The connect timeout comes

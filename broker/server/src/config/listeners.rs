@@ -44,7 +44,7 @@ struct Address<'a> {
 }
 
 /// Parses the listeners. `voter_address` is this node's address in the static voter list. The first controller listener
-/// advertises it if the listener has no other address.
+/// advertises `voter_address` if the listener binds all interfaces and is not in `advertised.listeners`.
 pub(super) fn parse(
     properties: &Properties,
     voter_address: Option<(&str, u16)>,

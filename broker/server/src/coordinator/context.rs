@@ -40,8 +40,8 @@ impl CoordinatorContext {
         Ok((Term { topic_id: partition.topic_id, first_epoch: since }, LeaderLog::new(partition, since)))
     }
 
-    /// Waits until the metadata has reached the term. The metadata then contains every topic that the partition's log refers to,
-    /// except deleted topics.
+    /// Waits until the partition's leader epoch in the metadata is at least the first epoch of `term`. The metadata then contains
+    /// every topic that the partition's log refers to, except deleted topics.
     pub(super) async fn wait_for_term(mut self, index: PartitionIndex, term: Term) {
         let has_term = |_: &Offset| {
             let image = (self.image)();

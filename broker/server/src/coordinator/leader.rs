@@ -30,7 +30,8 @@ impl LeaderLog {
         now.led_since == Some(self.since)
     }
 
-    /// Also checks the leadership, because another leader may have committed different records at these offsets.
+    /// Returns true if the records below `end` are committed and this leadership has not ended. After a leader change, the new
+    /// leader may have committed different records at these offsets.
     fn has_committed(&self, now: &Progress, end: Offset) -> bool {
         self.leads(now) && now.high_watermark >= end
     }

@@ -1,7 +1,7 @@
 //! The log interface that a coordinator uses.
 //!
-//! The trait lets tests run the coordinator task without a disk. [`Led`](super::leader::Led) is the only implementation in the
-//! broker.
+//! The trait lets tests run the coordinator task without a disk. [`LeaderLog`](super::leader::LeaderLog) is the only
+//! implementation in the broker.
 
 use std::future::Future;
 

@@ -53,8 +53,9 @@ fn serve(broker: &Arc<Broker>, listen: &str, stop: CancellationToken) -> anyhow:
     Ok(task::run_on_dedicated_thread("console", served)?)
 }
 
-/// Selects the listener that the console uses for its users' requests. If another listener requires client certificates, an
-/// unauthenticated listener may be reserved for administrators. The console then uses it only if it is configured explicitly.
+/// Selects the listener that the console uses for its users' requests. If any client listener requires certificates, an
+/// unauthenticated listener may be reserved for administrators. The console then uses the unauthenticated listener only if
+/// `MILENA_CONSOLE_LISTENER` names it.
 fn listener(config: &Config) -> anyhow::Result<&Listener> {
     let client_listeners = || config.listeners.iter().filter(|listener| !listener.is_controller);
     let needs_certificate = |listener: &Listener| config.security.needs_certificate(&listener.name);

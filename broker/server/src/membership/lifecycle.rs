@@ -83,8 +83,8 @@ pub(crate) struct Incarnation {
 }
 
 impl Incarnation {
-    /// Creates the incarnation that follows `last`. If the last process was killed before it saw its registration, its id is
-    /// reused, because only the controller knows whether that registration succeeded.
+    /// Creates the incarnation that follows `last`. If the last process was killed before it saw the result of its registration,
+    /// only the controller knows whether the registration succeeded. The new process then reuses the same incarnation id.
     fn after(last: Option<BrokerRun>, dirs: Vec<Uuid>) -> Self {
         Self {
             id: last.and_then(|run| run.registers_as).unwrap_or_else(Uuid::new_v4),

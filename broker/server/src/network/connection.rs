@@ -57,7 +57,8 @@ const READ_CHUNK_BYTES: usize = 16 * 1024;
 /// After a larger frame, the buffer grows by the size of the last frame, up to this limit. A client's frames have similar sizes,
 /// so most arrive in one read, in a buffer that is just large enough.
 const READ_AHEAD_BYTES_MAX: usize = 128 * 1024;
-/// Frames of which no more than this many bytes have arrived are not charged to [`RequestMemory`](crate::request::memory::RequestMemory).
+/// A frame is charged to [`RequestMemory`](crate::request::memory::RequestMemory) only after more than this many of its bytes
+/// have arrived.
 const UNACCOUNTED_FRAME_BYTES_MAX: usize = 64 * 1024;
 /// Frames up to this size are copied, so that a waiting request does not keep the whole read buffer alive.
 const COPIED_FRAME_BYTES_MAX: usize = READ_CHUNK_BYTES / 8;
@@ -342,7 +343,8 @@ impl Connection<'_> {
         while self.buffer.len() < 4 + length {
             let missing = 4 + length - self.buffer.len();
             if self.buffer.capacity() == self.buffer.len() {
-                // Doubling limits the buffer of a stalled frame to twice the bytes that have arrived.
+                // At most double the buffer in each step. A client that stops sending then holds at most twice the bytes that it
+                // has sent.
                 let room = missing.min(self.buffer.len().max(self.read_ahead_bytes()));
                 self.broker.request_memory.grow(&mut self.memory, room).await;
                 self.buffer.reserve(room);

@@ -71,7 +71,8 @@ impl MetadataLog {
     ) -> anyhow::Result<Self> {
         let mut snapshots = Snapshots::open(disk.clone(), dir, Limits::new(properties), now)?;
         let unsynced = Unsynced::new(disk.clone(), dir);
-        // An epoch is stored before any of its batches. Without the file, the epoch is 0.
+        // Each epoch is stored in `quorum-state` before any of its batches is written, so no valid batch has a higher epoch. If
+        // the file is missing, the epoch is 0 and no limit applies.
         let epoch = ElectionFile::new(disk.clone(), dir).read()?.epoch;
         let opening = LogOpenOptions {
             leader_epoch_max: (epoch > LeaderEpoch(0)).then_some(epoch),
@@ -145,7 +146,8 @@ impl MetadataLog {
                 let batch = batch.context("the metadata log is damaged")?;
                 let header = batch.header();
                 for (offset, record) in (header.base_offset.0..).map(Offset).zip(metadata_records(&batch)?) {
-                    // Apache Kafka's snapshots end at a batch boundary. If one does not, this check prevents a second replay.
+                    // Skip the records that the snapshot already contains. They occur only if a snapshot ends inside a batch.
+                    // Apache Kafka's snapshots end at a batch boundary.
                     if offset >= next {
                         loader.replay(offset, &record)?;
                     }

@@ -7,9 +7,10 @@
 //! | `.milena_home` | the file id of `meta.properties`, which differs in a copy of the directory |
 //! | `.milena_new_log` | empty; exists while the log may lack records |
 //!
-//! Every other log directory holds the `.milena_home` of the last run. This reveals a volume that was not mounted in that run.
+//! Every other log directory holds a copy of the last run's `.milena_home`. If a copy has a different id, the current metadata
+//! volume was not mounted in the last run.
 //!
-//! If all disks of a cluster were restored from copies, it elects a leader once all voters are running.
+//! If all disks of a cluster were restored from copies, the cluster elects a leader once all voters are running.
 
 use std::io;
 use std::path::Path;
@@ -61,12 +62,13 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     for (id_file, is_other) in id_files {
         let exists = match is_other {
             Some(Some(false)) => continue,
-            // An unreadable file is kept, so that a later start can still detect an earlier volume.
+            // Do not overwrite an unreadable file. A later startup may still read it and detect an outdated metadata volume.
             None if !is_new && !is_restored => continue,
             is_other => is_other != Some(None),
         };
         if unless_broken(disk.replace(&id_file, meta_file_id.as_bytes(), true))?.is_none() && exists {
-            // The old id would make the earlier metadata volume look current. An empty file matches no volume and needs no space.
+            // The file could not be replaced, so truncate it, which needs no disk space. Its old id would make the earlier
+            // metadata volume look current, but an empty file matches no volume.
             let emptied = disk
                 .open(&id_file, Open::Existing)
                 .and_then(|file| file.set_len(0).and_then(|()| file.sync()));
@@ -80,8 +82,8 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     Ok(())
 }
 
-/// Returns `None` for an error of a partition log directory, which must not stop the node. Running out of file
-/// descriptors is not a fault of the directory and fails the startup.
+/// Converts an error of a partition log directory to `Ok(None)`, because such an error must not stop the node. The exception is
+/// running out of file descriptors, which is not a fault of the directory and fails the startup.
 fn unless_broken<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match result {
         Err(error) if !error.is_out_of_files() => {

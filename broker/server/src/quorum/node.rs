@@ -223,7 +223,8 @@ impl Node {
     /// Handles a message from a peer or a timer event.
     pub(super) fn step(&mut self, now: Timestamp, input: Input) -> anyhow::Result<()> {
         let mut inputs = VecDeque::new();
-        // The input may end this node's leadership. Its appended records must then count like those of any follower.
+        // Flush first, because the input may end this node's leadership. The records that the node appended as the leader must
+        // then count as part of its log, like the records of any follower.
         if self.log.is_dirty() {
             self.log.flush(now)?;
             inputs.push_back(Input::Flushed(self.log.end()));

@@ -74,7 +74,7 @@ struct Inner {
     dirs: LogDirs,
     properties: Properties,
     live: LiveProperties,
-    /// True once the logs are open. From then on, this run determines the state in which the next run finds them.
+    /// True once startup has opened the logs. Only then does a shutdown close the logs and store their state for the next run.
     is_recovered: AtomicBool,
     hosted: ArcSwap<HostedPartitions>,
     metrics: StorageMetrics,

@@ -3,12 +3,12 @@
 //! A client requests metadata as soon as its connection to a killed leader breaks, about 100 ms before the controller confirms
 //! the failure. librdkafka looks for lost leaders once per second, so each of these two responses would delay it by a second:
 //!
-//! - A response that still lists the failed leader. [`LeaderLiveness::wait_for_confirmation`] therefore delays the response until the metadata has
-//!   new leaders or the leader is reachable again, for at most [`CONFIRMATION_TIMEOUT`].
-//! - A response that lists the new leader but omits the failed broker. librdkafka then stops that broker's thread before it hands
-//!   over its partitions, which lose their leader again. The failed broker therefore stays listed for [`LISTING_PERIOD`]
-//!   ([`LeaderLiveness::is_listed`]). The drawback: if the broker soon leads again, a client that has not refreshed its metadata keeps
-//!   its reconnect backoff.
+//! - A response that still lists the failed leader. [`LeaderLiveness::wait_for_confirmation`] therefore delays the response until
+//!   the metadata has new leaders or the leader is reachable again. The delay is at most [`CONFIRMATION_TIMEOUT`].
+//! - A response that lists the new leader but omits the failed broker. librdkafka then stops its thread for the failed broker
+//!   before the thread has handed over its partitions. In the client, these partitions lose their leader again. The failed broker
+//!   therefore stays listed for [`LISTING_PERIOD`] ([`LeaderLiveness::is_listed`]). The drawback: if the broker soon leads again,
+//!   a client that has not refreshed its metadata keeps its reconnect backoff.
 //!
 //! This module does not fence brokers; see `membership::failure_detector`.
 
@@ -22,7 +22,8 @@ use tokio::time::Instant;
 
 use crate::quorum::QuorumHandle;
 
-/// Longer than electing a new controller and fencing a dead broker take, even on a busy machine.
+/// Maximum wait for the controller to confirm a leader's failure. Electing a new controller and fencing a dead broker take less
+/// time, even on a busy machine.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failed broker stays in Metadata responses. Long enough for clients to learn the new leaders.
 const LISTING_PERIOD: Duration = Duration::from_secs(5);

@@ -16,7 +16,8 @@ async fn await_reply<C, T>(mailbox: &mpsc::Sender<C>, mut reply: oneshot::Receiv
     tokio::select! {
         biased;
         reply = &mut reply => reply.ok(),
-        // A command that is queued while the receiver is dropped stays in the channel, so its reply sender is never dropped.
+        // A command that is queued at the moment when the receiver is dropped stays in the channel. Its reply sender is then
+        // never dropped, so waiting only for `reply` would never end.
         () = mailbox.closed() => reply.try_recv().ok(),
     }
 }

@@ -92,8 +92,8 @@ impl ListenerTls {
         self.to_itself.clone()
     }
 
-    /// Returns TLS settings for connections on behalf of a user. This node's certificate is presented only together with SASL,
-    /// because otherwise it would determine the principal.
+    /// Returns TLS settings for connections on behalf of a user. This node's certificate is presented only on a SASL listener.
+    /// Without SASL, the certificate would authenticate the connection as this node instead of the user.
     pub(super) fn for_users(&self) -> Result<Tls, SecurityError> {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         Tls::to_peers(

@@ -105,8 +105,8 @@ impl ProviderKeys {
         }
     }
 
-    /// Waits until the key of `token` is available, or no further fetch is allowed, at most `WAIT_MAX`. Returns true if any key
-    /// is loaded.
+    /// Waits until the key of `token` is available or no further fetch is allowed. The wait lasts at most `WAIT_MAX`. Returns
+    /// true if any key is loaded, even if the key of `token` is not.
     pub(super) async fn await_key_of(self: &Arc<Self>, token: &str) -> bool {
         let found = async {
             let mut reads = self.reads.subscribe();

@@ -129,7 +129,8 @@ impl LeaderSharePartition {
         loop {
             let is_used = shares.table().sessions.has_group(&self.key.group);
             let step = self.change(|state, now| {
-                // A lock that is acquired during the pause cannot expire before the pause ends.
+                // Pause for at most `lock_ms`, so that an acquisition lock that is taken during the pause cannot expire before
+                // the pause ends.
                 let pause_ms = state
                     .expire(now)
                     .map_or(i64::MAX, |at| at.ms_since(now))

@@ -110,8 +110,8 @@ impl Persister {
                     match self.channel.send(coordinator, &request).await.ok().and_then(result) {
                         Some((ErrorCode::None, result)) => return Ok(result),
                         Some((code, _)) if !self.is_retriable(code, key) => return Err(code),
-                        // Do not retry: the lost request may still arrive later and undo the work done after the retry. A new
-                        // attempt fences it.
+                        // Do not resend an initialization that got no response. The first request may still arrive later and undo
+                        // the work done after the retry. A new initialization, unlike a retry, fences the first request.
                         None if R::KEY == InitializeShareGroupStateRequest::KEY => {
                             return Err(ErrorCode::CoordinatorNotAvailable);
                         }

@@ -1,8 +1,8 @@
 //! Writes the commit or abort markers of transactions whose outcome is decided.
 //!
 //! The decision is final, so the writes are retried until the coordinator stops, with pauses that grow to [`PAUSE_MAX`]. A marker
-//! that a leader has written is not sent again. A partition that is missing from the metadata after [`METADATA_LAG_MAX`] is treated as
-//! deleted, together with its part of the transaction.
+//! that a leader has written is not sent again. A partition that is missing from the metadata after [`METADATA_LAG_MAX`] is
+//! treated as deleted. Its part of the transaction was deleted too, so it needs no marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,8 +44,8 @@ pub(super) async fn write(broker: &Arc<Broker>, mut markers: Markers) {
     }
 }
 
-/// Reports the written markers to the coordinator and returns true on success. The coordinator may reject this while its disk is
-/// full and still remain the coordinator.
+/// Reports the written markers to the coordinator and returns true on success. The caller must retry after a failure, because a
+/// coordinator with a full disk may reject the report and still remain the coordinator.
 async fn complete(broker: &Broker, markers: &Markers) -> bool {
     let producer = Producer { id: markers.producer_id, epoch: markers.epoch };
     let marked = Marked(markers.id.clone(), producer);

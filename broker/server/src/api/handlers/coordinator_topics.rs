@@ -22,7 +22,8 @@ pub(super) async fn partition_for<K: Kind>(
     if let Some(partition) = Coordinators::<K>::partition_of(&broker.image(), key) {
         return Ok(partition);
     }
-    // Use a separate task, so that a request that waits behind other requests of its connection does not hold the lock.
+    // Take the creation lock in a separate task. This handler is not polled while it waits behind earlier requests of its
+    // connection, so it would hold the lock for that whole time.
     let (creator, context) = (broker.clone(), context.clone());
     let created = task::spawn(async move {
         let _guard = coordinators(&creator).creation().await;

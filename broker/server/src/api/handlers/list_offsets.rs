@@ -8,8 +8,8 @@
 //! - All data is local, so -4 returns the log start offset, and -5 and -6 return -1.
 //! - As in Apache Kafka, a partition that is listed twice gets a single INVALID_REQUEST result.
 //! - Results are bounded by the high watermark, by the last stable offset for `read_committed` (KIP-98), or by the log end offset
-//!   for a replica. The first two are unreliable until a new leader's high watermark reaches the start of its epoch. Until then
-//!   the error is OFFSET_NOT_AVAILABLE (KIP-207).
+//!   for a replica. On a new leader, the high watermark and the last stable offset are unreliable until the high watermark
+//!   reaches the start of the leader's epoch. Until then the error is OFFSET_NOT_AVAILABLE (KIP-207).
 //! - Only the leader serves the request, unless the replica id is -2 (debugging clients).
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -152,7 +152,8 @@ impl Partition {
         limits: TableLimits,
         pace: &mut CleanerThrottle<'_>,
     ) -> Result<Option<CompactionStats>, Failure> {
-        // The future log may have copied values whose tombstones would be removed before it copies them.
+        // Do not compact during a move. The future log may already have a value, and compaction could remove the value's
+        // tombstone before the tombstone is copied.
         if self.future_dir().is_some() {
             return Ok(None);
         }
@@ -167,8 +168,8 @@ impl Partition {
         }
     }
 
-    /// Handles a cleaning error. A permanent error that leaves the log open would recur in every cleaning, so it marks the log as
-    /// uncleanable.
+    /// Handles a cleaning error. Marks the log as uncleanable if the error is permanent and leaves the log open, because every
+    /// later cleaning would fail in the same way.
     fn cleaning_failed(&self, log: &Log, error: &StorageError) -> Failure {
         let failure = self.handle(log, error);
         if failure == Failure::Undone && !error.is_transient() {
@@ -202,7 +203,8 @@ impl Partition {
             let swapped = self.with_dir_lock(|| {
                 let is_swapped = log.swap(cleaned)?;
                 if is_swapped && next.is_none() {
-                    // A truncation lowers this offset. It waits for the directory lock, so it cannot run before this store.
+                    // Store `cleaned_to` under the directory lock. A truncation needs the same lock to lower `cleaned_to`, so
+                    // this store cannot overwrite the lowered value.
                     self.compaction.cleaned_to.store(end.0, Ordering::Release);
                 }
                 Ok::<_, StorageError>(is_swapped)

@@ -103,8 +103,8 @@ impl Partition {
         Failure::Undone
     }
 
-    /// Closes the replica if its appends keep failing and another replica can take over. A full directory is handled elsewhere:
-    /// it gives up all of its leaderships at once.
+    /// Closes the replica if its appends keep failing and another replica can take over. A full directory is handled by the
+    /// registry instead, which gives up the leaderships of all replicas in that directory at once.
     pub(super) fn close_if_appends_keep_failing(
         &self,
         state: &Replica,

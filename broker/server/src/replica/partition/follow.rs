@@ -41,8 +41,9 @@ impl Partition {
         self.config.load().follower_replication_throttled_replicas.includes(self.index, self.node_id)
     }
 
-    /// Returns the log end offset and the last epoch of the log. A closed log has no position: a failed truncation may have
-    /// changed only one of the two, and the leader would take a fetch from there as proof that the replica is in sync.
+    /// Returns the log end offset and the last epoch of the log, or `None` if the log is closed. In a closed log, a failed
+    /// truncation may have changed only one of the two values. The leader would treat a fetch from such a position as proof that
+    /// the replica is in sync.
     pub(crate) fn position(&self) -> Option<Position> {
         let log = self.log();
         let position =

@@ -72,7 +72,7 @@ impl Partition {
             start_offset: Some(self.log().start_offset()),
             now: now(),
             may_have_gaps: true,
-            // An earlier version may have omitted entries from the index of aborted transactions.
+            // An earlier Milena version may have omitted entries from the copy's index of aborted transactions.
             rebuilds_aborted_index: is_resumed,
             ..LogOpenOptions::default()
         };
@@ -80,7 +80,7 @@ impl Partition {
         let log = Log::open(disk.clone(), path, log_config(&config), opening)?;
         if !is_resumed {
             dir::write_topic_id(&**disk, path, self.topic_id)?;
-            // Even without records, the copy has a start offset that another topic must not inherit.
+            // Sync the topic id now. Even an empty copy has a start offset, which another topic must not inherit.
             dir::sync_topic_id(&**disk, path)?;
         }
         if log.end_offset() > self.log().end_offset() {
@@ -277,7 +277,8 @@ impl Future {
             })?;
         for group in groups(checked, segment_bytes) {
             let mut assigned = placed(&group);
-            // No CRC covers the epoch of a batch, and one that damage has raised would hide all later epochs of the copy.
+            // The CRC does not cover a batch's leader epoch. A corrupt epoch that is too high would hide all later epochs of the
+            // copy, so replace it with the epoch that `log` has recorded for this offset.
             for batch in assigned.iter_mut().filter(|batch| Some(batch.leader_epoch) > log.last_epoch()) {
                 batch.leader_epoch = log.epoch_of(batch.base_offset).unwrap_or(batch.leader_epoch);
             }

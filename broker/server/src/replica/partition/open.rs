@@ -39,8 +39,8 @@ pub(crate) struct PartitionParams<'a> {
     pub(crate) has_topic_id: bool,
 }
 
-/// A checkpoint syncs the active segment once it has this many unchecked bytes, which shortens recovery after a crash. A log that
-/// grew by this much since the last checkpoint is skipped, because the sync would stall its producers.
+/// A checkpoint syncs the active segment once recovery would have to read this many of its bytes after a crash. The sync shortens
+/// that recovery. A log that grew by this much since the previous check is skipped, because the sync would stall its producers.
 const CHECKPOINT_BYTES: u32 = 16 << 20;
 
 impl Partition {
@@ -117,7 +117,8 @@ impl Partition {
     /// afterwards.
     pub(crate) fn close(&self) -> Result<(), Failure> {
         let mut state = self.lock();
-        // A connection that did not drain could still append. Records after the end offset stored here would be invisible.
+        // Resign first, because a connection that is still open could append more records. They would be beyond the end offset
+        // that is stored here, and therefore invisible.
         let epoch = state.leader_epoch();
         state.resign(epoch);
         self.publish(&state);

@@ -12,7 +12,7 @@ const RECALLED_OFFSETS: i64 = 100_000;
 pub(super) struct ReplicaProducers<'a> {
     pub(super) replica: &'a mut Replica,
     pub(super) now: Timestamp,
-    /// [`Marker::has_own_epoch`] of a marker that this leader appends. The batch does not contain it.
+    /// The value of [`Marker::has_own_epoch`] for a marker that this leader appends. The marker's batch does not store this flag.
     pub(super) has_own_epoch: bool,
 }
 

@@ -172,8 +172,9 @@ impl Partition {
         self.end_of_log(self.log().start_offset())
     }
 
-    /// Returns the latest offset for an isolation level. A new leader does not yet know which records of earlier epochs are
-    /// committed, so until then it returns `OFFSET_NOT_AVAILABLE` to readers that are limited to committed records.
+    /// Returns the latest offset for an isolation level. A new leader does not know which records of earlier epochs are committed
+    /// until its high watermark reaches the start of its epoch. Until then, readers that are limited to committed records get
+    /// `OFFSET_NOT_AVAILABLE`.
     pub(crate) fn latest(&self, isolation: Isolation) -> (ListedOffset, Result<(), ErrorCode>) {
         let progress = self.progress();
         let is_lagging = progress.epoch_start.is_some_and(|start| start > progress.high_watermark);

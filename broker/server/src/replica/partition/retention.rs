@@ -35,10 +35,10 @@ impl Partition {
     /// Runs `flush` to sync the producer snapshots that replace deleted batches. Returns the offset from which segments must
     /// stay, and the result of the flush.
     fn prepare_deletion(&self, flush: impl FnOnce() -> Result<(), Failure>) -> (Offset, Result<(), Failure>) {
-        // The flush does not cover the snapshot of a concurrent roll.
+        // Read this offset before the flush. If a segment rolls concurrently, the flush does not sync the new producer snapshot.
         let active = self.log().active_base_offset();
         let flushed = flush();
-        // On a full disk, only the deletion can make space for the flush.
+        // On a full disk, delete even if the flush failed, because only the deletion can free space for the flush.
         let can_delete = flushed.is_ok() || self.dir().health.is_full();
         (if can_delete { active } else { active.min(self.recovery_point()) }, flushed)
     }

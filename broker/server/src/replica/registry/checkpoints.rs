@@ -69,7 +69,7 @@ pub(super) struct Checkpoints {
     was_absent: [bool; 4],
     /// The file differs from `lines`.
     is_stale: [bool; 4],
-    /// The files may have higher offsets for these partitions than `lines`, or lines that were removed.
+    /// Partitions whose lines were lowered or removed in memory. The files on disk may still have the old lines.
     lowered: BTreeSet<PartitionKey>,
 }
 

@@ -101,8 +101,8 @@ impl Inner {
     pub(super) fn delete(&self, removed: &[Arc<Partition>]) {
         removed.iter().for_each(|partition| partition.dir().checkpoints().remove(&partition.key));
         for dir in self.dirs.online().filter(|dir| removed.iter().any(|partition| partition.is_in(dir))) {
-            // Ignore errors: a full disk needs the deletion to free space first. The names are not reused while their lines
-            // remain.
+            // Continue after an error: on a full disk, this write succeeds only after the deletion has freed space. Continuing is
+            // safe, because no new log reuses a name while the checkpoint files still have lines for that name.
             dir.write_checkpoints(&*self.disk, &File::ALL).ok();
         }
         for partition in removed {
@@ -127,10 +127,10 @@ impl Inner {
     /// Retries renaming the directories of deleted logs. The caller must hold the `changes` lock.
     pub(super) fn rename_deleted(&self, image: &MetadataImage) {
         let is_online = |log: &PendingRename| self.dirs.online().any(|dir| dir.path == log.log_dir);
-        // If the replica was assigned to this broker again, it has reused the log.
+        // Skip a replica that was assigned to this broker again, because it has reused the log.
         let is_deleted =
             |log: &PendingRename| self.assignment(image, &(log.topic_id, log.key.index)).is_none();
-        // A log of that name that is being opened can replace the directory at any moment.
+        // Postpone the rename while a log with the same name is being opened. That log can replace the directory at any moment.
         let must_retry = |log: &PendingRename| self.is_opening(&log.key) || self.rename_if_same(log).is_err();
         lock(&self.pending_deletes.pending_renames)
             .retain(|log| is_online(log) && is_deleted(log) && must_retry(log));

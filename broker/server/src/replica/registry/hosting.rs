@@ -52,8 +52,9 @@ impl LogToOpen<'_> {
         self.topic.partition(self.index)
     }
 
-    /// Returns true if the opened log ends below a checkpointed committed offset. The stored high watermark is a few seconds old,
-    /// so any batch that recovery dropped because of corruption also counts as committed.
+    /// Returns true if the opened log ends below its checkpointed high watermark or log start offset. Also returns true if
+    /// recovery dropped any batch because of corruption. The stored high watermark is a few seconds old, so even a batch above it
+    /// may have been committed.
     pub(super) fn has_lost_records(&self, partition: &Partition) -> bool {
         let checkpoints = self.dir.checkpoints();
         let committed =
@@ -115,8 +116,8 @@ impl Inner {
             _ if dir.health.stays_full() && self.can_another_lead(image, assigned) => CLOSED,
             _ => dir.id,
         };
-        // Kafka's controller bases an election on the directory from before an assignment, so an offline partition needs a second
-        // assignment to get a leader.
+        // When Kafka's controller handles a directory assignment, it bases the election on the replica's previous directory. An
+        // offline partition therefore gets a leader only after the same assignment is sent a second time.
         let awaits_election = assigned.leader == NodeId::NONE
             && is_electable(self.node_id, assigned)
             && image.is_active(self.node_id);

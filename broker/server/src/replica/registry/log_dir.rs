@@ -100,7 +100,8 @@ impl LogDir {
         let mut dir = Self::new(&directory.path, directory.id.unwrap_or_default(), metrics);
         match directory.id {
             Some(_) => match dir.read_last_run(disk) {
-                // Fail the startup: this is not a fault of the directory, which would otherwise stay offline for the whole run.
+                // Running out of file descriptors is not a fault of the directory. Fail the startup instead of keeping the
+                // directory offline for the whole run.
                 Err(error) if error.is_out_of_files() => return Err(error),
                 Err(error) => dir.health.fail(&error.to_string()),
                 Ok(()) => {}
@@ -109,7 +110,8 @@ impl LogDir {
         }
         dir.was_online = dir.is_online();
         if !dir.was_online {
-            // If this marker is readable, the replicas in the other directories stay electable.
+            // Try to read the run marker even though the directory is offline. The replicas in the other directories stay
+            // electable only if the last run of every directory is known.
             dir.last_run = BrokerRun::read(disk, &dir.path).ok().flatten();
         }
         Ok(dir)
@@ -127,7 +129,8 @@ impl LogDir {
         BrokerRun::resume(disk, &self.path)?;
         let Some(CleanShutdown { broker_epoch }) = self.clean_shutdown else { return Ok(()) };
         if self.last_run != self.last_intact_run() {
-            // Keep the epoch in case this process ends before it registers. Without it, that end counts as a power loss.
+            // Copy the epoch to the run marker, because the clean shutdown marker is removed below. Otherwise, if this process
+            // ended before it registers, the next startup would assume a power loss.
             let run = BrokerRun { broker_epoch, registers_as: None };
             match run.write_as(disk, &self.path, self.has_power_loss()) {
                 Ok(()) => self.last_run = Some(run),
@@ -143,8 +146,9 @@ impl LogDir {
     fn last_intact_run(&self) -> Option<BrokerRun> {
         let ended =
             self.clean_shutdown.map(|end| BrokerRun { broker_epoch: end.broker_epoch, registers_as: None });
-        // A newer epoch in the clean shutdown marker shows that the registration completed. Repeating that registration would
-        // keep the epoch, and a copy of the stopped directory could later pass for the current one.
+        // The registration in the run marker has completed if the clean shutdown marker has a newer epoch. Do not repeat a
+        // completed registration, because the broker would keep the same epoch. A copy of the directory from the time of the
+        // shutdown could then be mistaken for the current directory.
         let is_pending = |run: &BrokerRun| {
             run.registers_as.is_some() && ended.is_none_or(|end| end.broker_epoch <= run.broker_epoch)
         };

@@ -82,7 +82,8 @@ impl Inner {
         let log_dir = self.dirs.all().iter().find(|dir| dir.id == directory);
         let was_offline = [CLOSED, INCOMPLETE].contains(&directory);
         let is_lost = match log_dir {
-            // A log that was never created is not lost: the last electable replica creates it.
+            // A log that was never created is not lost. If it is unknown whether the log existed, it counts as lost only if
+            // another replica is electable. The last electable replica therefore creates the log.
             Some(log_dir) => {
                 let had = || log_dir.had_log(&key, &(topic, index));
                 log_dir.is_online() && had().unwrap_or_else(|| has_other_electable(self.node_id, assigned))
@@ -107,7 +108,8 @@ impl Inner {
         }
         self.lost.all().insert((topic, index));
         if let Some(log_dir) = log_dir {
-            // Until the metadata records the loss, this line shows the next startup that the log existed.
+            // Keep a checkpoint line for the log. Until the metadata records the loss, the next startup needs that line to know
+            // that the log existed.
             let mut checkpoints = log_dir.checkpoints();
             let committed = checkpoints.offset(File::HighWatermarks, &key).unwrap_or_default();
             checkpoints.set(File::HighWatermarks, &key, committed.max(HAD_RECORDS));
@@ -142,7 +144,8 @@ impl Inner {
     pub(super) fn is_known(&self, image: &MetadataImage, (topic, index): &Key) -> bool {
         let partition = image.topic_by_id(*topic).and_then(|topic| topic.partition(*index));
         let directory = partition.and_then(|partition| partition.directory(self.node_id));
-        // The report of a log that was created meanwhile replaces the report of its loss.
+        // Do not wait for `LOST` if the log was created in the meantime. The report of its new directory replaces the report of
+        // its loss.
         directory.is_none_or(|directory| directory == LOST) || !self.is_missing(&(*topic, *index))
     }
 }

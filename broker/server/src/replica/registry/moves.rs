@@ -188,7 +188,8 @@ impl Partitions {
         let assigned = image.partition(&partition.topic, partition.index);
         if assigned.and_then(|assigned| assigned.directory(self.0.node_id)) != Some(target.id) {
             if !is_reported {
-                // A log that moved away from the target must not reappear there after a power loss.
+                // Sync the target directory before it is reported. Otherwise, a log that moved out of the target earlier could
+                // reappear there after a power loss.
                 self.0.disk.sync_dir(&target.path).map_err(|source| StorageError::Io {
                     action: "sync directory",
                     path: target.path.clone(),

@@ -7,13 +7,15 @@
 //! | closed | a change failed and was not undone | [`CLOSED`] | when the metadata shows the report and a retry succeeds |
 //! | incomplete | the log ends below its high watermark, or lost batches to corruption | [`INCOMPLETE`] | when the metadata shows the report (see below) |
 //!
-//! A closed replica waits for the metadata because it must not lead again in the same epoch: its log may have changed and its
-//! pending ISR change is lost. An incomplete replica keeps its stored high watermark or its marker file until then, so that the
-//! next startup also detects the loss.
+//! A closed replica stays offline until the metadata shows its report. It must not lead again in the same epoch, because its log
+//! may have changed and its pending ISR change is lost. An incomplete replica keeps its stored high watermark or its marker file
+//! until the metadata shows its report, so that the next startup also detects the loss.
 //!
-//! A power loss can remove unsynced records from any replica, so in that case the controller's unclean shutdown handling chooses
-//! the leader. After any other loss, the replica also waits until there is a leader, as long as another replica may have the
-//! records. In both cases, it waits while the partition has no leader and another replica led last.
+//! An incomplete replica also stays offline while the partition has no leader, in two cases:
+//!
+//! - Another replica was the last leader.
+//! - Another replica may have the lost records, and the cause was not a power loss. A power loss can remove unsynced records from
+//!   any replica, so the controller's unclean shutdown handling then chooses the leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -112,7 +114,8 @@ impl Inner {
                     // The failed attempt may have changed the files, and an administrator may change them before the next
                     // attempt.
                     (recovery.is_clean, recovery.has_topic_id) = (false, false);
-                    // Checking the whole log truncates it at the corruption, so another replica must have the records.
+                    // A check of the whole log truncates the log at the corruption. Allow the check only if another replica has
+                    // all committed records.
                     recovery.checks_whole_log = matches!(storage_error, Some(StorageError::Corrupt { .. }))
                         && log.assigned().is_some_and(|it| lost::has_other_electable(self.node_id, it));
                 }
@@ -171,7 +174,8 @@ impl Inner {
     pub(super) fn report_offline(&self, image: &MetadataImage) {
         for (id, replica) in self.offline().iter_mut() {
             let Some((_, assigned)) = self.assignment(image, id) else { continue };
-            // Heartbeats already report a failed directory, but the metadata may assign the replica to a different one.
+            // Skip a replica in a failed directory, because heartbeats already report that directory. The replica still needs its
+            // own report if the metadata assigns it to an online directory.
             let is_named = |dir: &Arc<LogDir>| assigned.directory(self.node_id) == Some(dir.id);
             if !replica.dir.is_online() && !self.dirs.online().any(is_named) {
                 continue;
@@ -202,7 +206,8 @@ impl Inner {
         let may_have_records = |node: &NodeId| {
             *node != self.node_id && !matches!(assigned.directory(*node), Some(LOST | INCOMPLETE))
         };
-        // The controller elects only the last leader. If another replica returned, the last leader would wait for it forever.
+        // The controller elects only the last leader, so the other incomplete replicas stay offline until that election. If one
+        // of them came back online first, the last leader would wait for that replica forever.
         let led_last = |node: &NodeId| {
             *node != self.node_id && (assigned.last_known_elr.contains(node) || assigned.isr.contains(node))
         };

@@ -190,7 +190,8 @@ impl Inner {
         Ok(all)
     }
 
-    /// Promotes a copy to be the log if the metadata assigns the copy's directory and no directory can hold the original log.
+    /// Replaces a missing log with its copy from an unfinished move, if the metadata assigns the copy's directory. All
+    /// directories must be online, because a failed directory may still hold the original log.
     fn adopt_futures(
         &self,
         image: &MetadataImage,
@@ -200,7 +201,8 @@ impl Inner {
         for (key, path) in dir.take_futures() {
             let partition = image.partition(&key.topic, key.index);
             let assigned = partition.and_then(|partition| partition.directory(self.node_id));
-            // The report of an offline replica has replaced the directory in the metadata.
+            // If the replica was reported as offline, the metadata has `CLOSED` or `INCOMPLETE` instead of the directory id. The
+            // copy's directory may then have been the assigned one.
             let may_be_named = assigned.is_some_and(|it| [dir.id, CLOSED, INCOMPLETE].contains(&it));
             let topic_id = image.topic(&key.topic).map(|topic| topic.id);
             if all.contains_key(&key) || !may_be_named || dir::read_topic_id(&*self.disk, &path)? != topic_id
@@ -257,7 +259,7 @@ impl Inner {
         if are_of_other_topics[1 - position] {
             self.set_aside_unless_full(other, key, &path)?;
         } else {
-            // This must succeed, because a later startup may be unable to distinguish the two logs.
+            // Move the other log aside even on a full disk, because a later startup may be unable to distinguish the two logs.
             match self.set_aside(other, key, &path) {
                 Err(error) if error.is_full() => {
                     dir::remove_derived_files(&*self.disk, &path)?;

@@ -3,7 +3,7 @@
 //! | directory | marker | next start |
 //! |---|---|---|
 //! | all logs are closed and all checkpoints are written | Kafka's | reads no batches |
-//! | a log or a checkpoint is not | Milena's | recovers the logs from their recovery points, and registers as after a clean shutdown |
+//! | unclosed log or unwritten checkpoint | Milena's | recovers from the recovery points; registers as after a clean shutdown |
 //! | no space for a marker file | `stopped` in the run marker | the same |
 //! | failed | none, and the run marker is revoked | registers as after a power loss |
 
@@ -41,7 +41,8 @@ impl Partitions {
             tracing::warn!(path = %dir.path.display(), "not closing the logs of a failed directory");
         }
         let close = |dir: &Arc<LogDir>| {
-            // Recovery begins after the registration, and it cannot be stopped.
+            // Recovery begins after the registration and cannot be stopped. The logs are therefore known to be unchanged only if
+            // the broker has not registered.
             let is_unchanged = dir.closed_all_logs && broker_epoch < 0;
             if is_recovered { inner.store_state(dir, &logs) } else { Ok(is_unchanged) }
         };
@@ -50,7 +51,7 @@ impl Partitions {
             .into_iter()
             .map(|(dir, synced)| (dir, synced.and_then(|()| close(dir))))
             .collect();
-        // This comes first, because it decides which epoch the other directories store.
+        // Remove the run markers of failed directories first. The result decides which epoch the other directories store.
         inner.dirs.unmark_failed(&*inner.disk);
         let mark = |(dir, closed): (&Arc<LogDir>, Result<bool, StorageError>)| {
             let marked = closed.and_then(|closed_all_logs| {

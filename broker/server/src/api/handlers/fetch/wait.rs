@@ -42,7 +42,8 @@ impl Fetch<'_> {
             if total >= self.bytes_min {
                 break;
             }
-            // The watch closes when the partition is removed, and the partition reports an error before that.
+            // The watch closes when the partition is removed. The partition reports an error first, so the loop normally ends at
+            // the `readable` call above.
             let Some(watch) = watch else { break };
             let last_view = self.view(&watch.borrow());
             changes.push(self.changed(index, watch, last_view));

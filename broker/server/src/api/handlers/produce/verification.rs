@@ -66,7 +66,8 @@ pub(super) fn transactional(data: &PartitionProduceData) -> Option<BatchHeader> 
     header(data)?.ok().filter(|header| header.attributes.is_transactional() && header.has_producer_id())
 }
 
-/// Converts a coordinator error for the producer, whose version may not retry the original error.
+/// Converts a coordinator error to an error for the Produce response. A producer that uses this `version` might not retry after
+/// the original error.
 fn producer_error(code: ErrorCode, version: i16) -> Rejection {
     let unverified = || {
         format!(

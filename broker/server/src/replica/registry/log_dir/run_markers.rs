@@ -1,5 +1,6 @@
-//! The run markers ([`BrokerRun`]) of all log directories. The next start registers with the previous broker epoch, and so keeps
-//! its replicas electable, only if all directories name the same run.
+//! The run markers ([`BrokerRun`]) of all log directories. A run is the lifetime of one broker process. The next startup
+//! registers with the previous broker epoch only if all directories name the same run. Registering with that epoch keeps the
+//! broker's replicas electable.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -17,8 +18,8 @@ pub(super) struct Markers {
     run: Option<BrokerRun>,
     /// True if the marker was written to every online directory.
     is_written: bool,
-    /// True if a failed directory still has its marker. The other directories then store [`NO_EPOCH`], so that they disagree
-    /// with it.
+    /// True if the marker of a failed directory could not be removed. The other directories then store [`NO_EPOCH`], so that the
+    /// next startup finds markers that do not match.
     has_unrevoked: bool,
 }
 
@@ -122,8 +123,8 @@ impl LogDirs {
         let precedes_newest = |run: &BrokerRun| match run.registers_as {
             // This directory, or another one, may have lost writes of the newest run.
             _ if run.broker_epoch == NO_EPOCH => false,
-            // The registration completed. If it were repeated, the controller would keep the state of that incarnation, such
-            // as a controlled shutdown.
+            // This marker has a pending registration, and a newer epoch in another directory shows that it completed. Do not
+            // repeat the registration: the controller would keep the old incarnation's state, such as a controlled shutdown.
             Some(_) => run.broker_epoch < newest.broker_epoch,
             None => run.broker_epoch == newest.broker_epoch,
         };
