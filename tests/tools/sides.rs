@@ -38,7 +38,7 @@ const CLASSES: [(&str, &str); 24] = [
     ("kafka-transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];
 /// Input files that the calls refer to.
-const FILES: [(&str, &str); 12] = [
+const FILES: [(&str, &str); 13] = [
     ("delete.json", r#"{"partitions": [{"topic": "lines", "partition": 0, "offset": 1}], "version": 1}"#),
     (
         "twice.json",
@@ -52,6 +52,11 @@ const FILES: [(&str, &str); 12] = [
     ("move.json", r#"{"version": 1, "partitions": [{"topic": "plain", "partition": 0, "replicas": [1]}]}"#),
     ("no-broker.json", r#"{"partitions": [{"topic": "plain", "partition": 0, "replicas": [7]}]}"#),
     ("no-topic.json", r#"{"partitions": [{"topic": "missing", "partition": 0, "replicas": [1]}]}"#),
+    (
+        "one-missing.json",
+        r#"{"partitions": [{"topic": "missing", "partition": 0, "replicas": [1]},
+            {"topic": "plain", "partition": 0, "replicas": [1]}]}"#,
+    ),
     (
         "dirs.json",
         r#"{"partitions": [{"topic": "plain", "partition": 1, "replicas": [1], "log_dirs": ["/nowhere"]}]}"#,

@@ -150,8 +150,8 @@ async fn execute(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<
 async fn verify(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(), Failure> {
     let requested = ReassignmentPlan::read(options.required("reassignment-json-file")?)?;
     let moving = cluster.retry(async || cluster.admin.list_reassignments().await).await?;
-    let current =
-        assignment_of(cluster, requested.replicas.keys().map(|(topic, _)| topic)).await.unwrap_or_default();
+    // As in Kafka, a missing topic has an empty replica set.
+    let (current, _) = find_assignment(cluster, requested.replicas.keys().map(|(topic, _)| topic)).await?;
     writeln!(out, "Status of partition reassignment:")?;
     for (partition, replicas) in &requested.replicas {
         let name = name(partition);
@@ -257,18 +257,32 @@ async fn assignment_of(
     cluster: &Cluster,
     topics: impl Iterator<Item = &String>,
 ) -> Result<Assignment, Failure> {
+    let (assignment, missing) = find_assignment(cluster, topics).await?;
+    match missing.first() {
+        Some(topic) => Err(Failure::Failed(format!("Error: Topic {topic} not found."))),
+        None => Ok(assignment),
+    }
+}
+
+/// Returns the assignment of the topics that exist, and the names of the other topics.
+async fn find_assignment(
+    cluster: &Cluster,
+    topics: impl Iterator<Item = &String>,
+) -> Result<(Assignment, Vec<String>), Failure> {
     let topics: BTreeSet<&String> = topics.collect();
     let topics: Vec<String> = topics.into_iter().cloned().collect();
     let described = cluster.retry(async || cluster.admin.describe_topics(&topics).await).await?;
-    let mut assignment = Assignment::new();
+    let (mut assignment, mut missing) = (Assignment::new(), Vec::new());
     for (topic, description) in described {
-        let missing = |_| Failure::Failed(format!("Error: Topic {topic} not found."));
-        let description = description.map_err(missing)?;
-        for partition in description.partitions {
+        if description.as_ref().is_err_and(|error| error.code == ErrorCode::UnknownTopicOrPartition) {
+            missing.push(topic);
+            continue;
+        }
+        for partition in description?.partitions {
             assignment.insert((topic.clone(), partition.index), partition.replicas);
         }
     }
-    Ok(assignment)
+    Ok((assignment, missing))
 }
 
 async fn brokers(cluster: &Cluster) -> Result<BTreeSet<NodeId>, Failure> {
