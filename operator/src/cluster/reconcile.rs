@@ -207,7 +207,7 @@ impl<'a> Reconciler<'a> {
             .unwrap_or_else(|| roll::next_pods(view, &self.pods, self.is_single, blocker));
         let roll = approval::postpone_roll(roll, &self.pods, self.pending_approval.as_deref());
         let roll = volume_migration::postpone_roll(roll, observed, view);
-        // Without an approval, the set of nodes stays as it is.
+        // Without an approval, no node is removed or loses a role.
         let running = nodes::running(cluster, self.current, view.filter(|_| self.pending_approval.is_none()));
         let pods = Some(&*self.pods).filter(|_| self.applying.is_none());
         let encryption = tls_migration::desired_stage(cluster.encryption, observed, pods);

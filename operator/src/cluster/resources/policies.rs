@@ -6,7 +6,7 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::names::{COMPONENT_LABEL, CONSOLE_PORT, ClusterKey, HTTP_PORT, REPLICATION_PORT, Role};
 
 /// Builds the NetworkPolicy of a role. Client listeners and metrics are open to all; internal listeners only to peers and the
-/// operator. A disabled policy allows all traffic, because the operator may not delete it.
+/// operator. A disabled policy stays in place and allows all traffic.
 pub(super) fn network(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> Value {
     let ingress = match cluster.network_policy.enabled {
         true => ingress(cluster, role, operator_namespace),
