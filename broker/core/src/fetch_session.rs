@@ -276,7 +276,8 @@ impl Sessions {
                 everything(self.cache.insert(now, random, session))
             }
             Kind::Incremental { session_id, epoch_next } => match self.cache.session_mut(session_id) {
-                // The session was evicted in the meantime. The response is still correct, and the next request gets the error.
+                // The session was evicted in the meantime. The response is still correct, and the next request gets
+                // FETCH_SESSION_ID_NOT_FOUND.
                 None => everything(session_id),
                 Some(session) if session.epoch != epoch_next => {
                     let (error, is_included) =

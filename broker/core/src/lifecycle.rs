@@ -90,9 +90,9 @@ pub enum Input {
 /// The controller's response to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HeartbeatResponse {
-    /// The broker must not lead partitions and is not advertised to clients.
+    /// True if the broker is fenced: it must not lead partitions and is not advertised to clients.
     pub is_fenced: bool,
-    /// The broker's leaderships have moved, and the other brokers have seen the changes.
+    /// True if the broker's leaderships have moved, and the other brokers have seen the changes.
     pub should_shut_down: bool,
 }
 
@@ -115,9 +115,9 @@ pub enum Output {
 pub struct Heartbeat {
     /// The epoch of the registration.
     pub broker_epoch: i64,
-    /// The broker is not ready to lead.
+    /// True if the broker is not ready to lead.
     pub want_fence: bool,
-    /// The broker requests a controlled shutdown.
+    /// True if the broker requests a controlled shutdown.
     pub want_shut_down: bool,
     /// Log directories that failed.
     pub offline_log_dirs: BTreeSet<Uuid>,
@@ -135,7 +135,7 @@ pub struct Lifecycle {
     is_ready: bool,
     offline_log_dirs: BTreeSet<Uuid>,
     in_flight: bool,
-    /// The state changed while a request was in flight, so the next request is sent immediately.
+    /// True if the state changed while a request was in flight. The next request is then sent immediately.
     has_changes: bool,
     next_request_at: Option<Timestamp>,
     /// The deadline of the first registration, and later of the controlled shutdown.

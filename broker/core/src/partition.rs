@@ -310,8 +310,9 @@ impl Replica {
         self.producers.expect_retry(header, now);
     }
 
-    /// Returns the verification guard for the first batch of a transaction, which starts at `sequence`. The append must present
-    /// it after the coordinator has confirmed the transaction. Returns `None` if the transaction is already open.
+    /// Returns the verification guard for the first batch of a transaction, which starts at `sequence`. The caller must pass the
+    /// guard to the append after the coordinator has confirmed the transaction. Returns `None` if the transaction is already
+    /// open.
     pub fn guard(
         &mut self,
         producer: (ProducerId, ProducerEpoch),

@@ -27,8 +27,8 @@
 //! - A broken connection to the leader starts a pre-vote immediately, staggered by voter id.
 //! - A candidate that lost retries after a short random backoff.
 //!
-//! The high watermark is the largest offset that a majority of voters has flushed, once that covers a record of the
-//! leader's own epoch. Source: KIP-595, KIP-630, KIP-853, KIP-996, KIP-1166; `KafkaRaftClient`, `QuorumState` and
+//! The high watermark is the largest offset that a majority of voters has flushed. It advances only after a majority has flushed
+//! a record of the leader's own epoch. Source: KIP-595, KIP-630, KIP-853, KIP-996, KIP-1166; `KafkaRaftClient`, `QuorumState` and
 //! `LeaderState` of Apache Kafka.
 
 use std::ops::RangeInclusive;
@@ -65,8 +65,8 @@ use recovering::RecoveringVoter;
 
 /// The highest epoch. It is rejected because no epoch could follow it, and a real quorum never reaches it.
 const EPOCH_NEVER: LeaderEpoch = LeaderEpoch(i32::MAX);
-/// The maximum distance by which another voter's epoch may be ahead. No real quorum holds that many elections while a voter is
-/// down. Without the limit, a single request could exhaust all epochs.
+/// The maximum number of epochs by which another voter may be ahead of this node. No real quorum holds that many elections while
+/// a voter is down. Without the limit, a single request could exhaust all epochs.
 const EPOCHS_AHEAD_MAX: i32 = 1 << 20;
 
 /// A replica of the metadata log: a node and the directory that holds it.

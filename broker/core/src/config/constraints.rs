@@ -86,7 +86,8 @@ pub fn conflicts_while_running(properties: &Properties) -> impl Iterator<Item = 
     conflicts(properties).chain(local_retention(properties))
 }
 
-/// Checks that `value` is at least `distance` below `bound`. If `value` is not set explicitly, the error blames `bound`.
+/// Checks that `value` is at least `distance` below `bound`. If `value` is not set explicitly, the error reports `bound` as
+/// invalid.
 fn ordered(
     properties: &Properties,
     value: &'static Key,
@@ -184,7 +185,7 @@ fn cordoned(properties: &Properties) -> Option<Conflict> {
 fn inter_broker(properties: &Properties) -> Option<Conflict> {
     let keys = [&security::SECURITY_INTER_BROKER_PROTOCOL, &server::INTER_BROKER_LISTENER_NAME];
     keys.iter().all(|key| properties.explicit(key).is_some()).then(|| {
-        conflict_for(properties, &keys, &format!("Only one of it and {} should be set", keys[1].name))
+        conflict_for(properties, &keys, &format!("Set this key or {}, but not both", keys[1].name))
     })
 }
 

@@ -140,7 +140,8 @@ impl<'a> Change<'a> {
         self.removing.clear();
     }
 
-    /// Updates the ELR. A replica that leaves an ISR smaller than the minimum still has all committed records.
+    /// Updates the ELR. While the ISR is smaller than `min.insync.replicas`, no new records are committed. A replica that leaves
+    /// the ISR at that time therefore still has all committed records.
     fn update_elr(&mut self) {
         if !self.view.has_elr() {
             return;

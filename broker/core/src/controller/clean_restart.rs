@@ -1,8 +1,10 @@
-//! ISR handling for brokers that restart with all their data while no other in-sync replica is known to be alive.
+//! Decides when a broker that restarts with all its data is removed from the ISR.
 //!
-//! Such a broker stays in the ISR, because nothing was committed without it. After a full cluster shutdown, the ISR therefore
-//! does not depend on the order in which brokers restart. Once another in-sync replica is alive, a leader may continue without
-//! the broker, which must then catch up like any other follower.
+//! The broker stays in the ISR while no other in-sync replica is known to be alive. This is safe because no record was committed
+//! without the broker. After a full cluster shutdown, the ISR therefore does not depend on the order in which brokers restart.
+//!
+//! If another in-sync replica is alive while the broker is still fenced, the controller removes the broker from the ISR. The
+//! broker must then catch up like any other follower.
 //!
 //! In Apache Kafka, a broker leaves the ISR whenever it registers. The last broker to register is then the only one that may
 //! lead, regardless of the state of its disk.
@@ -21,9 +23,9 @@ impl Controller {
         complete.any(|other| *other != id && self.sessions.is_known_alive(*other))
     }
 
-    /// Removes each restarted broker that is still fenced from the ISRs of partitions that have another live replica. The check
-    /// uses the state after `records` are applied. Call this on a broker's first heartbeat and whenever a broker is fenced or
-    /// unfenced.
+    /// Removes restarted brokers from the ISR of each partition that has another live replica. Only brokers that are still fenced
+    /// are removed. The check uses the state after `records` are applied. Call this on a broker's first heartbeat and whenever a
+    /// broker is fenced or unfenced.
     pub(super) fn remove_restarted_from_isrs(&mut self, records: &mut Vec<MetadataRecord>) {
         for id in std::mem::take(&mut self.returning) {
             let image = self.image_after(records);

@@ -192,7 +192,8 @@ impl Controller {
         ignored.map_or(Ok(()), |ignored| Err(Rejection::new(ErrorCode::InvalidRequest, ignored.reason.0)))
     }
 
-    /// With eligible leader replicas (KIP-966), all brokers must have the same `min.insync.replicas`, as in Apache Kafka.
+    /// Checks a change of `min.insync.replicas`. With eligible leader replicas (KIP-966), all brokers must have the same
+    /// `min.insync.replicas`, as in Apache Kafka.
     fn check_min_isr(
         &self,
         resource: &ConfigResource,

@@ -80,7 +80,7 @@ impl Controller {
         let view = self.view();
         let mut change = Change::new(view, topic.id, index, partition, view.election_policy(topic));
         change.removing = sorted(partition.replicas.iter().copied().filter(|node| !target.contains(node)));
-        // Replicas that an earlier reassignment was adding may not have caught up yet.
+        // A replica that an earlier reassignment was adding still counts as new, because it may not have caught up yet.
         let is_new =
             |node: &NodeId| !partition.replicas.contains(node) || partition.adding_replicas.contains(node);
         change.adding = sorted(target.iter().copied().filter(is_new));

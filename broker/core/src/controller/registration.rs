@@ -7,8 +7,8 @@
 //!   - The new incarnation runs in this controller's process.
 //!   - The new incarnation holds a directory of the previous one (only one process can lock a directory), and reports the broker
 //!     epoch that is stored there. The directory id alone is no proof, because it may be derived from the node id.
-//! - A new incarnation leaves all ISRs. After a clean shutdown, it stays in those in which no other in-sync replica is known to
-//!   be alive (see `clean_restart.rs`).
+//! - A new incarnation leaves all ISRs. The exception is a clean shutdown: the broker then stays in a partition's ISR if no other
+//!   in-sync replica is known to be alive (see `clean_restart.rs`).
 //! - The shutdown counts as unclean if the new incarnation cannot report the previous broker epoch. The broker then also leaves
 //!   the eligible leader replicas (KIP-966).
 //! - If a replica's directory is missing from the new registration, its log is lost, and the broker is not eligible to lead that

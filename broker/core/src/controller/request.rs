@@ -261,11 +261,11 @@ pub struct DeletedTopic {
 /// The controller's response to a broker heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The broker has replayed its own registration.
+    /// True if the broker has replayed its own registration.
     pub is_caught_up: bool,
-    /// The broker must not lead partitions and is not advertised to clients.
+    /// True if the broker is fenced: it must not lead partitions and is not advertised to clients.
     pub is_fenced: bool,
-    /// The broker no longer leads any partitions and may shut down.
+    /// True if the broker no longer leads any partitions and may shut down.
     pub should_shut_down: bool,
 }
 

@@ -193,7 +193,7 @@ impl<'a> View<'a> {
         records
     }
 
-    /// Returns the changes for the partitions matching `select`, whose committed records the broker has lost.
+    /// Returns the changes for the partitions that match `select`, after the broker has lost committed records of them.
     pub(super) fn lose(self, id: NodeId, select: impl Fn(&PartitionImage) -> bool) -> Vec<MetadataRecord> {
         let counts = |p: &PartitionImage| {
             p.isr.contains(&id) || p.eligible_leader_replicas.contains(&id) || p.leader == id
@@ -220,14 +220,16 @@ impl<'a> View<'a> {
         let is_affected =
             |p: &PartitionImage| p.directory(id).is_some_and(|directory| lost.contains(&directory));
         let mut records = self.transition_records(BrokerTransition::Leaves(id), is_affected);
-        // A record cannot express an empty directory list. A broker without online directories shuts down anyway.
+        // If no directory is online, leave the registration unchanged: a record cannot express an empty directory list, and the
+        // broker shuts down anyway.
         if !online.is_empty() {
             records.extend(self.registration_change(id, |change| change.log_dirs = online));
         }
         records
     }
 
-    /// Returns the record that updates the broker's cordoned directories, which accept no new replicas, if they changed.
+    /// Returns the record that updates the broker's cordoned directories if they changed. A cordoned directory accepts no new
+    /// replicas.
     pub(super) fn directories_cordoned(self, id: NodeId, cordoned: &[Uuid]) -> Option<MetadataRecord> {
         let before = self.image.broker(id)?.cordoned_log_dirs.as_deref();
         let is_same = |before: &[Uuid]| {

@@ -56,7 +56,7 @@ impl CachedPartitions {
     pub(super) fn upsert(&mut self, key: &PartitionKey, requested: &FetchPartition) {
         match self.positions.get(key).and_then(|position| self.in_order.get_mut(position)) {
             Some(cached) => {
-                // A client that has moved to another leader epoch ignored the last response.
+                // If the client's leader epoch changed, the client ignored the last response. Send the high watermark again.
                 if cached.target.params.current_leader_epoch != requested.current_leader_epoch {
                     cached.high_watermark = NOT_SENT;
                 }

@@ -126,8 +126,8 @@ pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut St
     context.deadlines.set(Timer::Retention, context.now.plus_ms(pause_ms));
 }
 
-/// Writes tombstones for the group's expired offsets and returns true if no offsets remain. `unused_since` receives an offset's
-/// topic and commit time.
+/// Writes tombstones for the group's expired offsets and returns true if no offsets remain. `unused_since` takes an offset's
+/// topic and commit time, and returns the start of its retention time.
 fn expire_offsets(
     group: &ByteString,
     offsets: &Offsets,

@@ -35,7 +35,7 @@ pub(super) struct Member {
     pub(super) awaiting_join: Option<CallId>,
     /// The SyncGroup that waits for the leader's assignment.
     pub(super) awaiting_sync: Option<CallId>,
-    /// True until the member has received its id. Until then, its JoinGroup may time out.
+    /// True until the member's first join phase completes. Only a new member can time out while its JoinGroup is pending.
     pub(super) is_new: bool,
 }
 

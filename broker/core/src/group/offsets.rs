@@ -69,7 +69,8 @@ impl Offsets {
         self.set(key, CommittedOffset { order: self.order, ..CommittedOffset::from(value) });
     }
 
-    /// Discards pending transactional offsets for `key`. The later record wins, no matter when the transaction ends.
+    /// Discards pending transactional offsets for `key`. A later record for the key replaces them, even if their transaction
+    /// commits after that record.
     fn discard_pending(&mut self, key: &OffsetCommitKey) {
         if self.pending.is_empty() {
             return;
@@ -94,8 +95,8 @@ impl Offsets {
         self.pending.entry(producer).or_default().insert(key, committed);
     }
 
-    /// Commits or aborts a producer's pending offsets. If two transactions write the same key, the later record wins, not the
-    /// later commit.
+    /// Commits or aborts a producer's pending offsets. If two transactions write the same key, the record that is later in the
+    /// log takes effect, regardless of which transaction commits last.
     pub(super) fn end(&mut self, producer: ProducerId, is_commit: bool) {
         let pending = self.pending.remove(&producer).unwrap_or_default();
         for ((group, topic, partition), committed) in pending.into_iter().filter(|_| is_commit) {

@@ -1,8 +1,8 @@
 //! Translates subscription patterns from RE2/J syntax, which clients use, to the syntax of the `regex` crate. Both engines match
 //! in linear time.
 //!
-//! Only RE2/J has `\Q..\E` and a literal `{`. Only `regex` has operators and classes inside classes, `\<`, `\>`, `\u` and the flags
-//! `x`, `R` and `u`.
+//! Only RE2/J supports `\Q..\E` and a literal `{`. Only `regex` supports nested character classes, operators inside a class, the
+//! escapes `\<`, `\>` and `\u`, and the flags `x`, `R` and `u`.
 
 use regex::{Regex, RegexBuilder};
 

@@ -118,8 +118,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Writes the record of an empty generation. The group becomes empty when the record is replayed. The timer retries the write
-    /// until then.
+    /// Writes the record of an empty generation. The group becomes empty when the record is replayed. The join timer retries the
+    /// write until then.
     fn write_empty_generation(&mut self, context: &mut StepContext<'_>) {
         context.out.records.push(self.empty_record(self.generation.saturating_add(1), context.now));
         context.deadlines.set(Timer::Join(self.id.clone()), context.now.plus_ms(EMPTY_GENERATION_RETRY_MS));

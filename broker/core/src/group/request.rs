@@ -232,9 +232,9 @@ pub struct JoinRejection {
 pub struct SyncGroup {
     /// The member that sent the request.
     pub caller: Caller,
-    /// Checked from version 5 on.
+    /// The protocol type, which is checked from request version 5 on.
     pub protocol_type: Option<ByteString>,
-    /// Checked from version 5 on.
+    /// The protocol name, which is checked from request version 5 on.
     pub protocol: Option<ByteString>,
     /// Pairs of member id and assignment. Empty unless the leader sent the request.
     pub assignments: Vec<(ByteString, Bytes)>,
@@ -278,7 +278,8 @@ pub struct CommitOffsets {
     pub caller: Caller,
     /// The custom retention time of versions 2 to 4, or -1 for the broker's setting.
     pub retention_time_ms: i64,
-    /// True from version 9. Members of consumer groups may then commit, and an unknown group fails with GROUP_ID_NOT_FOUND.
+    /// True if the request has version 9 or later. Members of consumer groups may then commit, and an unknown group fails with
+    /// GROUP_ID_NOT_FOUND.
     pub knows_member_epochs: bool,
     /// The offsets by topic.
     pub topics: Vec<TopicCommit>,

@@ -16,7 +16,8 @@ use crate::metadata::MetadataImage;
 /// is Kafka's `group.new.member.join.timeout`, which is undocumented there too.
 pub(super) const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 /// The minimum time that a new group waits for more members, regardless of `group.initial.rebalance.delay.ms`. Consumers that
-/// start together send their requests within milliseconds, and Kafka needs about this long to complete a delay of 0.
+/// start together send their requests within milliseconds of each other. Kafka also waits about this long when the delay is set
+/// to 0.
 pub(super) const INITIAL_DELAY_MS_MIN: i32 = 5;
 /// The maximum number of groups per `__consumer_offsets` partition. Further groups are rejected with GROUP_MAX_SIZE_REACHED.
 pub(super) const GROUPS_MAX: usize = 200_000;

@@ -19,7 +19,7 @@ pub struct Feature {
 
 /// The feature that versions the metadata records.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// 4.3-IV0.
+/// The level of `metadata.version` that Kafka calls 4.3-IV0.
 pub const METADATA_VERSION_LEVEL: i16 = 30;
 /// The feature that versions the quorum's control records. Its level is stored in a control record.
 pub const KRAFT_VERSION: &str = "kraft.version";

@@ -13,7 +13,7 @@ use super::image::{
     BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, ResourceType, TopicImage,
 };
 
-/// The leader of a PartitionChangeRecord that does not change the leader.
+/// The `leader` value in a PartitionChangeRecord that means that the leader is unchanged.
 const NO_LEADER_CHANGE: i32 = -2;
 
 /// A record that is inconsistent with the earlier records, which means that this cluster did not write the log.
@@ -67,7 +67,7 @@ pub enum Inconsistency {
     /// A transaction begins inside another one.
     #[error("a transaction is open")]
     TransactionOpen,
-    /// A transaction ends that has not begun.
+    /// The record ends or aborts a transaction, but none is open.
     #[error("no transaction is open")]
     NoTransaction,
 }

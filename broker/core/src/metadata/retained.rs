@@ -16,7 +16,8 @@ enum Key {
     Scram(ByteString, i8),
     Token(ByteString),
     ZkMigration,
-    /// An unknown record, numbered in log order because it is not known which records replace each other.
+    /// A record of an unknown type. Such records are numbered in log order, because this version cannot tell which of them
+    /// replace each other.
     Unknown(usize),
 }
 

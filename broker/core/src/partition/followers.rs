@@ -38,9 +38,9 @@ pub struct FollowerFetch {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Follower {
     pub(super) node: NodeId,
-    /// -1 before it has fetched.
+    /// The follower's log end offset, or -1 before its first fetch.
     pub(super) log_end: Offset,
-    /// -1 before it has fetched.
+    /// The follower's log start offset, or -1 before its first fetch.
     pub(super) log_start: Offset,
     /// The broker epoch from the follower's last fetch.
     pub(super) broker_epoch: Option<i64>,

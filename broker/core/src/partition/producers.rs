@@ -115,9 +115,10 @@ pub struct Producers {
     by_id: BTreeMap<ProducerId, Producer>,
     /// First offset of each open transaction.
     open: BTreeSet<(Offset, ProducerId)>,
-    /// First offset and marker of transactions whose marker is not committed.
+    /// The first offset and the marker's offset of each transaction whose marker is not committed yet.
     ending: BTreeSet<(Offset, Offset)>,
-    /// Keyed by epoch too, so that a fenced producer that still sends cannot replace the guard of its successor.
+    /// The verification guards. The key includes the epoch, so that a request from a fenced producer cannot replace the guard of
+    /// its successor.
     guards: BTreeMap<(ProducerId, ProducerEpoch), Guard>,
     last_guard: u64,
     /// True if producers were restored from a snapshot, so the log may have earlier batches that are not cached.

@@ -1,7 +1,7 @@
 //! Measures the recent rate of events and computes how long to delay the next one.
 //!
-//! Time is divided into windows, and the oldest windows are dropped. The rate is always measured over at least all windows but
-//! one, so a burst after an idle period is allowed and delays the events that follow it.
+//! Time is divided into windows, and the oldest windows are dropped. The rate is always measured over at least
+//! `quota.window.num - 1` windows. A burst after an idle period is therefore allowed, but it delays the events that follow it.
 //!
 //! Source: `Rate`, `SampledStat` and `QuotaUtils` of Apache Kafka.
 
@@ -53,7 +53,8 @@ impl Rate {
         if wait_ms < length_ms as f64 { wait_ms.round() as i64 } else { length_ms }
     }
 
-    /// Returns the time since the start of the oldest window, padded to at least all windows but one.
+    /// Returns the time since the start of the oldest window. Adds whole windows until the result covers at least `count - 1`
+    /// windows.
     fn measured_ms(&self, now: Timestamp) -> i64 {
         let length_ms = self.windows.length_ms;
         let elapsed_ms = self.samples.front().map_or(0, |(begin, _)| now.ms_since(*begin).max(0));

@@ -10,8 +10,8 @@ use super::{
 
 /// The initial backoff after a lost election. It doubles with each consecutive election that has no winner.
 const FIRST_PAUSE_MS: i64 = 50;
-/// The delay between voters that start an election after the connection to the leader breaks, so that they do not all start at
-/// once.
+/// The delay between the elections of different voters after the connection to the leader breaks. It keeps the voters from all
+/// starting an election at once.
 pub(super) const STAGGER_MS: i64 = 40;
 
 impl Raft {

@@ -1,4 +1,5 @@
-//! The follower role: fetching records, fetching a snapshot if the leader's log starts too late, and detecting a lost leader.
+//! The follower role: fetching records, fetching a snapshot if the leader's log starts after the fetch position, and detecting a
+//! lost leader.
 
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
 
@@ -155,7 +156,7 @@ impl Raft {
             return None;
         }
         Some(match recorded {
-            // This node is still listed as a voter with an old directory, which no longer exists.
+            // This node is still listed as a voter with an old directory, which no longer exists. Remove that entry first.
             Some(former) => PeerRequest::RemoveVoter(former.key),
             None => PeerRequest::AddVoter {
                 voter: me,

@@ -19,7 +19,7 @@ pub struct VoteRequest {
     pub voter: Option<ReplicaKey>,
     /// The end of the candidate's log.
     pub log_end: LogEnd,
-    /// Only asks whether the vote would be granted (KIP-996).
+    /// True for a pre-vote, which only asks whether the vote would be granted (KIP-996).
     pub pre_vote: bool,
 }
 

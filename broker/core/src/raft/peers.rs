@@ -8,7 +8,8 @@ use milena_protocol::Timestamp;
 use super::voters::Address;
 use super::{Output, PeerRequest, RequestId, StepContext};
 
-/// The number of consecutive failures after which the backoff stops growing, at 32 times `controller.quorum.retry.backoff.ms`.
+/// The number of consecutive failures after which the backoff stops growing. The backoff is then 32 times
+/// `controller.quorum.retry.backoff.ms`.
 const FAILURES_MAX: u32 = 5;
 /// The maximum number of tracked addresses. At the limit, addresses without a request in flight or a backoff are removed. The
 /// limit is needed because an AddRaftVoter request can name any address.

@@ -8,10 +8,10 @@
 //! | acquired | archived | the member rejects it, or its last delivery fails |
 //! | acquired | available | the member releases it, its session ends, or its lock expires |
 //!
-//! The start offset advances past finished records. Acquisitions are not stored, so a new leader may not count a delivery. Every
-//! other change is stored before the response to its request is sent ([`SharePartition::take_changes`]). If storing fails, the
-//! leader reloads the state.
-//! Source: `SharePartition` of Apache Kafka 4.3.
+//! The start offset advances past finished records. Acquisitions are not stored, so a delivery may be missing from the delivery
+//! count after a leader change. Every other change is stored before the response to its request is sent
+//! ([`SharePartition::take_changes`]). If storing fails, the leader reloads the state. Source: `SharePartition` of Apache Kafka
+//! 4.3.
 
 use std::ops::Range;
 
@@ -31,8 +31,8 @@ const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
-/// The maximum distance from the start offset at which records are delivered, even within one batch. Each record may become a
-/// range in the stored state.
+/// A record is delivered only if its offset is below `start offset + SPAN_MAX`, even if this splits a batch. The limit is needed
+/// because each record may become a separate range in the stored state.
 const SPAN_MAX: i64 = RANGES_MAX as i64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub struct SharePartition {
     /// The effective settings. The caller keeps them up to date.
     pub settings: ShareSettings,
     start: i64,
-    /// Offsets without an entry were never delivered.
+    /// The state and delivery count of each offset range. Offsets without an entry were never delivered.
     deliveries: Ranges<Delivery>,
     /// The state and delivery count of the ranges whose changes are not stored yet.
     unstored: Ranges<(i8, i16)>,

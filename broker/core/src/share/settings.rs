@@ -21,7 +21,7 @@ pub struct ShareSettings {
     pub lock_ms: i32,
     /// The number of deliveries after which a record is archived.
     pub deliveries_max: i16,
-    /// The maximum distance from the start offset at which records are delivered.
+    /// The limit on in-flight records. The first delivery of a batch must begin below `start offset + in_flight_max`.
     pub in_flight_max: i64,
     /// Whether members may extend a lock.
     pub may_renew: bool,

@@ -39,7 +39,7 @@ pub enum StateRequest {
 pub enum StateReply {
     /// The state, for Read and Summary.
     Step(Result<Stored, ErrorCode>),
-    /// Whether the work was needed and is done.
+    /// False if `Snapshots` was skipped because it would not shorten the log. Otherwise true.
     Done(bool),
 }
 
@@ -226,7 +226,8 @@ impl ShareStates {
         }
     }
 
-    /// Version 0.1 created the topic with compaction, which would remove updates that are needed.
+    /// Returns true if the state topic is compacted, as it is if version 0.1 created it. Compaction would remove updates that are
+    /// still needed, so the coordinator then writes only snapshots.
     fn is_compacted(&self) -> bool {
         let topic = ConfigResource::new(ResourceType::Topic, topic_name::SHARE_GROUP_STATE);
         let policy = self.image.config(&topic).and_then(|values| values.get(CLEANUP_POLICY.name));

@@ -52,7 +52,8 @@ impl Transactions {
     }
 }
 
-/// Returns whether the request is a retry for the previous transaction, whose end bumped the epoch to the current one.
+/// Returns true if the request is a retry for the previous transaction. Ending that transaction bumped the epoch, so a retry has
+/// the previous epoch.
 fn is_repeated(known: &Transaction, producer: Producer) -> bool {
     let next = ProducerEpoch(producer.epoch.0.saturating_add(1));
     let has_run_out = producer.id == known.previous_producer_id

@@ -7,7 +7,8 @@ use crate::config::broker::coordinators as keys;
 pub(super) const IDS_MAX: usize = 1_000_000;
 /// Maximum number of ids that expire in one step. The next step follows after [`EXPIRY_PAUSE_MS`].
 pub(super) const EXPIRED_PER_STEP_MAX: usize = 1_000;
-/// Pause after a full expiry step. The log may have rejected the tombstones, and the next step then finds the same ids.
+/// The pause after an expiry step that reached its limit. The pause is needed because the next step finds the same ids if the log
+/// rejected the tombstones.
 pub(super) const EXPIRY_PAUSE_MS: i64 = 1_000;
 /// Maximum size of a transactional id. The log stores its length in 16 bits.
 pub(super) const ID_BYTES_MAX: usize = i16::MAX as usize;

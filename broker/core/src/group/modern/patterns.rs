@@ -12,7 +12,7 @@ use crate::group::table::Groups;
 
 /// How long a request handler may take to resolve an expression. After this time, another request handler gets the work.
 const RESOLVING_MS: i64 = 1_000;
-/// The minimum time between two resolutions of the same expression, however many topics are created.
+/// The minimum time between two resolutions of the same expression, even if topics are created in between.
 const SEARCH_PAUSE_MS: i64 = 10_000;
 
 impl PendingChanges {

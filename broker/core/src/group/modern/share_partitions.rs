@@ -152,8 +152,8 @@ impl PendingChanges {
         Initialization { state_epoch: self.group.epoch, starts }
     }
 
-    /// Ends the initialization attempt with `state_epoch`, and fails unless it is the latest attempt. If an earlier attempt were
-    /// accepted, members would start to read a partition that a request of the later attempt could still reset.
+    /// Ends the initialization attempt with `state_epoch`. Fails if it is not the latest attempt. Without this check, members
+    /// could start to read a partition, and a request of the later attempt could then reset that partition.
     fn end_attempt(
         &mut self,
         context: &StepContext<'_>,
