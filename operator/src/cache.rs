@@ -26,7 +26,8 @@ use crate::queue::Queue;
 /// The annotation in which `kubectl apply` stores a copy of the manifest.
 const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// How long the operator waits for the kinds that a version 0.1.0 installation has no CRD or RBAC permission for.
+/// How long the operator waits for the caches of KafkaUsers and Secrets. They may never fill, because a version 0.1.0
+/// installation lacks the CRD or the RBAC permissions for them.
 const NEWER_KINDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All objects of one kind in the watched namespaces. Clones share the objects.

@@ -53,7 +53,7 @@ impl Candidate {
         Self { leases: Api::namespaced(client, namespace), name, identity, duration }
     }
 
-    /// Waits until this process holds the Lease. After an attempt that does not acquire it, calls `reached` with whether the API
+    /// Waits until this process holds the Lease. Calls `reached` after each unsuccessful attempt. The argument is true if the API
     /// server responded.
     pub(crate) async fn acquire(&self, reached: impl Fn(bool)) -> Lease {
         let mut observed = ObservedLease { version: None, since: Instant::now() };

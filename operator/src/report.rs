@@ -109,8 +109,8 @@ pub(crate) async fn health<K: Reporting>(
     status(operator, resource, before.with(conditions, generation), Some(health)).await
 }
 
-/// Reports that the resource must wait. A resource that is already ready is left unchanged, so that a broker restart does not
-/// affect it.
+/// Reports that the resource must wait. A resource that is already ready keeps its status, so that it stays ready while a broker
+/// restarts.
 pub(crate) async fn wait<K: Reporting>(
     operator: &Operator,
     resource: &K,

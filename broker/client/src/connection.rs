@@ -154,7 +154,7 @@ impl Connection {
             }),
         };
         let versions = negotiate::negotiate(&connection).await?;
-        // No other handle exists yet, so the cell is empty.
+        // `set` cannot fail, because no other handle exists that could have set the versions.
         connection.inner.versions.set(versions).ok();
         if let Some(login) = connection.inner.options.security.login.clone()
             && let Some(lifetime) = login.run(&connection).await?

@@ -218,7 +218,7 @@ impl Producer {
     fn queue(&self, key: (String, PartitionIndex), queued: QueuedRecord) {
         let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = partitions.entry(key).or_insert_with_key(|(topic, index)| {
-            // The buffer permits limit the queue, because every queued record holds some.
+            // The channel needs no bound. Every queued record holds buffer permits, so the buffer size limits the queue.
             let (queue, records) = mpsc::unbounded_channel();
             spawn(
                 partition::Sender::new(

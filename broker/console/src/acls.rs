@@ -82,7 +82,7 @@ fn parse_acl<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> R
         let chosen = fields.choice(field, choices)?;
         Ok::<i8, Failure>((1..).zip(table).find(|(_, name)| **name == chosen).map_or(0, |(number, _)| number))
     };
-    // The field is required because its default would be All.
+    // Require the operation, because an empty field would default to `All`.
     fields.required::<String>("operation")?;
     let resource = number("resource", ACL_RESOURCE_TYPES, &KINDS)?;
     let [name, host] = ["name", "host"].map(|field| text(fields, field));

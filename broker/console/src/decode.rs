@@ -108,7 +108,8 @@ fn structured(field: &Field) -> Option<&[u8]> {
 }
 
 fn without_schema(field: &Field, format: &str, bytes_max: usize) -> Decoded {
-    // Four extra bytes show that the text continues, even if the limit splits a multi-byte character.
+    // Keep four bytes beyond the limit. A truncated text is then longer than the limit, even if the limit splits a multi-byte
+    // character.
     let beginning = &field.bytes[..field.bytes.len().min(bytes_max + 4)];
     let lossy = || ("text", String::from_utf8_lossy(beginning).into_owned());
     let fields = || Some(("protobuf fields", protobuf::raw_fields(structured(field)?, bytes_max)?));

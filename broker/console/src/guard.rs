@@ -65,8 +65,8 @@ fn is_allowed_host(headers: &HeaderMap, hosts: &[String]) -> bool {
     name.eq_ignore_ascii_case("localhost") || address.parse::<IpAddr>().is_ok() || hosts.iter().any(is_named)
 }
 
-/// Returns true for a cross-site request. Browsers send `Sec-Fetch-Site` only to `localhost` or over TLS, but send `Origin` in
-/// other cases too. Non-browser clients send neither header.
+/// Returns true for a cross-site request. Browsers send `Sec-Fetch-Site` only to `localhost` or over TLS. Without that header,
+/// the `Origin` header is checked. Non-browser clients send neither header.
 fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = header(headers, "sec-fetch-site") {
         return !["same-origin", "none"].contains(&site);

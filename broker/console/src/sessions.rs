@@ -175,8 +175,8 @@ fn mechanisms(console: &Console, user: &str, mut offered: Vec<Mechanism>) -> Vec
     offered
 }
 
-/// Tries `logins` in order, and returns a client for the first login that the broker accepts. The error names no mechanism,
-/// because the order of the mechanisms depends on the user's stored credentials.
+/// Tries `logins` in order, and returns a client for the first login that the broker accepts. The error names no mechanism: their
+/// order depends on the user's stored credentials, which the error must not reveal.
 async fn authenticate(console: &Console, logins: Vec<Login>) -> Result<Arc<Admin>, Failure> {
     for login in logins {
         let admin = client(console, Some(login))?;

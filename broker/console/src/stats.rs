@@ -68,9 +68,9 @@ pub(crate) struct PartitionStats {
     pub(crate) sizes: Vec<(NodeId, u64)>,
     /// The brokers whose replica is in a full log directory.
     pub(crate) on_full_disk: Vec<NodeId>,
-    /// The leader, if it does not list the log. This is normal shortly after a topic is created.
+    /// Set to the leader if the leader reports no log for this partition. This is normal shortly after a topic is created.
     unlisted_by: Option<NodeId>,
-    /// The leader, if it did not list the log in two consecutive collections.
+    /// Set to the leader if the leader reported no log for this partition in two consecutive collections.
     pub(crate) leader_without_log: Option<NodeId>,
 }
 

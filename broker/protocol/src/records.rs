@@ -66,7 +66,7 @@ const MAGIC: i8 = 2;
 #[non_exhaustive]
 pub enum BatchError {
     /// The bytes end inside a batch.
-    #[error("batch of {needed} bytes has only {available}")]
+    #[error("batch is truncated: it needs {needed} bytes but has only {available}")]
     Truncated {
         /// Bytes that the batch needs.
         needed: usize,
@@ -145,17 +145,17 @@ impl Attributes {
         self.0 & Self::LOG_APPEND_TIME != 0
     }
 
-    /// The batch is part of a transaction.
+    /// Returns whether the batch is part of a transaction.
     pub fn is_transactional(self) -> bool {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
-    /// The batch holds control records, which consumers never see.
+    /// Returns whether the batch holds control records, which consumers never see.
     pub fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
 
-    /// The base timestamp is the delete horizon of a compacted log (KIP-534).
+    /// Returns whether the base timestamp is the delete horizon of a compacted log (KIP-534).
     pub fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
@@ -241,7 +241,7 @@ impl BatchHeader {
         Offset(self.last_offset().0.saturating_add(1))
     }
 
-    /// The batch was written by an idempotent or transactional producer.
+    /// Returns whether an idempotent or transactional producer wrote the batch.
     pub fn has_producer_id(&self) -> bool {
         self.producer_id.0 > -1
     }

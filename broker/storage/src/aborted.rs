@@ -112,7 +112,7 @@ impl AbortedIndex {
     /// The number of entries whose marker is below `offset`.
     pub(crate) fn count_below(&self, offset: Offset) -> Result<u64, StorageError> {
         let (mut low, mut high) = (0, self.len());
-        // Most readers are near the end.
+        // Search the last block first, because most readers are near the end of the log.
         let mut probe = high.saturating_sub(BLOCK_ENTRIES);
         while low < high {
             let block = self.read_valid(probe, high)?;

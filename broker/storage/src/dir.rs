@@ -194,7 +194,7 @@ impl CleanShutdown {
         self.write_as(disk, dir, true)
     }
 
-    /// Like [`CleanShutdown::write`]. If not all logs were closed, it uses a file name that Apache Kafka ignores.
+    /// Like [`CleanShutdown::write`], but if `closed_all_logs` is false, the marker gets a file name that Apache Kafka ignores.
     ///
     /// # Errors
     /// Disk errors.

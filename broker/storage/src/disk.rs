@@ -99,7 +99,8 @@ pub trait Disk: Send + Sync + Debug {
             }
             self.rename(&temporary, path)
         };
-        // Remove the temporary file on failure. If it were reused, it could show its earlier contents after a power loss.
+        // Remove the temporary file on failure. If a later call reused the file, a power loss could bring back the contents of
+        // this failed write.
         write().inspect_err(|_| _ = self.remove_file(&temporary)).context("write", path)?;
         match (durable, path.parent()) {
             (true, Some(parent)) => self.sync_dir(parent).context("sync", parent),

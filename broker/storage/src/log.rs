@@ -95,11 +95,11 @@ impl Default for LogConfig {
 /// The information that [`Log::open`] needs about the log's previous state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogOpenOptions {
-    /// The last shutdown was clean, so the files are intact and only the log end must be looked up.
+    /// True if the last shutdown was clean. The files are then intact, and only the log end must be looked up.
     pub clean: bool,
     /// The last [`Log::recovery_point`] before the crash. `None` means that nothing is known to be durable.
     pub recovery_point: Option<Offset>,
-    /// Records below this offset were deleted. It is also the base of a log that has no segment yet.
+    /// The log start offset: records below it were deleted. If the log has no segment yet, its first segment starts here.
     pub start_offset: Option<Offset>,
     /// The current time, for `segment.ms`.
     pub now: Timestamp,
@@ -111,13 +111,14 @@ pub struct LogOpenOptions {
     /// True if the log was compacted, or Apache Kafka copied it from a compacted log. A gap between two segments after the
     /// recovery point then does not mean data loss. If false, recovery truncates the log at such a gap.
     pub may_have_gaps: bool,
-    /// The offset up to which the cleaner has written and synced the log. A gap that starts below it is also allowed.
+    /// The offset up to which the cleaner has written and synced the log. Recovery accepts a gap that starts below this offset,
+    /// even if `may_have_gaps` is false.
     pub cleaned_to: Option<Offset>,
     /// [`Log::size_bytes`] at the clean shutdown. If it is missing or differs from the actual size, the log end is looked up.
     pub size_bytes: Option<u64>,
-    /// Rebuilds the whole aborted index from the transaction markers.
+    /// Whether to rebuild the whole aborted index from the transaction markers.
     pub rebuilds_aborted_index: bool,
-    /// The machine has not lost power since the last recovery, so only the last write can be partial.
+    /// True if the machine has not lost power since the last recovery. Only the last write can then be partial.
     pub has_kept_writes: bool,
     /// The current leader epoch of the partition or the quorum. Recovery derives no higher epoch from a batch.
     pub leader_epoch_max: Option<LeaderEpoch>,
@@ -197,7 +198,7 @@ pub struct Log {
 #[derive(Debug)]
 struct Writer {
     config: LogConfig,
-    /// Nothing was appended yet. The topic id must be synced before the first append.
+    /// True if nothing was appended yet. The topic id must be synced before the first append.
     is_unused: bool,
     /// The state of the active segment. After a clean shutdown it is looked up before the first append.
     indexer: Option<Indexer>,
@@ -205,9 +206,10 @@ struct Writer {
     transactions: Option<OpenTransactions>,
     /// When the active segment was created or opened.
     opened: Timestamp,
-    /// The leader epoch checkpoint differs from memory, and must be written before the next append.
+    /// True if the leader epoch checkpoint differs from the epochs in memory. The file must then be written before the next
+    /// append.
     has_stale_epochs: bool,
-    /// The marker file of a preallocated segment may exist.
+    /// True if the marker file of a preallocated segment may exist.
     has_preallocation_marker: bool,
 }
 
@@ -301,7 +303,7 @@ impl Log {
         if self.is_closed() { Err(StorageError::Closed { path: self.dir.clone() }) } else { Ok(()) }
     }
 
-    /// Runs a change that leaves the log as it was after a transient error. Any other error closes the log.
+    /// Runs a change that undoes itself after a transient error. Any other error closes the log.
     fn close_unless_transient<T>(
         &self,
         change: impl FnOnce() -> Result<T, StorageError>,

@@ -210,7 +210,7 @@ impl BrokerRun {
 fn sync(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     let path = dir.join(RUN);
     match disk.open(&path, Open::Existing) {
-        // The marker was revoked, or the machine has no boot id.
+        // There is no file to sync if the marker was revoked or the machine has no boot id.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         file => file.and_then(|file| file.sync()).context("sync", &path),
     }

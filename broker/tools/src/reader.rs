@@ -85,8 +85,8 @@ impl Reader {
         }
     }
 
-    /// Closes the reader. `unread` holds the offsets of records that were polled but not processed. A group member seeks back to
-    /// them first.
+    /// Closes the reader. `unread` holds the offsets of records that were polled but not processed. A group member first seeks
+    /// back to those offsets, so that it does not commit unprocessed records.
     pub(crate) async fn close(self, unread: BTreeMap<TopicPartition, Offset>) -> Result<(), ClientError> {
         let Self::Member(mut member) = self else { return Ok(()) };
         unread.into_iter().for_each(|(partition, offset)| member.seek(partition, offset));

@@ -38,10 +38,11 @@ struct Reconciler<'a> {
     observed: &'a ObservedCluster,
     cluster_id: &'a str,
     pods: Vec<PodView>,
-    /// The waiting state that replaces the planned roll until the StatefulSet controller has observed the last change.
+    /// Set until the StatefulSet controller has observed the last change. This waiting state is then used instead of the planned
+    /// rolling restart.
     applying: Option<Roll>,
     current: CurrentNodes,
-    /// The cluster has one node, so the operator restarts it without checking its state in Kafka.
+    /// True if the cluster has one node. The operator restarts that node without checking its state in Kafka.
     is_single: bool,
     /// The state that Kafka reported. `None` for a single node, or if no broker is ready.
     response: Option<Result<ClusterView, ClientError>>,
@@ -67,7 +68,7 @@ struct Applied {
     migration: VolumeMigration,
     /// Kafka's error for the scaling step.
     step_error: Option<String>,
-    /// The failed step added a voter. This is expected shortly after the new node has started.
+    /// True if adding a voter failed. This failure is expected shortly after the new node has started.
     failed_to_add_voter: bool,
     /// Services that have no external address yet.
     without_address: Vec<String>,
@@ -274,8 +275,8 @@ impl<'a> Reconciler<'a> {
             || self.view().is_some_and(|view| approval::is_repair(step, self.cluster, view))
     }
 
-    /// Applies every object that differs. ConfigMaps and StatefulSets are applied only if the pods `can_start`.
-    /// Returns true if a StatefulSet changed.
+    /// Applies every object that differs from its manifest. Skips ConfigMaps and StatefulSets if `can_start` is false, which
+    /// means that the pods could not start. Returns true if a StatefulSet changed.
     async fn apply_objects(&self, changes: &Changes, can_start: bool) -> Result<bool, ApplyError> {
         let (operator, observed, view) = (self.operator, self.observed, self.view());
         let context = BuildContext {

@@ -84,7 +84,8 @@ pub(crate) struct ValidatedCluster {
     pub(crate) uid: String,
     pub(crate) layout: Layout,
     pub(crate) brokers: i32,
-    /// The final number of brokers. Configuration and scheduling are based on it, so that they change only once.
+    /// The number of brokers after scaling has finished. Configuration and scheduling use this number, so that they change only
+    /// once during scaling.
     pub(crate) sized_for: i32,
     /// The dedicated controllers. If `None`, the first brokers are the controllers.
     pub(crate) controllers: Option<Controllers>,
@@ -160,9 +161,9 @@ impl ValidatedCluster {
         if self.controllers.is_some() { Role::Controller } else { Role::Broker }
     }
 
-    /// Returns the host name of a node's controller listener. The metadata quorum stores this name, so the IP address behind it
-    /// must outlive the pod. Cluster DNS caches names for 30 seconds, so voters that all restart with new IP addresses would not
-    /// find each other.
+    /// Returns the host name of a node's controller listener, which the metadata quorum stores. The name must keep its IP address
+    /// when the pod is replaced, because cluster DNS caches names for 30 seconds. Otherwise voters that all restart together
+    /// would not find each other.
     pub(crate) fn controller_host(&self, role: Role, id: impl fmt::Display) -> String {
         match self.layout.is_first {
             true => self.key.pod_host(role, id),

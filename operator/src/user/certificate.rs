@@ -95,7 +95,7 @@ fn reusable_certificate(
 }
 
 fn secret_data(name: &str, issued: &IssuedCertificate) -> Result<Data, Rejection> {
-    // 122 random bits.
+    // The key store password has 122 random bits.
     let password = Uuid::new_v4().simple().to_string();
     let store = store(name, issued, &password);
     let store =

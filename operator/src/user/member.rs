@@ -38,7 +38,8 @@ pub(super) struct Work<'a> {
 }
 
 impl ManagedUser {
-    /// Fails if the resource has no state in the cluster and should have none. The error is the `Health` to report.
+    /// Fails if there is nothing to write to the cluster or remove from it for this resource. The error is the `Health` to
+    /// report.
     pub(super) fn new(resource: &Arc<KafkaUser>, ownership: Ownership) -> Result<Self, Health> {
         let status = resource.status.clone().unwrap_or_default();
         let written = ManagedState::from(&status.written);

@@ -32,7 +32,7 @@ pub struct QuorumDescription {
 pub struct QuorumReplica {
     /// Its node id.
     pub id: NodeId,
-    /// The id of the directory that holds the log, or zero if the broker only supports versions below 2.
+    /// The id of the directory that holds the log, or zero if the broker does not support version 2 of DescribeQuorum.
     pub directory: Uuid,
     /// The log end offset as known to the leader, or -1 if unknown.
     pub log_end_offset: i64,

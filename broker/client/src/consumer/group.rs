@@ -99,7 +99,8 @@ pub struct GroupConsumer {
     coordinator: Option<Connection>,
     member: ByteString,
     membership: Option<Membership>,
-    /// The offset that is safe to commit for each partition. It follows the last record returned before the latest poll.
+    /// The offset that is safe to commit for each partition: the offset after the last processed record. A record counts as
+    /// processed when the next poll starts.
     finished: BTreeMap<TopicPartition, i64>,
     committed: BTreeMap<TopicPartition, i64>,
     commit_at: Instant,

@@ -213,7 +213,8 @@ impl ShareConsumer {
         Ok(Acquired { records, leader, partition: data.partition_index, gaps })
     }
 
-    /// Acknowledges the first records of `acquired`, one record per entry of `types`. After an error they may be delivered again.
+    /// Acknowledges the first records of `acquired`, one record per entry of `types`. If the call fails, those records may be
+    /// delivered again.
     pub async fn acknowledge(
         &mut self,
         acquired: &Acquired,

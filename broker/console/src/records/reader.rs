@@ -1,8 +1,9 @@
 //! Reads an offset range of one partition in order, keeping one decompressed batch in memory. The caller must check
 //! authorization.
 //!
-//! Records are fetched from the leader with the console user's credentials. A page needs only the start of a large record, so if
-//! this broker has the batch, it is read directly from the local segment file.
+//! Records are normally fetched from the leader with the console user's credentials. The exception is a batch of large records
+//! that this broker stores, if the caller needs only the start of each record. That batch is read from the local segment file,
+//! where the rest of each record can be skipped.
 
 use std::ops::Range;
 

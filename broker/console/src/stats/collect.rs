@@ -92,8 +92,8 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// Finds the partitions that `broker` leads but has no log for. The metadata does not show when the only replica of a
-    /// partition fails to create its log.
+    /// Finds the partitions that `broker` leads but has no log for. If the only replica of a partition fails to create its log,
+    /// the metadata does not show that failure.
     fn find_logs_missing_on(&mut self, broker: NodeId) {
         for topic in self.image.topics() {
             let Some(stats) = self.next.topics.get_mut(&topic.id) else { continue };

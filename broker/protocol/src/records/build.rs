@@ -179,7 +179,7 @@ impl BatchBuilder {
 }
 
 impl RecordBatch {
-    /// Puts header and records block together; the CRC is computed.
+    /// Joins the header and the records block, and computes the CRC.
     pub(super) fn assemble(mut header: BatchHeader, block: &[u8]) -> Self {
         let mut bytes = Vec::with_capacity(BATCH_HEADER_BYTES + block.len());
         write_header(&mut bytes, &header);

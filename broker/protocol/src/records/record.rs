@@ -68,7 +68,7 @@ impl RecordIter {
         let mut body = self.block.split_to(length);
         let record = decode_record(&self.header, &mut body)?;
         if !body.is_empty() {
-            return Err("record is shorter than its length");
+            return Err("record is shorter than its declared length");
         }
         Ok(record)
     }

@@ -98,7 +98,7 @@ impl<R: BufRead> Scanner<R> {
         self.skip_nullable()?;
         self.skip_headers()?;
         if self.left != 0 {
-            return Err(ScanError::Malformed("record is shorter than its length"));
+            return Err(ScanError::Malformed("record is shorter than its declared length"));
         }
         Ok(ScannedRecord { index, timestamp_delta, has_key })
     }
@@ -144,7 +144,7 @@ impl<R: BufRead> Scanner<R> {
 
     fn charge(&mut self, count: u64) -> Result<(), ScanError> {
         self.left =
-            self.left.checked_sub(count).ok_or(ScanError::Malformed("record is longer than its length"))?;
+            self.left.checked_sub(count).ok_or(ScanError::Malformed("record exceeds its declared length"))?;
         self.total += count;
         if self.total > DECOMPRESSED_BYTES_MAX as u64 { Err(ScanError::TooLarge) } else { Ok(()) }
     }

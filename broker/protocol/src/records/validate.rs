@@ -38,7 +38,7 @@ pub enum TimestampRule {
 pub struct ValidationRules {
     /// `message.timestamp.type` and its limits.
     pub timestamps: TimestampRule,
-    /// The topic is compacted, so every record needs a key.
+    /// True if the topic is compacted. Every record then needs a key.
     pub compacted: bool,
     /// `compression.type`. `None` means `producer`, which keeps the producer's codec.
     pub compression: Option<TargetCompression>,
@@ -157,7 +157,7 @@ fn sole_batch(mut records: Bytes, zstd_allowed: bool) -> Result<(RecordBatch, Co
 fn check_header(header: &BatchHeader) -> Result<(), Rejection> {
     if header.last_offset_delta < 0 || header.count <= 0 {
         let message =
-            format!("{} records with a last offset delta of {}", header.count, header.last_offset_delta);
+            format!("bad record count {} or last offset delta {}", header.count, header.last_offset_delta);
         return Err(Rejection::invalid(message));
     }
     if i64::from(header.last_offset_delta) + 1 != i64::from(header.count) {
@@ -172,7 +172,7 @@ fn check_header(header: &BatchHeader) -> Result<(), Rejection> {
     }
     if header.has_producer_id() && header.base_sequence < 0 {
         let message =
-            format!("sequence {} in a batch of producer id {}", header.base_sequence, header.producer_id);
+            format!("sequence {} of producer id {} is negative", header.base_sequence, header.producer_id);
         return Err(Rejection::invalid(message));
     }
     Ok(())

@@ -82,7 +82,7 @@ impl LazyDisk {
             let path = lock(&file.path);
             // If the file cannot be opened now, every later call on its handle fails.
             let opened = file.open_as(&path).ok();
-            // Eviction checks the flag under this lock.
+            // Hold the `open` lock, because eviction checks `is_unlinked` under that lock.
             let _open = lock(&self.0.open);
             file.is_unlinked.store(true, Ordering::Relaxed);
             file.file.store(opened.map(Arc::new));
@@ -175,7 +175,7 @@ struct LazyFile {
     file: ArcSwapOption<Arc<dyn DiskFile>>,
     /// Whether the file was used since the last eviction sweep.
     is_used: AtomicBool,
-    /// The file was removed or replaced, so it could not be reopened after closing.
+    /// True if the file was removed or replaced. It must then stay open, because it cannot be opened again.
     is_unlinked: AtomicBool,
 }
 

@@ -69,7 +69,7 @@ impl Reserve {
         let volume = rustix::fs::fstatvfs(&file)?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         let full_size = (bytes(volume.f_blocks) / VOLUME_DIVISOR).min(RESERVE_BYTES_MAX);
-        // A copy of the file can be sparse.
+        // Count only allocated blocks, because the file can be sparse if it was copied.
         let metadata = file.metadata()?;
         let reserved_bytes = metadata.len().min(metadata.blocks() * 512);
         let size =

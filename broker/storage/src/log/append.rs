@@ -106,7 +106,8 @@ impl Log {
         else {
             return self.append_with(batches, now, producers);
         };
-        // A stored recovery point is still valid. It is below the end of the batch, so it does not mark the batch as durable.
+        // This truncation need not lower the stored recovery point. That point is below the end of the first batch, so it does
+        // not mark the batch as durable.
         self.or_close(|| {
             self.truncate_fully(first.base_offset)?;
             let appended = self.append_with(batches, now, producers)?;

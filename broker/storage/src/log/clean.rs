@@ -159,7 +159,7 @@ impl Cleaning<'_> {
         cleaned: &mut CleanedSegment,
         throttle: &mut CleanerThrottle<'_>,
     ) -> Result<(), StorageError> {
-        // A replaced segment in the list would keep its files open and its disk space in use.
+        // Drop the segments that were already replaced. Otherwise their files would stay open and keep using disk space.
         Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= group.base_offset());
         for segment in &group.segments {
             each_batch(segment, 0, throttle, |position, batch| {

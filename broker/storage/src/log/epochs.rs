@@ -129,7 +129,7 @@ pub(super) struct RecoveredEpochs {
     /// The epochs in the checkpoint file. They may be stale, so they matter only if the epoch of a batch is implausible.
     stored: Vec<EpochStart>,
     epoch_max: Option<LeaderEpoch>,
-    /// True if the previous batch is the only evidence of the last epoch.
+    /// True if the previous batch started the last epoch, and the checkpoint file does not confirm that epoch.
     is_last_unconfirmed: bool,
 }
 
@@ -142,8 +142,8 @@ impl RecoveredEpochs {
         Self { starts: trusted, stored, epoch_max, is_last_unconfirmed: false }
     }
 
-    /// Adds the epoch of the next batch. If only the previous batch has an out-of-order epoch, that previous batch is treated as
-    /// part of `epoch`.
+    /// Adds the epoch of the next batch. If the previous batch has an unconfirmed epoch that is higher than the epochs on both
+    /// sides, that epoch counts as damaged. The previous batch is then treated as part of `epoch`.
     pub(super) fn add(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
         if self.starts.last().is_some_and(|last| base_offset < last.start_offset) {
             return;

@@ -77,8 +77,8 @@ impl Log {
         self.sync_epochs()
     }
 
-    /// Syncs a segment that ends at the recovery point, and the snapshot at that offset. Flushes skip both, but recovery trusts
-    /// the segment and retention relies on the snapshot.
+    /// Syncs a segment that ends at the recovery point, and the snapshot at that offset. [`Log::flush`] skips both. They must
+    /// still be durable, because recovery trusts the segment and retention relies on the snapshot.
     pub(super) fn sync_finished(&self, segment: &Segment) -> Result<(), StorageError> {
         segment.sync_with_indexes()?;
         self.sync_snapshots(segment.end().offset)?;
@@ -204,7 +204,7 @@ impl Log {
     }
 }
 
-/// Runs `sync` if there are changes that no earlier sync has covered. They count as durable only if it succeeds.
+/// Runs `sync` if there are changes that no earlier sync has covered. The changes count as durable only if `sync` succeeds.
 fn sync_if_changed(
     changed: &AtomicU64,
     synced: &AtomicU64,

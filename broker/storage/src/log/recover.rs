@@ -131,8 +131,8 @@ impl<'a> Recovery<'a> {
         !self.is_durable(next) || listed.log_bytes > 0 && lacks_index && next.is_some()
     }
 
-    /// Sets the end of a segment without scanning it, from the next segment or the last shutdown. Returns false if the segment
-    /// must be checked.
+    /// Sets the end of a segment without scanning the segment. The end offset comes from the next segment's base offset or from
+    /// the last shutdown. Returns false if the segment must be checked.
     fn accept_unchecked(
         &mut self,
         segment: &Segment,
@@ -197,14 +197,14 @@ impl<'a> Recovery<'a> {
     fn store_indexes(&self, segment: &Segment, from: u32, next: Option<Offset>) -> Result<(), StorageError> {
         let is_rebuilt = from == 0 && segment.offsets.len() > 0;
         if self.is_durable(next) || is_rebuilt && Some(segment.base_offset) < self.options.recovery_point {
-            // The next recovery trusts the entries below the recovery point.
+            // Sync the indexes, because the next recovery trusts the entries below the recovery point.
             return segment.offsets.sync().and_then(|()| segment.times.sync());
         }
         if next.is_none() {
             return Ok(());
         }
         match segment.offsets.write().and_then(|()| segment.times.write()) {
-            // The entries stay buffered, and the next flush writes them.
+            // On a full disk the entries stay buffered, and the next flush writes them.
             Err(error) if error.is_full() => Ok(()),
             written => written,
         }
@@ -320,13 +320,13 @@ impl<'a> Recovery<'a> {
         side_files.copy_tail(segment)?;
         let side_files = side_files.finish()?;
         segment.truncate_to_end()?;
-        // If the next crash lost the truncation, old batches could seem to follow new ones.
+        // Sync the truncation. Otherwise another crash could undo it, and removed batches could reappear after new ones.
         segment.sync()?;
         self.repair = Some(Repair { path: segment.path.clone(), position, bytes, reason, side_files });
         Ok(())
     }
 
-    /// With [`LogOpenOptions::one_unsynced_batch`], fails unless the damage can be a partial write of the last batch.
+    /// If [`LogOpenOptions::one_unsynced_batch`] is set, fails for damage that a partial write of the last batch cannot explain.
     fn reject_damage_of_synced_batches(
         &self,
         segment: &Segment,

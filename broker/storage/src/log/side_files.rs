@@ -47,7 +47,8 @@ impl<'a> SideFiles<'a> {
         segment::remove_files(self.disk, &path)
     }
 
-    /// Copies the bytes after the end of `segment`. On a full disk they are discarded, unless they contain a valid batch.
+    /// Copies the bytes after the end of `segment` to a side file. If the disk is full, the call fails if those bytes contain a
+    /// valid batch, and discards them otherwise.
     pub(super) fn copy_tail(&mut self, segment: &Segment) -> Result<(), StorageError> {
         let position = segment.end().position;
         let path = self.path(segment.base_offset, position);

@@ -37,8 +37,8 @@ impl Log {
         producers: &dyn ProducerState,
     ) -> Result<(), StorageError> {
         let Some(entries) = producers.snapshot() else { return Ok(()) };
-        // A snapshot at the recovery point is assumed to be durable. Sync it now if no other durable snapshot has the producers
-        // of the deleted segments.
+        // The log assumes that a snapshot at the recovery point is durable. Sync such a snapshot now if no other durable snapshot
+        // records the producers of the deleted segments.
         let durable = end <= self.recovery_point() && !entries.is_empty() && self.lacks_snapshot();
         let path = self.snapshot_path(end);
         let written = self.disk.replace(&path, &producers::encode(&entries), durable);

@@ -223,7 +223,7 @@ pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u6
             let position = start + at as u64;
             let Ok(header) = parse_header(&chunk[at..read]) else { continue };
             let bytes = u64::from(batch_size(&header));
-            // The CRC does not cover the base offset, so in the first batch that field may be the damaged part.
+            // Accept any base offset in the first batch. The CRC does not cover that field, so it may be the only damaged part.
             let can_follow = position == from || offsets.contains(&header.base_offset);
             let is_legacy = legacy::is_legacy(&chunk[at..read]);
             if position == from && !is_legacy {

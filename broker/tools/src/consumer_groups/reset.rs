@@ -178,7 +178,7 @@ async fn clamp_to_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets,
         let bounded = offset.max(bounds.0).min(bounds.1.max(bounds.0));
         if bounded != offset {
             eprintln!(
-                "New offset ({offset}) is outside of partition {}-{}: {bounded}",
+                "New offset ({offset}) is out of range for partition {}-{}; using {bounded} instead",
                 partition.0, partition.1
             );
         }

@@ -20,7 +20,7 @@ use crate::report::error_message;
 
 /// Delay before retrying an eviction that the PodDisruptionBudget blocked.
 const EVICTION_RETRY: Duration = Duration::from_secs(5);
-/// Timeout of an eviction request. A longer wait would delay the reconcile that raises the budget.
+/// Timeout of an eviction request. A longer wait would delay the reconcile that raises the PodDisruptionBudget.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The status that the API server returns when a PodDisruptionBudget blocks an eviction.
 const TOO_MANY_REQUESTS: u16 = 429;

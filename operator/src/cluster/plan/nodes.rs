@@ -44,7 +44,7 @@ pub(crate) fn running(
     let view = view.filter(|view| !view.voters.is_empty());
     let controller_nodes = controller_nodes(cluster, current, view);
     let dedicated = |it: &Controllers| Controllers { replicas: controller_nodes.dedicated, ..it.clone() };
-    // Keep the current sizing if the scale-down cannot start.
+    // If the scale-down cannot start, keep `sized_for` at the current number of pods.
     let may_scale_down = current.pods <= cluster.brokers || current.leaving_from == Some(cluster.brokers);
     ValidatedCluster {
         brokers: brokers(cluster, current, view),

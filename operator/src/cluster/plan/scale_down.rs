@@ -113,7 +113,7 @@ pub(crate) fn plan(
     }
     let still_cordoned = cordoned(true);
     if !still_cordoned.is_empty() {
-        // Uncordon them, so that a broker that is later added with the same id can receive partitions.
+        // Uncordon the empty brokers, so that a broker that is later added with the same id can receive partitions.
         let message = format!("brokers {names} have no replicas any more");
         return Some(ScaleDown::InProgress {
             step: Some(Step::Cordon { brokers: still_cordoned, on: false }),

@@ -176,13 +176,14 @@ pub(crate) fn plan(
     ScalingPlan { step, progress: None, blocker: None, balance, order: RollOrder::Any }
 }
 
-/// Returns false if the spec leaves a single voter that loses its metadata log when its pod is replaced.
+/// Returns false if the spec has a single voter with ephemeral storage. That voter loses its metadata log when its pod is
+/// replaced.
 fn quorum_survives_restart(cluster: &ValidatedCluster) -> bool {
     cluster.voters().len() > 1 || !cluster.storage_of(cluster.voting_role()).ephemeral
 }
 
 /// Decides whether a quorum change runs before the rolling restart. A quorum that cannot tolerate the loss of a voter gets its
-/// new voter first. Each pod restart raises the PodDisruptionBudget, and a node drain could use that budget to evict a voter.
+/// new voter first. Otherwise a node drain could evict a voter, because each pod restart raises the PodDisruptionBudget.
 fn roll_order(change: &quorum::Change, view: &ClusterView, pods: &[PodView]) -> RollOrder {
     let is_first = match &change.step {
         // An outdated pod may lack the controller role until it restarts.

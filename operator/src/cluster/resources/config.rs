@@ -100,7 +100,7 @@ fn defaults(brokers: i32) -> BTreeMap<String, String> {
     let mut keys_in_sync = vec!["share.coordinator.state.topic.min.isr", "transaction.state.log.min.isr"];
     // Consumers that set `client.rack` fetch from their own zone, which avoids the cost of cross-zone traffic.
     keys.insert("replica.selector.class".to_owned(), RACK_AWARE.to_owned());
-    // 1 is Kafka's own default.
+    // Omit `min.insync.replicas` if it is 1, which is Kafka's default.
     if in_sync > 1 {
         keys_in_sync.push(MIN_IN_SYNC_KEY);
     }

@@ -55,7 +55,7 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
             set(format!("ssl.{store}.location"), CERTIFICATES_DIR);
             set(format!("ssl.{store}.type"), "PEM");
         }
-        // Certificate names change when brokers, load balancers or issuers change.
+        // Allow the names in a certificate to change, because they depend on the brokers, load balancers and issuers.
         set("ssl.allow.dn.changes".to_owned(), "true");
         set("ssl.allow.san.changes".to_owned(), "true");
     }

@@ -15,7 +15,8 @@ use crate::names::{HTTP_PORT, REPLICATION_PORT};
 
 /// PVC annotation with the controller port. Clusters created by version 0.1.0 do not have it.
 pub(crate) const CONTROLLER_PORT_ANNOTATION: &str = "kafka.milena.dev/controller-port";
-/// Strimzi also reserves this port, so no client of a cluster that migrates from Strimzi uses it.
+/// The default controller port. Strimzi also reserves this port, so it conflicts with no client listener after a migration from
+/// Strimzi.
 const CONTROLLER_PORT: i32 = 9090;
 const FIRST_CONTROLLER_PORT: i32 = 9093;
 

@@ -47,7 +47,8 @@ impl Log {
                 return self.discard(&group).map(|()| false);
             };
             self.or_close(|| {
-                // A replay from one of these snapshots could miss a marker that the cleaning removed.
+                // Remove the producer snapshots in the cleaned range. A replay from one of them could miss a transaction marker
+                // that compaction removed.
                 self.remove_snapshots(segment.base_offset..group.end)?;
                 self.rename_cleaned(&segment, &group)
             })?;
