@@ -252,7 +252,7 @@ impl Broker {
         let panicked = self.follower_panicked.clone().drop_guard();
         task::spawn(async move {
             follow.await;
-            // The quorum has stopped and reports the reason itself.
+            // The task ended because the quorum stopped, not because of a panic. The quorum reports its own failure.
             panicked.disarm();
         });
     }

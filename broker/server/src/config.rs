@@ -175,7 +175,7 @@ impl Config {
                 is_tls_optional,
             });
         }
-        // Add the controller listener if this process is not a controller.
+        // A broker-only process does not serve the controller listener, but needs its settings to connect to the controllers.
         if let Some(name) = controllers.first().filter(|name| specs.iter().all(|known| known.name != **name))
         {
             let protocol = listeners::protocol(&self.properties, name, &controllers)?;

@@ -230,7 +230,7 @@ impl QuorumHandle {
 
     /// Waits until this broker has applied all metadata records below `offset`.
     pub(crate) async fn applied(&self, offset: Offset) {
-        // The sender lives as long as `self`.
+        // The wait cannot fail, because the channel's sender lives as long as `self`.
         self.0.applied.subscribe().wait_for(|applied| *applied >= offset).await.ok();
     }
 

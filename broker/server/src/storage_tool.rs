@@ -23,9 +23,9 @@ pub struct FormatRequest {
     pub cluster_id: String,
     /// Skip directories that are already formatted.
     pub ignore_formatted: bool,
-    /// This node is the only initial voter of the quorum.
+    /// True if this node is the only initial voter of the quorum.
     pub standalone: bool,
-    /// This node joins a quorum that other nodes create.
+    /// True if this node joins a quorum that other nodes create.
     pub joins: bool,
     /// The initial voters of the quorum: a comma-separated list of `id@host:port:directory`.
     pub initial_controllers: Option<String>,

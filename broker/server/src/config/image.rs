@@ -7,8 +7,8 @@
 //! | `advertised.listeners` | `listeners` | the same listeners, bound to all interfaces |
 //! | | `process.roles`, voters | a single-node quorum whose controller listens only on localhost |
 //!
-//! `zookeeper.connect` is ignored, so brokers cannot find each other through ZooKeeper. They would form separate clusters that
-//! look like one. To prevent this, an id above 1 without `process.roles` is rejected.
+//! `zookeeper.connect` is ignored, so brokers cannot find each other through ZooKeeper. Each broker would form its own cluster,
+//! although the user expects a single cluster. To prevent this, a broker id above 1 is rejected unless `process.roles` is set.
 
 use anyhow::{bail, ensure};
 

@@ -18,9 +18,9 @@ use super::{Listener, Voters, listeners};
 /// The roles of a process; at least one is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Roles {
-    /// The process hosts partitions and serves clients.
+    /// True if the process hosts partitions and serves clients.
     pub(crate) is_broker: bool,
-    /// The process is or can become a voter, and acts as the active controller when it is elected.
+    /// True if the process is or can become a voter. It acts as the active controller when it is elected.
     pub(crate) is_controller: bool,
 }
 

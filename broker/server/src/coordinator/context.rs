@@ -48,7 +48,7 @@ impl CoordinatorContext {
             let partition = image.topic_by_id(term.topic_id).and_then(|topic| topic.partition(index));
             partition.is_some_and(|partition| partition.leader_epoch >= term.first_epoch)
         };
-        // The sender lives as long as `image`.
+        // The wait cannot fail, because the channel's sender lives as long as `image`.
         self.applied.wait_for(has_term).await.ok();
     }
 }

@@ -49,8 +49,8 @@ pub(crate) trait Kind:
     /// Encodes the records of one step as batches, in order.
     fn encode(records: &[Self::Record], now: Timestamp, compression: Compression) -> Vec<Encoded>;
 
-    /// Returns true if a batch that the log rejects as too large may be split between these two adjacent records. After a split,
-    /// the log may end after the first record.
+    /// Returns true if a batch may be split between these two adjacent records when the log rejects it as too large. A split
+    /// batch is not atomic: the log may store the first record without the second.
     fn may_split(_first: &Self::Record, _second: &Self::Record) -> bool {
         true
     }

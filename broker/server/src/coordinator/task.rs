@@ -120,7 +120,7 @@ async fn load<K: Kind, J: CoordinatorLog>(coordinator_log: J, settings: K::Setti
     coordinator_log
         .committed(end)
         .await
-        .map_err(|code| anyhow::anyhow!("{code} before offset {end} was committed"))?;
+        .map_err(|code| anyhow::anyhow!("{code} while waiting for offset {end} to be committed"))?;
     // Acquired after the wait, so that a log with too few in-sync replicas does not block the loading of other logs.
     let _permit = LOADS.acquire().await?;
     spawn_blocking(move || {
@@ -184,8 +184,8 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
         }
     }
 
-    /// Returns the wall-clock time. Also updates the state machine's metadata and its offset between wall clock and monotonic
-    /// clock.
+    /// Returns the wall-clock time. Also gives the state machine the current metadata, and the difference between the wall clock
+    /// and the monotonic clock.
     fn now(&mut self) -> Timestamp {
         let now = now();
         let elapsed_ms = i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX);

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The owner reads and writes, the group reads.
+/// File permissions: the owner can read and write, and the group can read.
 const MODE: u32 = 0o640;
 
 /// An append-only log file.

@@ -195,7 +195,7 @@ async fn connect(host: &str, port: u16) -> Result<TcpStream, ConnectOutcome> {
         outcome = match TcpStream::connect(address).await {
             Ok(stream) => return Ok(stream),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => ConnectOutcome::Refused,
-            // The listener closed after the TCP handshake, before this side checked the socket.
+            // The listener closed after the TCP handshake, but before this probe checked the socket.
             Err(error) if error.kind() == ErrorKind::ConnectionReset => return Err(ConnectOutcome::Dropped),
             Err(_) => return Err(ConnectOutcome::Unclear),
         };

@@ -189,7 +189,7 @@ impl Lifecycle {
     }
 
     async fn send(&self, input: Input) {
-        // The input is not needed if the thread has exited.
+        // Sending fails only if the lifecycle thread has exited, and then the input is no longer needed.
         self.inputs.send(input).await.ok();
     }
 

@@ -49,7 +49,7 @@ const NANOS_PER_SECOND: f64 = 1e9;
 #[derive(Debug)]
 pub(crate) struct Histogram {
     bounds: &'static [u64; BUCKETS],
-    /// Observed units per exported unit, such as nanoseconds per second.
+    /// The divisor that converts observed values to the exported unit, for example 1e9 for nanoseconds to seconds.
     scale: f64,
     counts: [AtomicU64; BUCKETS],
     above: AtomicU64,

@@ -64,7 +64,7 @@ impl ElectionFile {
         let contents: Contents =
             serde_json::from_slice(&text).with_context(|| format!("{} is damaged", self.path.display()))?;
         let version = contents.data_version;
-        ensure!((0..=1).contains(&version), "{} has data_version {version}", self.path.display());
+        ensure!((0..=1).contains(&version), "{}: unsupported data_version {version}", self.path.display());
         // Version 0 has no directory id.
         let directory_id = contents.voted_directory_id.as_deref().map_or(Some(Uuid::nil()), from_base64);
         let directory_id = directory_id

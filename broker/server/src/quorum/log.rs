@@ -409,7 +409,7 @@ impl LogView for MetadataLog {
             }
             _ => LogEnd::default(),
         };
-        // The epoch before the log start ends at the earliest snapshot, even if none of its records remain.
+        // The last epoch before the log start may have no records left. The earliest snapshot still provides its end offset.
         let before = self.snapshots.earliest().filter(|id| id.epoch <= epoch && id.epoch > known.epoch);
         before.unwrap_or(known)
     }

@@ -87,7 +87,7 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
 fn unless_broken<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match result {
         Err(error) if !error.is_out_of_files() => {
-            tracing::warn!(%error, "this log directory may not record which metadata volume is in use");
+            tracing::warn!(%error, "cannot read or update the metadata volume id in a log directory");
             Ok(None)
         }
         result => result.map(Some),

@@ -81,7 +81,7 @@ pub(crate) struct Progress {
     pub(crate) followers_start: Option<Offset>,
     /// Offset of the first record that must be synced before it is acknowledged.
     pub(crate) held_from: Option<Offset>,
-    /// The replica is closed, or its directory failed. Nothing more is synced or committed.
+    /// True if the replica is closed or its directory has failed. No further records are then synced or committed.
     pub(crate) has_failed: bool,
 }
 

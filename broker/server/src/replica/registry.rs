@@ -255,7 +255,7 @@ impl Partitions {
                 if self.0.is_opening(&log.key()) {
                     return self.0.serve_or_take_offline(
                         &log,
-                        Err(anyhow::anyhow!("a deleted log of this name is being opened")),
+                        Err(anyhow::anyhow!("cannot create the log: a deleted log still uses its name")),
                     );
                 }
                 self.0.serve_or_take_offline(&log, self.0.open_partition(&log))
@@ -301,7 +301,7 @@ impl HostedPartitions {
         self.change_topic(partition, |topic| drop(topic.remove(&partition.index)));
     }
 
-    /// Copies the topic only if a published [`HostedPartitions`] shares it.
+    /// Applies `change` to the topic of `partition`. Copies the topic first if a published [`HostedPartitions`] shares it.
     fn change_topic(&mut self, partition: &Partition, change: impl FnOnce(&mut HostedTopic)) {
         self.by_name.remove(&partition.topic);
         let mut topic = self.by_id.remove(&partition.topic_id).map(Arc::unwrap_or_clone).unwrap_or_default();

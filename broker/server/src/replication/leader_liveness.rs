@@ -1,4 +1,4 @@
-//! Tracks leaders that may have failed, because a fetcher of this broker recently lost its connection to them.
+//! Tracks leaders that may have failed. A leader is tracked when a fetcher of this broker loses its connection to it.
 //!
 //! A client requests metadata as soon as its connection to a killed leader breaks, about 100 ms before the controller confirms
 //! the failure. librdkafka looks for lost leaders once per second, so each of these two responses would delay it by a second:
@@ -60,7 +60,7 @@ impl LeaderLiveness {
                 return;
             };
             tokio::select! {
-                // The sender lives as long as `self`.
+                // The wait cannot fail, because the channel's sender lives as long as `self`.
                 _ = lost.changed() => {}
                 () = quorum.applied(image.next_offset() + 1) => {}
                 () = tokio::time::sleep_until(end) => return,

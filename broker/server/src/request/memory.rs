@@ -58,7 +58,8 @@ impl RequestMemory {
         }
         let needed = permits(bytes);
         let _waiting = Waiting::new(&self.waiting);
-        // Neither semaphore is ever closed; a request that found one closed would go uncharged.
+        // Acquiring a permit fails only if the semaphore is closed, which never happens. After such a failure, the request would
+        // continue without being charged.
         tokio::select! {
             biased;
             permit = self.pool.clone().acquire_many_owned(needed), if needed <= self.total => {

@@ -36,7 +36,7 @@ pub(crate) struct Quotas {
     produced: Quota,
     fetched: Quota,
     time: Quota,
-    /// The controller counts the usage. Only the throttle times are counted here.
+    /// The `controller_mutation_rate` quota. It counts only throttle times, because the controller counts the usage.
     mutations: Quota,
     current: watch::Sender<ClientQuotas>,
 }

@@ -191,7 +191,7 @@ impl TlsConfig {
             !spec.is_served || tls.identity.is_some(),
             "TLS needs a certificate: set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain"
         );
-        // Check the keys before they are used, because a node that its peers reject is worse than a missing node.
+        // Check that the other nodes would accept these keys. It is better to fail here than to run a node that its peers reject.
         if spec.is_served && spec.is_outbound {
             tls.check_among_equals()?;
         }

@@ -1,7 +1,8 @@
 //! Verifies with the transaction coordinator that a producer may write to partitions in its transaction (KIP-890).
 //!
-//! With transaction version 2, this request also adds the partitions. The previous transaction may still be writing its markers.
-//! That takes milliseconds, so the broker waits and retries instead of the client.
+//! With transaction version 2, this request also adds the partitions to the transaction. That fails while the markers of the
+//! previous transaction are being written. The writes take only milliseconds, so the broker waits and retries, and the client
+//! does not have to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -269,7 +269,7 @@ fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> GuardOutcom
     let access = access.clone();
     GuardOutcome::then(move |response: &mut OffsetFetchResponse| {
         for group in &mut response.groups {
-            // The handler sets the name in every version, except for an unknown id.
+            // The handler sets the topic name in every API version. The name is empty only if the topic id is unknown.
             group.topics.retain(|topic| topic.name.is_empty() || access.lists_topic(&topic.name));
             group.topics.extend(denied_topics_by_group.remove(&group.group_id).unwrap_or_default());
         }

@@ -258,8 +258,8 @@ fn error_result(name: Option<ByteString>, topic_id: Uuid, error_code: i16) -> De
     DeletableTopicResult { name, topic_id, error_code, error_message }
 }
 
-/// The handler checks the topics, because the checks depend on the metadata image that it reads. The guard only reduces the
-/// authorized operations.
+/// The handler checks the topics, because the checks depend on the metadata image that it reads. The guard only removes denied
+/// operations from the authorized operations in the response.
 impl Guard for MetadataRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<MetadataResponse> {
         let access = access.clone();

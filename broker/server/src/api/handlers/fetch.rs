@@ -251,7 +251,8 @@ fn read_request(partition: &FetchPartition) -> ReadRequest {
     }
 }
 
-/// Refines UNKNOWN_TOPIC_ID if the session has the topic's name. Such a topic was deleted, and possibly recreated.
+/// Replaces UNKNOWN_TOPIC_ID with a more specific error if the fetch session has the topic's name. In that case the topic was
+/// deleted, and possibly recreated.
 fn deleted_topic_error(broker: &Broker, target: &FetchTarget, code: ErrorCode) -> ErrorCode {
     match &target.name {
         Some(name) if code == ErrorCode::UnknownTopicId => match broker.image().topic(name) {

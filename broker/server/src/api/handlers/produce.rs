@@ -249,8 +249,8 @@ fn first_error(attempt: &[TopicAttempt]) -> Option<ErrorCode> {
     partitions.find_map(|attempt| attempt.result.as_ref().err().map(|rejection| rejection.code))
 }
 
-/// Waits until the deadline for every append to be replicated to the ISR (`acks=all`) or only written to disk. Waiting in
-/// sequence is as fast as waiting concurrently, because the response needs all results.
+/// Waits until every append is replicated to the ISR (`acks=all`) or written to disk (other `acks` values), or until the deadline
+/// passes. Waiting in sequence is as fast as waiting concurrently, because the response needs all results.
 async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline: Instant) {
     for attempt in attempt.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let (Some(partition), Ok(appended)) = (&attempt.partition, &attempt.result) else { continue };

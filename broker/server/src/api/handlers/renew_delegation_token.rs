@@ -54,8 +54,8 @@ pub(super) async fn find(broker: &Broker, secret: Bytes) -> Result<ByteString, E
     if let Some(id) = find().await {
         return Ok(id);
     }
-    // A controller that has just become active may not have applied the latest commits. Submit an empty change, because its
-    // result arrives only after those commits.
+    // A controller that has just become active may not have applied the latest commits. To wait for them, submit an empty change,
+    // whose result arrives only after those commits. Then search for the token again.
     let settled = broker.quorum.submit(DeleteAcls { filters: Vec::new() }).await;
     settled.map_err(|rejection| rejection.code)?;
     find().await.ok_or(ErrorCode::DelegationTokenNotFound)

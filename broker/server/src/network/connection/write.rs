@@ -164,7 +164,7 @@ async fn send_file(stream: &TcpStream, slice: FileSlice, timeouts: &mut WriteTim
         if sent.await? == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "log segment ended inside a read slice",
+                "cannot send records: the log segment is shorter than expected",
             ));
         }
     }

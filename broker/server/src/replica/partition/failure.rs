@@ -49,9 +49,9 @@ pub(crate) struct CloseCause {
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     close_cause: OnceLock<CloseCause>,
-    /// The time of the first append that was undone since the last successful one, or 0.
+    /// The time of the first undone append after the last successful append, or 0 if there is none.
     undone_since: AtomicI64,
-    /// An error was logged since the last successful change. Repetitions are not logged.
+    /// True if an error was logged since the last successful change. Further errors are then not logged.
     has_logged: AtomicBool,
     /// The number of consecutive failures before this log was opened, and the time at which it was opened.
     inherited: OnceLock<(u32, Timestamp)>,
@@ -126,7 +126,8 @@ impl Partition {
         appended
     }
 
-    /// Whether every append has failed for so long that the replica would be closed if another one could take over.
+    /// Returns true if all appends have failed for at least [`UNDONE_MS_MAX`]. Such a replica is closed if another replica can
+    /// take over.
     pub(crate) fn keeps_failing(&self) -> bool {
         let since = self.failures.undone_since.load(Ordering::Relaxed);
         since != 0 && now().ms_since(Timestamp(since)) >= UNDONE_MS_MAX

@@ -98,7 +98,7 @@ impl Partition {
         self.position().ok_or(StepError::Failed)
     }
 
-    /// Returns the error of a step that the fetcher can repeat, unless the log is closed.
+    /// Returns the error for a rejected step. The error tells the fetcher to retry the step, unless the log is closed.
     pub(crate) fn rejected(&self) -> StepError {
         step_error(Failure::Undone, self.position())
     }
@@ -157,7 +157,7 @@ impl Partition {
         state.truncated(end);
         self.compaction.on_truncate(end);
         let restored = truncated.and_then(|_| {
-            // Records that the leader has deleted were committed.
+            // Raise the high watermark to the log start offset, because the leader deletes only committed records.
             state.update_high_watermark(log.start_offset());
             self.truncate_future();
             producers::restore(log, state, now()).inspect_err(|_| log.abandon())

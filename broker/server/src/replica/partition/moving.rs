@@ -273,7 +273,7 @@ impl Future {
             checked.collect::<Result<_, _>>().map_err(|error| StorageError::Corrupt {
                 path: log.dir().into(),
                 position: 0,
-                reason: format!("a batch from offset {from} on: {error}"),
+                reason: format!("invalid batch at or after offset {from}: {error}"),
             })?;
         for group in groups(checked, segment_bytes) {
             let mut assigned = placed(&group);

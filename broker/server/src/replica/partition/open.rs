@@ -136,7 +136,7 @@ impl Partition {
         self.log().mark_durable();
     }
 
-    /// Advances the recovery point to the log end if it is far behind and the log is no longer growing fast.
+    /// Advances the recovery point to the log end if the two are far apart and the log is no longer growing fast.
     pub(crate) fn checkpoint_if_far(&self) -> Result<(), Failure> {
         let unchecked = self.log().unchecked_bytes();
         let before = self.unchecked_bytes.swap(unchecked, Ordering::Relaxed);

@@ -5,8 +5,8 @@ use milena_protocol::records::BatchHeader;
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
 
-/// Number of offsets at the end of a log that are scanned for the batches and transaction markers that a snapshot does not
-/// contain.
+/// Number of offsets to scan at the end of a log. The scan finds the batches and transaction markers that a producer snapshot
+/// omits.
 const RECALLED_OFFSETS: i64 = 100_000;
 
 pub(super) struct ReplicaProducers<'a> {

@@ -32,8 +32,8 @@ impl Partition {
         Ok(deleted.unwrap_or(0))
     }
 
-    /// Runs `flush` to sync the producer snapshots that replace deleted batches. Returns the offset from which segments must
-    /// stay, and the result of the flush.
+    /// Runs `flush` to sync the producer snapshots, which keep the producer state of deleted batches. Returns the offset below
+    /// which segments may be deleted, and the result of the flush.
     fn prepare_deletion(&self, flush: impl FnOnce() -> Result<(), Failure>) -> (Offset, Result<(), Failure>) {
         // Read this offset before the flush. If a segment rolls concurrently, the flush does not sync the new producer snapshot.
         let active = self.log().active_base_offset();
@@ -70,7 +70,8 @@ impl Partition {
     /// Moves the log start offset up to `offset`, deletes the segments below, and returns the log start offset.
     pub(crate) fn move_start(&self, offset: Offset) -> Result<Offset, ErrorCode> {
         let moved = self.with_dir_lock(|| {
-            // A truncation since the plan may have put uncommitted records at these offsets.
+            // Check the offset again. If the log was truncated after `plan_new_start`, the records below `offset` may now be
+            // uncommitted.
             if offset > self.high_watermark() {
                 return Err(ErrorCode::OffsetOutOfRange);
             }

@@ -67,7 +67,7 @@ pub(super) struct Checkpoints {
     lines: BTreeMap<PartitionKey, [Offset; 4]>,
     /// True if the file was missing or corrupt at startup.
     was_absent: [bool; 4],
-    /// The file differs from `lines`.
+    /// True if the file on disk differs from `lines`.
     is_stale: [bool; 4],
     /// Partitions whose lines were lowered or removed in memory. The files on disk may still have the old lines.
     lowered: BTreeSet<PartitionKey>,
@@ -137,8 +137,8 @@ impl LogDir {
         self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes those of `files` that are stale. If a write fails, the file stays stale and the error is reported to the
-    /// directory's health.
+    /// Writes each file in `files` that is stale. If a write fails, the file stays stale, and the error updates the directory's
+    /// health state.
     pub(super) fn write_checkpoints(&self, disk: &dyn Disk, files: &[File]) -> Result<(), StorageError> {
         if !self.is_online() {
             return Err(StorageError::Closed { path: self.path.clone() });
@@ -148,7 +148,7 @@ impl LogDir {
             if checkpoints.is_stale[file as usize] {
                 file.write(disk, &self.path, &checkpoints.offsets(file)).inspect_err(|error| {
                     if !self.health.report(error) {
-                        tracing::error!(%error, "cannot write checkpoint; it stays stale");
+                        tracing::error!(%error, "cannot write checkpoint; its offsets may be outdated");
                     }
                 })?;
                 checkpoints.is_stale[file as usize] = false;

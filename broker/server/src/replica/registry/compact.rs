@@ -54,7 +54,7 @@ impl Partitions {
         else {
             return false;
         };
-        // Another thread may have been faster.
+        // Another cleaner thread may have locked this partition first.
         let Some(_cleaner_guard) = partition.try_lock_for_cleaning() else { return true };
         let properties = self.0.live.current();
         let limits = TableLimits {
@@ -89,7 +89,7 @@ impl Partitions {
                 self.0.metrics.cleaner.cleaned(bytes_before, bytes_after, elapsed);
                 let elapsed_ms = elapsed.as_millis();
                 tracing::info!(%topic, partition = index, from, to = end.0, keys, bytes_before, bytes_after, elapsed_ms, "log compacted");
-                // With a stale cleaner offset the next start repeats the cleaning.
+                // Ignore a failed write: with an outdated cleaner offset, the broker only repeats this cleaning after a restart.
                 self.write_checkpoint_for(partition, File::CleanerOffsets).ok();
             }
             Ok(Some(_)) => {

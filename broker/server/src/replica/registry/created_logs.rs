@@ -39,7 +39,7 @@ impl CreatedLogs {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a log that neither file lists.
+    /// Adds a log that is not yet listed in `.milena_made` or `replication-offset-checkpoint`.
     pub(super) fn add(&self, disk: &dyn Disk, dir_path: &Path, log: Key) -> Result<(), StorageError> {
         let path = dir_path.join(NAME);
         let written = self.write(disk, &path, log);

@@ -153,7 +153,7 @@ impl DirHealth {
             if let State::Failed(reason) = &*state.borrow_and_update() {
                 return reason.clone();
             }
-            // The sender lives as long as `self`.
+            // The wait cannot fail, because the channel's sender lives as long as `self`.
             state.changed().await.ok();
         }
     }

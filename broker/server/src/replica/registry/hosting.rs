@@ -30,13 +30,13 @@ pub(super) const BEYOND_ANY_END: Offset = Offset(i64::MAX);
 /// How an existing log is opened. The default is the recovery after a kill.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Recovery {
-    /// A clean shutdown closed the log.
+    /// True if a clean shutdown closed the log.
     pub(super) is_clean: bool,
     /// The size of the log at that shutdown.
     pub(super) size_bytes: Option<u64>,
-    /// Startup has already found the topic id in the log's directory.
+    /// True if startup has already found the topic id in the log's directory.
     pub(super) has_topic_id: bool,
-    /// The recovery point is ignored.
+    /// True if recovery must check the whole log instead of starting at the recovery point.
     pub(super) checks_whole_log: bool,
     pub(super) rebuilds_aborted_index: bool,
     /// True if no power loss occurred that could explain missing records.

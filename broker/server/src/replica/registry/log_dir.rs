@@ -54,10 +54,10 @@ pub(crate) struct LogDir {
     machine_crashed: bool,
     /// True while logs may still need recovery from a power loss that happened before this run or an earlier one.
     has_power_loss: AtomicBool,
-    /// The last run ended with a clean shutdown that closed every log.
+    /// True if the last run ended with a clean shutdown that closed every log.
     pub(super) closed_all_logs: bool,
     pub(super) checkpoints: Mutex<Checkpoints>,
-    /// A log was closed after a failure, and is not offline yet.
+    /// True if a log was closed after a failure and has not been taken offline yet.
     pub(crate) has_closed_logs: AtomicBool,
     /// Number of logs in this directory, including those being created.
     logs: AtomicUsize,

@@ -83,7 +83,7 @@ impl Inner {
         let was_offline = [CLOSED, INCOMPLETE].contains(&directory);
         let is_lost = match log_dir {
             // A log that was never created is not lost. If it is unknown whether the log existed, it counts as lost only if
-            // another replica is electable. The last electable replica therefore creates the log.
+            // another replica is electable. Without another electable replica, this broker creates an empty log.
             Some(log_dir) => {
                 let had = || log_dir.had_log(&key, &(topic, index));
                 log_dir.is_online() && had().unwrap_or_else(|| has_other_electable(self.node_id, assigned))
@@ -95,8 +95,8 @@ impl Inner {
             }
         };
         if !is_lost {
-            // During a move, the metadata has the target directory before the log is there. A move is possible only if the
-            // partition epoch is above 0.
+            // The log may still be in a failed directory, because the metadata shows the target of a move before the log is
+            // there. A move is possible only if the partition epoch is above 0.
             let may_have_moved =
                 log_dir.is_some_and(|log_dir| log_dir.is_online()) && assigned.partition_epoch > 0;
             if let Some(failed) = self.dirs.all().iter().find(|dir| !dir.is_online())

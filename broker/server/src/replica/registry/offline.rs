@@ -45,7 +45,7 @@ pub(super) struct OfflineReplica {
     pub(super) ticks_to_wait: u32,
     /// True while a retry runs without the `changes` lock. The replica must not be deleted during that time.
     pub(super) is_opening: bool,
-    /// The metadata has shown the report of an incomplete log.
+    /// True once the metadata has marked this incomplete replica as [`INCOMPLETE`] or [`LOST`].
     was_reported: bool,
 }
 
@@ -170,7 +170,7 @@ impl Inner {
         }
     }
 
-    /// Reports the offline replicas whose state `image` does not show.
+    /// Reports each offline replica to the controller, unless `image` already shows its state.
     pub(super) fn report_offline(&self, image: &MetadataImage) {
         for (id, replica) in self.offline().iter_mut() {
             let Some((_, assigned)) = self.assignment(image, id) else { continue };
@@ -233,7 +233,7 @@ impl Inner {
             || match replica.state {
                 State::NotCreated => true,
                 State::Unopened | State::Closed => matches!(directory, Some(CLOSED | INCOMPLETE)),
-                // A manual unclean election replaces the report with a directory id.
+                // Also check `was_reported`, because a manual unclean election replaces `INCOMPLETE` with a directory id.
                 State::Incomplete(_) => directory == Some(INCOMPLETE) || replica.was_reported,
             }
     }

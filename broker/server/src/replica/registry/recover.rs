@@ -201,8 +201,8 @@ impl Inner {
         for (key, path) in dir.take_futures() {
             let partition = image.partition(&key.topic, key.index);
             let assigned = partition.and_then(|partition| partition.directory(self.node_id));
-            // If the replica was reported as offline, the metadata has `CLOSED` or `INCOMPLETE` instead of the directory id. The
-            // copy's directory may then have been the assigned one.
+            // If the replica was reported as offline, the metadata has `CLOSED` or `INCOMPLETE` instead of the directory id.
+            // Accept these values too, because they may have replaced the id of the copy's directory.
             let may_be_named = assigned.is_some_and(|it| [dir.id, CLOSED, INCOMPLETE].contains(&it));
             let topic_id = image.topic(&key.topic).map(|topic| topic.id);
             if all.contains_key(&key) || !may_be_named || dir::read_topic_id(&*self.disk, &path)? != topic_id
@@ -315,7 +315,8 @@ impl Inner {
         let entries = self.disk.list(&dir.path).with_context(|| format!("list {}", dir.path.display()))?;
         for entry in entries {
             if !entry.is_dir {
-                // A file has the name of a log. Keep the log as known: it cannot be opened now, but it may be restored.
+                // This entry is a file, but it may have the name of a log's directory. Count that log as found: it cannot be
+                // opened now, but its directory may be restored.
                 let key = PartitionKey::from_dir_name(&entry.name);
                 known.extend(key.filter(|key| self.is_replica(image, key)));
                 continue;

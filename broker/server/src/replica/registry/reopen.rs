@@ -98,7 +98,7 @@ impl Inner {
         }
     }
 
-    /// Brings the incomplete logs that may return back online, with one checkpoint write for all of them.
+    /// Brings each incomplete log back online if the metadata allows it. One checkpoint write covers all of these logs.
     fn accept_incomplete(&self, hosted: &mut HostedPartitions) {
         let mut accepted = Vec::new();
         for (id, replica) in self.offline().iter() {

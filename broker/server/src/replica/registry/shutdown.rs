@@ -41,8 +41,8 @@ impl Partitions {
             tracing::warn!(path = %dir.path.display(), "not closing the logs of a failed directory");
         }
         let close = |dir: &Arc<LogDir>| {
-            // Recovery begins after the registration and cannot be stopped. The logs are therefore known to be unchanged only if
-            // the broker has not registered.
+            // Log recovery starts after the broker registers, and it cannot be stopped, so it may still be changing the logs. The
+            // logs are known to be unchanged since the last shutdown only if the broker has not registered.
             let is_unchanged = dir.closed_all_logs && broker_epoch < 0;
             if is_recovered { inner.store_state(dir, &logs) } else { Ok(is_unchanged) }
         };
@@ -51,7 +51,8 @@ impl Partitions {
             .into_iter()
             .map(|(dir, synced)| (dir, synced.and_then(|()| close(dir))))
             .collect();
-        // Remove the run markers of failed directories first. The result decides which epoch the other directories store.
+        // Remove the run markers of failed directories first. If a removal fails, the other directories must store broker epoch
+        // -1, so that the next startup treats this run as a power loss.
         inner.dirs.unmark_failed(&*inner.disk);
         let mark = |(dir, closed): (&Arc<LogDir>, Result<bool, StorageError>)| {
             let marked = closed.and_then(|closed_all_logs| {
@@ -65,9 +66,9 @@ impl Partitions {
 }
 
 impl Inner {
-    /// Syncs the whole file system of each online directory, which replaces several syncs per log. Directories may share a file
-    /// system, and the kernel reports a failed write only once. One failed sync therefore fails all directories, and only the
-    /// errors are returned.
+    /// Syncs the whole file system of each online directory, instead of several files per log. If one sync fails, marks all
+    /// directories as failed and returns only the failed syncs. The reason is that directories may share a file system, and the
+    /// kernel reports a failed write only once.
     fn sync_dirs(&self) -> Vec<(&Arc<LogDir>, Result<(), StorageError>)> {
         let sync = |dir: &LogDir| {
             let (action, path) = ("sync the disk of", dir.path.clone());

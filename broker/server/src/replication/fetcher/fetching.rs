@@ -82,7 +82,7 @@ impl FetcherTask {
     pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) {
         let mut state = self.state();
         if state.targets.partitions.get(&key).is_some_and(|before| !Arc::ptr_eq(before, &partition)) {
-            // The position and the failure of the closed log do not apply to the one that was opened again.
+            // The log was closed and reopened. Discard the fetch position and the failure state of the closed log.
             state.fetcher.unfollow(key);
         }
         match partition.position() {

@@ -9,7 +9,7 @@ use milena_storage::{BrokerRun, Disk, StorageError};
 
 use super::{LogDir, LogDirs};
 
-/// The broker epoch that no registration has.
+/// A placeholder broker epoch that matches no registration.
 const NO_EPOCH: i64 = -1;
 
 #[derive(Debug, Default)]
@@ -112,8 +112,8 @@ impl LogDirs {
         run.write_stopped(disk, &dir.path, dir.has_power_loss())
     }
 
-    /// Returns the previous run if no directory lost any of its writes: it shut down cleanly, or it was killed and the machine
-    /// has not restarted since. Returns `None` after a machine crash.
+    /// Returns the previous run if all directories kept its writes. This is the case after a clean shutdown, and after a kill if
+    /// the machine has not restarted since. Returns `None` after a machine crash.
     ///
     /// A run that was killed before it saw its registration may or may not be registered, and may have written its marker to only
     /// some directories.
