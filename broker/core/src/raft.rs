@@ -329,6 +329,9 @@ impl Raft {
             Role::Resigned { .. } => self.poll_resigned(context),
             Role::Follower(_) => self.poll_follower(context),
         };
+        if matches!(context.outputs.last(), Some(Output::Fail(_))) {
+            return;
+        }
         // The role may have changed, so poll again for the new role's deadlines.
         if due.is_some_and(|due| due <= context.now) {
             return self.poll(context);

@@ -48,8 +48,10 @@ fn voter_fails_when_no_epoch_is_left() {
     let log = MemoryLog::from_epochs(&[1]);
     for epoch in [i32::MAX - 1, i32::MAX] {
         let mut node = raft(&[1], at(epoch, None, None), &log);
-        let outputs = node.step(Timestamp(0), &log, Input::Start);
-        assert!(matches!(outputs[..], [Output::Fail(_)]), "{outputs:?}");
+        for (now, input) in [(0, Input::Start), (60_000, Input::Deadline)] {
+            let outputs = node.step(Timestamp(now), &log, input);
+            assert!(matches!(outputs[..], [Output::Fail(_)]), "{outputs:?}");
+        }
         assert_eq!(node.epoch(), LeaderEpoch(epoch));
     }
 }
