@@ -229,6 +229,7 @@ crds: ## regenerate crds/ and the chart's copies
 # Builds Milena and Kubernetes in parallel, because each build has phases that use only one core.
 .PHONY: compile
 compile:
+	@hack/toolchains.sh
 	@hack/kubernetes/packages.sh
 	@hack/kubernetes/progress.py Milena='$(BINARIES)' Kubernetes=hack/kubernetes/tools.sh
 
