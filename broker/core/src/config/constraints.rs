@@ -184,9 +184,9 @@ fn cordoned(properties: &Properties) -> Option<Conflict> {
 
 fn inter_broker(properties: &Properties) -> Option<Conflict> {
     let keys = [&security::SECURITY_INTER_BROKER_PROTOCOL, &server::INTER_BROKER_LISTENER_NAME];
-    keys.iter().all(|key| properties.explicit(key).is_some()).then(|| {
-        conflict_for(properties, &keys, &format!("Set this key or {}, but not both", keys[1].name))
-    })
+    keys.iter()
+        .all(|key| properties.explicit(key).is_some())
+        .then(|| conflict_for(properties, &keys, &format!("Set this key or {}, but not both", keys[1].name)))
 }
 
 fn share_assignor(properties: &Properties) -> Option<Conflict> {
