@@ -142,8 +142,8 @@ enum ApplyState {
     Cached,
 }
 
-/// Applies `manifest` unless the object already matches it. Returns true if the object changed, and keeps returning true until
-/// the cache has the change.
+/// Applies `manifest` unless the object already matches it. Returns true if this call changed the object, or if an earlier
+/// change has not reached the cache yet.
 pub(crate) async fn apply(
     client: &Client,
     key: &ClusterKey,

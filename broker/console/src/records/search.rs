@@ -143,5 +143,7 @@ fn parse_positions(fields: &Fields, name: &str) -> Result<BTreeMap<PartitionInde
         Some((PartitionIndex(partition.parse().ok()?), offset.parse().ok()?))
     };
     let places = fields.text(name).split_terminator('.').map(parse_position).collect::<Option<_>>();
-    places.ok_or_else(|| Failure::bad_request(format!("{name} must be a list such as 0-120.1-95.")))
+    places.ok_or_else(|| {
+        Failure::bad_request(format!("{name} must be PARTITION-OFFSET pairs separated by dots."))
+    })
 }

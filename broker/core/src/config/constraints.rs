@@ -177,7 +177,7 @@ fn cordoned(properties: &Properties) -> Option<Conflict> {
     let (entries, directories) = (properties.list(key), properties.list(all));
     let is_known = entries == ["*"] || entries.iter().all(|entry| directories.contains(entry));
     (!is_known).then(|| {
-        let reason = format!("Value must be * or some of {}", directories.join(","));
+        let reason = format!("Value must be * or a subset of the log directories {}", directories.join(","));
         conflict_for(properties, &[key, all], &reason)
     })
 }

@@ -236,7 +236,7 @@ fn conflicting_values_are_rejected_with_both_keys() {
         (&[("max.connections.per.ip", "0")], "0 for configuration max.connections.per.ip"),
         (
             &[("log.dirs", "/a,/b"), ("cordoned.log.dirs", "/c")],
-            "/c for configuration cordoned.log.dirs: Value must be * or some of /a,/b",
+            "/c for configuration cordoned.log.dirs: Value must be * or a subset of the log directories /a,/b",
         ),
     ];
     for (values, message) in table {

@@ -18,7 +18,8 @@ use crate::ids::Timestamp;
 pub struct DeleteHorizon {
     /// The horizon, usually the current time plus `delete.retention.ms`.
     pub at: Timestamp,
-    /// Sets the horizon even if no tombstone remains. Used for transaction markers that are no longer needed.
+    /// Whether to set the horizon even if no tombstone remains. This lets a later compaction remove
+    /// an unneeded transaction marker.
     pub always: bool,
 }
 

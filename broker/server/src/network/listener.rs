@@ -42,7 +42,7 @@ impl BoundListener {
     }
 }
 
-/// Binds every listener of `config` and stores the ports that the operating system assigned in `config`.
+/// Binds every listener, and updates `config` with the ports that the operating system assigned.
 pub(crate) async fn bind(config: &mut Config) -> anyhow::Result<Vec<BoundListener>> {
     let options = SocketOptions::new(&config.properties);
     let mut bound = Vec::with_capacity(config.listeners.len());

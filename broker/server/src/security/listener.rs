@@ -127,7 +127,7 @@ impl ListenerTls {
         }
     }
 
-    /// Applies the changed settings. If they are invalid, keeps the previous ones and marks them as stale.
+    /// Applies the changed settings. On failure, keeps the current settings and sets `is_stale`, so that the next check retries.
     fn reload(&self, properties: &Properties) {
         let listener = &self.spec.name;
         match self.try_reload(properties) {

@@ -222,7 +222,7 @@ fn module(
         let (class, expected) = (&module.class, mechanism.login_module());
         ensure!(
             class == expected,
-            "{}: {class} is not {expected}",
+            "{}: the login module must be {expected}, not {class}",
             missing(listener, mechanism).replacen("set ", "", 1)
         );
         return Ok(Some(module));

@@ -43,7 +43,7 @@ impl Guard for CreateDelegationTokenRequest {
         let requester = &access.context.principal;
         let owner = owner(self, requester);
         let is_allowed = || access.authorize(Operation::CreateTokens, Kind::User, &owner.to_string().into());
-        // The handler returns a different error for connections that may not use tokens.
+        // A connection that may not use tokens passes this guard, because the handler rejects it with another error.
         if !access.context.may_use_tokens() || owner.is_same_user(requester) || is_allowed() {
             return GuardOutcome::Proceed(None);
         }

@@ -64,7 +64,7 @@ impl Partition {
         Offset(self.compaction.cleaned_to.load(Ordering::Acquire))
     }
 
-    /// Restores the cleaned offset of the previous run.
+    /// Restores the offset up to which the log is compacted, from the cleaner's checkpoint.
     pub(crate) fn resume_cleaning(&self, cleaned_to: Offset) {
         self.compaction.cleaned_to.store(cleaned_to.0, Ordering::Release);
     }
