@@ -173,7 +173,7 @@ async fn bad_requests_name_their_cause_and_create_nothing() {
         ("record?topic=orders&partition=0&offset=-9", 404, "OFFSET_OUT_OF_RANGE"),
         ("records?topic=orders&partition=x", 400, "x is not a valid partition"),
         ("records?topic=orders&partition=7", 404, "no partition 7"),
-        ("records?topic=orders&at=1", 400, "at must be a list"),
+        ("records?topic=orders&at=1", 400, "at must be PARTITION-OFFSET pairs"),
         ("records?topic=orders&at=0--9223372036854775808&after=0-9223372036854775807", 200, "[]"),
         ("records?topic=orders&from=time&start=noon", 400, "noon is not a valid time"),
         ("topics?sort=colour", 400, "sort must be one of name"),
