@@ -13,6 +13,10 @@ FUZZ_SECONDS ?= 600
 # The number of Kubernetes nodes. Each has its own zone.
 export NODES ?= 3
 
+ifneq ($(shell hack/checkout.sh '$(CARGO_TARGET_DIR)' && echo ok),ok)
+$(error cannot prepare the target directory $(CARGO_TARGET_DIR))
+endif
+
 .PHONY: help
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
