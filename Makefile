@@ -321,12 +321,13 @@ bench-start: ## start-up time and idle memory of the broker
 
 # Two lanes of about the same length. The tests with pods wait most of the time, so the tests that compile run beside them. Tests
 # that bind Kafka's fixed ports stay in the second lane. `kubernetes-check` compares the whole machine, so it runs alone.
-# Incremental compilation only slows down a build that happens once.
+# Incremental compilation and debug information only slow down a build that happens once. Panics still name their line.
 PREPARED := setup compile kubernetes quick-images
 FIRST_LANE := e2e demo kubernetes-down test-cluster test-monitoring
 SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
-ci: export CARGO_INCREMENTAL := 0
+ci ci-full: export CARGO_INCREMENTAL := 0
+ci ci-full: export CARGO_PROFILE_DEV_DEBUG := false
 ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	$(TEST) --test e2e --no-run
 	hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(PREPARED) binaries)' '$(FIRST_LANE)' '$(SECOND_LANE)'
