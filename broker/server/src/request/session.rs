@@ -22,6 +22,21 @@ pub(crate) struct Session {
     identity: ClientIdentity,
 }
 
+/// The reply to an accepted SASL message.
+#[derive(Debug)]
+pub(crate) struct SaslReply {
+    pub(crate) message: Bytes,
+    /// The lifetime of the session. `None` if it is unlimited, or if authentication is not complete yet.
+    pub(crate) lifetime: Option<Duration>,
+}
+
+/// The error that the client receives for a rejected SASL message.
+#[derive(Debug)]
+pub(crate) struct SaslError {
+    pub(crate) code: ErrorCode,
+    pub(crate) message: String,
+}
+
 /// The source of a session's requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClientIdentity {
@@ -186,19 +201,19 @@ impl Session {
         }
     }
 
-    /// Processes a SASL message. Returns the reply, and the session lifetime once authentication is complete.
+    /// Processes a SASL message from the client.
     pub(crate) fn authenticate(
         &self,
         message: &[u8],
         sasl: &SaslConfig,
         accounts: Accounts<'_>,
-    ) -> Result<(Bytes, Option<Duration>), (ErrorCode, String)> {
+    ) -> Result<SaslReply, SaslError> {
         let mut state = self.state();
         let sasl_state = std::mem::replace(&mut state.sasl, SaslState::NotRequired);
         let SaslState::Running { exchange, is_raw, previous } = sasl_state else {
             state.sasl = sasl_state;
-            let reason = "SaslAuthenticate request received after successful authentication".to_owned();
-            return Err((ErrorCode::IllegalSaslState, reason));
+            let message = "SaslAuthenticate request received after successful authentication".to_owned();
+            return Err(SaslError { code: ErrorCode::IllegalSaslState, message });
         };
         let mechanism = exchange.mechanism();
         let step = match previous {
@@ -212,7 +227,7 @@ impl Session {
         let failure = match step {
             Ok(Step::Challenge(reply, exchange)) => {
                 state.sasl = SaslState::Running { exchange, is_raw, previous };
-                return Ok((reply, None));
+                return Ok(SaslReply { message: reply, lifetime: None });
             }
             Ok(Step::Done { message, principal, expires_at }) => {
                 if previous.is_none() || principal.is_same_user(&state.principal) {
@@ -223,7 +238,7 @@ impl Session {
                     state.sasl = SaslState::Done { mechanism, at: now };
                     state.expires_at = lifetime.and_then(|lifetime| now.checked_add(lifetime));
                     state.principal = Arc::new(principal);
-                    return Ok((message, lifetime));
+                    return Ok(SaslReply { message, lifetime });
                 }
                 let Principal { kind, name, .. } = &*state.principal;
                 AuthFailure::from(format!(
@@ -234,6 +249,6 @@ impl Session {
             Err(failed) => failed,
         };
         state.sasl = SaslState::Rejected(failure.reason);
-        Err((ErrorCode::SaslAuthenticationFailed, failure.client_message))
+        Err(SaslError { code: ErrorCode::SaslAuthenticationFailed, message: failure.client_message })
     }
 }

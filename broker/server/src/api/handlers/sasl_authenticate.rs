@@ -10,7 +10,6 @@
 //! Source: `SaslServerAuthenticator` of Apache Kafka.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use milena_client::security::scram::{Credential, Hash};
@@ -20,7 +19,7 @@ use milena_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateRespons
 use milena_protocol::{Encoder, ErrorCode};
 
 use crate::broker::Broker;
-use crate::request::session::AuthState;
+use crate::request::session::{AuthState, SaslError, SaslReply};
 use crate::request::{Close, HandlerResult, RequestContext, ResponseFuture};
 use crate::security::{Accounts, KnownToken};
 
@@ -35,16 +34,16 @@ pub(crate) async fn handle(
         return HandlerResult::Close(KEYS_NOT_LOADED.to_owned());
     };
     let response = match authenticate(broker, context, &request.auth_bytes, token) {
-        Ok((auth_bytes, lifetime)) => SaslAuthenticateResponse {
+        Ok(SaslReply { message: auth_bytes, lifetime }) => SaslAuthenticateResponse {
             auth_bytes,
             session_lifetime_ms: lifetime.map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX)),
             ..Default::default()
         },
-        Err((code, reason)) => {
+        Err(SaslError { code, message }) => {
             if code == ErrorCode::SaslAuthenticationFailed {
                 delay_failure(broker, context).await;
             }
-            let error_message = Some(reason.into());
+            let error_message = Some(message.into());
             SaslAuthenticateResponse { error_code: code.code(), error_message, ..Default::default() }
         }
     };
@@ -61,13 +60,13 @@ pub(crate) fn handle_raw_token(
         let Some(token) = prepare(&broker, &context, &message).await else {
             return Err(Close::with_reason(KEYS_NOT_LOADED.to_owned()));
         };
-        let Ok((response, _)) = authenticate(&broker, &context, &message, token) else {
+        let Ok(reply) = authenticate(&broker, &context, &message, token) else {
             delay_failure(&broker, &context).await;
             return Err(Close::with_reason(context.session.rejection().unwrap_or_default()));
         };
         let mut encoder = Encoder::new();
-        encoder.i32(i32::try_from(response.len()).unwrap_or(i32::MAX));
-        encoder.slice(&response);
+        encoder.i32(i32::try_from(reply.message.len()).unwrap_or(i32::MAX));
+        encoder.slice(&reply.message);
         Ok(Some(encoder))
     })
 }
@@ -96,10 +95,10 @@ fn authenticate(
     context: &RequestContext,
     message: &[u8],
     token: Option<KnownToken>,
-) -> Result<(Bytes, Option<Duration>), (ErrorCode, String)> {
+) -> Result<SaslReply, SaslError> {
     let Some(sasl) = broker.config.security.sasl(&context.listener.name) else {
-        let reason = "SaslAuthenticate request received on a listener without SASL".to_owned();
-        return Err((ErrorCode::IllegalSaslState, reason));
+        let message = "SaslAuthenticate request received on a listener without SASL".to_owned();
+        return Err(SaslError { code: ErrorCode::IllegalSaslState, message });
     };
     let image = broker.image_at(&context.listener);
     let credentials = |user: &str, hash: Hash| {
@@ -116,7 +115,7 @@ fn authenticate(
     let was_rejected = session.pending_rejection().is_some();
     let accounts = Accounts { secret: &broker.cluster_id, credentials: &credentials, token };
     let result = session.authenticate(message, &sasl, accounts);
-    let client_message = result.as_ref().err().map(|(_, client_message)| client_message.clone());
+    let client_message = result.as_ref().err().map(|error| error.message.clone());
     let failure = session.pending_rejection().or_else(|| session.rejection()).or(client_message);
     // A rejected access token counts as a failure immediately, before the client acknowledges the rejection.
     if let Some(reason) = failure.filter(|_| !was_rejected) {
