@@ -49,6 +49,7 @@ impl From<rcgen::Error> for CaError {
 #[derive(Debug)]
 pub(crate) struct Ca {
     certificate: String,
+    fingerprint: String,
     issuer: Issuer<'static, KeyPair>,
     not_after: Timestamp,
 }
@@ -74,7 +75,8 @@ impl Ca {
         set_ca_extensions(&mut params);
         let key = KeyPair::generate()?;
         let certificate = params.self_signed(&key)?.pem();
-        Ok(Self { certificate, issuer: Issuer::new(params, key), not_after })
+        let fingerprint = parse_certificate(&certificate)?.fingerprint;
+        Ok(Self { certificate, fingerprint, issuer: Issuer::new(params, key), not_after })
     }
 
     /// Loads a CA from the output of [`Self::certificate`] and [`Self::key`].
@@ -86,7 +88,12 @@ impl Ca {
         }
         let key = KeyPair::from_pem(key.trim()).map_err(unusable)?;
         let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(unusable)?;
-        Ok(Self { certificate: certificate.to_owned(), issuer, not_after: parsed.not_after })
+        Ok(Self {
+            certificate: certificate.to_owned(),
+            fingerprint: parsed.fingerprint,
+            issuer,
+            not_after: parsed.not_after,
+        })
     }
 
     /// Returns the CA certificate in PEM, which verifies the certificates that this CA signs.
@@ -96,7 +103,7 @@ impl Ca {
 
     /// Returns the fingerprint of the CA certificate, in the form that broker metrics report.
     pub(crate) fn fingerprint(&self) -> String {
-        Certificate::read(&self.certificate).map(|parsed| parsed.fingerprint).unwrap_or_default()
+        self.fingerprint.clone()
     }
 
     /// Returns the certificate of `next`, cross-signed by this CA. With it, clients that trust only this CA also trust the

@@ -47,8 +47,8 @@ const REQUEUE_DELAY_FACTOR: u32 = 10;
 pub(crate) enum ClusterError {
     #[error("cannot read the objects of the cluster: {0}")]
     List(#[from] Box<kube::Error>),
-    #[error("the KafkaCluster has no UID")]
-    MissingUid,
+    #[error("the KafkaCluster has no valid UID")]
+    InvalidUid,
     #[error(transparent)]
     Report(#[from] ReportError),
 }
@@ -56,7 +56,7 @@ pub(crate) enum ClusterError {
 impl ClusterError {
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Self::List(_) | Self::MissingUid => "ListFailed",
+            Self::List(_) | Self::InvalidUid => "ListFailed",
             Self::Report(_) => "ReportFailed",
         }
     }
@@ -132,7 +132,12 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
 
 /// Returns the UID of the cluster. Owner references and the Kafka cluster id are derived from it.
 fn require_uid(cluster: &KafkaCluster) -> Result<&str, ClusterError> {
-    cluster.metadata.uid.as_deref().filter(|uid| !uid.is_empty()).ok_or(ClusterError::MissingUid)
+    cluster
+        .metadata
+        .uid
+        .as_deref()
+        .filter(|uid| uuid::Uuid::parse_str(uid).is_ok())
+        .ok_or(ClusterError::InvalidUid)
 }
 
 /// Rejects a new cluster that does not match the PVCs of an earlier cluster with the same name.
@@ -246,10 +251,11 @@ mod tests {
     use super::{KafkaCluster, require_uid};
 
     #[test]
-    fn cluster_without_a_uid_is_rejected() {
+    fn cluster_without_a_valid_uid_is_rejected() {
         let mut cluster = KafkaCluster::new("demo", Default::default());
+        let (valid, rejected) = ("12345678-9abc-def0-1234-56789abcdef0", Err("ListFailed"));
         for (uid, expected) in
-            [(None, Err("ListFailed")), (Some(""), Err("ListFailed")), (Some("uid"), Ok("uid"))]
+            [(None, rejected), (Some(""), rejected), (Some("uid"), rejected), (Some(valid), Ok(valid))]
         {
             cluster.metadata.uid = uid.map(str::to_owned);
             assert_eq!(require_uid(&cluster).map_err(|error| error.reason()), expected, "{uid:?}");

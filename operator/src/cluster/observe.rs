@@ -317,7 +317,7 @@ fn initial_controllers(annotations: &BTreeMap<String, String>) -> Option<i32> {
 
 /// Formats a UID as a Kafka UUID.
 fn kafka_uuid(uid: &str) -> String {
-    TopicId(Uuid::parse_str(uid).unwrap_or_default()).to_string()
+    TopicId(Uuid::parse_str(uid).expect("`require_uid` has checked the UID")).to_string()
 }
 
 #[cfg(test)]

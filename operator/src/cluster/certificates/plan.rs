@@ -14,6 +14,7 @@
 //! therefore keep working.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
@@ -163,9 +164,9 @@ impl CaBundle {
             signing: Ca::from_pem(text(CA_CERTIFICATE), text(CA_KEY))?,
             next: next.transpose()?,
             former: text(FORMER).to_owned(),
-            former_until: text(FORMER_UNTIL).parse().ok(),
+            former_until: parse_optional(files, FORMER_UNTIL)?,
             cross_signed: text(CROSS_SIGNED).to_owned(),
-            generation: text(GENERATION).parse().unwrap_or_default(),
+            generation: parse_optional(files, GENERATION)?.unwrap_or(0),
         })
     }
 
@@ -242,6 +243,13 @@ impl CaBundle {
         let early = SignedDuration::from_hours(24 * i64::from(policy.renewal_days));
         end - early.min(begin.duration_until(end) / 2)
     }
+}
+
+/// Parses a file of the CA Secret. Returns `None` if the file is missing or empty.
+fn parse_optional<T: FromStr>(files: &Files, name: &str) -> Result<Option<T>, CaError> {
+    let text = files.get(name).map(|text| text.trim()).filter(|text| !text.is_empty());
+    let invalid = |_| CaError::Unusable(format!("the entry {name} of its Secret has an invalid value"));
+    text.map(str::parse).transpose().map_err(invalid)
 }
 
 fn generate_ca(desired: &DesiredCerts<'_>, now: Timestamp) -> Result<Ca, CaError> {

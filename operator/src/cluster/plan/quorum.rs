@@ -79,7 +79,7 @@ fn add_missing_voter(cluster: &ValidatedCluster, view: &ClusterView, pods: &[Pod
         directory: observer.directory,
         listener: "CONTROLLER".to_owned(),
         host: cluster.controller_host(cluster.voting_role(), id),
-        port: u16::try_from(cluster.layout.controller_port).unwrap_or_default(),
+        port: cluster.layout.controller_port,
     };
     let (step, message) = (Some(Step::AddVoter(voter)), format!("node {id} becomes a voter"));
     Some(Change { step, reason, message, needs_roll: false })

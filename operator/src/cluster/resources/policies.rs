@@ -33,7 +33,7 @@ fn ingress(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> 
         .collect();
     let mut ingress = vec![
         json!({"ports": open}),
-        json!({"from": peers, "ports": [port(REPLICATION_PORT), port(cluster.layout.controller_port)]}),
+        json!({"from": peers, "ports": [port(REPLICATION_PORT), port(cluster.layout.controller_port.into())]}),
     ];
     if role == Role::Broker {
         let operator = json!({

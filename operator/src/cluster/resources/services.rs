@@ -12,7 +12,7 @@ use crate::names::{REPLICATION_PORT, Role};
 /// Builds the headless Service for peer discovery. It includes unready pods, because the quorum must form before any pod is
 /// ready.
 pub(super) fn headless(cluster: &ValidatedCluster, role: Role) -> Value {
-    let mut ports = vec![port("controller", cluster.layout.controller_port)];
+    let mut ports = vec![port("controller", cluster.layout.controller_port.into())];
     if role == Role::Broker {
         ports.insert(0, port("replication", REPLICATION_PORT));
     }
@@ -51,7 +51,7 @@ pub(super) fn quorum(cluster: &ValidatedCluster, role: Role, id: i32) -> Value {
         "type": "ClusterIP",
         "publishNotReadyAddresses": true,
         "selector": pod_selector(cluster, role, id),
-        "ports": [port("controller", cluster.layout.controller_port)],
+        "ports": [port("controller", cluster.layout.controller_port.into())],
     }})
 }
 

@@ -250,7 +250,7 @@ fn ports(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
         ports.push(("replication", REPLICATION_PORT));
     }
     if cluster.is_controller(role) {
-        ports.push(("controller", cluster.layout.controller_port));
+        ports.push(("controller", cluster.layout.controller_port.into()));
     }
     if role == Role::Broker {
         ports.extend(cluster.listeners.iter().map(|listener| (listener.name.as_str(), listener.port)));

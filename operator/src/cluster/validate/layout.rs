@@ -17,13 +17,13 @@ use crate::names::{HTTP_PORT, REPLICATION_PORT};
 pub(crate) const CONTROLLER_PORT_ANNOTATION: &str = "kafka.milena.dev/controller-port";
 /// The default controller port. Strimzi also reserves this port, so it conflicts with no client listener after a migration from
 /// Strimzi.
-const CONTROLLER_PORT: i32 = 9090;
-const FIRST_CONTROLLER_PORT: i32 = 9093;
+const CONTROLLER_PORT: u16 = 9090;
+const FIRST_CONTROLLER_PORT: u16 = 9093;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Layout {
     /// Port of the metadata quorum's listener.
-    pub(crate) controller_port: i32,
+    pub(crate) controller_port: u16,
     /// True if the cluster was created by version 0.1.0.
     pub(crate) is_first: bool,
 }
@@ -33,7 +33,7 @@ impl Layout {
 
     /// Chooses the layout of a new cluster.
     pub(crate) fn for_new_cluster(listeners: &[Listener]) -> Self {
-        let is_taken = listeners.iter().any(|listener| listener.port == CONTROLLER_PORT);
+        let is_taken = listeners.iter().any(|listener| listener.port == i32::from(CONTROLLER_PORT));
         let controller_port = if is_taken { FIRST_CONTROLLER_PORT } else { CONTROLLER_PORT };
         Self { controller_port, is_first: false }
     }
@@ -46,7 +46,7 @@ impl Layout {
 
     /// Returns the ports that client listeners must not use.
     pub(crate) fn reserved_ports(self) -> [i32; 3] {
-        [REPLICATION_PORT, self.controller_port, HTTP_PORT]
+        [REPLICATION_PORT, self.controller_port.into(), HTTP_PORT]
     }
 }
 

@@ -202,15 +202,17 @@ fn nodes_keep_their_certificates_until_all_trust_a_recreated_ca() {
 
 #[test]
 fn unreadable_ca_is_not_silently_replaced() {
-    let mut fixture = Fixture::new();
-    fixture.secrets.get_mut("demo-ca").unwrap().insert(CA_KEY.to_owned(), "x".to_owned());
-    let desired = DesiredCerts {
-        key: &fixture.key,
-        ca: &fixture.policy,
-        pools: BTreeMap::new(),
-        provided_cas: None,
-        provided_listeners: BTreeSet::new(),
-    };
-    let result = plan(&desired, &fixture.secrets, None, at(1));
-    assert!(matches!(result, Err(CaError::Unusable(_))));
+    for file in [CA_KEY, GENERATION, FORMER_UNTIL] {
+        let mut fixture = Fixture::new();
+        fixture.secrets.get_mut("demo-ca").unwrap().insert(file.to_owned(), "x".to_owned());
+        let desired = DesiredCerts {
+            key: &fixture.key,
+            ca: &fixture.policy,
+            pools: BTreeMap::new(),
+            provided_cas: None,
+            provided_listeners: BTreeSet::new(),
+        };
+        let result = plan(&desired, &fixture.secrets, None, at(1));
+        assert!(matches!(result, Err(CaError::Unusable(_))), "{file}");
+    }
 }
