@@ -82,6 +82,7 @@ fn signed<'a>(
     module: Option<Module>,
     previous: Option<&TokenValidator>,
 ) -> anyhow::Result<TokenValidator> {
+    // These keys have defaults and are validated as integers. A negative value counts as zero.
     let number = |name: &str| text(name).and_then(|text| text.parse().ok()).unwrap_or_default();
     let source = Source {
         url: url.to_owned(),

@@ -124,6 +124,7 @@ fn request(markers: &Markers, partitions: &Partitions) -> WriteTxnMarkersRequest
             transaction_result: markers.is_commit,
             topics: topics.into_iter().map(topic).collect(),
             coordinator_epoch: markers.coordinator_epoch,
+            // Only a damaged record has a version that does not fit. Version 0 still ends its transaction.
             transaction_version: i8::try_from(markers.version).unwrap_or_default(),
         }],
     }
