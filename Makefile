@@ -72,8 +72,15 @@ lint: ## all linters, the repository rules, and the licences of the dependencies
 	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
 
 TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-operator
+# Runs two lists of targets in parallel. The argument lists the prerequisites that are already made. Tests that bind Kafka's fixed
+# ports must all be in the second lane.
+lanes = hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(1))'
+FIRST_TEST_LANE := test-unit test-sim test-cluster test-monitoring
 .PHONY: test
-test: setup $(TESTS) ## the tests that every commit must pass; they need no pods
+test: setup kafka binaries ## the tests that every commit must pass; they need no pods
+	@tests/clients/install.sh
+	@hack/tool.sh cargo-nextest --version > /dev/null
+	$(call lanes,$^) '$(FIRST_TEST_LANE)' '$(filter-out $(FIRST_TEST_LANE),$(TESTS))'
 
 .PHONY: test-unit
 test-unit: binaries ## unit tests, repository rules, public surface, golden vectors
@@ -319,8 +326,8 @@ bench-start: ## start-up time and idle memory of the broker
 	cargo build --release --locked -p milena-broker
 	bench/start.sh $(RELEASE)/milena-broker
 
-# Two lanes of about the same length. The tests with pods wait most of the time, so the tests that compile run beside them. Tests
-# that bind Kafka's fixed ports stay in the second lane. `kubernetes-check` compares the whole machine, so it runs alone.
+# Two lanes of about the same length. The tests with pods wait most of the time, so the tests that compile run beside them.
+# `kubernetes-check` compares the whole machine, so it runs alone.
 # Incremental compilation and debug information only slow down a build that happens once. Panics still name their line.
 PREPARED := setup compile kubernetes quick-images
 FIRST_LANE := e2e demo kubernetes-down test-cluster test-monitoring
@@ -330,7 +337,7 @@ ci ci-full: export CARGO_INCREMENTAL := 0
 ci ci-full: export CARGO_PROFILE_DEV_DEBUG := false
 ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	$(TEST) --test e2e --no-run
-	hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(PREPARED) binaries)' '$(FIRST_LANE)' '$(SECOND_LANE)'
+	$(call lanes,$(PREPARED) binaries) '$(FIRST_LANE)' '$(SECOND_LANE)'
 	$(MAKE) kubernetes-check
 
 .PHONY: ci-full
