@@ -73,7 +73,8 @@ pub(crate) struct Broker {
     pub(crate) forwarding: ControllerChannel,
     /// Channel to other brokers.
     pub(crate) channel: BrokerChannel,
-    /// Separate connections for transaction markers. Their responses wait for replication and would delay all later responses.
+    /// Separate connections for transaction markers. A WriteTxnMarkers response waits for replication. On a shared connection, it
+    /// would delay all later responses.
     pub(crate) marker_channel: BrokerChannel,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) failure_detector: FailureDetector,
@@ -90,7 +91,8 @@ pub(crate) struct Broker {
 
 impl Broker {
     /// Locks the log directories and starts the quorum. Afterwards the controller listeners can accept requests.
-    /// `effect_executor` creates the function that executes the effects of transaction coordinators.
+    /// `effect_executor` creates the function that executes the actions that transaction coordinators request, such as writing
+    /// markers.
     pub(crate) async fn open<E: Fn(Effect, CancellationToken) + Send + Sync + 'static>(
         config: Arc<Config>,
         disk: Arc<dyn Disk>,
@@ -158,8 +160,8 @@ impl Broker {
         }))
     }
 
-    /// Joins the cluster: registers the broker, recovers the partitions and waits until it is unfenced. Afterwards the broker can
-    /// serve clients.
+    /// Joins the cluster: registers the broker, recovers the partitions and waits until the broker is unfenced. Afterwards the
+    /// broker can serve clients.
     pub(crate) async fn join(
         self: &Arc<Self>,
         tasks: &TaskTracker,
@@ -257,7 +259,8 @@ impl Broker {
         });
     }
 
-    /// Starts the tasks that report ISR changes of locally led partitions, and log directory assignments, to the controller.
+    /// Starts the tasks that send updates to the controller: ISR changes of the partitions that this broker leads, and the log
+    /// directory of each replica.
     fn start_controller_updates(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
         let lag_ms = self.config.properties.long(&server::REPLICA_LAG_TIME_MAX_MS);
         let lag = clamp::millis(lag_ms);
@@ -351,7 +354,8 @@ impl Broker {
     }
 }
 
-/// Controller listeners have separate connection limits, as in Kafka, where they belong to a separate server.
+/// Controller listeners and broker listeners have separate connection limits. This matches Kafka, which runs the controller as a
+/// separate server.
 struct ConnectionTables {
     clients: Arc<Connections>,
     controller: Arc<Connections>,
@@ -369,7 +373,8 @@ impl ConnectionTables {
     }
 }
 
-/// Removes idle fetch sessions periodically, one at a time so that no request waits for all of them.
+/// Removes idle fetch sessions periodically. The lock is released after each session, so that a Fetch request never waits for the
+/// whole cleanup.
 async fn expire_sessions(sessions: &Mutex<Sessions>) {
     const INTERVAL: Duration = Duration::from_secs(60);
     let expire_one = || {

@@ -108,7 +108,7 @@ impl Signals {
     }
 }
 
-/// Reads the mask of ignored signals, whose lowest bit is SIGHUP. Source: proc_pid_status(5).
+/// Returns true if this process ignores SIGHUP. SIGHUP is the lowest bit of the `SigIgn` mask. Source: proc_pid_status(5).
 fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -58,7 +58,8 @@ pub struct Config {
     pub(crate) log_dirs: Vec<PathBuf>,
     /// The directory of the metadata log, often one of `log_dirs`.
     pub(crate) metadata_dir: PathBuf,
-    /// The expected cluster id. It is used to format an empty directory, and must match a formatted one.
+    /// The expected cluster id. An empty directory is formatted with this id. A directory that is already formatted must have
+    /// this id.
     pub(crate) cluster_id: Option<ByteString>,
     pub(crate) rack: Option<ByteString>,
     pub(crate) voters: Voters,
@@ -86,15 +87,15 @@ pub struct Config {
     pub audit: AuditLog,
     /// Console settings. The console is disabled if it has no address.
     pub console: ConsoleSettings,
-    /// True if no roles or node id were configured, so that the node uses those of Kafka's sample file.
+    /// True if neither roles nor a node id were configured. The node then uses the values from Kafka's sample
+    /// `server.properties`.
     pub(crate) is_sample: bool,
     /// Keys and certificates. Empty until [`Config::load_security`] has read them.
     pub(crate) security: Security,
 }
 
 impl Config {
-    /// Returns the text of a properties file that is equivalent to a container's environment variables, except for the cluster
-    /// id.
+    /// Converts a container's environment variables to the text of an equivalent properties file. The cluster id is omitted.
     ///
     /// # Errors
     /// Returns a one-line error for an invalid or unsupported variable.
@@ -104,7 +105,7 @@ impl Config {
         source::properties_from_environment(variables)
     }
 
-    /// Reads the configuration from its three sources.
+    /// Reads the configuration from `file`, `environment` and `overrides`, in increasing order of priority.
     ///
     /// # Errors
     /// Returns a one-line error for an unknown security key, an invalid value, or a key that enables an unimplemented feature.
@@ -175,7 +176,8 @@ impl Config {
                 is_tls_optional,
             });
         }
-        // A broker-only process does not serve the controller listener, but needs its settings to connect to the controllers.
+        // A broker-only process does not serve the controller listener, but needs that listener's security settings to connect to
+        // the controllers.
         if let Some(name) = controllers.first().filter(|name| specs.iter().all(|known| known.name != **name))
         {
             let protocol = listeners::protocol(&self.properties, name, &controllers)?;

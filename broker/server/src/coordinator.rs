@@ -4,7 +4,8 @@
 //! Called by API handlers, with a group id or transactional id as the key, and by the task that applies metadata images. The hash
 //! of a key selects a partition, and the leader of that partition is the coordinator for the key.
 //!
-//! - A coordinator starts only after the broker's metadata shows its leadership, so it never uses older metadata.
+//! - A coordinator starts only after this broker's metadata image shows that the broker leads the partition. The coordinator
+//!   therefore never uses metadata from before that leadership.
 //! - While a coordinator loads its log, callers wait briefly and then get COORDINATOR_LOAD_IN_PROGRESS.
 //! - If this broker does not lead the partition, callers get NOT_COORDINATOR and look up the coordinator again.
 
@@ -50,7 +51,8 @@ pub(crate) const TRANSACTIONS_TOPIC: &str = topic_name::TRANSACTION_STATE;
 /// How long a caller waits for a loading coordinator before it gets COORDINATOR_LOAD_IN_PROGRESS.
 const LOAD_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Minimum time between two starts of a coordinator that stopped by itself. Its log may be unreadable.
+/// Minimum time between two starts of a coordinator that stopped by itself. This prevents a fast restart loop if the
+/// coordinator's log is unreadable.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 
 /// Pause before a failed cleanup for deleted topics is retried. The retries stop when the coordinator stops.
@@ -65,7 +67,7 @@ pub(crate) struct Coordinators<K: Kind> {
     /// Counts the changes of `running`.
     changes: watch::Sender<u64>,
     creation: tokio::sync::Mutex<()>,
-    /// Once cancelled, no coordinator is started and no effect is executed.
+    /// After this token is cancelled, no coordinator starts, and no action that a coordinator requested is executed.
     stopped: CancellationToken,
 }
 
@@ -222,7 +224,8 @@ impl<K: Kind> Coordinators<K> {
         self.clean_up_deleted_topics(delta);
     }
 
-    /// Periodically starts missing coordinators, because open transactions must complete even if no client sends a request.
+    /// Periodically starts the coordinators that should run on this broker but do not. This is needed because open transactions
+    /// must complete even if no client sends a request.
     pub(crate) async fn keep_running(&self) {
         loop {
             tokio::time::sleep(RESTART_PAUSE).await;
@@ -231,7 +234,8 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    /// Starts the coordinator of a locally led partition whose log was missing or had failed at the start of the term.
+    /// Starts the coordinator of a partition that this broker leads, unless it is already running. This is needed if the
+    /// partition's log was missing or had failed when the broker became the leader.
     fn ensure_started(&self, index: PartitionIndex) {
         if let Ok((term, leader_log)) = self.context.leader_log(K::TOPIC, index) {
             self.start_unless(index, term, leader_log, |running| {
@@ -291,8 +295,8 @@ impl<K: Kind> Coordinators<K> {
 
     fn stop_others(&self, leader_logs: &BTreeMap<PartitionIndex, (Term, LeaderLog)>) {
         self.table().retain(|index, running| {
-            // A task that stopped by itself can no longer use its log, so remove it too. `apply` starts a new task if this broker
-            // leads the partition.
+            // A task that stopped by itself can no longer use its log, so remove that task too. `apply` starts a new task if this
+            // broker leads the partition.
             let is_led = leader_logs.get(index).is_some_and(|(term, _)| *term == running.term);
             let keep = is_led && !running.task.is_finished();
             if !keep {

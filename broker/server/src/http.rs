@@ -1,9 +1,9 @@
 //! HTTP endpoints for metrics and health checks: `/metrics`, `/metrics/kafka-exporter`, `/metrics/certificates`, `/livez`,
 //! `/readyz`.
 //!
-//! `/livez` succeeds if the event loop runs and no essential task has panicked. It never depends on the quorum, because
-//! restarting a broker does not repair its peers. `/readyz` succeeds if the logs are recovered and this broker is registered and
-//! unfenced. A controller-only process is ready when it has found a quorum leader.
+//! `/livez` succeeds if the event loop runs and no essential task has panicked. It never depends on the quorum: a failed liveness
+//! probe restarts this broker, and that would not repair the other nodes. `/readyz` succeeds if the logs are recovered and this
+//! broker is registered and unfenced. A controller-only process is ready when it has found a quorum leader.
 //!
 //! Connections have the same timeouts as console connections.
 
@@ -67,7 +67,7 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
     let port = address.strip_prefix(WILDCARD_HOST).and_then(|rest| rest.strip_prefix(':')?.parse().ok());
     if let Some(port) = port {
         match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
-            // The machine has no IPv6.
+            // The machine has no IPv6, so fall back to IPv4 below.
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {}
             bound => return bound,
         }

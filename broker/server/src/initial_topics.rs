@@ -22,7 +22,7 @@ pub(crate) async fn create(config: &Config) {
             let mut results = admin.create_topics(&new, false).await?;
             match results.remove(&topic.name) {
                 Some(Err(rejection)) if rejection.code == ErrorCode::TopicAlreadyExists => Ok(false),
-                // Other brokers may still be starting.
+                // There are too few brokers, but more may still be starting. Convert the error to a retriable error.
                 Some(Err(mut rejection)) if rejection.code == ErrorCode::InvalidReplicationFactor => {
                     rejection.code = ErrorCode::LeaderNotAvailable;
                     Err(rejection.into())

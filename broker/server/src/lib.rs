@@ -176,7 +176,7 @@ impl ListenerTasks {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(DRAIN_TIMEOUT, self.tasks.wait()).await.is_err() {
-            tracing::warn!(connections = self.tasks.len(), "closing connections that did not drain");
+            tracing::warn!(connections = self.tasks.len(), "shutdown timed out; closing busy connections");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The broker's Prometheus metrics. docs/metrics.md lists every metric, and a test compares that list with the metrics page.
 //!
-//! Names are stable: `milena_` + noun + unit. On the request path, recording costs only relaxed additions to preallocated atomics
-//! ([`Requests`], and [`Traffic`] for each topic). Values that already exist elsewhere (offsets, sizes, groups) are read at
-//! scrape time ([`crate::http::prometheus`]).
+//! Names are stable: `milena_` + noun + unit. On the request path, recording costs only additions to preallocated atomics with
+//! `Ordering::Relaxed` ([`Requests`], and [`Traffic`] for each topic). Values that already exist elsewhere (offsets, sizes,
+//! groups) are read at scrape time ([`crate::http::prometheus`]).
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! The audit log: records the actions of principals, one JSON object per line.
 //!
 //! A line records an authentication, a denial, a request that changes the cluster, or the use of a topic. Topic use is logged
-//! once an hour for each principal, topic and operation. The broker that the client is connected to writes the line. The
-//! exception is a request that only the active controller can authorize: the controller logs its denial. Lines never contain a
-//! secret.
+//! once an hour for each principal, topic and operation. Each line is written by the broker that the client is connected to.
+//! There is one exception: if only the active controller can authorize a request, the controller logs the denial. Lines never
+//! contain a secret.
 
 use bytestring::ByteString;
 use milena_core::acl::Operation;
@@ -66,7 +66,7 @@ pub(crate) struct Denial<'a> {
     pub(crate) request: &'a str,
     pub(crate) operation: Operation,
     pub(crate) resource: String,
-    /// The ACL that denied it. `None` if no ACL allowed it.
+    /// The ACL that denied the operation. `None` if the operation was denied because no ACL allowed it.
     pub(crate) rule: Option<String>,
 }
 

@@ -1,9 +1,10 @@
-//! Request authorization: the permissions that each API requires, and the response if they are missing.
+//! Request authorization: the permissions that each API requires, and the response to a client that lacks them.
 //!
 //! Every API in the protocol table must implement [`Guard`]. A guard removes unauthorized resources from the request before the
 //! handler runs, and adds an authorization error for each of them to the response. Authorization is checked before existence, so
-//! a client cannot distinguish a hidden topic from a missing one. Handlers whose topics depend on a session, a page or the
-//! metadata image (Fetch, ShareFetch, ShareAcknowledge, Metadata, DescribeTopicPartitions) check each topic themselves.
+//! a client cannot distinguish a hidden topic from a missing one. Some handlers authorize each topic themselves, because the set
+//! of topics depends on a session, on pagination or on the metadata image: Fetch, ShareFetch, ShareAcknowledge, Metadata and
+//! DescribeTopicPartitions.
 //!
 //! The controller authorizes forwarded requests with the principal of the original client. Requests that this process sends to
 //! itself are always allowed.
@@ -35,7 +36,7 @@ mod transactions;
 /// Checks the permissions of the client that sent a request.
 #[derive(Clone)]
 pub(crate) struct Access {
-    /// `None` if everything is allowed and the checks run only for the audit log.
+    /// `None` if this client may do everything. The checks then run only to write the audit log.
     settings: Option<Arc<AccessSettings>>,
     image: Arc<MetadataImage>,
     principal: ByteString,
@@ -130,7 +131,8 @@ impl Access {
 
     /// Checks an operation on a topic that is given by `id`, or by `name` if the id is nil.
     ///
-    /// An unknown id is rejected here, because the handler may see newer metadata and would then use the topic unchecked.
+    /// An unknown id is rejected here. Otherwise the handler could find the id in newer metadata, and would then use the topic
+    /// without an authorization check.
     pub(crate) fn check_topic(
         &self,
         operation: Operation,

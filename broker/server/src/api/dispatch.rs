@@ -50,7 +50,7 @@ pub(crate) enum ListenerScope {
     BC,
     /// Both. Only the active controller handles the request; brokers forward it.
     A,
-    /// Like `A`, but the broker's handler checks the request first and forwards the remaining part.
+    /// Like `A`, but the broker's handler checks the request first and forwards only the part that passes the checks.
     F,
 }
 
@@ -81,7 +81,8 @@ trait ServedApi: Guard + Request<Response: Send> + Send + Sync + 'static {
     ) -> impl Future<Output = HandlerResult<Self::Response>> + Send;
 }
 
-/// Processes a request: decodes it, forwards it or authorizes and handles it, applies quotas, and encodes the response.
+/// Decodes a request. Then either forwards it to the active controller, or authorizes and handles it locally. Finally applies
+/// quotas and encodes the response.
 fn serve<R: ServedApi>(
     broker: Arc<Broker>,
     context: RequestContext,

@@ -29,8 +29,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Forwards a request and returns the active controller's response. Returns `None` if the local controller must handle the
-/// request, because it is active or because no other controller responds.
+/// Forwards a request and returns the active controller's response. Returns `None` if this node is the active controller or if no
+/// controller responds. The caller must then handle the request locally.
 pub(crate) async fn forward<R: Request>(
     broker: &Broker,
     context: &RequestContext,
@@ -80,7 +80,7 @@ async fn await_metadata(broker: &Broker, api: &str) {
 
 fn envelope<R: Request>(context: &RequestContext, request: &R) -> Option<EnvelopeRequest> {
     let client_id = Some(context.client_id.clone());
-    // The correlation id can be 0, because the Envelope identifies the response.
+    // The correlation id can be 0, because the response is matched by the correlation id of the Envelope.
     let frame = frames::request_frame(0, client_id, context.version, request).into_bytes().ok()?;
     Some(EnvelopeRequest {
         request_data: frame.slice(size_of::<i32>()..),

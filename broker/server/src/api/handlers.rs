@@ -1,6 +1,6 @@
 //! Request handlers, one file per API. Each file starts with the API's key, versions and behaviour.
 //!
-//! `handle(broker, context, request)` returns the response. Error codes of `core` are converted to wire codes here and in
+//! `handle(broker, context, request)` returns the response. Error codes of `milena_core` are converted to wire codes here and in
 //! `quorum/wire`. Work that must happen in request order runs before the first await.
 
 pub(crate) mod add_offsets_to_txn;

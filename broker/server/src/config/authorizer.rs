@@ -40,6 +40,6 @@ pub(super) fn is_enabled(class: &str, allow_if_no_acl: bool) -> anyhow::Result<b
         allow_if_no_acl,
         "authorizer.class.name={class} is not supported because Milena cannot load Java classes: use {STANDARD}"
     );
-    tracing::warn!("ACLs are enforced with the behaviour of {STANDARD} instead of {class}");
+    tracing::warn!("cannot load {class}; ACLs are enforced with the behaviour of {STANDARD} instead");
     Ok(true)
 }

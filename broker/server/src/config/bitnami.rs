@@ -17,7 +17,7 @@ use anyhow::{Context as _, ensure};
 use super::environment::Environment;
 use super::source::CREATE_USERS;
 
-/// Variable names without the `KAFKA_` prefix, each with its older name.
+/// Pairs of a variable name and its older alias (empty if there is none), both without the `KAFKA_` prefix.
 const VARIABLES: [(&str, &str); 10] = [
     ("CLIENT_USERS", "BROKER_USER"),
     ("CLIENT_PASSWORDS", "BROKER_PASSWORD"),

@@ -12,7 +12,8 @@ use crate::config::Config;
 pub(crate) const FETCH_RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Returns a dialer that connects to `listener` on other nodes, with that listener's security settings. The connect timeout comes
-/// from `socket.connection.setup.timeout.ms` and `.max.ms`. If neither is set, every attempt uses the timeout in `options`.
+/// from `socket.connection.setup.timeout.ms` and `socket.connection.setup.timeout.max.ms`. If neither is set, every attempt uses
+/// the timeout in `options`.
 pub(crate) fn dialer(config: &Config, listener: &str, options: Options) -> Dialer {
     let properties = &config.properties;
     let options = Options { security: config.security.to(listener), ..options };

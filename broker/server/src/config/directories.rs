@@ -1,7 +1,8 @@
 //! Parses the log directories and the metadata log directory.
 //!
-//! A directory that is listed twice would be locked twice. As in Apache Kafka, identical names count as one. Different names for
-//! the same directory, such as another spelling or a symlink, are rejected.
+//! Each directory may appear only once in the result, because the broker would otherwise try to lock it twice. As in Apache
+//! Kafka, a repeated identical name is ignored. Different names for the same directory, such as another spelling or a symlink,
+//! are rejected.
 
 use std::path::{Component, Path, PathBuf};
 

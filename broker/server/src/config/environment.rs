@@ -12,8 +12,8 @@
 //! | `KAFKA_CREATE_TOPICS` | topics that the broker creates when it starts serving |
 //! | `KAFKA_CREATE_USERS` | users that are created in a new cluster |
 //!
-//! Unrelated variables with the prefix `KAFKA_` are common: Kubernetes injects KAFKA_PORT, and applications use
-//! KAFKA_BOOTSTRAP_SERVERS. They are ignored with a warning. Java variables ([`JAVA_PREFIXES`]) are ignored silently. A
+//! Many variables have the prefix `KAFKA_` but are not meant for the broker: Kubernetes injects KAFKA_PORT, and applications use
+//! KAFKA_BOOTSTRAP_SERVERS. Such variables are ignored with a warning. Java variables ([`JAVA_PREFIXES`]) are ignored silently. A
 //! misspelled variable for a broker key, such as `KAFKA_NODEID` or `MILENA_LOG_DIRS`, is rejected.
 
 use std::collections::BTreeMap;
@@ -206,7 +206,8 @@ fn intended_key(name: &str) -> Option<&'static str> {
 }
 
 fn dotted(name: &str) -> String {
-    // Replace the longest runs of underscores first. Control characters are placeholders for the replaced runs.
+    // Replace the longest runs of underscores first. Use control characters as placeholders, so that the `_` that results from
+    // `__` is not converted to a dot.
     let name = name.to_lowercase().replace("___", "\u{1}").replace("__", "\u{2}");
     name.replace('_', ".").replace('\u{1}', "-").replace('\u{2}', "_")
 }

@@ -1,5 +1,5 @@
-//! Derives missing settings in a container environment. The images of Apache Kafka, Confluent, Bitnami and others complete the
-//! user's variables before they start the broker. In Milena, the broker does this itself.
+//! Derives missing settings in a container environment. The images of Apache Kafka, Confluent, Bitnami and others have scripts
+//! that add missing settings before they start the broker. In Milena, the broker does this itself.
 //!
 //! | set | not set | derived |
 //! |---|---|---|
@@ -17,7 +17,8 @@ use super::environment::{EnvValue, Environment};
 /// Candidate ports for the controller. The first port that no other listener uses is chosen.
 const CONTROLLER_PORTS: [u16; 4] = [9093, 29093, 39093, 49093];
 
-/// Derives missing settings if the environment is the only configuration source. Returns true for a standalone broker.
+/// Derives missing settings. Called only when there is no properties file. Returns true if the broker is standalone, which means
+/// that the environment configures neither roles nor a quorum.
 pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
     advertise_host(environment);
     let has = |environment: &Environment, key: &str| environment.keys.contains_key(key);
@@ -67,7 +68,7 @@ fn bound(advertised: &str) -> anyhow::Result<String> {
     Ok(bound.join(","))
 }
 
-/// Sets `node.id` from `broker.id`, unless that is -1 (generate an id).
+/// Sets `node.id` from `broker.id`. Ignores `broker.id=-1`, which asks Kafka to generate an id.
 fn derive_node_id(environment: &mut Environment) -> anyhow::Result<()> {
     let id = environment.value("node.id").or(environment.value("broker.id")).unwrap_or("1").trim();
     let number: Option<i32> = id.parse().ok();
@@ -75,7 +76,7 @@ fn derive_node_id(environment: &mut Environment) -> anyhow::Result<()> {
         number.is_some_and(|id| id <= 1),
         "broker {id} cannot find the other brokers because ZooKeeper is not supported. On every broker, set \
          KAFKA_PROCESS_ROLES=broker,controller, KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER, \
-         KAFKA_CONTROLLER_QUORUM_VOTERS=1@HOST:9093,2@HOST:9093,... and CLUSTER_ID, the same for all, and add \
+         KAFKA_CONTROLLER_QUORUM_VOTERS=1@HOST:9093,2@HOST:9093,... and CLUSTER_ID. Use the same values on all brokers. Also add \
          CONTROLLER://:9093 to KAFKA_LISTENERS"
     );
     if !environment.keys.contains_key("node.id")

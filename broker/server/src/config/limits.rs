@@ -65,7 +65,7 @@ fn address<T>((host, limit): (&str, T)) -> Option<(IpAddr, T)> {
     match (host, 0).to_socket_addrs().map(|mut addresses| addresses.next()) {
         Ok(Some(address)) => Some((address.ip().to_canonical(), limit)),
         _ => {
-            tracing::warn!(host, "cannot resolve the host of a connection limit");
+            tracing::warn!(host, "cannot resolve the host of a connection limit; ignoring the limit");
             None
         }
     }

@@ -43,8 +43,9 @@ struct Address<'a> {
     port: u16,
 }
 
-/// Parses the listeners. `voter_address` is this node's address in the static voter list. The first controller listener
-/// advertises `voter_address` if the listener binds all interfaces and is not in `advertised.listeners`.
+/// Parses the listeners. `voter_address` is this node's address in the static voter list. It is the default advertised address of
+/// the first controller listener, if that listener binds all interfaces. An entry in `advertised.listeners` overrides this
+/// default.
 pub(super) fn parse(
     properties: &Properties,
     voter_address: Option<(&str, u16)>,
@@ -159,7 +160,8 @@ pub(super) fn check_inter_broker(properties: &Properties, listeners: &[Listener]
     Ok(())
 }
 
-/// Checks that a controller listener has a security protocol. Broker-only processes need it too.
+/// Checks that a controller listener has a security protocol. A broker-only process also needs the protocol, to connect to the
+/// controllers.
 pub(super) fn check_controller_protocol(
     properties: &Properties,
     name: &str,

@@ -35,7 +35,7 @@ pub(super) fn setting(variable: &str, value: &str) -> Option<(&'static str, Stri
     match std::fs::read_to_string(&path) {
         Ok(password) => Some((key, password.trim_end_matches(['\r', '\n']).to_owned())),
         Err(error) => {
-            tracing::warn!(variable, path = %path.display(), %error, "cannot read a password");
+            tracing::warn!(variable, path = %path.display(), %error, "cannot read a password file");
             None
         }
     }

@@ -37,9 +37,9 @@ pub(super) const ADDRESSES: &str = "advertised.listeners.file";
 const TLS_OPTIONAL: &str = "tls.optional.listeners";
 /// The key for the regular expression that the names of new topics must match.
 pub(super) const TOPIC_NAMES: &str = "topic.names";
-/// The key for a human-readable description of that regular expression.
+/// The key for a human-readable description of the regular expression in `topic.names`.
 pub(super) const TOPIC_NAMES_WORDS: &str = "topic.names.words";
-/// The key that rebuilds the aborted transaction index of every log at startup.
+/// The key for a boolean. If it is true, the aborted transaction index of every log is rebuilt at startup.
 const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
 /// Keys of the authorizer. In Apache Kafka they are not broker keys.
 const SUPER_USERS: &str = "super.users";
@@ -202,7 +202,7 @@ pub(super) fn read(
     }
     for entry in overrides {
         let (name, value) =
-            entry.split_once('=').with_context(|| format!("--override {entry} is not key=value"))?;
+            entry.split_once('=').with_context(|| format!("--override {entry}: expected key=value"))?;
         let name = name.trim();
         merged.set(name, value).with_context(|| format!("--override {name}"))?;
     }
@@ -218,7 +218,7 @@ fn read_jaas_file(path: &str) -> anyhow::Result<Sections> {
 /// Returns the default values, which any other source overrides.
 fn defaults(environment: &mut Environment, is_standalone: bool) -> Vec<(&'static str, String)> {
     let sample = SAMPLE.iter().filter(|_| is_standalone).map(|(name, value)| (*name, (*value).to_owned()));
-    // Use `log.dir` because it has lower priority than `log.dirs`.
+    // Store the default in `log.dir`, which has lower priority than `log.dirs`. The user can then override it with either key.
     let directories =
         environment.keys.remove(DEFAULT_LOG_DIRS).map(|setting_value| ("log.dir", setting_value.value));
     sample.chain(directories).collect()

@@ -1,6 +1,7 @@
 //! The broker state that coordinators use: the metadata and the partitions that the broker leads.
 //!
-//! The two differ while the broker applies a change: the partitions get their new leaders first, then the metadata is published.
+//! While the broker applies a change, the partitions are ahead of the metadata: they get their new leaders before the new
+//! metadata image is published.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use tokio::sync::watch;
@@ -9,8 +10,9 @@ use super::leader::LeaderLog;
 use super::task::Images;
 use crate::replica::registry::Partitions;
 
-/// Identifies one continuous leadership by its first epoch. A coordinator runs for exactly one term. The epoch can increase
-/// without a leader change, for example when a reassignment completes.
+/// A term is a period in which this broker leads a partition without interruption. Its first leader epoch identifies it. A
+/// coordinator runs for exactly one term. One term can span several epochs, because the epoch can increase without a leader
+/// change, for example when a reassignment completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Term {
     pub(super) topic_id: TopicId,

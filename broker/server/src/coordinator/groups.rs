@@ -67,8 +67,8 @@ impl Kind for Coordinator {
         in_batches(records.iter().map(GroupRecord::encode), now, compression)
     }
 
-    /// Offset tombstones are independent of each other, so they may be split. Records that change the state of one group must
-    /// stay together. An offset commit that is too large is rejected, as in Kafka.
+    /// Offset tombstones are independent of each other, so they may go into different batches. Records that change the state of
+    /// one group must stay in one batch. An offset commit is never split: if it is too large, it is rejected, as in Kafka.
     fn may_split(first: &GroupRecord, second: &GroupRecord) -> bool {
         match (first, second) {
             (GroupRecord::Pending { .. } | GroupRecord::Offset { value: Some(_), .. }, _) => false,

@@ -12,14 +12,14 @@ use milena_core::partition::AppendOrigin;
 use milena_protocol::records::{BatchBuilder, BatchError, Compression, NewRecord, RecordBatch};
 use milena_protocol::{DecodeError, LeaderEpoch, Timestamp, TopicId};
 
-/// A batch is closed before it grows beyond this, so that it stays below the default `max.message.bytes`. If the topic
-/// has a lower limit, the coordinator task splits the batch where [`Kind::may_split`] allows it.
+/// The size limit at which a new batch is started. It is below the default `max.message.bytes`. If the topic has a lower limit,
+/// the coordinator task splits the batch where [`Kind::may_split`] allows it.
 const BATCH_BYTES_MAX: usize = 1_000_000;
 
 /// The result of one state machine step.
 pub(super) type OutcomeOf<K> = Outcome<<K as Machine>::Record, <K as Machine>::Reply, <K as Machine>::Effect>;
 
-/// A batch and its origin, which selects how the log validates it.
+/// A batch and its origin. The origin determines how the log validates the batch.
 pub(super) type Encoded = (RecordBatch, AppendOrigin);
 
 /// A kind of coordinator.
@@ -49,8 +49,8 @@ pub(crate) trait Kind:
     /// Encodes the records of one step as batches, in order.
     fn encode(records: &[Self::Record], now: Timestamp, compression: Compression) -> Vec<Encoded>;
 
-    /// Returns true if a batch may be split between these two adjacent records when the log rejects it as too large. A split
-    /// batch is not atomic: the log may store the first record without the second.
+    /// Returns true if a batch may be split between these two adjacent records. Called when the log rejects the batch as too
+    /// large. A split batch is not atomic: the log may store the first record without the second.
     fn may_split(_first: &Self::Record, _second: &Self::Record) -> bool {
         true
     }

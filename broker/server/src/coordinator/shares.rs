@@ -53,7 +53,8 @@ impl Coordinators<ShareStates> {
             return Ok(());
         }
         let moved = spawn_blocking(move || {
-            // Flush first, or a power loss could keep the new log start offset but lose the snapshots that replace the records.
+            // Flush the new snapshots before deleting the old records that they replace. Otherwise a power loss could keep the
+            // new log start offset but lose the snapshots.
             partition.flush().map_err(|_| ErrorCode::KafkaStorageError)?;
             let offset = partition.plan_new_start(before.log_end)?;
             partitions

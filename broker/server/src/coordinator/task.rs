@@ -2,8 +2,9 @@
 //! resulting records, and responds once they are committed.
 //!
 //! The task stops when it is cancelled or when the broker loses the leadership. Waiting callers then get NOT_COORDINATOR, and the
-//! next leader rebuilds the state machine from the log. The effects of a step are executed once its records are committed. They
-//! are cancelled when the task stops, because the next coordinator produces them again.
+//! next leader rebuilds the state machine from the log. The state machine can also return effects: actions outside its log, such
+//! as writing transaction markers. An effect is executed once the records that were returned with it are committed. Effects are
+//! cancelled when the task stops, because the next coordinator produces them again.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -150,8 +151,8 @@ struct ActiveCoordinator<K: Kind, J> {
     stop: CancellationToken,
     waiting: HashMap<CallId, oneshot::Sender<Result<K::Reply, ErrorCode>>>,
     pending_replies: VecDeque<PendingReplies<K>>,
-    /// At most one entry has `is_repeated` set. The others result from records, for example one commit or abort decision per
-    /// transactional id.
+    /// Effects that wait for a commit. At most one entry has `is_repeated` set. Every other entry belongs to appended records,
+    /// for example to the one commit or abort decision of a transactional id.
     pending_effects: VecDeque<PendingEffects<K>>,
     next_call_id: u64,
     /// The offset after the last append.
@@ -194,8 +195,8 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
         now
     }
 
-    /// Handles an expired deadline. A request that arrived while this broker was stalled may extend the deadline, so this first
-    /// yields to the connections and handles the queued requests.
+    /// Handles an expired deadline. If this broker was stalled, a request that extends the deadline may still be unread. This
+    /// function therefore first lets the connection tasks run, and handles the queued requests.
     async fn on_deadline(&mut self, calls: &mut mpsc::Receiver<Call<K>>) -> Result<(), Resigned> {
         tokio::task::yield_now().await;
         let room = PENDING_REPLIES_MAX.saturating_sub(self.pending_replies.len());
@@ -230,7 +231,8 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
             for (call_id, _) in outcome.replies {
                 self.respond(call_id, Err(client_error_code(code)));
             }
-            // A full disk is no reason to resign: appends succeed again once space is free.
+            // Stop only if the leadership is lost. Keep running with a full disk, because appends succeed again once space is
+            // free.
             let resigned = matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
             return if resigned { Err(Resigned) } else { Ok(()) };
         }
@@ -270,8 +272,8 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
         Ok(())
     }
 
-    /// Splits a batch that exceeds the topic's `max.message.bytes` at the allowed position closest to its middle, and appends
-    /// both parts.
+    /// Splits a batch that exceeds the topic's `max.message.bytes`, and appends both parts. The split is as close to the middle
+    /// as `Kind::may_split` allows.
     fn append_halves(&mut self, records: &[K::Record]) -> Result<(), ErrorCode> {
         let allowed = (1..records.len()).filter(|at| K::may_split(&records[*at - 1], &records[*at]));
         let at = allowed.min_by_key(|at| at.abs_diff(records.len() / 2)).ok_or(ErrorCode::MessageTooLarge)?;

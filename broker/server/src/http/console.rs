@@ -18,8 +18,8 @@ use view::BrokerView;
 /// Nice value of the console thread. Clients have priority, and the console still gets a tenth of a busy core.
 const NICENESS: i32 = 10;
 
-/// Serves the console until `stop` is cancelled, if it has an address. If the console cannot start, the broker continues without
-/// it.
+/// Serves the console until `stop` is cancelled. Does nothing if no console address is configured. If the console cannot start,
+/// the broker continues without it.
 pub(crate) fn start(broker: &Arc<Broker>, stop: &CancellationToken) {
     let listen = broker.config.console.listen.as_deref().map(str::trim).filter(|listen| !listen.is_empty());
     if let Some(Err(error)) = listen.map(|listen| serve(broker, listen, stop.clone())) {
@@ -54,8 +54,8 @@ fn serve(broker: &Arc<Broker>, listen: &str, stop: CancellationToken) -> anyhow:
 }
 
 /// Selects the listener that the console uses for its users' requests. If any client listener requires certificates, an
-/// unauthenticated listener may be reserved for administrators. The console then uses the unauthenticated listener only if
-/// `MILENA_CONSOLE_LISTENER` names it.
+/// unauthenticated listener might be intended only for administrators. In that case, the console uses the unauthenticated
+/// listener only if `MILENA_CONSOLE_LISTENER` names it.
 fn listener(config: &Config) -> anyhow::Result<&Listener> {
     let client_listeners = || config.listeners.iter().filter(|listener| !listener.is_controller);
     let needs_certificate = |listener: &Listener| config.security.needs_certificate(&listener.name);
@@ -75,7 +75,7 @@ fn listener(config: &Config) -> anyhow::Result<&Listener> {
         inter_broker.into_iter().chain(client_listeners()).find(|listener| listener.protocol.has_sasl());
     let is_open = config.access.is_none() && !client_listeners().any(needs_certificate);
     with_sasl.or(inter_broker.filter(|_| is_open)).context(
-        "this broker requires certificates or ACLs but has no SASL listener: add one, or set an unauthenticated listener in \
+        "this broker requires certificates or ACLs but has no SASL listener: add one, or name an unauthenticated listener in \
          MILENA_CONSOLE_LISTENER",
     )
 }

@@ -28,8 +28,8 @@ mod state;
 pub(crate) use end_offsets::EndOffsetCache;
 use groups::Groups;
 
-/// Maximum number of concurrent scrapes; further scrapes wait. Each one uses a blocking thread, even after its client has
-/// disconnected.
+/// Maximum number of concurrent scrapes; further scrapes wait. A running scrape occupies a blocking thread until it finishes,
+/// even if its client has disconnected.
 const SCRAPES_MAX: usize = 4;
 
 const SYNC_TIME: Family = family(

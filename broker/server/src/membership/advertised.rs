@@ -1,9 +1,9 @@
 //! Advertised addresses that change while the broker runs, such as the addresses of load balancers and nodes.
 //!
-//! `advertised.listeners.file` names a properties file that all brokers of a cluster share. Each line has the form `<node
-//! id>.<LISTENER>=host:port` and overrides `advertised.listeners`. If a line has only a port, the host from
+//! `advertised.listeners.file` names a properties file that all brokers of a cluster share. Each line has the form
+//! `<node id>.<LISTENER>=host:port` and overrides `advertised.listeners`. If a line has only a port, the host from
 //! `advertised.listeners` is kept. If a line has no address, the listener is not advertised. The broker reads the file every
-//! [`POLL_INTERVAL`] and registers again when its own lines change.
+//! [`POLL_INTERVAL`] and registers again when the lines with its node id change.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;

@@ -1,7 +1,7 @@
 //! Registers this node as a controller, so that the metadata has its endpoints and supported features (KIP-919).
 //!
-//! While the registration in the metadata is missing or outdated, the node sends it to the active controller, which may be the
-//! node itself.
+//! While the registration in the metadata is missing or outdated, the node sends a new registration to the active controller,
+//! which may be the node itself.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Detects immediately that a broker process has exited. The session timeout would detect it only seconds later.
 //!
-//! The active controller probes a broker when the connection that carried its heartbeats closes. It also probes every unfenced
-//! broker at the start of its own term. A probe resolves the broker's registered inter-broker address again and connects to it:
+//! The active controller probes a broker when that broker's heartbeat connection closes. A controller also probes every unfenced
+//! broker when it becomes the active controller. A probe resolves the broker's registered inter-broker address again and connects
+//! to it:
 //!
 //! - If the connection is refused twice in a row, the process has exited and the broker is fenced.
 //! - If the connection is accepted and closed soon after, the probe retries: an exiting process closes its sockets one by one.
@@ -9,8 +10,9 @@
 //!   only after `broker.session.timeout.ms`.
 //!
 //! The address of a proxy, such as a Kubernetes Service, does not show the state of the process. Brokers must not register such
-//! an address for their inter-broker listener. Other listeners may be reachable only by clients, so a controller without the
-//! broker role probes only if `inter.broker.listener.name` is also set in its configuration.
+//! an address for their inter-broker listener. Only the inter-broker listener is probed, because other listeners may be reachable
+//! only by clients. A controller without the broker role knows that listener only from its own `inter.broker.listener.name`, so
+//! it probes only if that key is set.
 
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -180,7 +182,7 @@ async fn try_connect(host: &str, port: u16) -> ConnectOutcome {
         Ok(stream) => stream,
         Err(outcome) => return outcome,
     };
-    // A broker sends nothing before it receives a request.
+    // A broker sends nothing before it receives a request, so this read only detects whether the connection closes.
     match tokio::time::timeout(ALIVE_AFTER, stream.read(&mut [0])).await {
         Err(_) | Ok(Ok(1..)) => ConnectOutcome::StayedOpen,
         Ok(Ok(0) | Err(_)) => ConnectOutcome::Dropped,

@@ -83,8 +83,9 @@ pub(crate) struct Incarnation {
 }
 
 impl Incarnation {
-    /// Creates the incarnation that follows `last`. If the last process was killed before it saw the result of its registration,
-    /// only the controller knows whether the registration succeeded. The new process then reuses the same incarnation id.
+    /// Creates the identity of this process from `last`, the saved state of the broker's previous process. If the last process
+    /// was killed before it saw the result of its registration, only the controller knows whether the registration succeeded. The
+    /// new process then reuses the same incarnation id.
     fn after(last: Option<BrokerRun>, dirs: Vec<Uuid>) -> Self {
         Self {
             id: last.and_then(|run| run.registers_as).unwrap_or_else(Uuid::new_v4),
@@ -251,12 +252,13 @@ impl Member {
         let mut request = self.registration.clone();
         request.features = features(&self.quorum.committed());
         request.listeners = self.addresses.apply(&request.listeners);
-        // When a running broker registers again, it has lost no data since its previous epoch.
+        // A broker that registers again without a restart has lost no data. It reports this by sending the epoch that it had so
+        // far.
         request.previous_broker_epoch = epoch_before.unwrap_or(request.previous_broker_epoch);
         match self.controller.send_within(&request, self.request_timeout).await {
             Ok(response) if response.error_code == 0 => {
                 let broker_epoch = response.broker_epoch;
-                tracing::info!(broker_epoch, "registered");
+                tracing::info!(broker_epoch, "broker registered with the controller");
                 if epoch_before.is_some() {
                     drop(self.partitions.mark_run(BrokerRun { broker_epoch, registers_as: None }));
                 }
@@ -364,7 +366,8 @@ pub(crate) fn registration(
     }
 }
 
-/// Returns the features that this broker supports, plus finalized features that it tolerates without implementing them.
+/// Returns the features to list in the registration. Besides the implemented features, the list has finalized features that this
+/// broker does not implement but can run with.
 fn features(image: &MetadataImage) -> Vec<Feature> {
     let range =
         |name: ByteString, min, max| Feature { name, min_supported_version: min, max_supported_version: max };

@@ -29,7 +29,7 @@ impl Listener {
         self.rejected.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a connection that a limit delayed before it was accepted.
+    /// Counts a connection that was accepted late because a connection limit was reached.
     pub(crate) fn delayed(&self) {
         self.delayed.fetch_add(1, Ordering::Relaxed);
     }

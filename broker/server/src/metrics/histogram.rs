@@ -1,4 +1,4 @@
-//! A histogram of atomics: an observation is two relaxed additions and takes no lock.
+//! A lock-free histogram. Recording a value takes two atomic additions with `Ordering::Relaxed`.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -92,7 +92,7 @@ impl Histogram {
         self.counts.iter().chain([&self.above]).map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// Returns the sum of all values, in observed units.
+    /// Returns the sum of all values, in the unit in which they were recorded (nanoseconds or bytes).
     pub(crate) fn sum(&self) -> u64 {
         self.sum.load(Ordering::Relaxed)
     }

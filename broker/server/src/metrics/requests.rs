@@ -8,8 +8,8 @@
 //! | send | the handler completes | the response is written, after all earlier responses |
 //! | total | the request's last byte is read | the response is written |
 //!
-//! Recording a request costs four clock reads and about a dozen relaxed additions. The series are looked up in a table by API
-//! key. An API appears on the metrics page after its first request.
+//! Recording a request costs four clock reads and about a dozen relaxed atomic additions. The series are looked up in a table by
+//! API key. An API appears on the metrics page after its first request.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -77,7 +77,7 @@ pub(crate) struct Totals {
 pub(crate) struct Timing {
     key: i16,
     arrived: Instant,
-    /// The start of the handler. After the first poll, the time when that poll returned.
+    /// Initially the time when the handler started. After the handler's first poll, it is the time when that poll returned.
     local: Instant,
     completed: Option<Instant>,
 }

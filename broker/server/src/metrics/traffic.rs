@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use milena_core::clamp;
 use milena_protocol::TopicId;
 
-/// The traffic counters of one topic, updated with relaxed additions.
+/// The traffic counters of one topic, updated with relaxed atomic additions.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pub(crate) received_bytes: AtomicU64,

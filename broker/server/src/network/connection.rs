@@ -3,13 +3,14 @@
 //! A single task owns the socket. It reads frames and starts each request by polling its handler once. Unfinished requests wait
 //! in a queue, and the front of the queue is the next response to send. Work that must happen in request order (an append, a
 //! message to a coordinator) runs before a handler's first await. Pipelined produce requests are therefore appended in order, and
-//! wait for replication concurrently. A request that fails in this first step waits for the earlier requests through its
-//! [`PipelinePosition`](crate::request::PipelinePosition).
+//! wait for replication concurrently. If this ordered work fails, the handler can wait for the earlier requests and then retry.
+//! It waits through its [`PipelinePosition`](crate::request::PipelinePosition).
 //!
-//! Limits: `socket.request.max.bytes` per frame, [`REQUESTS_IN_FLIGHT_MAX`] requests per connection, and the broker's
-//! [`RequestMemory`](crate::request::memory::RequestMemory) once more than [`UNACCOUNTED_FRAME_BYTES_MAX`] of a frame have
-//! arrived. A length prefix does not reserve memory. The buffer grows with the bytes that arrive, or to the size of the previous
-//! frame, at most [`READ_AHEAD_BYTES_MAX`]. An idle connection holds no buffer.
+//! Limits: `socket.request.max.bytes` per frame, and [`REQUESTS_IN_FLIGHT_MAX`] requests per connection. After more than
+//! [`UNACCOUNTED_FRAME_BYTES_MAX`] bytes of a frame have arrived, the frame also counts against the broker's
+//! [`RequestMemory`](crate::request::memory::RequestMemory). A length prefix does not reserve memory. The buffer grows with the
+//! bytes that arrive. It can also grow in advance to the size of the previous frame, up to [`READ_AHEAD_BYTES_MAX`]. An idle
+//! connection holds no buffer.
 //!
 //! Nothing is read while a response is being written. A client that never reads therefore holds at most [`RESPONSE_BYTES_MAX`]
 //! plus one response and one buffer. Its connection is closed after `connections.max.idle.ms`, or sooner if the broker's
@@ -54,8 +55,8 @@ const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 /// Number of bytes by which the read buffer grows at a time, until the client has sent a larger frame.
 const READ_CHUNK_BYTES: usize = 16 * 1024;
-/// After a larger frame, the buffer grows by the size of the last frame, up to this limit. A client's frames have similar sizes,
-/// so most arrive in one read, in a buffer that is just large enough.
+/// If the previous frame was larger than [`READ_CHUNK_BYTES`], the read buffer grows by the size of that frame, up to this limit.
+/// A client's frames have similar sizes, so most arrive in one read, in a buffer that is just large enough.
 const READ_AHEAD_BYTES_MAX: usize = 128 * 1024;
 /// A frame is charged to [`RequestMemory`](crate::request::memory::RequestMemory) only after more than this many of its bytes
 /// have arrived.
@@ -232,7 +233,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Waits for the next event: the front response is ready, bytes arrive, `stop` is cancelled, or the idle timeout expires.
+    /// Waits for the next event: the response to the oldest request is ready, bytes arrive, `stop` is cancelled, or the idle
+    /// timeout expires.
     async fn step(&mut self, stop: &CancellationToken) -> std::io::Result<Step> {
         if let Some(until) = self.origin.meter.muted_until().filter(|_| !stop.is_cancelled()) {
             return Ok(self.step_muted(until, stop).await);
@@ -269,7 +271,7 @@ impl Connection<'_> {
 
     fn idle_end(&self) -> CloseReason {
         self.broker.metrics.connections.for_listener(&self.origin.listener.name).expired();
-        Some("idle for connections.max.idle.ms".to_owned())
+        Some("idle for longer than connections.max.idle.ms".to_owned())
     }
 
     fn end_of_stream(&self) -> CloseReason {
@@ -315,7 +317,7 @@ impl Connection<'_> {
                 Close::with_reason(if is_tls {
                     "the client uses TLS, but this listener is plaintext".to_owned()
                 } else {
-                    format!("request of {declared} bytes is outside 0..={bytes_max}")
+                    format!("request of {declared} bytes is outside the allowed range of 0 to {bytes_max}")
                 })
             })?;
         if self.buffer.len() < 4 + length && self.buffer.len() > UNACCOUNTED_FRAME_BYTES_MAX {
@@ -359,8 +361,9 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Reads once, and never past the end of the frame, because a byte of the next frame would keep the whole buffer alive. Only
-    /// the time spent waiting for the client counts against the budget, not the wait for memory.
+    /// Reads once, and never past the end of the frame. If the buffer also held a byte of the next frame, the large buffer could
+    /// not be freed after this request. Only the time spent waiting for the client counts against the budget, not the wait for
+    /// memory.
     async fn receive(&mut self, length: usize, budget: &mut IoTimeBudget) -> Result<usize, Close> {
         loop {
             let limits = if self.broker.request_memory.has_waiters() { UNDER_PRESSURE } else { ARRIVAL };

@@ -1,7 +1,7 @@
 //! The listeners. They bind first, accept connections once the broker is ready, and stop on request.
 //!
-//! Binding happens before recovery, so that the port assigned for a configured port 0 is known when the broker registers. Early
-//! clients also wait in the backlog instead of getting "connection refused".
+//! Binding happens before recovery, so that the broker knows its ports when it registers. This matters for port 0, where the
+//! operating system chooses the port. Early clients also wait in the backlog instead of getting "connection refused".
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use crate::runtime::task;
 /// Delay after an accept that failed because of a lack of file descriptors or memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Maximum number of throttled connections that are kept open before they are closed. Further ones are closed immediately.
+/// A throttled connection is closed after a delay. At most this many connections wait for that delay; further throttled
+/// connections are closed immediately.
 const HELD_MAX: usize = 1_000;
 
 /// A listener with its socket.

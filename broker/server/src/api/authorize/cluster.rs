@@ -24,8 +24,8 @@ macro_rules! open {
     };
 }
 
-/// Implements `Guard` for requests that need one operation on the cluster and are rejected with a top-level error code. Some
-/// responses also have an error message.
+/// Implements `Guard` for requests that need permission for one operation on the cluster. A denied request gets a top-level error
+/// code. Some responses also have an error message.
 macro_rules! whole_request {
     ($($operation:ident $($message:ident)?: $($request:ident),*;)*) => {
         $(whole_request! { @each $operation [$($message)?] $($request)* })*

@@ -237,7 +237,7 @@ fn one_group(request: &mut OffsetFetchRequest, access: &Access) -> GuardOutcome<
 }
 
 fn many_groups(request: &mut OffsetFetchRequest, access: &Access) -> GuardOutcome<OffsetFetchResponse> {
-    // The handler responds only to the first entry of each group.
+    // Remove repeated entries for the same group, because the handler responds only to the first entry.
     let mut group_ids = BTreeSet::new();
     request.groups.retain(|group| group_ids.insert(group.group_id.clone()));
     let mut denied_topics_by_group = BTreeMap::new();

@@ -61,8 +61,8 @@ macro_rules! session_apis {
 
 session_apis! { ShareFetchRequest, ShareAcknowledgeRequest }
 
-/// Implements `Guard` for describe requests. A whole group is rejected if one of the listed assignments contains a topic that the
-/// client may not describe.
+/// Implements `Guard` for describe requests. The client needs the Describe permission on every topic that is assigned to a
+/// member. Otherwise the description of the whole group is replaced by an error.
 macro_rules! descriptions {
     ($($api:ident::$request:ident: $($assignment:ident),*;)*) => {
         $(impl Guard for $request {

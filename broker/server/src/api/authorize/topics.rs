@@ -60,7 +60,8 @@ impl Guard for ProduceRequest {
     }
 }
 
-/// The handler checks a consumer's Read permission for each partition, because a fetch session lists a partition only once.
+/// The handler, not this guard, checks a consumer's Read permission. With a fetch session, a request also reads partitions that
+/// only an earlier request listed.
 impl Guard for FetchRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<FetchResponse> {
         let replica = if access.version < 15 { self.replica_id } else { self.replica_state.replica_id };
@@ -290,7 +291,8 @@ impl Access {
     }
 }
 
-/// The handler checks the topics, because pages and cursors may only count those that the client may describe.
+/// The handler checks the topics, because it must remove the denied topics before it splits the result into pages and sets the
+/// cursor.
 impl Guard for DescribeTopicPartitionsRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeTopicPartitionsResponse> {
         let access = access.clone();

@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn (key 24, versions 0-5): adds partitions to a transaction, or verifies that they are part of it.
 //!
 //! - Producers send versions 0 to 3, with one transaction. Brokers send later versions before they append the first batch of a
-//!   transaction (KIP-890). Partitions that brokers add use transaction version 2.
+//!   transaction (KIP-890). When a broker adds a partition, the coordinator uses transaction version 2.
 //! - One invalid partition fails all partitions. An unknown partition gets UNKNOWN_TOPIC_OR_PARTITION, an internal topic gets
 //!   TOPIC_AUTHORIZATION_FAILED, and the others get OPERATION_NOT_ATTEMPTED.
 //! - With `verify_only`, a partition that is not in the transaction gets TRANSACTION_ABORTABLE.

@@ -1,7 +1,7 @@
 //! AddRaftVoter (key 80, versions 0-1): promotes an observer of the metadata quorum to a voter (KIP-853).
 //!
-//! - The leader requests the supported `kraft.version` levels from the new voter, and adds it if its log has caught up. The error
-//!   is REQUEST_TIMED_OUT if the node lags behind, and DUPLICATE_VOTER if it is already a voter.
+//! - The leader asks the node which `kraft.version` levels it supports. The node is added only if its log has caught up with the
+//!   leader's log. The error is REQUEST_TIMED_OUT if the node lags behind, and DUPLICATE_VOTER if it is already a voter.
 //! - The response is sent when the new voter set is committed. Version 1 can request a response as soon as the set is appended.
 //! - UNSUPPORTED_VERSION if the voters are configured statically.
 

@@ -3,7 +3,7 @@
 //!
 //! - Each entity is changed atomically and independently of the others. An invalid entry gets INVALID_REQUEST.
 //! - A null name selects the default entity. An operation with `remove` deletes a quota.
-//! - An address may be a host name. It is resolved now and again whenever quotas change.
+//! - An address may be a host name. The name is resolved during this request, and also each time that quotas change.
 //! - `validate_only` returns the same response but changes nothing.
 
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ pub(crate) async fn handle(
     AlterClientQuotasResponse { entries: results.into_iter().map(result).collect(), ..Default::default() }
 }
 
-/// Returns the host names among the IP entities that resolve to an address.
+/// Resolves the host names in the IP entities. Returns the names that were resolved successfully.
 async fn resolvable_hosts(entries: &[RequestEntryData]) -> BTreeSet<ByteString> {
     let requested =
         entries.iter().flat_map(|entry| &entry.entity).filter(|requested| &*requested.entity_type == IP);

@@ -7,7 +7,7 @@
 //! - The response is sent when the change is in this broker's metadata image and is applied to its logs.
 //!
 //! Deliberate difference: Apache Kafka never responds to a request with a duplicate resource, because
-//! `AlterConfigsResponse.errors` fails on it.
+//! `AlterConfigsResponse.errors` fails on the duplicate.
 
 use std::sync::Arc;
 

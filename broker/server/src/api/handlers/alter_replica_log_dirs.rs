@@ -3,7 +3,8 @@
 //! - A directory is identified by its absolute path. An unknown directory gets LOG_DIR_NOT_FOUND, an offline directory
 //!   KAFKA_STORAGE_ERROR, and a cordoned directory INVALID_REPLICA_ASSIGNMENT (KIP-1066).
 //! - If the replica is already in the target directory, it stays there, and any ongoing move is cancelled.
-//! - A replica that is not on this broker gets REPLICA_NOT_AVAILABLE. If it is assigned later, it is created in the directory.
+//! - A replica that is not on this broker gets REPLICA_NOT_AVAILABLE. If the replica is later assigned to this broker, it is
+//!   created in the requested directory.
 //! - No move starts while any directory is offline (KAFKA_STORAGE_ERROR).
 //! - The response does not wait for the move. DescribeLogDirs shows the progress.
 

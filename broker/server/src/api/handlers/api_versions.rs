@@ -1,12 +1,13 @@
-//! ApiVersions (key 18, versions 0-4): returns the APIs of this listener and the cluster's feature levels that Milena supports.
+//! ApiVersions (key 18, versions 0-4): returns the APIs of this listener and the feature levels of the cluster.
 //!
 //! - A version above the supported range gets a version 0 response with UNSUPPORTED_VERSION and the version range of this API, so
 //!   that a newer client can retry with a lower version (KIP-511).
 //! - From version 3, the client sends its software name and version. A malformed value gets INVALID_REQUEST.
 //! - Produce is advertised from version 0, although versions 0 to 2 were removed. Otherwise old versions of librdkafka disable
 //!   features (KAFKA-18659).
-//! - A feature level that Apache Kafka finalized but Milena does not implement stays in the metadata and is not reported, because
-//!   transactional producers choose their protocol by `transaction.version`.
+//! - A cluster that ran Apache Kafka can have a finalized feature level that Milena does not implement. That level stays in the
+//!   metadata, but the response omits it so that clients do not rely on it. For example, transactional producers choose their
+//!   protocol by `transaction.version`.
 //! - Versions below 4 omit features whose minimum level is 0, because older clients cannot read them (KAFKA-17492).
 
 use std::sync::Arc;

@@ -24,7 +24,8 @@ pub(crate) async fn handle(
     let registered = RegistrationId { broker: NodeId(request.broker_id), epoch: request.broker_epoch };
     match broker.quorum.submit_for_peer(request).await.flatten() {
         Ok(heartbeat) => {
-            // If this connection closes, the broker process may have exited.
+            // Remember which broker uses this connection. When the connection closes, the failure detector checks whether that
+            // broker's process has exited.
             context.heartbeat_source.record(registered);
             BrokerHeartbeatResponse {
                 is_caught_up: heartbeat.is_caught_up,

@@ -59,8 +59,8 @@ async fn heartbeat(
     })
 }
 
-/// Finds the topics that match `pattern` and stores them in the group. After a failure, the coordinator reports the pattern as
-/// unresolved again on a later heartbeat.
+/// Finds the topics that match `pattern` and stores them in the group. If this fails, the coordinator still reports the pattern
+/// as unresolved, so a later heartbeat tries again.
 async fn resolve(broker: &Broker, context: &RequestContext, group: ByteString, pattern: ByteString) {
     let (image, access) = (broker.image(), Access::for_request(broker, context, "ConsumerGroupHeartbeat"));
     let resolved = spawn_blocking(move || {

@@ -1,4 +1,4 @@
-//! The internal topics of the coordinators. Each topic is created on the first lookup of a key.
+//! The internal topics of the coordinators. Each topic is created when one of its coordinators is first looked up.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(super) async fn partition_for<K: Kind>(
         return Ok(partition);
     }
     // Take the creation lock in a separate task. This handler is not polled while it waits behind earlier requests of its
-    // connection, so it would hold the lock for that whole time.
+    // connection. If the handler held the lock itself, other callers would be blocked for that whole time.
     let (creator, context) = (broker.clone(), context.clone());
     let created = task::spawn(async move {
         let _guard = coordinators(&creator).creation().await;

@@ -1,9 +1,10 @@
 //! CreateDelegationToken (key 38, versions 1-3): creates a temporary credential that authenticates as its owner (KIP-48).
 //!
-//! - The owner is the client. From version 3 it can be another user, which needs CREATE_TOKENS on that user (KIP-373).
+//! - By default, the client owns the token. From version 3, the client can name another user as the owner. The client then needs
+//!   the CREATE_TOKENS permission on that user (KIP-373).
 //! - The response contains the token's secret, but the metadata records do not. The secret is the token id, signed with
 //!   `delegation.token.secret.key`.
-//! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client is not authenticated, or authenticated with a token.
+//! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client is not authenticated, or if it used a token to authenticate.
 //! - DELEGATION_TOKEN_AUTH_DISABLED if the secret key is not set.
 //! - INVALID_PRINCIPAL_TYPE if the owner or a renewer is not a user. Apache Kafka accepts any owner type, and authenticates all
 //!   tokens as users.

@@ -2,8 +2,8 @@
 //!
 //! - The response is sent when the topics are in this broker's metadata image and their logs are open, so that the client's next
 //!   Metadata response includes them (librdkafka #4970). REQUEST_TIMED_OUT after `timeout_ms`; the topics may still be created.
-//! - The value -1 selects `num.partitions` or `default.replication.factor`. Neither count may be set together with manual
-//!   assignments.
+//! - The value -1 selects `num.partitions` or `default.replication.factor`. With manual assignments, the partition count and the
+//!   replication factor must both be -1.
 //! - `validate_only` returns the same response but creates nothing.
 //! - `core::controller` validates names, counts, assignments and configs, and uses Kafka's error messages.
 //! - A client that exceeds its `controller_mutation_rate` is throttled. From version 6, its topics get THROTTLING_QUOTA_EXCEEDED.
@@ -87,18 +87,18 @@ pub(crate) async fn auto_create(
         .map(|(topic, code, message)| {
             let message = message.as_deref();
             tracing::info!(%topic, %code, message, "topic was not auto-created");
-            // The client will retry, and a later attempt can create the topic.
+            // Report a throttled topic as unknown. The client then retries, and a later attempt can create the topic.
             let is_throttled = code == ErrorCode::ThrottlingQuotaExceeded;
             (topic, if is_throttled { ErrorCode::UnknownTopicOrPartition } else { code })
         })
         .collect()
 }
 
-/// The principal that is authorized to create a topic automatically.
+/// The principal whose permissions are checked when a topic is created automatically.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Creator {
     Client,
-    /// This node. Used for coordinator topics, because clients use them without any permission on them.
+    /// This node. Used for coordinator topics, because a client needs no permission on these topics to use a coordinator.
     Node,
 }
 

@@ -1,4 +1,4 @@
-//! DeleteGroups (key 42, versions 0-2): remove groups without members, their offsets included.
+//! DeleteGroups (key 42, versions 0-2): deletes empty groups and their committed offsets.
 //!
 //! - Each group is handled independently. A group with members gets NON_EMPTY_GROUP, and an unknown group gets
 //!   GROUP_ID_NOT_FOUND.

@@ -1,7 +1,7 @@
 //! DescribeClientQuotas (key 48, versions 0-1): returns the quotas of the entities that match a filter (KIP-546).
 //!
 //! - Each filter component has an entity type and matches one name, the default entity, or any entity of that type. An entity
-//!   must match all components. With `strict`, it must not have any other entity type.
+//!   must match all components. With `strict`, the entity may have only the entity types that the filter lists.
 //! - An empty filter matches all entities, or none with `strict`.
 //! - An invalid component gets INVALID_REQUEST, and an unknown entity type gets UNSUPPORTED_VERSION. In both cases `entries` is
 //!   null.

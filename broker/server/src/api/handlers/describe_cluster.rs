@@ -2,7 +2,7 @@
 //!
 //! - A broker listener returns the brokers, and a controller listener returns the controllers (KIP-919). From version 1, a
 //!   request for the other endpoint type gets MISMATCHED_ENDPOINT_TYPE.
-//! - Fenced brokers are omitted unless the request includes them (version 2).
+//! - Fenced brokers are omitted unless the request asks for them (version 2).
 //! - On a broker listener, the controller id is a random live broker, because clients cannot reach the controllers (KIP-590). On
 //!   a controller listener, it is the active controller.
 

@@ -2,8 +2,8 @@
 //!
 //! - Resources are topics, brokers, groups and client metrics subscriptions. An empty broker name selects the cluster-wide
 //!   dynamic configs.
-//! - All keys of the resource are listed, set or not, unless the request lists specific keys. Kafka's internal keys are listed
-//!   only if they are set.
+//! - If the request names no keys, the response lists all keys of the resource, including unset keys. Kafka's internal keys are
+//!   listed only if they are set.
 //! - The first synonym is the effective value. Synonyms and documentation (from version 3) are included on request.
 //! - Passwords are marked as sensitive, and their values are null.
 //! - A response contains at most [`ENTRIES_MAX`] configs. Further resources get POLICY_VIOLATION. This is a deliberate

@@ -2,7 +2,7 @@
 //!
 //! - A null topic list selects all partitions on this broker. Partitions that are not on this broker are omitted, and so are
 //!   topics without a partition here.
-//! - The size of a log is the size of its segments, without indexes. The lag of a current log is 0.
+//! - The size of a log is the size of its segments, without indexes. The lag is 0, except for a future log (see below).
 //! - A log that is being moved into the directory is reported as a future log. Its lag is the number of offsets that remain to be
 //!   copied.
 //! - A full or failed directory has KAFKA_STORAGE_ERROR. A full directory still reports the sizes of its logs.

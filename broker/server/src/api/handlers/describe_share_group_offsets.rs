@@ -2,7 +2,7 @@
 //!
 //! - If the request has no topic list, the response contains every partition for which the group has state.
 //! - An unknown partition, or a partition without a start offset, has offset -1.
-//! - Version 1 adds the lag: the number of records from the start offset whose delivery is not complete (KIP-1226).
+//! - Version 1 adds the lag: the number of records, at or after the start offset, that have not completed delivery (KIP-1226).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! - Topics are sorted by name. An empty topic list selects all topics.
 //! - A page contains at most `response_partition_limit` partitions, bounded by `max.request.partition.size.limit`. The cursor in
 //!   the response points to the first partition of the next page.
-//! - The cursor in a request skips all earlier partitions. It must point to one of the requested topics.
+//! - The cursor in a request skips all earlier partitions. The cursor must point to one of the requested topics.
 //! - Pages and cursors contain only topics that the client may describe. Other requested topics get TOPIC_AUTHORIZATION_FAILED.
 //! - Unknown topics get UNKNOWN_TOPIC_OR_PARTITION, and invalid names get INVALID_TOPIC_EXCEPTION.
 
@@ -70,7 +70,7 @@ fn is_valid(cursor: &RequestCursor, topics: &[TopicRequest]) -> bool {
     is_requested && cursor.partition_index >= 0
 }
 
-/// Returns the first page of `names`, which must be sorted and must not precede the cursor.
+/// Returns the first page of the topics in `names`. The names must be sorted, and must start at or after the cursor's topic.
 fn page(
     image: &MetadataImage,
     listener: &str,

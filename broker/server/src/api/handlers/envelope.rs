@@ -51,7 +51,8 @@ async fn handle_inner_request(
     }
     let (listener, heartbeat_source) = (context.listener.clone(), context.heartbeat_source.clone());
     let session = Session::forwarded(principal);
-    // The forwarding broker holds the client's connection, so that broker mutes it when the client is throttled.
+    // Use a separate meter, so that throttling does not mute the connection from the forwarding broker. That broker mutes the
+    // client's connection instead.
     let meter = Meter::default();
     let origin = Origin { peer: SocketAddr::new(address, 0), listener, session, heartbeat_source, meter };
     let response = dispatch::dispatch(broker, &origin, PipelinePosition::default(), frame)

@@ -1,15 +1,16 @@
 //! Fetch (key 1, versions 4-18): returns committed record batches, immediately or when enough bytes are available.
 //!
-//! - The response is immediate if `min_bytes` of records are available, a known partition has an error, a read stops at the end
-//!   of a segment while more records follow, or the wait time is zero. Otherwise the request waits for appends, at most
-//!   `max_wait_ms` and [`MAX_WAIT`]. An unknown partition does not affect the wait if the request also lists a known partition.
+//! - The response is immediate in four cases: (1) `min_bytes` of records are available; (2) a known partition has an error; (3) a
+//!   read stops at the end of a segment, and more records follow; (4) `max_wait_ms` is zero. Otherwise the request waits for
+//!   appends, at most `max_wait_ms` and [`MAX_WAIT`]. An unknown partition does not affect the wait if the request also lists a
+//!   known partition.
 //! - Only whole batches are returned. The first batch of the response may exceed `max_bytes` and `partition_max_bytes`, so that a
 //!   reader always makes progress. Records are never null. The broker's `fetch.max.bytes` also limits the response.
-//! - Records remain slices of segment files until they are written to the socket.
+//! - The response holds references to ranges of segment files. The records are read only when they are written to the socket.
 //! - From version 13, topics are identified by id (KIP-516). Epochs are checked before offsets (KIP-320). From version 12, a
 //!   reader with a diverging log gets the divergence offset (KIP-595). Version 16 reports the new leader (KIP-951).
 //! - With a fetch session, the request lists only changed partitions, and so does the response (version 7, KIP-227;
-//!   `milena_core::fetch_session`). A topic in the session that was deleted and recreated with the same name gets
+//!   `milena_core::fetch_session`). If a topic in the session was deleted and recreated with the same name, it gets
 //!   INCONSISTENT_TOPIC_ID. Without a session, the response contains every requested partition.
 //! - `read_committed` reads up to the last stable offset and also gets the aborted transactions (KIP-98).
 //! - A request with a replica id comes from a follower. A follower reads up to the log end offset, and `fetch.max.bytes` does not
@@ -207,7 +208,8 @@ impl<'a> Fetch<'a> {
         Ok(read)
     }
 
-    /// Returns true if the reader is an out-of-sync follower of a throttled partition and the replication quota is exceeded.
+    /// Returns true if the replication quota blocks this read. The quota applies only to out-of-sync followers of a throttled
+    /// partition.
     fn is_throttled(&self, partition: &Partition) -> bool {
         let Reader::Follower(follower) = &self.reader else { return false };
         partition.is_throttled_leader()

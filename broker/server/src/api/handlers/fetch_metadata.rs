@@ -2,8 +2,8 @@
 //!
 //! - Only the leader serves it. Other nodes respond with NOT_LEADER_OR_FOLLOWER and the leader's address.
 //! - The response contains the flushed batches after the replica's log end, committed or not. If there are none, the request
-//!   waits until new batches arrive or the high watermark exceeds the one that the replica reported (version 18, KIP-1166), at
-//!   most `max_wait_ms`.
+//!   waits for new batches, at most `max_wait_ms`. From version 18, the wait also ends when the leader's high watermark exceeds
+//!   the high watermark in the request (KIP-1166).
 //! - A replica whose log diverges gets the divergence offset (KIP-595). A replica whose log ends before the leader's log starts
 //!   gets the id of the snapshot to fetch (KIP-630).
 //! - The fetch offset shows how much of the log the replica has on disk. The leader uses it to advance the high watermark.

@@ -2,7 +2,8 @@
 //!
 //! - Resources are topics, brokers (an empty name means all brokers), groups and client metrics subscriptions. Each resource is
 //!   changed atomically and independently of the others.
-//! - APPEND and SUBTRACT work only on keys of type LIST. They start from the effective value or the default.
+//! - APPEND and SUBTRACT work only on keys of type LIST. They modify the key's current value, or its default if the key is not
+//!   set.
 //! - The resulting set of configs is validated as a whole. As in Apache Kafka, the error is INVALID_CONFIG for topics and groups,
 //!   and INVALID_REQUEST for brokers.
 //! - One request can at most double or halve the size of a thread pool.

@@ -2,8 +2,8 @@
 //!
 //! - Topics and live brokers are always listed. Client metrics subscriptions and groups are listed only while they have a config
 //!   set.
-//! - An empty type list selects all types. A type that the version does not support fails the whole request with
-//!   UNSUPPORTED_VERSION.
+//! - An empty type list selects all types. If the request lists a type that its API version does not support, the whole request
+//!   fails with UNSUPPORTED_VERSION.
 //! - A broker counts as live if it is unfenced and has the listener on which the request arrived.
 //!
 //! Version 0 is ListClientMetricsResources (KIP-714), which supports only client metrics subscriptions. Version 1 adds the other

@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     for listed in broker.coordinators.call_all(&filter).await {
         match listed {
             Ok(listed) => groups.extend(listed.into_iter().map(respond)),
-            // The partition has just moved; its new leader lists the groups.
+            // Another broker has just become the leader of this `__consumer_offsets` partition, and lists these groups instead.
             Err(ErrorCode::NotCoordinator) => {}
             Err(error) => return ListGroupsResponse { error_code: error.code(), ..Default::default() },
         }

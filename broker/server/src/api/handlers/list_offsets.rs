@@ -5,11 +5,12 @@
 //! - The special timestamps, with their first versions: -1 latest and -2 earliest (1), -3 largest timestamp (7, KIP-734), -4
 //!   earliest local (8, KIP-405), -5 latest tiered (9, KIP-1005), -6 earliest pending upload (11, KIP-1023). A negative timestamp
 //!   that the version does not support gets UNSUPPORTED_VERSION.
-//! - All data is local, so -4 returns the log start offset, and -5 and -6 return -1.
+//! - Milena has no tiered storage. Timestamp -4 therefore returns the log start offset, and timestamps -5 and -6 return offset
+//!   -1.
 //! - As in Apache Kafka, a partition that is listed twice gets a single INVALID_REQUEST result.
-//! - Results are bounded by the high watermark, by the last stable offset for `read_committed` (KIP-98), or by the log end offset
-//!   for a replica. On a new leader, the high watermark and the last stable offset are unreliable until the high watermark
-//!   reaches the start of the leader's epoch. Until then the error is OFFSET_NOT_AVAILABLE (KIP-207).
+//! - The returned offset is at most the high watermark. For `read_committed`, the limit is the last stable offset (KIP-98). For a
+//!   replica, the limit is the log end offset. On a new leader, the high watermark and the last stable offset are unreliable
+//!   until the high watermark reaches the start of the leader's epoch. Until then the error is OFFSET_NOT_AVAILABLE (KIP-207).
 //! - Only the leader serves the request, unless the replica id is -2 (debugging clients).
 
 use std::collections::{BTreeMap, BTreeSet};

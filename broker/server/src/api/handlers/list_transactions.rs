@@ -2,7 +2,7 @@
 //!
 //! - Clients send the request to every broker and merge the responses. While a coordinator is loading, the error is
 //!   COORDINATOR_LOAD_IN_PROGRESS.
-//! - State names that Kafka does not define are returned as unknown and match nothing.
+//! - State names that Kafka does not define are returned in `unknown_state_filters` and match nothing.
 //! - Version 1 filters by duration (KIP-994). Version 2 filters by a pattern that must match the whole id (KIP-1152). An invalid
 //!   pattern gets INVALID_REGULAR_EXPRESSION.
 
@@ -39,7 +39,7 @@ pub(crate) async fn handle(
     for listed in broker.transactions.call_all(&filter).await {
         match listed {
             Ok(listed) => transaction_states.extend(listed.into_iter().map(respond)),
-            // The partition has just moved; its new leader lists the ids.
+            // Another broker has just become the leader of this `__transaction_state` partition, and lists these ids instead.
             Err(ErrorCode::NotCoordinator) => {}
             Err(code) => return reject(code),
         }

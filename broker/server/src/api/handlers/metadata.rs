@@ -5,12 +5,12 @@
 //!   response waits for the creation and includes the new topic. Apache Kafka returns UNKNOWN_TOPIC_OR_PARTITION immediately and
 //!   creates the topic in the background.
 //! - The client needs Describe on a topic. Without it, a list of all topics omits the topic, and a request for the topic gets
-//!   TOPIC_AUTHORIZATION_FAILED. A missing topic also needs Create, but only if the broker would create it.
+//!   TOPIC_AUTHORIZATION_FAILED. If the broker would create a missing topic automatically, the client also needs Create.
 //! - Broker addresses belong to the listener on which the request arrived. If a leader does not have that listener, the error is
 //!   LISTENER_NOT_FOUND (LEADER_NOT_AVAILABLE before version 6).
 //! - Version 0 omits replicas that are not alive and reports REPLICA_NOT_AVAILABLE. Later versions list them as offline.
-//! - The response waits while it is unclear whether a leader's process has exited. A leader that has exited stays in the broker
-//!   list for a short time. See `leader_liveness`.
+//! - If this broker has lost its connection to a partition leader, the response waits briefly until it is known whether that
+//!   leader has failed. A leader that has exited stays in the broker list for a short time. See `leader_liveness`.
 //! - If no broker is active, all registered brokers are listed, because a client with an empty list has no broker to retry with.
 //! - The controller id is a random live broker, because clients cannot reach the controllers (KIP-590).
 
@@ -129,7 +129,7 @@ enum RequestedTopics {
     All,
     Names(BTreeSet<ByteString>),
     Ids(BTreeSet<TopicId>),
-    /// A null name, or an id before version 12.
+    /// The request has a null topic name, or uses a topic id in a version below 12.
     Invalid,
 }
 

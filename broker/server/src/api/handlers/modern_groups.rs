@@ -32,11 +32,11 @@ pub(super) fn check_enabled(broker: &Broker, kind: ModernType) -> Result<(), Rej
     let key = &GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
     let message = if broker.image().features().get(feature).is_none_or(|level| *level < 1) {
         format!(
-            "The cluster has no {} groups until you run: kafka-features upgrade --feature {feature}=1",
+            "The cluster has not enabled {} groups. Run: kafka-features upgrade --feature {feature}=1",
             kind.name()
         )
     } else if kind == ModernType::Consumer && !broker.config.properties.list(key).contains(&kind.name()) {
-        format!("{} of the broker does not list consumer.", key.name)
+        format!("Consumer groups are disabled: the broker setting {} does not list consumer.", key.name)
     } else {
         return Ok(());
     };
@@ -101,7 +101,7 @@ pub(super) async fn run_share_step(
     broker.coordinators.call(group, SharedPartitions(group.clone(), step)).await?
 }
 
-/// Stores the new states in the share coordinators, and reports the result to the group.
+/// Stores the initial state of share partitions in the share coordinators, and reports the result to the group coordinator.
 pub(super) async fn initialize(
     broker: &Broker,
     group: &ByteString,

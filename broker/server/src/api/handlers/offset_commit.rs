@@ -94,7 +94,8 @@ pub(super) struct CommitResults {
 }
 
 impl CommitResults {
-    /// Returns the commits for existing partitions, and results that already contain the errors for the missing ones.
+    /// Returns two values: the commits for the partitions that exist, and a `CommitResults` with an error for each unknown
+    /// partition.
     pub(super) fn begin(
         image: &MetadataImage,
         is_by_id: bool,

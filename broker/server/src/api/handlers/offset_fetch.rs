@@ -3,7 +3,7 @@
 //! - Up to version 7 the request has one group. From version 8 it has a list of groups, each with its own error (KIP-709).
 //! - A null topic list (from version 2) selects every topic that has a committed offset.
 //! - A partition without a committed offset returns -1, empty metadata and no error, even if the group is unknown.
-//! - An offset that was committed for an earlier topic with the same name is ignored.
+//! - An offset that was committed before its topic was deleted and recreated is ignored.
 //! - With `require_stable` (version 7, KIP-447), an offset that an open transaction may change gets UNSTABLE_OFFSET_COMMIT, which
 //!   clients retry.
 //!

@@ -2,7 +2,8 @@
 //! log has diverged from the leader's (KIP-101, KIP-279, KIP-320).
 //!
 //! - The response has the largest epoch that is not above the requested one, and the start offset of the next epoch. The newest
-//!   epoch ends at the log end offset. An epoch older than all epochs in the log ends at the start of the first epoch.
+//!   epoch ends at the log end offset. If the requested epoch is older than every epoch in the log, the result is the start
+//!   offset of the log's first epoch.
 //! - Epoch -1, or an epoch newer than the leader's, returns (-1, -1) without an error.
 //! - If the client sends its current leader epoch, a mismatch gets FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH.
 //! - Only the leader serves the request. As in Apache Kafka, `replica_id` (version 3) is ignored.

@@ -4,7 +4,7 @@
 //!   waits for the high watermarks of all partitions, at most `timeout_ms` in total. If a batch is rejected while earlier
 //!   requests are still pending, the append is retried after they complete.
 //! - `acks=0` has no response. A failure closes the connection, so that the client notices it.
-//! - A batch that is appended but not committed in time gets an error together with its offset.
+//! - If a batch is appended but not committed in time, the response contains both an error and the offset of the batch.
 //! - Each partition succeeds or fails independently. A retry by an idempotent producer gets the offset of the first attempt.
 //! - From version 13, topics are identified by id (KIP-516). Version 8 reports the invalid records (KIP-467), and version 10
 //!   reports the new leader (KIP-951).
@@ -81,7 +81,8 @@ struct PartitionAttempt {
     index: i32,
     partition: Option<Arc<Partition>>,
     result: Result<Appended, Rejection>,
-    /// The position of the appended records, whether or not they are committed.
+    /// The position of the appended records. It is kept even if `result` later becomes an error because the wait for the commit
+    /// fails.
     appended: Option<Appended>,
 }
 
@@ -187,7 +188,7 @@ impl<'a> Target<'a> {
         let index = data.index;
         let reject =
             |rejection| PartitionAttempt { index, partition: None, result: Err(rejection), appended: None };
-        // As in Kafka, errors about the records of the whole request take precedence over an unknown partition.
+        // As in Kafka, these three request-level errors are reported even if the partition is unknown.
         let partition = match (request_error, self.find(PartitionIndex(index))) {
             (
                 Some(
@@ -249,8 +250,9 @@ fn first_error(attempt: &[TopicAttempt]) -> Option<ErrorCode> {
     partitions.find_map(|attempt| attempt.result.as_ref().err().map(|rejection| rejection.code))
 }
 
-/// Waits until every append is replicated to the ISR (`acks=all`) or written to disk (other `acks` values), or until the deadline
-/// passes. Waiting in sequence is as fast as waiting concurrently, because the response needs all results.
+/// Waits for every append, at most until `deadline`. With `acks=all`, an append must be replicated to the ISR. With other `acks`
+/// values, it must be written to disk. Waiting in sequence is as fast as waiting concurrently, because the response needs all
+/// results.
 async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline: Instant) {
     for attempt in attempt.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let (Some(partition), Ok(appended)) = (&attempt.partition, &attempt.result) else { continue };
@@ -338,8 +340,8 @@ fn appended_response(index: i32, appended: Appended) -> PartitionProduceResponse
     }
 }
 
-/// Returns true if Kafka reports the log start offset with this error. Kafka has the offset only when it validates records and
-/// sequences.
+/// Returns true if Kafka reports the log start offset with this error. Kafka does so only for errors from the validation of
+/// records and sequence numbers.
 fn reports_log_start(code: ErrorCode) -> bool {
     !matches!(
         code,

@@ -1,8 +1,9 @@
 //! ShareAcknowledge (key 79, versions 1-2): accept, release or reject records without fetching more (KIP-932).
 //!
 //! - The acknowledgements of a partition are applied atomically, and are stored before the response is sent.
-//! - The request needs an open session. Epoch -1 closes it and releases the member's other records.
-//! - Version 2 renews locks (KIP-1222).
+//! - The request needs an open session. Session epoch -1 closes the session and releases the records that the member has not
+//!   acknowledged.
+//! - Version 2 can renew the acquisition locks of records (KIP-1222).
 
 use std::sync::Arc;
 

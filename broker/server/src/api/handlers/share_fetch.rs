@@ -58,7 +58,7 @@ async fn share_fetch(
     let mut fetch = build_fetch(broker, context, &request, session.clone());
     let advanced = broker.shares.advance(context, &session, epoch);
     if advanced == Err(ErrorCode::ShareSessionLimitReached) {
-        // Delay the error, because clients retry immediately.
+        // Clients retry this error without a backoff, so delay the response to avoid a busy loop.
         sleep_until(fetch.deadline).await;
     }
     advanced?;
@@ -166,7 +166,7 @@ pub(super) async fn acknowledge(
     join_all(all).await.into_iter().collect()
 }
 
-/// Lists the results by topic, with the leaders of the partitions that have moved.
+/// Builds the response, grouped by topic. For a partition with NOT_LEADER_OR_FOLLOWER, it also reports the current leader.
 pub(super) fn respond(broker: &Broker, context: &RequestContext, results: Results) -> Response {
     let (image, mut response, mut listed_leaders) = (broker.image(), Response::default(), BTreeSet::new());
     for ((topic, index), mut data) in results {

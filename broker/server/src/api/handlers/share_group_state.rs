@@ -33,10 +33,10 @@ pub(crate) async fn handle<R: StateApi>(
 
 /// A share coordinator request.
 pub(crate) trait StateApi: Request {
-    /// Returns one coordinator step for each partition.
+    /// Returns the operation that the share coordinator must execute for each partition in the request.
     fn steps(&self) -> Vec<StateStep>;
 
-    /// Builds the response. `results` must be in the order of the steps.
+    /// Builds the response. `results` must be in the same order as the result of `steps`.
     fn respond(&self, results: Vec<Result<Stored, ErrorCode>>) -> Self::Response;
 }
 

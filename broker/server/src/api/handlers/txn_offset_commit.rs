@@ -7,8 +7,8 @@
 //! - From version 3, members send their generation, as in OffsetCommit (KIP-447).
 //! - Unknown topics and partitions get UNKNOWN_TOPIC_OR_PARTITION. The other offsets are still stored.
 //!
-//! Up to version 1, COORDINATOR_LOAD_IN_PROGRESS is returned as COORDINATOR_NOT_AVAILABLE, because those clients do not handle
-//! it.
+//! Up to version 1, COORDINATOR_LOAD_IN_PROGRESS is returned as COORDINATOR_NOT_AVAILABLE, because clients of those versions do
+//! not handle COORDINATOR_LOAD_IN_PROGRESS.
 
 use std::sync::Arc;
 

@@ -2,7 +2,8 @@
 //!
 //! - Transaction coordinators and `kafka-transactions --abort` send it. A partition's result is ready when its marker is
 //!   committed.
-//! - In `__consumer_offsets`, the group coordinator writes the marker, so that the transaction's offsets take effect with it.
+//! - In `__consumer_offsets`, the group coordinator writes the marker, so that the transaction's offsets take effect at the same
+//!   time as the marker.
 //! - An older coordinator epoch gets TRANSACTION_COORDINATOR_FENCED, and an older producer epoch gets INVALID_PRODUCER_EPOCH.
 //!
 //! API version 2 adds the transaction version. From transaction version 2, each transaction has a new producer epoch (KIP-890).

@@ -16,7 +16,8 @@ use crate::rpc::local_client;
 
 /// Maximum age of the cached offsets before they are requested again.
 const AGE_MAX: Duration = Duration::from_secs(10);
-/// Maximum time that a scrape waits for the leaders. If a leader responds later, its previous offsets are used.
+/// Maximum time that a scrape waits for the leaders. If a leader does not respond in time, the scrape uses the cached offsets of
+/// that leader.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The end offsets that the leaders last reported.

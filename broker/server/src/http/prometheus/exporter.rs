@@ -1,8 +1,8 @@
 //! `/metrics/kafka-exporter`: metrics with the names of kafka_exporter, for existing dashboards, alerts and autoscalers.
 //!
 //! Each broker reports the partitions that it leads and the groups that it coordinates. The unfenced broker with the lowest id
-//! reports cluster-wide metrics, and the leader of partition 0 reports topic-wide metrics. Sums over all brokers are therefore
-//! correct.
+//! reports cluster-wide metrics, and the leader of partition 0 reports topic-wide metrics. Each value is therefore reported only
+//! once, and sums over all brokers are correct.
 
 use std::fmt;
 

@@ -17,7 +17,8 @@ use super::end_offsets::EndOffsetCache;
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 
-/// Maximum time that a scrape waits for the coordinators. Later results are missing from the page.
+/// Maximum time that a scrape waits for the coordinators. The page omits the groups of a coordinator that does not respond in
+/// time.
 const TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of groups, and of committed offsets, on the page. Rows are taken in order of group id.
 const ROWS_MAX: usize = 20_000;
@@ -53,8 +54,8 @@ pub(super) struct GroupOffset {
 }
 
 impl GroupOffset {
-    /// Returns the lag, clamped to 0 because the end offset can be a few seconds old. A negative offset has no lag, because
-    /// clients treat it as "not committed".
+    /// Returns the lag, which is at least 0: the end offset can be a few seconds old, and so can be below the committed offset.
+    /// Returns `None` for a negative committed offset, because clients treat it as "not committed".
     pub(super) fn lag(&self) -> Option<i64> {
         self.end.filter(|_| self.offset >= Offset::ZERO).map(|end| (end - self.offset).max(0))
     }

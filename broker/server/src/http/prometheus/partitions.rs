@@ -10,7 +10,8 @@ use crate::broker::Broker;
 use crate::metrics::{Family, Page, Traffic, family};
 use crate::replica::partition::{InSync, Partition};
 
-/// Maximum number of partitions on the page, in order of topic name. The limit affects only series with a `topic` label.
+/// Maximum number of partitions on the page. Partitions are sorted by topic name, and those beyond the limit are omitted. The
+/// limit affects only series with a `topic` label.
 pub(super) const PARTITIONS_MAX: usize = 20_000;
 
 /// A metric family and the function that reads its value.

@@ -1,8 +1,9 @@
 //! Connection setup before the first frame: the TLS handshake on listeners with TLS.
 //!
-//! Nothing is sent to a plaintext client. It would read a TLS alert as the length of a huge response, and Java clients fail when
-//! they allocate memory for it. A client whose certificate is rejected gets a TLS alert. It may already have sent its first
-//! request, so the broker drains the socket: closing it with unread bytes would discard the alert.
+//! Nothing is sent to a plaintext client. Such a client would read a TLS alert as the length of a huge response, and Java clients
+//! fail when they allocate that much memory. A client whose certificate is rejected gets a TLS alert. That client may already
+//! have sent its first request. The broker reads and discards these bytes, because closing a socket with unread bytes would
+//! discard the alert.
 
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Connection, Step, front};
 
 impl Connection<'_> {
-    /// Waits for the next event: the front response is ready, `stop` is cancelled, or the throttle time ends.
+    /// Waits for the next event: the response to the oldest request is ready, `stop` is cancelled, or the throttle time ends.
     pub(super) async fn step_muted(&mut self, until: Instant, stop: &CancellationToken) -> Step {
         let mut quotas = self.broker.quotas.subscribe();
         let Self { stream, in_flight, broker, origin, .. } = self;

@@ -1,6 +1,6 @@
 //! Writes one response without intermediate copies: byte segments with `writev`, file segments with `sendfile`. Small file
-//! segments are copied, because one system call and one packet are cheaper than two of each. With TLS, all file segments are
-//! copied, [`ENCRYPTED_BYTES_MAX`] at a time.
+//! segments are copied, so that they are sent together with the adjacent bytes. This saves a system call and a packet. With TLS,
+//! all file segments are copied, [`ENCRYPTED_BYTES_MAX`] at a time.
 //!
 //! `sendfile` moves pages from the page cache to the socket. If a page is not resident, this worker blocks while the kernel reads
 //! it. Read-ahead keeps that wait short for the sequential reads of consumers.
@@ -25,14 +25,15 @@ use crate::runtime::net::{Stream, TcpStream, poll_send_file};
 /// Maximum number of byte segments in one `writev` call.
 const SLICES_PER_WRITE_MAX: usize = 64;
 
-/// File segments up to this size in bytes are copied, at most [`COPIED_BYTES_MAX`] per write.
+/// A file segment of at most this many bytes is copied instead of sent with `sendfile`. One write copies at most
+/// [`COPIED_BYTES_MAX`] bytes in total.
 const COPIED_SLICE_BYTES_MAX: u64 = 16 * 1024;
 const COPIED_BYTES_MAX: u64 = 64 * 1024;
 
 /// Maximum number of bytes that are read from a file at a time for encryption.
 const ENCRYPTED_BYTES_MAX: u64 = 64 * 1024;
 
-/// A connection whose responses hold at most this many bytes is exempt from the stricter limits under memory pressure.
+/// Under memory pressure, stricter write timeouts apply only to connections whose responses hold more than this many bytes.
 const EXEMPT_BYTES_MAX: usize = 16 * 1024;
 
 /// Limits how long a peer may take to read a response.

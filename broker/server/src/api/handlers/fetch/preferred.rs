@@ -1,8 +1,9 @@
 //! Selects a preferred read replica in the consumer's rack (KIP-392).
 //!
 //! Only the leader selects a replica. A candidate must be in sync, alive, reachable through the consumer's listener, and contain
-//! the fetch offset. The leader selects itself if it is in the rack, and otherwise the candidate with the highest log end offset.
-//! Source: `RackAwareReplicaSelector` and `ReplicaManager.findPreferredReadReplica` of Apache Kafka.
+//! the fetch offset. If the leader is in the consumer's rack, it selects itself. Otherwise it selects the candidate in that rack
+//! with the highest log end offset. Source: `RackAwareReplicaSelector` and `ReplicaManager.findPreferredReadReplica` of Apache
+//! Kafka.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::broker::Broker;
 use crate::replica::partition::{Partition, Read, ReadRequest};
 use crate::request::RequestContext;
 
-/// The only supported selector besides the default, which always selects the leader.
+/// The only supported value of `replica.selector.class`. Without this setting, consumers always read from the leader.
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// Selects the read replicas for one request.

@@ -1,5 +1,5 @@
-//! Fetch session handling. Converts the request for `core` and calls the session cache. The cache lock is never held across an
-//! await.
+//! Fetch session handling. Converts the request to the types of `milena_core` and calls the session cache. The cache lock is
+//! never held across an await.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -41,7 +41,7 @@ pub(super) fn finish(
     sessions(broker).finish(now(), rand::random(), session_fetch, &outcomes)
 }
 
-/// Ends a throttled fetch without results. A later fetch of the session returns them.
+/// Ends a throttled fetch with an empty response. A later fetch in the same session returns the omitted data.
 pub(super) fn postpone(broker: &Broker, session_fetch: &SessionFetch) -> SessionResponse {
     sessions(broker).postpone(session_fetch)
 }

@@ -1,5 +1,5 @@
-//! Delayed fetches. While a fetch waits, only the partition whose readable end changed is checked again. When the wait ends, all
-//! partitions are read once more.
+//! Delayed fetches. While a fetch waits, a change in one partition, such as new readable records, causes only that partition to
+//! be checked again. When the wait ends, all partitions are read once more.
 //!
 //! Source: `ReplicaManager.fetchMessages` and `DelayedFetch` of Apache Kafka.
 
@@ -13,8 +13,8 @@ use super::{Fetch, Reader, Results};
 use crate::replica::partition::{Progress, Read, ReadRequest};
 
 impl Fetch<'_> {
-    /// Reads the partitions and waits until there are enough bytes, a result must be returned immediately, or the deadline
-    /// passes.
+    /// Reads the partitions and waits for enough bytes, at most until `deadline`. The wait ends early if a partition has a result
+    /// that must be returned immediately, such as an error.
     pub(super) async fn wait_for_records(&self, deadline: Instant) -> Results {
         let results = self.read(true);
         if self.is_enough(&results) || Instant::now() >= deadline {

@@ -1,4 +1,5 @@
-//! Verifies a transaction with its coordinator before its first batch is appended to a partition (KIP-890).
+//! Transaction verification (KIP-890). Before a transaction first writes to a partition, the coordinator must confirm that the
+//! partition is part of the transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +23,8 @@ const ABORTABLE_VERSION: i16 = 11;
 /// For each partition, the verification guard to pass to the append, or the coordinator's rejection.
 pub(super) type Verifications = BTreeMap<TopicPartition, Result<u64, Rejection>>;
 
-/// Verifies each rejected partition whose batch would start a transaction in that partition.
+/// Finds the rejected batches that would start a transaction in their partition. Asks the coordinator to verify that these
+/// partitions are part of the transaction.
 pub(super) async fn verify_rejected(
     broker: &Arc<Broker>,
     context: &RequestContext,
