@@ -10,9 +10,9 @@ use crate::wire::{Message, Request};
 /// The role of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A request of this key.
+    /// A request with this API key.
     Request(i16),
-    /// The response to a request of this key.
+    /// The response to a request with this API key.
     Response(i16),
     /// A header, or a record of a log.
     Other,

@@ -2,7 +2,8 @@
 //!
 //! This crate does no I/O and keeps no state. Decoding does not copy: strings and records are slices of the frame. Every length
 //! is checked against the remaining input before memory is reserved, and [`DECODED_BYTES_PER_BYTE_MAX`] limits the decoded size
-//! of a frame. Encoding writes to one buffer, and inserts records and file slices between its parts.
+//! of a frame. Encoding writes to one buffer. Large byte fields and file slices are not copied into that buffer: they become
+//! separate pieces of the output.
 
 // Lets the derive macro refer to this crate by name from inside the crate.
 extern crate self as milena_protocol;

@@ -15,7 +15,7 @@ use crate::messages::metadata_records::*;
 use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder};
 use crate::wire::{Message, Record};
 
-/// A record of a type that this version does not support, preserved byte for byte.
+/// A record of a type that this version of Milena does not support. Its bytes are preserved unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownRecord {
     /// The number of its type.
@@ -38,7 +38,7 @@ macro_rules! metadata_records {
                 #[doc = concat!("See [`", stringify!($name), "`].")]
                 $name($name),
             )*
-            /// A record of a type that this version does not support.
+            /// A record of a type that this version of Milena does not support.
             Unknown(UnknownRecord),
         }
 

@@ -80,7 +80,7 @@ pub enum BatchError {
     #[error("magic {0} is not supported")]
     Magic(i8),
     /// The content was changed after it was written.
-    #[error("stored CRC {stored:#010x} differs from {computed:#010x}")]
+    #[error("stored CRC {stored:#010x} differs from the computed CRC {computed:#010x}")]
     Crc {
         /// The CRC in the header.
         stored: u32,
@@ -266,10 +266,11 @@ pub struct RecordBatch {
 }
 
 impl RecordBatch {
-    /// Takes the batch at the front of `bytes`, which advances past it. The CRC is not checked.
+    /// Removes the first batch from `bytes` and returns that batch. The CRC is not checked.
     ///
     /// # Errors
-    /// As [`BatchHeader::parse`]; `Truncated` where the batch is longer than `bytes`. `bytes` is then unchanged.
+    /// The errors of [`BatchHeader::parse`], and `Truncated` if the batch is longer than `bytes`. After an error, `bytes` is
+    /// unchanged.
     pub fn take(bytes: &mut Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(bytes)?;
         let needed = header.size_bytes();
@@ -316,10 +317,10 @@ impl RecordBatch {
         Err(BatchError::Crc { stored: self.header.crc, computed })
     }
 
-    /// Iterates the records, decompressing the block where it is compressed.
+    /// Iterates over the records. A compressed batch is decompressed first.
     ///
     /// # Errors
-    /// `Codec`, `Compressed`, `TooLarge`; the iterator itself yields `Record` errors and ends after the first.
+    /// `Codec`, `Compressed`, `TooLarge`. For a malformed record, the iterator yields a `Record` error and then ends.
     pub fn records(&self) -> Result<RecordIter, BatchError> {
         let compression = self.header.attributes.compression()?;
         Ok(RecordIter::new(self.header, compression.decompress(self.payload())?))
@@ -375,7 +376,7 @@ pub fn batches(bytes: Bytes) -> impl Iterator<Item = Result<RecordBatch, BatchEr
 /// Computes the CRC-32C of a batch, over the bytes that the CRC covers.
 pub fn crc_of(batch: &[u8]) -> u32 {
     let covered = batch.get(CRC_START..).unwrap_or_default();
-    // The algorithm's register is 32 bits wide; the crate returns every width as u64.
+    // The `checksum` function returns a `u64` for every algorithm, but CRC-32C uses only the low 32 bits.
     (checksum(CrcAlgorithm::Crc32Iscsi, covered) & u64::from(u32::MAX)) as u32
 }
 

@@ -16,7 +16,7 @@
 //!     /// Absent in version 0, where it reads as its default.
 //!     #[field(versions = "1+", default = -1)]
 //!     pub epoch: i32,
-//!     /// A tagged field, written where it differs from its default.
+//!     /// A tagged field, written only if it differs from its default.
 //!     #[field(versions = "3+", tag = 0, nullable, default = null)]
 //!     pub rack: Option<ByteString>,
 //! }
@@ -101,14 +101,14 @@ pub trait Message: Struct {
         message
     }
 
-    /// Writes the message. The caller has checked that `version` is one of [`Message::VERSIONS`].
+    /// Writes the message. The caller must ensure that `version` is one of [`Message::VERSIONS`].
     fn encode(&self, encoder: &mut Encoder, version: i16) {
         let before = encoder.set_flexible(Self::is_flexible(version));
         self.write(encoder, version);
         encoder.set_flexible(before);
     }
 
-    /// Reads a message that must fill `bytes`.
+    /// Decodes a message from `bytes`. Fails if any bytes remain after the message.
     fn from_bytes(bytes: Bytes, version: i16) -> Result<Self, DecodeError> {
         let mut decoder = Decoder::new(bytes);
         let message = Self::decode(&mut decoder, version)?;
@@ -122,7 +122,7 @@ pub trait Message: Struct {
         prefixed_bytes(self, version, version)
     }
 
-    /// Reads the output of [`Message::to_versioned_bytes`]. The message must fill `bytes`.
+    /// Decodes the output of [`Message::to_versioned_bytes`]. Fails if any bytes remain after the message.
     fn from_versioned_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut decoder = Decoder::new(bytes);
         let version = decoder.i16()?;
@@ -247,7 +247,7 @@ impl Nullable for Records {
 
 impl<T: Wire> Nullable for Vec<T> {
     fn read_nullable(decoder: &mut Decoder, version: i16) -> Result<Option<Self>, DecodeError> {
-        // The decoder has already counted this memory against the frame's limit, so it is safe to reserve.
+        // `count` checks the size of the array against the frame's memory limit, so the allocation below is safe.
         let Some(count) = decoder.count(size_of::<T>())? else { return Ok(None) };
         let mut elements = Self::with_capacity(count);
         for _ in 0..count {

@@ -1,10 +1,11 @@
 //! The simulation runtime: hosts, their tasks and the network between them. Everything runs on one thread, in one tokio runtime
 //! with a paused clock.
 //!
-//! A host is a machine with at most one process. A task belongs to the host whose task spawned it ([`task`]), so the simulated
-//! code needs no changes. A host can be stopped (its tasks are not polled, but time and its kernel continue), killed (its tasks
-//! are dropped and its kernel closes their sockets) or powered off (its peers are not notified). [`net`] simulates TCP: bytes
-//! arrive in order or not at all. A network partition applies to one direction, and delays bytes until it heals.
+//! A host is a machine with at most one process. A new task inherits the host of the task that spawned it ([`task`]), so the
+//! simulated code needs no changes. A host can be stopped (its tasks are not polled, but time and its kernel continue), killed
+//! (its tasks are dropped and its kernel closes their sockets) or powered off (its peers are not notified). [`net`] simulates
+//! TCP: bytes arrive in order or not at all. A network partition applies to one direction, and delays bytes until the partition
+//! ends.
 //!
 //! All randomness comes from one seed. Each task poll and each delivery is an event. [`trace`] is a hash over all events with
 //! their order and times, so two runs with the same seed have the same trace.

@@ -1,5 +1,5 @@
-//! Simulated TCP between hosts. The simulated kernel handles backlogs, handshakes and closing, so these continue while the host
-//! is stopped.
+//! Simulated TCP between hosts. The simulated kernel fills listen backlogs, completes handshakes and closes sockets. This work
+//! continues while the host's tasks are stopped.
 //!
 //! | segment | on arrival |
 //! |---|---|
@@ -56,7 +56,7 @@ struct Socket {
     sent: VecDeque<Segment>,
     /// The arrival time of the last outgoing segment, in milliseconds.
     last_at: u64,
-    /// The number of segments in `sent` that are blocked.
+    /// The number of segments in `sent` that are blocked by a network partition or a powered-off peer.
     stalled: usize,
     /// Bytes that were sent but that the peer has not read yet.
     unread_bytes: usize,
@@ -207,8 +207,8 @@ impl World {
         let mut broken = 0;
         for ends in self.network.connections.values_mut() {
             let hosts = (ends[0].host, ends[1].host);
-            // Skip handshakes: resetting one would look like "connection refused", which must only happen if there is no
-            // listener.
+            // Skip connections that are still in their handshake. The client would see the reset as "connection refused", and
+            // that error must only happen if there is no listener.
             let is_established = ends[0].is_established;
             if is_established && (hosts == (a, b) || hosts == (b, a)) {
                 broken += 1;
@@ -266,7 +266,8 @@ impl World {
         }
     }
 
-    /// Delivers the next segment of a side to the other side, or marks it as blocked.
+    /// Delivers the oldest segment that `socket` has sent to its peer. If the path is blocked, counts the segment in `stalled`
+    /// instead.
     fn arrive(&mut self, socket: SocketKey) {
         let SocketKey { id, side } = socket;
         let Some(ends) = self.network.connections.get(&id) else { return };

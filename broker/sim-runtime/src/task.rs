@@ -67,7 +67,7 @@ pub fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
     })
 }
 
-/// Passes all later work of [`spawn_blocking`] to `runner`, which can suspend it while other tasks run.
+/// Sets the runner for all later calls of [`spawn_blocking`]. The runner can suspend the blocking work while other tasks run.
 pub fn set_blocking_runner(runner: BlockingRunner) {
     BLOCKING_RUNNER.set(Some(runner));
 }
@@ -83,7 +83,8 @@ pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
     work()
 }
 
-/// Runs `work`, and sometimes returns late. This models other threads that see the effects of `work` before the caller continues.
+/// Runs `work`, and then sometimes sleeps for a random time. The sleep simulates that other threads can see the effects of `work`
+/// before the caller continues.
 pub async fn block_beside_others(work: impl FnOnce()) {
     work();
     let late_ms =

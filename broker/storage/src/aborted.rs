@@ -10,8 +10,8 @@
 //! | 26 | 8 | last stable offset when it was aborted |
 //!
 //! Each entry belongs to the segment that contains the abort marker, and entries are sorted by marker offset. The file is created
-//! with the first entry. The index keeps a file handle and the entry count in memory. A missing or damaged entry is therefore an
-//! error, and never means that nothing was aborted.
+//! with the first entry. The index keeps a file handle and the entry count in memory, so it detects a missing or damaged entry.
+//! It then returns an error, instead of reporting that nothing was aborted.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +37,7 @@ pub struct AbortedTransaction {
     pub producer_id: ProducerId,
     /// The offset of its abort marker.
     pub last_offset: Offset,
-    /// The last stable offset after the abort: no open transaction had started below this offset.
+    /// The last stable offset after the abort. All transactions that started below this offset had ended by then.
     pub last_stable_offset: Offset,
 }
 
@@ -128,7 +128,8 @@ impl AbortedIndex {
         Ok(low)
     }
 
-    /// Adds the transactions with records in `from..to` to `found`. Returns false if no later segment can have any.
+    /// Finds the aborted transactions that have records in `from..to`, and adds them to `found`. Returns whether the search must
+    /// continue in the next segment.
     pub(crate) fn collect(
         &self,
         from: Offset,

@@ -9,7 +9,7 @@
 //! | `cleaner-offset-checkpoint` | per compacted partition, the offset up to which it has been compacted |
 //! | `log-start-offset-checkpoint` | per partition, the log start offset, if it is inside a segment |
 //! | `.kafka_cleanshutdown` | exists after a clean shutdown, with the broker's epoch (KIP-966) |
-//! | `.milena_partial_shutdown` | the same, if a log was offline and still needs recovery |
+//! | `.milena_partial_shutdown` | written instead of `.kafka_cleanshutdown` if a log was offline and still needs recovery |
 //! | `.milena_log_sizes` | per partition, the size of the log at the last clean shutdown |
 //! | `.milena_run` | the broker epoch of the current or upcoming registration: see [`BrokerRun`](crate::BrokerRun) |
 //! | `<topic>-<partition>/` | a log, with `partition.metadata`: the topic's id |
@@ -164,7 +164,8 @@ impl CleanShutdown {
     /// # Errors
     /// Disk errors.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
-        // Kafka does not remove Milena's marker. If both markers exist, Kafka's is the newer one.
+        // Apache Kafka does not remove `PARTIAL_SHUTDOWN`. If both files exist, Kafka ran after Milena, so `CLEAN_SHUTDOWN` is
+        // the newer file.
         let partial = read_optional(disk, &dir.join(PARTIAL_SHUTDOWN))?;
         let Some(contents) = read_optional(disk, &dir.join(CLEAN_SHUTDOWN))?.or(partial) else {
             return Ok(None);
@@ -315,8 +316,8 @@ pub fn read_topic_id(disk: &dyn Disk, partition_dir: &Path) -> Result<Option<Top
     Ok(ids.next().and_then(|id| from_base64(id.trim())).map(TopicId))
 }
 
-/// Writes `partition.metadata` for a log where it is missing or damaged. [`sync_topic_id`] makes it durable before the log's
-/// first record. A file that a crash left half written counts as missing.
+/// Writes `partition.metadata`. Use this if the file is missing or damaged. The file is not synced here: [`sync_topic_id`] does
+/// that before the log's first record. A file that a crash left half written counts as missing.
 ///
 /// # Errors
 /// Disk errors.

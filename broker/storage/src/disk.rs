@@ -32,7 +32,8 @@ pub enum Open {
     Existing,
     /// The file is created if it does not exist.
     Create,
-    /// The file appeared in a directory listing. A disk may defer opening it, and then reports a missing file later.
+    /// The file appeared in a directory listing. The disk may open the file only on its first use. If the file is missing, that
+    /// first use fails.
     Listed,
 }
 
@@ -70,8 +71,8 @@ pub trait Disk: Send + Sync + Debug {
     fn boot_id(&self) -> Option<String>;
     /// Returns an id for the file, without whitespace. A copy of the file has a different id. Returns `None` if it is unknown.
     fn file_id(&self, path: &Path) -> Option<String>;
-    /// Returns an id, without whitespace, for the current mount of the file system that contains `path`. A snapshot mounted in
-    /// its place has a different id. Ids are only comparable within one boot. Returns `None` if it is unknown.
+    /// Returns an id, without whitespace, for the current mount of the file system that contains `path`, or `None` if the id is
+    /// unknown. A volume snapshot that is mounted at the same path has a different id. Ids are only comparable within one boot.
     fn mount_id(&self, path: &Path) -> Option<String>;
 
     /// Reads a whole file.

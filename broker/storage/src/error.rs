@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use milena_protocol::Offset;
 
-/// Too many open files, in the system and in the process.
+/// The error numbers for "too many open files": `ENFILE` for the system's limit, and `EMFILE` for the limit of the process.
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
@@ -46,7 +46,7 @@ pub enum StorageError {
         path: PathBuf,
     },
     /// The requested offset is outside the log.
-    #[error("offset {offset} is outside {start}..{end} of {}", path.display())]
+    #[error("offset {offset} is outside the range {start}..{end} of {}", path.display())]
     OutOfRange {
         /// The directory of the log.
         path: PathBuf,

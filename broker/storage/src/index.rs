@@ -5,9 +5,9 @@
 //! | `.index` | 4 bytes relative offset of a batch's last record, 4 bytes position of the batch |
 //! | `.timeindex` | 8 bytes largest timestamp so far, 4 bytes relative offset of the last record of its batch |
 //!
-//! New entries are buffered in memory and written in groups of [`TAIL_ENTRIES_MAX`]. After a crash, segment recovery rebuilds
-//! them. Lookups read the file with `pread`, so an idle index uses no memory. The internal lock only guards the buffer and is
-//! never held during I/O.
+//! New entries are buffered in memory and written in groups of [`TAIL_ENTRIES_MAX`]. After a crash, segment recovery rebuilds the
+//! entries that were not written. Lookups read the file with `pread`, so an idle index uses no memory. The internal lock only
+//! guards the buffer and is never held during I/O.
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -87,7 +87,7 @@ impl Entry for TimeEntry {
     }
 }
 
-/// An index file with its unwritten tail. One writer, any number of readers.
+/// An index file, and the newest entries that are still buffered in memory. It allows one writer and any number of readers.
 #[derive(Debug)]
 pub(crate) struct Index<E> {
     path: PathBuf,
@@ -107,7 +107,7 @@ impl<E: Entry> Index<E> {
     /// Opens the index at `path`, or creates an empty one. A partial entry at the end is ignored.
     pub(crate) fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self, StorageError> {
         let file = disk.open(&path, Open::Create).context("open index", &path)?;
-        let size = file.len().context("measure index", &path)?;
+        let size = file.len().context("get the size of index", &path)?;
         Self::new(path, file, size)
     }
 
@@ -168,7 +168,7 @@ impl<E: Entry> Index<E> {
     /// Truncates any bytes that a failed write left after the last entry.
     pub(crate) fn truncate_excess(&self) -> Result<(), StorageError> {
         let length = u64::from(self.read_tail().written) * E::SIZE as u64;
-        if self.file.len().context("measure index", &self.path)? != length {
+        if self.file.len().context("get the size of index", &self.path)? != length {
             self.file.set_len(length).context("truncate index", &self.path)?;
         }
         Ok(())
@@ -179,7 +179,7 @@ impl<E: Entry> Index<E> {
         self.file.sync().context("sync index", &self.path)
     }
 
-    /// Truncates the index at the first entry that fails `keep`. `keep` must be true for a prefix of the entries only.
+    /// Truncates the index at the first entry for which `keep` is false. `keep` must also be false for all later entries.
     pub(crate) fn truncate(&self, keep: impl Fn(&E) -> bool) -> Result<(), StorageError> {
         self.write_tail().entries.retain(&keep);
         let retained = self.prefix_len(&keep)?;
@@ -220,7 +220,8 @@ impl<E: Entry> Index<E> {
         self.last_where(|_| true)
     }
 
-    /// Returns the last entry that satisfies `matches`. `matches` must be true for a prefix of the entries only.
+    /// Returns the last entry that satisfies `matches`. This is a binary search, so all matching entries must come before all
+    /// other entries.
     pub(crate) fn last_where(&self, matches: impl Fn(&E) -> bool) -> Result<Option<E>, StorageError> {
         {
             let tail = self.read_tail();

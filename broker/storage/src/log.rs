@@ -70,9 +70,9 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// `segment.index.bytes`: a segment is rolled when an index would grow beyond this.
     pub index_bytes_max: u32,
-    /// `segment.jitter.ms`: the most by which an age-based roll may come early, so that logs do not all roll at once.
+    /// `segment.jitter.ms`: the maximum jitter that is subtracted from `segment.ms`, so that logs do not all roll at once.
     pub segment_jitter_ms: i64,
-    /// `preallocate`: a new segment file is created at its full size.
+    /// `preallocate`: whether a new segment file is created at its full size.
     pub preallocate: bool,
     /// `file.delete.delay.ms`: how long the files of deleted segments remain as `.deleted`. Zero removes them immediately.
     pub file_delete_delay_ms: i64,
@@ -103,24 +103,26 @@ pub struct LogOpenOptions {
     pub start_offset: Option<Offset>,
     /// The current time, for `segment.ms`.
     pub now: Timestamp,
-    /// True if the owner never left more than one batch unsynced, and left no gaps between offsets. A crash then cannot leave
-    /// valid batches after a damaged one. If recovery finds such batches, it fails instead of truncating them.
+    /// True if the log was written with at most one unsynced batch at a time, and without gaps between offsets. A crash can then
+    /// damage only the last batch. If recovery finds valid batches after a damaged batch, it fails instead of truncating the log.
     pub one_unsynced_batch: bool,
     /// An exception to `one_unsynced_batch`: from this offset on, several batches in one segment may be unsynced.
     pub unsynced_from: Option<Offset>,
-    /// True if the log was compacted, or Apache Kafka copied it from a compacted log. A gap between two segments after the
-    /// recovery point then does not mean data loss. If false, recovery truncates the log at such a gap.
+    /// True if the log was compacted, or Apache Kafka copied it from a compacted log. Recovery then accepts an offset gap between
+    /// two segments. If false, recovery treats such a gap after the recovery point as data loss, and truncates the log there.
     pub may_have_gaps: bool,
     /// The offset up to which the cleaner has written and synced the log. Recovery accepts a gap that starts below this offset,
     /// even if `may_have_gaps` is false.
     pub cleaned_to: Option<Offset>,
-    /// [`Log::size_bytes`] at the clean shutdown. If it is missing or differs from the actual size, the log end is looked up.
+    /// [`Log::size_bytes`] at the clean shutdown. If this value is `None` or differs from the actual size, the log end offset is
+    /// read from the last segment.
     pub size_bytes: Option<u64>,
     /// Whether to rebuild the whole aborted index from the transaction markers.
     pub rebuilds_aborted_index: bool,
     /// True if the machine has not lost power since the last recovery. Only the last write can then be partial.
     pub has_kept_writes: bool,
-    /// The current leader epoch of the partition or the quorum. Recovery derives no higher epoch from a batch.
+    /// The current leader epoch of the partition or the quorum. If a batch has a higher epoch, recovery treats that epoch as
+    /// damaged and ignores it.
     pub leader_epoch_max: Option<LeaderEpoch>,
 }
 
@@ -189,7 +191,7 @@ pub struct Log {
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,
     is_closed: AtomicBool,
-    /// Set when the directory name may have been reused by another log. It is set under the `writer` lock.
+    /// True after [`Log::retire`]: another log may now use the same directory name. It is set under the `writer` lock.
     is_retired: AtomicBool,
     writer: Mutex<Writer>,
 }
@@ -200,9 +202,10 @@ struct Writer {
     config: LogConfig,
     /// True if nothing was appended yet. The topic id must be synced before the first append.
     is_unused: bool,
-    /// The state of the active segment. After a clean shutdown it is looked up before the first append.
+    /// The indexing state of the active segment. After a clean shutdown it may be `None` until the first append reads it from the
+    /// segment.
     indexer: Option<Indexer>,
-    /// `None` until the first replay.
+    /// The open transactions. `None` until [`Log::replay`] or a transactional append has read them from the log.
     transactions: Option<OpenTransactions>,
     /// When the active segment was created or opened.
     opened: Timestamp,
@@ -214,11 +217,13 @@ struct Writer {
 }
 
 impl Log {
-    /// Opens the log in a directory, or creates it. After a crash it recovers the log: segments that may hold unsynced bytes are
-    /// read, everything from the first damaged batch on moves to side files, and the indexes are rebuilt.
+    /// Opens the log in a directory, or creates the log. After a crash, this also runs recovery. Recovery reads the segments that
+    /// may hold unsynced bytes, moves the first damaged batch and all later bytes to `.truncated` files, and rebuilds the
+    /// indexes.
     ///
     /// # Errors
-    /// Disk errors. Damaged data is repaired, except that it can cause `Corrupt` with [`LogOpenOptions::one_unsynced_batch`].
+    /// Disk errors. Damaged data is normally repaired, but it can cause `Corrupt` if [`LogOpenOptions::one_unsynced_batch`] is
+    /// set.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -303,7 +308,8 @@ impl Log {
         if self.is_closed() { Err(StorageError::Closed { path: self.dir.clone() }) } else { Ok(()) }
     }
 
-    /// Runs a change that undoes itself after a transient error. Any other error closes the log.
+    /// Runs `change`, and closes the log if it fails with a permanent error. After a transient error the log stays open, so any
+    /// partial change must be undone.
     fn close_unless_transient<T>(
         &self,
         change: impl FnOnce() -> Result<T, StorageError>,

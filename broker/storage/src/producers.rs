@@ -44,7 +44,7 @@ pub struct ProducerEntry {
 pub trait ProducerState {
     /// Returns the entries to write to a snapshot, or `None` to write no snapshot.
     fn snapshot(&self) -> Option<Vec<ProducerEntry>>;
-    /// Begins a replay with a snapshot.
+    /// Sets the state to the entries of a snapshot. Called at the start of a replay, before the later batches are applied.
     fn restore(&mut self, entries: Vec<ProducerEntry>);
     /// Applies the next batch. The header contains the offsets assigned in the log.
     fn apply(&mut self, header: &BatchHeader, marker: Option<Marker>);

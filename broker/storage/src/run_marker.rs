@@ -8,7 +8,7 @@
 //! | 4 | the file id of `meta.properties`, which differs in a copy of the directory; `-` if unavailable |
 //! | 5 | the mount id of the file system, which differs in a snapshot of the volume; `-` if unavailable |
 //! | 6 | `power-loss` from the first start after a power loss until every log is recovered, else `-` |
-//! | 7 | `stopped` after a clean shutdown that no clean shutdown marker describes, else `-` |
+//! | 7 | `stopped` after a clean shutdown that is not recorded in a clean shutdown marker file, else `-` |
 //! | 8 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
 //!
 //! If the process is killed, the next process on the same machine sees all its writes, synced or not. Writes may be missing after
@@ -90,8 +90,8 @@ impl<'a> MarkerFields<'a> {
         } else if self.is_from_this_boot(disk) && !self.is_on_other_mount(disk, dir) {
             Some(self.run)
         } else {
-            // Drop the incarnation id. The directory may be a restored volume snapshot, and a later run may have used that id.
-            // That later run would have a different broker epoch.
+            // Drop the incarnation id. The directory may have been restored from a volume snapshot. After the snapshot was taken,
+            // a later run of the broker may have registered with that id and received a different broker epoch.
             self.is_stopped.then_some(BrokerRun { registers_as: None, ..self.run })
         }
     }
@@ -150,7 +150,8 @@ impl BrokerRun {
         sync(disk, dir)
     }
 
-    /// Durably turns a `stopped` marker into that of a running broker. Call it before the directory is changed.
+    /// Durably clears the `stopped` field of the marker, to record that the broker runs again. Call this before the directory is
+    /// changed.
     ///
     /// # Errors
     /// Disk errors.
@@ -246,7 +247,7 @@ pub fn has_run_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError>
     Ok(read_contents(disk, dir)?.is_some())
 }
 
-/// Whether the last run may have left logs that are not recovered yet from an earlier power loss.
+/// Returns whether some logs may still need recovery from a power loss that happened before the broker's last run.
 ///
 /// # Errors
 /// Disk errors.
@@ -256,8 +257,9 @@ pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, Stora
         .is_some_and(|contents| MarkerFields::parse(&contents).is_none_or(|marker| marker.has_power_loss)))
 }
 
-/// Returns whether the directory may be a snapshot of a running broker: there was no clean shutdown, and the volume was remounted
-/// without a reboot. Call this before the clean shutdown marker is removed.
+/// Returns whether the directory may be a volume snapshot that was taken while the broker was running. The signs are that there
+/// was no clean shutdown, and that the volume was remounted without a reboot. Call this before the clean shutdown marker is
+/// removed.
 ///
 /// # Errors
 /// Disk errors.

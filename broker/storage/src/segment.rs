@@ -54,7 +54,7 @@ pub(crate) struct Segment {
     pub(crate) base_offset: Offset,
     pub(crate) path: PathBuf,
     file: Arc<dyn DiskFile>,
-    /// Relative end offset in the upper half, end position in the lower.
+    /// The upper 32 bits hold the end offset, relative to the base offset. The lower 32 bits hold the end position in bytes.
     end: AtomicU64,
     max_timestamp: AtomicI64,
     /// The position of the last checkpoint. Recovery after a crash does not read the bytes before it.
@@ -187,7 +187,7 @@ impl Segment {
     }
 
     pub(crate) fn file_size(&self) -> Result<u64, StorageError> {
-        self.file.len().context("measure", &self.path)
+        self.file.len().context("get the size of", &self.path)
     }
 
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
@@ -247,7 +247,8 @@ impl Segment {
         self.file.modified().ok().flatten()
     }
 
-    /// Returns the largest record timestamp. As in Apache Kafka, it falls back to the modification time if no record has one.
+    /// Returns the largest record timestamp. If no record has a timestamp, returns the file's modification time, as Apache Kafka
+    /// does.
     pub(crate) fn largest_timestamp(&self) -> Result<Option<Timestamp>, StorageError> {
         let timestamp = Some(self.max_timestamp()?).filter(|timestamp| timestamp.0 >= 0);
         Ok(timestamp.or_else(|| self.modified()))
@@ -312,7 +313,8 @@ impl Segment {
         Ok(end)
     }
 
-    /// Durably removes everything from `end` on. The indexes come last, because recovery repairs them.
+    /// Durably removes everything from `end` on. The indexes are truncated after the log file, because recovery can repair the
+    /// indexes if a crash interrupts this call.
     pub(crate) fn truncate(&self, end: SegmentEnd) -> Result<(), StorageError> {
         self.set_end(end);
         self.checkpointed.fetch_min(end.position, Ordering::Relaxed);

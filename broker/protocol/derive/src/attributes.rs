@@ -21,7 +21,7 @@ impl MessageAttributes {
         let mut outermost = Self { key: None, response: None, versions: Versions::ALL, flexible: None };
         attribute.parse_nested_meta(|meta| outermost.set(&meta))?;
         if outermost.versions.last.is_none() {
-            return Err(syn::Error::new_spanned(attribute, "`versions` must have an end"));
+            return Err(syn::Error::new_spanned(attribute, "`versions` must have a last version"));
         }
         Ok(Some(outermost))
     }

@@ -11,8 +11,8 @@ mod attributes;
 mod code;
 mod versions;
 
-/// Implements `Wire`, `Struct` and `Default`. With a `#[message(..)]` attribute, also implements `Message`, and `Request` or
-/// `Record`.
+/// Implements `Wire`, `Struct` and `Default`. With a `#[message(..)]` attribute, also implements `Message`. If that attribute has
+/// a `key`, also implements either `Request` or `Record`.
 #[proc_macro_derive(Message, attributes(message, field))]
 pub fn derive_message(input: TokenStream) -> TokenStream {
     let input = syn::parse_macro_input!(input as DeriveInput);

@@ -27,7 +27,8 @@ impl Versions {
         Ok(Self { first: number(first)?, last: Some(number(last)?) })
     }
 
-    /// Returns a condition on the variable `version`, or `None` if the range includes all versions.
+    /// Generates an expression that tests whether the variable `version` is in this range. Returns `None` if the range includes
+    /// all versions.
     pub(crate) fn condition(self) -> Option<TokenStream> {
         let first = self.first;
         match self.last {

@@ -7,7 +7,7 @@ use uuid::Uuid;
 /// Maximum length of a string in bytes. As in Apache Kafka, it applies to both the flexible and the non-flexible encoding.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 /// Maximum bytes of memory that a message's collections may use per byte of its frame. Legitimate messages stay within the limit.
-/// Their smallest elements are one-character strings, which use 16 bytes of memory for each byte on the wire.
+/// The worst legitimate case is an array of one-character strings, which uses 16 bytes of memory for each byte on the wire.
 pub const DECODED_BYTES_PER_BYTE_MAX: usize = 16;
 /// Memory that a message's collections may always use, regardless of the frame size.
 const DECODED_BYTES_FREE: usize = 1024 * 1024;
@@ -49,7 +49,7 @@ pub enum DecodeReason {
     #[error("tagged field does not match its declared size")]
     TagSize,
     /// The collections of the message would take more than [`DECODED_BYTES_PER_BYTE_MAX`] allows.
-    #[error("collections take too much memory")]
+    #[error("decoded arrays would exceed the memory limit of the message")]
     Memory,
     /// Unexpected bytes follow the end of the message.
     #[error("{0} trailing bytes after the message")]
@@ -214,7 +214,8 @@ impl Decoder {
     pub fn count(&mut self, element_bytes: usize) -> Result<Option<usize>, DecodeError> {
         let length = if self.flexible { self.compact_length()? } else { self.i32()?.into() };
         let Some(count) = Self::length_or_null(length) else { return Ok(None) };
-        // Every element takes at least one byte, so a larger count can be rejected before memory is reserved.
+        // Every element takes at least one byte. A count above the number of remaining bytes is therefore invalid, and is
+        // rejected before memory is reserved.
         self.check(count)?;
         let memory = count.saturating_mul(element_bytes);
         self.memory_left = self.memory_left.checked_sub(memory).ok_or(self.error(DecodeReason::Memory))?;

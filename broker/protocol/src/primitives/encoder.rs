@@ -12,7 +12,8 @@ use uuid::Uuid;
 
 use super::{Records, STRING_BYTES_MAX};
 
-/// Minimum length of a byte field that is spliced. For a shorter field, a copy is cheaper than one more segment.
+/// A byte field of at least this length becomes a separate segment. A shorter field is copied into the buffer, which is cheaper
+/// than one more segment.
 const SPLICE_BYTES_MIN: usize = 1024;
 /// First size of an encoder's buffer, in bytes: most responses fit.
 const BUFFER_BYTES: usize = 256;
@@ -141,7 +142,7 @@ impl Encoder {
         std::mem::replace(&mut self.flexible, flexible)
     }
 
-    /// Bytes written so far, spliced ones included.
+    /// Returns the bytes written so far, including the segments that are kept outside the buffer.
     pub fn len(&self) -> usize {
         self.buffer.len() + self.spliced_bytes
     }
@@ -291,7 +292,7 @@ impl Encoder {
         }
     }
 
-    /// Overwrites the four bytes at `position` of the buffer, which must lie before every splice.
+    /// Overwrites the four bytes at `position` of the buffer. These bytes must come before the first segment in `splices`.
     pub(crate) fn patch_i32(&mut self, position: usize, value: i32) {
         self.buffer[position..position + 4].copy_from_slice(&value.to_be_bytes());
     }

@@ -6,7 +6,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{FileSlice, Segment};
 
-/// Record batches, in memory or in a file. Decoding yields bytes of the frame; encoding splices the pieces.
+/// Record batches, in memory or in a file. Decoding returns a slice of the frame. Encoding adds file slices and large buffers to
+/// the output without copying them.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Records {
     /// In memory.

@@ -24,7 +24,7 @@ const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_BYTES: usize = 16;
 /// Uncompressed size of a block that we write in xerial's framing, in bytes; the Java client's default.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
-/// Snappy emits at most 64 bytes for a copy element of at least two bytes.
+/// An upper limit for snappy's compression ratio: a copy element takes at least two bytes and decompresses to at most 64 bytes.
 const SNAPPY_RATIO_MAX: usize = 32;
 
 /// How a records block is compressed. The discriminants are the wire ids.
@@ -187,7 +187,7 @@ impl SnappyReader {
         if !self.is_xerial {
             return Ok(std::mem::take(&mut self.rest));
         }
-        // Streams that were appended to each other repeat the header.
+        // The input may be several concatenated xerial streams, each with its own header. Skip such a header.
         if self.rest.starts_with(&XERIAL_MAGIC) && self.rest.len() >= XERIAL_HEADER_BYTES {
             self.rest = self.rest.slice(XERIAL_HEADER_BYTES..);
         }

@@ -70,7 +70,8 @@ impl RecordBatch {
         rebuild(header, codec, &retained, needs_horizon.then_some(horizon.at)).map(Filtered::Changed)
     }
 
-    /// Returns the batch without its records. Offsets, sequences and flags are preserved, so its producer can continue after it.
+    /// Returns the batch without its records. Offsets, sequences and flags are preserved, so that the sequence of the producer's
+    /// next batch can still be validated.
     pub fn emptied(&self) -> Self {
         let flags = Attributes::LOG_APPEND_TIME | Attributes::TRANSACTIONAL | Attributes::CONTROL;
         let header = self.header();

@@ -120,7 +120,7 @@ fn decode_headers(body: &mut Bytes) -> Result<Vec<RecordHeader>, &'static str> {
     let count = usize::try_from(count).map_err(|_| "negative number of headers")?;
     // A header takes two bytes at least.
     if count > body.len() / 2 {
-        return Err("number of headers is beyond the end of the record");
+        return Err("number of headers is too large for the size of the record");
     }
     let mut headers = Vec::with_capacity(count);
     for _ in 0..count {
@@ -132,7 +132,8 @@ fn decode_headers(body: &mut Bytes) -> Result<Vec<RecordHeader>, &'static str> {
     Ok(headers)
 }
 
-/// Replaces invalid UTF-8 with the replacement character. Produce accepts such header keys, so readers must accept them too.
+/// Replaces invalid UTF-8 with the replacement character. The Produce API accepts header keys with invalid UTF-8, so readers must
+/// accept those keys too.
 fn lossy(key: &[u8]) -> ByteString {
     String::from_utf8_lossy(key).into_owned().into()
 }

@@ -5,8 +5,8 @@
 //! [`DECOMPRESSED_BYTES_MAX`](super::DECOMPRESSED_BYTES_MAX) bytes) but no memory. The batch is stored unchanged, unless the
 //! topic uses log append time, the topic requires another codec, or the header's maximum timestamp does not match the records.
 //!
-//! Deliberate difference: a batch whose offset deltas do not count up from 0 is rejected. `LogValidator` rewrites such a batch if
-//! it is compressed, and stores it unchanged otherwise.
+//! One deliberate difference from Kafka: Milena rejects a batch whose offset deltas are not 0, 1, 2 and so on. Kafka's
+//! `LogValidator` rewrites such a batch if it is compressed, and stores it unchanged otherwise.
 
 use bytes::Bytes;
 
@@ -137,19 +137,19 @@ fn sole_batch(mut records: Bytes, zstd_allowed: bool) -> Result<(RecordBatch, Co
     let batch = match RecordBatch::take(&mut records) {
         // Kafka reads an incomplete batch as no batch.
         Err(BatchError::Truncated { .. }) => {
-            return Err(Rejection::invalid("partition without a whole record batch"));
+            return Err(Rejection::invalid("partition data must contain a whole record batch"));
         }
         other => other?,
     };
     let source = batch.header().attributes.compression()?;
     if source == Compression::Zstd && !zstd_allowed {
-        let message = "ZStandard needs version 7 of Produce";
+        let message = "ZStandard needs version 7 or later of the Produce request";
         return Err(Rejection::new(ErrorCode::UnsupportedCompressionType, message));
     }
     match RecordBatch::take(&mut records) {
         // A partial batch at the end is ignored.
         Err(BatchError::Truncated { .. }) => Ok((batch, source)),
-        _ => Err(Rejection::invalid("partition with more than one record batch")),
+        _ => Err(Rejection::invalid("partition data must not contain more than one record batch")),
     }
 }
 
@@ -162,7 +162,7 @@ fn check_header(header: &BatchHeader) -> Result<(), Rejection> {
     }
     if i64::from(header.last_offset_delta) + 1 != i64::from(header.count) {
         let message = format!(
-            "offsets 0 to {} are inconsistent with {} records",
+            "offsets 0 to {} are inconsistent with the batch's count of {} records",
             header.last_offset_delta, header.count
         );
         return Err(Rejection::invalid(message));
@@ -255,7 +255,8 @@ impl RecordValidator<'_> {
         if let TimestampRule::CreateTime { before_max_ms, after_max_ms } = self.rules.timestamps
             && timestamp.0 != -1
         {
-            // An overflowing difference wraps around, as in Kafka, so such a timestamp counts as far in the future.
+            // For a very negative timestamp, this subtraction overflows and wraps around, as in Kafka. The timestamp then counts
+            // as far in the future.
             let age_ms = self.now.0.wrapping_sub(timestamp.0);
             return (age_ms > before_max_ms || age_ms.wrapping_neg() > after_max_ms).then(|| {
                 let (from, to) =

@@ -87,7 +87,8 @@ impl Drop for TcpListener {
     }
 }
 
-/// Owns one end of a connection, and closes it when the last half is dropped.
+/// Owns one end of a connection, and closes that end on drop. The read half and the write half of a split stream share one
+/// handle.
 #[derive(Debug)]
 struct SocketHandle(SocketKey);
 

@@ -28,8 +28,8 @@ impl Crash {
 /// Crashes `scenario` at every change that it makes to its disk. Returns the number of crashes tested.
 ///
 /// The scenario first runs once on a disk from `prepare`, to count its changes. It then runs once per change, on a disk that
-/// fails from that change on, and returns the guarantees that it gave before the failure. `check` receives those guarantees with
-/// each disk state that the crash may leave.
+/// fails from that change on. Each run returns a description of the data that must survive the crash. `check` is called with that
+/// description for each tested disk state after the crash.
 pub fn crash_everywhere<P>(
     prepare: impl Fn() -> MemDisk,
     scenario: impl Fn(&MemDisk) -> P,

@@ -11,7 +11,7 @@ use milena_protocol::{FileSlice, Records, Timestamp};
 
 use super::{DirEntry, Disk, DiskFile, Open};
 
-/// Parts that one `pwritev` takes; the kernel's limit is 1024.
+/// Maximum number of buffers in one `pwritev` call. The kernel's limit is 1024.
 const PARTS_PER_WRITE_MAX: usize = 64;
 
 /// The file in which Linux exposes the id of the current boot.
@@ -21,7 +21,8 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 const LISTED_IN_SYSFS: [&str; 3] = ["ext4", "xfs", "f2fs"];
 
 /// Returns the inode number of the `/sys/fs` directory for the file system of `path`. The kernel recreates that directory
-/// whenever it loads the file system from its device. Unlike mount ids, the number is the same in every container.
+/// whenever it loads the file system from its device, so the number then changes. Unlike the kernel's mount ids, the number is
+/// the same in every container.
 fn superblock(path: &Path) -> Option<u64> {
     let device = fs::metadata(path).ok()?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -61,7 +62,8 @@ impl Disk for FsDisk {
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {
-        // A btrfs snapshot or a ZFS clone has a new fsid. An image of a block device keeps the fsid of its origin.
+        // The file system id (fsid) changes in a btrfs snapshot or a ZFS clone. A copy of a block device keeps the same fsid, so
+        // the number from `superblock` is needed too.
         let file_system = rustix::fs::statvfs(path).ok()?.f_fsid;
         Some(format!("{file_system:x}.{}", superblock(path).unwrap_or_default()))
     }
@@ -145,7 +147,8 @@ impl DiskFile for FsFile {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        // Some file systems (ext4) flush a file on close if it was truncated to zero, even if it was already empty.
+        // Skip the call if the length is already correct. Some file systems (ext4) flush a file on close after a truncation to
+        // zero, even if the file was already empty.
         if self.len()? == length {
             return Ok(());
         }

@@ -9,7 +9,8 @@
 //! the same path.
 //!
 //! Closing a file with unsynced writes loses nothing, because the writes belong to the inode. If writeback fails, the kernel
-//! reports the error to the next sync on any descriptor (since Linux 4.16), unless it has evicted the inode in between.
+//! reports the error to the next sync on any descriptor (since Linux 4.16). The error is lost only if the kernel evicts the inode
+//! before that sync.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
@@ -75,7 +76,8 @@ impl LazyDisk {
         itself.into_iter().chain(inside.map(|(_, file)| file)).filter_map(Weak::upgrade).collect()
     }
 
-    /// Pins the file at `path` open. Call this before the file is removed or replaced.
+    /// If `path` has a handle, opens its file and excludes it from eviction, so that the handle stays usable. Call this before
+    /// the file is removed or replaced.
     fn keep_open(&self, path: &Path) {
         let file = lock(&self.0.files).remove(path.as_os_str()).and_then(|file| file.upgrade());
         if let Some(file) = file {

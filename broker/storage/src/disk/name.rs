@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 
-/// Each component is followed by a zero byte, so names sort like paths, and a byte prefix is an ancestor.
+/// A path in which each component is followed by a zero byte. Names therefore sort like paths, and the name of a directory is a
+/// byte prefix of every name inside that directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(Vec<u8>);
 
@@ -28,7 +29,7 @@ impl Name {
         Self([&to.0, &self.0[from.0.len()..]].concat())
     }
 
-    /// The path from `ancestor` to this name, if it is below it.
+    /// Returns this name as a path relative to `ancestor`, or `None` if the name is not inside `ancestor`.
     pub(super) fn below(&self, ancestor: &Self) -> Option<PathBuf> {
         let rest = self.0.strip_prefix(&ancestor.0[..])?.strip_suffix(&[0])?;
         Some(

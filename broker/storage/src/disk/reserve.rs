@@ -1,4 +1,4 @@
-//! Reserved disk space for the metadata log, for when partitions have filled its file system.
+//! Reserves disk space, so that the metadata log stays writable when partition data has filled the file system.
 //!
 //! The broker exits if it cannot append to the metadata log, and then it can neither serve reads nor run retention. A
 //! preallocated file therefore reserves some space. If a call on the metadata log fails with ENOSPC, the file is shrunk and the
@@ -19,7 +19,8 @@ const RESERVE_FILE: &str = ".milena_reserve";
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
 /// The reserve is at most the file system's size divided by this value.
 const VOLUME_DIVISOR: u64 = 64;
-/// The space that is released in one step. A full log directory needs more free space than this to accept appends again.
+/// The number of reserved bytes that are released in one step. Appends to partitions do not resume after such a step, because a
+/// full log directory needs more free space than this to accept appends again.
 const STEP_BYTES: u64 = 64 << 10;
 
 /// The real file system, with reserved space for some files.
@@ -63,7 +64,8 @@ impl Reserve {
         *is_complete = *is_complete || self.grow().unwrap_or(false);
     }
 
-    /// Grows the file, leaving `STEP_BYTES` free on the volume. Returns whether the file can grow no further.
+    /// Grows the reserve file, leaving `STEP_BYTES` free on the volume. Returns true if the file has reached its full size, or if
+    /// the file system does not support `fallocate`.
     fn grow(&self) -> io::Result<bool> {
         let file = self.open()?;
         let volume = rustix::fs::fstatvfs(&file)?;
@@ -83,7 +85,7 @@ impl Reserve {
         Ok(size == full_size)
     }
 
-    /// Returns false if no space is left to release.
+    /// Shrinks the reserve file by `STEP_BYTES`. Returns false if the file was already empty.
     fn release(&self) -> io::Result<bool> {
         let mut is_complete = self.is_complete.lock().unwrap_or_else(PoisonError::into_inner);
         *is_complete = false;
@@ -160,7 +162,8 @@ impl Disk for ReservingDisk {
     }
 }
 
-/// Retries writes with the reserve, which is safe because each write has an explicit position. A failed sync is not retried.
+/// A file that releases reserved space and retries a write if the disk is full. The retry is safe because each write has an
+/// explicit position. A failed sync is not retried.
 #[derive(Debug)]
 struct ReservingFile {
     file: Arc<dyn DiskFile>,

@@ -25,14 +25,15 @@ use crate::transactions::{Marker, OpenTransactions, is_transactional};
 const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 /// The maximum number of offsets that one segment, and therefore one append, can span.
 pub(super) const SEGMENT_OFFSETS_MAX: i64 = i32::MAX as i64;
-/// The largest offset. The distance to `i64::MAX` keeps sums of offsets and lengths from overflowing.
+/// The upper limit for offsets. It is far enough below `i64::MAX` that adding a length to an offset cannot overflow.
 pub(super) const OFFSET_MAX: Offset = Offset(i64::MAX - (1 << 40));
 
 /// The effect of an append on the open transactions.
 #[derive(Default)]
 struct TransactionChanges {
     aborted: Vec<AbortedTransaction>,
-    /// The first offset of a producer's transaction before each change.
+    /// For each transactional batch: its producer, and the first offset of that producer's open transaction before the batch. A
+    /// failed append restores these values.
     undo: Vec<(ProducerId, Option<Offset>)>,
 }
 
@@ -89,8 +90,9 @@ impl Log {
         Ok(AppendResult { end_offset })
     }
 
-    /// Appends batches copied from another log. The start offset of that source log may be inside its first batch. If this log is
-    /// empty and ends inside the first batch, this log stores the whole batch and keeps its own start offset.
+    /// Appends batches copied from another log. This differs from [`Log::append_with`] in one case: this log is empty, and its
+    /// start offset is in the middle of the first batch. That can happen when the source log also starts in the middle of that
+    /// batch. This log then stores the whole batch and keeps its own start offset.
     ///
     /// # Errors
     /// As [`Log::append_with`].

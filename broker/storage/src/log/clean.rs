@@ -8,9 +8,10 @@
 //! | write the group's retained records to it | [`Cleaning::fill`] | - |
 //! | replace the group with it | [`Log::swap`] | `.cleaned` -> `.swap` -> live; the old ones `.deleted` |
 //!
-//! The owner chooses the time and the range, and may stop at any point. Output that was not swapped in is discarded. The owner
-//! must keep the directory in place during the steps that create or rename files. The long steps hold no lock, so reads and
-//! appends continue. A reader sees either the old segments or the new one, and both contain every record that must be retained.
+//! The caller chooses when to compact and which range, and may stop at any point. A new segment that has not replaced its group
+//! is then discarded. The caller must not move or delete the directory during the steps that create or rename files. The long
+//! steps hold no lock, so reads and appends continue. A reader sees either the old segments or the new segment, and both contain
+//! every record that must be retained.
 //!
 //! Compaction always retains:
 //!
@@ -43,7 +44,7 @@ use keys::KeyTable;
 pub use output::CleanedSegment;
 use transactions::{Transactions, TxnOutcome};
 
-/// The size of the offset window whose aborted transactions are loaded into memory at a time.
+/// Compaction loads the aborted transactions for this many offsets into memory at a time.
 const ABORTED_WINDOW_OFFSETS: i64 = 16_384;
 
 /// The last batch of an idempotent producer. Compaction retains it, so that the producer's next sequence can be validated.
@@ -78,7 +79,7 @@ pub type CleanerThrottle<'a> = dyn FnMut(u64) -> bool + 'a;
 #[derive(Debug)]
 pub struct Cleaning<'a> {
     log: &'a Log,
-    /// The segments at the start of the run, except those that it has already replaced.
+    /// The log's segments when this compaction started, except the segments that the compaction has already replaced.
     segments: Arc<Vec<Arc<Segment>>>,
     /// The log's truncation count at the start of the run.
     truncations: u64,
@@ -98,8 +99,8 @@ pub struct SegmentGroup {
     segments: Vec<Arc<Segment>>,
     /// The base offset of the next segment.
     end: Offset,
-    /// The log's truncation count at the start of the run. Compaction drops a record because a newer record has the same key, and
-    /// a later truncation may remove that newer record.
+    /// The log's truncation count when this compaction started. If the count changes, the compacted segment is discarded.
+    /// Compaction drops a record because a newer record has the same key, and a truncation may have removed that newer record.
     truncations: u64,
 }
 

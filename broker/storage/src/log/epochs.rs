@@ -62,7 +62,8 @@ impl Log {
         }
     }
 
-    /// Writes the file if `batches` begin an epoch or the file is stale. Returns the epochs to publish with the batches.
+    /// Writes `leader-epoch-checkpoint` if `batches` start a new epoch or the file is out of date. Returns the written epochs.
+    /// The caller makes them visible to readers after it has written the batches.
     pub(super) fn write_new_epochs(
         &self,
         writer: &mut Writer,
@@ -93,8 +94,9 @@ impl Log {
         self.write_stale_epochs(writer)
     }
 
-    /// Removes the epochs that ended before `start`, and moves the first epoch's start offset up to `start`. The file is written
-    /// later, because the disk may be full and its extra lines are still correct.
+    /// Removes the epochs that ended before `start`, and moves the first epoch's start offset up to `start`. The checkpoint file
+    /// is written later, because the disk may be full now. The delay is safe, because the old lines in the file are still
+    /// correct.
     pub(super) fn trim_epochs(&self, writer: &mut Writer, start: Offset) {
         let mut epochs = self.epochs.load().to_vec();
         let ended = epochs.partition_point(|entry| entry.start_offset <= start).saturating_sub(1);
@@ -122,8 +124,9 @@ impl Log {
     }
 }
 
-/// The epochs that recovery derives from consecutive batches. No CRC covers the epoch of a batch, so damage can raise it. If
-/// recovery accepted such an epoch, it would miss all later epochs, and followers would truncate committed records.
+/// The epochs that recovery derives from consecutive batches. No CRC covers the epoch of a batch, so a damaged batch can have an
+/// epoch that is too high. If recovery accepted that epoch, it would ignore the lower, correct epochs of later batches. Followers
+/// would then truncate committed records.
 pub(super) struct RecoveredEpochs {
     pub(super) starts: Vec<EpochStart>,
     /// The epochs in the checkpoint file. They may be stale, so they matter only if the epoch of a batch is implausible.
@@ -142,8 +145,9 @@ impl RecoveredEpochs {
         Self { starts: trusted, stored, epoch_max, is_last_unconfirmed: false }
     }
 
-    /// Adds the epoch of the next batch. If the previous batch has an unconfirmed epoch that is higher than the epochs on both
-    /// sides, that epoch counts as damaged. The previous batch is then treated as part of `epoch`.
+    /// Adds the epoch of the next batch. Also detects a single batch whose epoch is too high, such as the 9 in the sequence 2, 9,
+    /// 3. If the checkpoint file does not confirm the high epoch, it counts as damaged, and its batch is treated as part of
+    /// `epoch`.
     pub(super) fn add(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
         if self.starts.last().is_some_and(|last| base_offset < last.start_offset) {
             return;

@@ -41,7 +41,8 @@ impl Log {
         self.with_sync_lock(|| self.flush_locked())
     }
 
-    /// Runs one sync at a time, and none after a failed one, because the kernel reports a write error to only one sync.
+    /// Runs `sync` while no other sync of this log runs. After a sync has failed, all later calls fail too. The kernel reports a
+    /// write error to only one sync, so a second sync could succeed although data was lost.
     pub(super) fn with_sync_lock(
         &self,
         sync: impl FnOnce() -> Result<(), StorageError>,
@@ -133,8 +134,8 @@ impl Log {
         self.with_sync_lock(|| self.active().sync())
     }
 
-    /// Writes everything that [`Log::close`] would, and syncs nothing. An owner of many logs then syncs the whole disk and
-    /// calls [`Log::mark_durable`]. Nothing may be appended in between.
+    /// Like [`Log::close`], but only writes the files and does not sync them. A caller with many logs can then sync the whole
+    /// disk once and call [`Log::mark_durable`]. Nothing may be appended between the two calls.
     ///
     /// # Errors
     /// Disk errors.
@@ -170,7 +171,8 @@ impl Log {
         self.lock().indexer.is_some()
     }
 
-    /// Releases the directory name, which another log may then reuse. Running and later flushes no longer write the epoch file.
+    /// Declares that another log may now reuse this log's directory name. From now on, no flush writes `leader-epoch-checkpoint`,
+    /// not even a flush that is already running.
     pub fn retire(&self) {
         let _writer = self.lock();
         self.is_retired.store(true, Ordering::Release);

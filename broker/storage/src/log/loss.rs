@@ -1,7 +1,8 @@
-//! Distinguishes damage that destroyed complete batches from the partial write of a killed process, and records such a loss.
-//!
-//! Truncation removes the evidence, so recovery first creates a marker file. The file remains until the owner has reported the
+//! Detects and records the loss of complete batches. A killed process can leave a partly written last batch, which is not such a
 //! loss.
+//!
+//! After recovery has truncated the log, the loss can no longer be detected. Recovery therefore first creates a marker file. The
+//! file remains until the broker has reported the loss.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -23,8 +24,8 @@ pub(super) const PREALLOCATION_MARKER: &str = ".milena_preallocated";
 const UNWRITTEN_BYTES_MIN: usize = 8;
 
 impl Log {
-    /// Returns whether this or an earlier recovery found damage that a partial write cannot explain. Only a recovery with
-    /// [`super::LogOpenOptions::has_kept_writes`] can detect this.
+    /// Returns whether any recovery since the last [`Log::clear_lost_batches`] found damage other than a partly written last
+    /// batch. Recovery checks for such damage only if [`super::LogOpenOptions::has_kept_writes`] is set.
     pub fn has_lost_batches(&self) -> bool {
         self.has_lost_batches.load(Ordering::Acquire)
     }

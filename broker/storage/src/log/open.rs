@@ -1,7 +1,8 @@
 //! Opens a log: recovers its segments ([`super::recover`]), then its leader epochs and its aborted index.
 //!
-//! The aborted index is compared with the markers beyond the recovery point. The whole index is rebuilt on request, and if
-//! the files show that entries may be missing. A marker file makes the next start repeat a rebuild that was interrupted.
+//! The aborted transaction index is compared with the transaction markers after the recovery point. The whole index is rebuilt if
+//! the caller requests it, or if the files show that entries may be missing. If a rebuild is interrupted, the file
+//! [`REBUILD_MARKER`] remains, and the next start repeats the rebuild.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
@@ -35,8 +36,8 @@ pub(super) fn open(
     let listing = Listing::read(&*disk, dir)?;
     let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(&listing, &options);
     if rebuilds {
-        // Missing sparse indexes may be the only sign that the aborted index has lost entries. Recovery is about to recreate
-        // them, so first record that a rebuild is needed.
+        // Record the need for a rebuild before recovery runs. A missing offset index or time index may be the only sign that the
+        // aborted index has lost entries, and recovery recreates those missing files.
         create_marker(&*disk, dir, REBUILD_MARKER)?;
     }
     let stored_epochs = epochs::load(&*disk, dir)?;
@@ -44,8 +45,8 @@ pub(super) fn open(
     let mut recovery = Recovery::new(&*disk, dir, config, options, epochs);
     recovery.load(&listing)?;
     let (start_offset, end) = recovery.range();
-    // After a crash, the log may have its old start offset although the epochs were already trimmed to the new one. The first
-    // records then have no stored epoch.
+    // A crash can undo an increase of the log start offset, although the epochs below the new start offset were already removed
+    // from the checkpoint file. The first records then have no stored epoch, so read the epochs from the batches.
     let covers_start = recovery.epochs.starts.first().is_some_and(|first| first.start_offset <= start_offset);
     if stored_epochs.is_none() || start_offset < end && !covers_start {
         recovery.collect_epochs()?;
@@ -107,9 +108,9 @@ pub(super) fn open(
 
 /// Returns the stored epochs that recovery starts from.
 ///
-/// After a power loss, the checkpoint file may be from before a truncation and the unsynced batches from after it, or the
-/// reverse. Recovery therefore derives the epochs of the unsynced range from the batches. The stored epochs of the cleaned range
-/// are kept, because compaction may have removed the first batches of an epoch.
+/// After a power loss, the checkpoint file and the unsynced batches may disagree, because a truncation may have reached the disk
+/// for only one of the two. Recovery therefore derives the epochs of the unsynced range from the batches. The stored epochs of
+/// the compacted range are kept, because compaction may have removed the first batches of an epoch.
 fn trusted_epochs(stored: &[EpochStart], listing: &Listing, options: &LogOpenOptions) -> RecoveredEpochs {
     let first_offset = listing.segments.first().map(|first| first.base_offset);
     let durable_end = options.recovery_point.max(options.cleaned_to).max(first_offset);
@@ -120,9 +121,9 @@ fn trusted_epochs(stored: &[EpochStart], listing: &Listing, options: &LogOpenOpt
     RecoveredEpochs::new(trusted, stored.to_vec(), options.leader_epoch_max)
 }
 
-/// Rewrites the checkpoint file if it contradicts the recovered epochs. If the process is killed later, the next recovery trusts
-/// that file. Two differences need no rewrite, because every recovery corrects them: missing last epochs, and extra epochs at the
-/// log end.
+/// Rewrites the checkpoint file if it contradicts the recovered epochs. This is needed because a recovery after a process crash
+/// trusts that file. Every recovery corrects two differences, so they need no rewrite: the file lacks the newest epochs, or it
+/// has extra epochs that start at or after the log end.
 fn correct_stored_epochs(
     disk: &dyn Disk,
     dir: &Path,
@@ -136,7 +137,7 @@ fn correct_stored_epochs(
         return Ok(());
     }
     match epochs::save(disk, dir, recovered, false) {
-        // Without the file, the next recovery reads the epochs from the batches.
+        // The file cannot be rewritten now, so remove it. The next recovery then reads the epochs from the batches.
         Err(error) if error.is_transient() => remove_if_exists(disk, &dir.join(EPOCHS_FILE)),
         saved => saved,
     }
@@ -160,12 +161,12 @@ fn may_lack_aborts(listing: &Listing, options: &LogOpenOptions) -> bool {
 }
 
 fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
-    // Check for damage first. A repair that stops at a damaged batch would already have removed the later entries of the old
-    // index.
+    // Check for damaged batches before the index is changed. Otherwise the rebuild could truncate the old index and then fail at
+    // a damaged batch, and the truncated entries would be lost.
     log.check_markers().map_err(|mut error| {
         if let StorageError::Corrupt { reason, .. } = &mut error {
             *reason = format!(
-                "{reason}; the aborted index cannot be rebuilt (delete {REBUILD_MARKER} to skip that)"
+                "{reason}; the aborted index cannot be rebuilt (delete {REBUILD_MARKER} to skip the rebuild)"
             );
         }
         error

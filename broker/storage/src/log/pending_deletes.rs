@@ -15,7 +15,7 @@ use crate::segment::{EXTENSIONS, Segment};
 /// Maximum number of pending files per log. Further files are removed immediately.
 const FILES_MAX: usize = 10_000;
 
-/// The renamed files, each with the time at which a sweep first saw it.
+/// The `.deleted` files, each with the start time of its delay. The time is `None` until the next [`Log::sweep`] sets it.
 pub(super) type PendingDeletes = Vec<(PathBuf, Option<Timestamp>)>;
 
 impl Log {
@@ -39,8 +39,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes files of deleted segments that waited for `file.delete.delay.ms`, counted from the first call that sees
-    /// them.
+    /// Removes the `.deleted` files whose `file.delete.delay.ms` has passed. The delay of a file starts at the first call of this
+    /// function after the file was renamed.
     ///
     /// # Errors
     /// Disk errors. The remaining files are removed by the next call, or by recovery if the log is closed.

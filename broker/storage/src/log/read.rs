@@ -21,7 +21,7 @@ pub struct ReadLimits {
     pub end_offset: Offset,
     /// Maximum total size. Only complete batches are returned.
     pub bytes_max: usize,
-    /// Returns the first batch even if it is larger than `bytes_max`, so that the reader always makes progress.
+    /// Whether to return the first batch even if it is larger than `bytes_max`, so that the reader always makes progress.
     pub at_least_one: bool,
 }
 
@@ -132,7 +132,7 @@ impl Log {
         for segment in &segments[index_of(segments, from)..] {
             let segment_end = segment.end();
             if let Some((position, header)) = segment.find(from, segment_end)? {
-                // After a gap, the first batch can lie beyond the limit.
+                // If `from` is in a gap between offsets, the next batch can start at or after `limits.end_offset`.
                 if header.base_offset >= limits.end_offset {
                     return Ok(None);
                 }

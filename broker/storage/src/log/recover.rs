@@ -1,7 +1,7 @@
 //! Recovers the segments of a log: finds the segments, determines the log end, and repairs the end after a crash.
 //!
-//! After a clean shutdown no batches are read. The recovery point is taken as the log end if the log size and a producer snapshot
-//! confirm it. The first append verifies the end of the last segment.
+//! After a clean shutdown no batches are read. The recovery point is taken as the log end if the log size is the same as at
+//! shutdown and a producer snapshot exists at that offset. The first append verifies the end of the last segment.
 //!
 //! After a crash the log is read from the last index entry before the recovery point. Each batch must be whole, have a
 //! correct CRC and follow the one before. The log is truncated at the first damage, and the removed bytes move to side files
@@ -180,7 +180,8 @@ impl<'a> Recovery<'a> {
         let (mut from, mut indexer) = self.last_indexed_batch(segment, size)?.unwrap_or_default();
         let mut damage = self.scan(segment, from, next, &mut indexer)?;
         if from > 0 && segment.end().position == from {
-            // The indexed batch is damaged, so the end offset is known only from the batches before it.
+            // The scan started at an index entry, and its first batch is damaged. The end offset must then come from the earlier
+            // batches, so scan the segment from its start.
             clear_indexes(segment)?;
             (from, indexer) = (0, Indexer::default());
             damage = self.scan(segment, from, next, &mut indexer)?;
@@ -229,7 +230,7 @@ impl<'a> Recovery<'a> {
             let is_indexed = from > 0 && end.position == from;
             if !is_indexed && !self.follows(segment, end, &header, next)? {
                 return Ok(Some(format!(
-                    "batch has the base offset {} after offset {}",
+                    "batch with base offset {} has invalid offsets; the log before it ends at offset {}",
                     header.base_offset, end.offset
                 )));
             }
@@ -242,8 +243,9 @@ impl<'a> Recovery<'a> {
         Ok(batches.damage().map(ToString::to_string))
     }
 
-    /// Returns whether the offsets of a batch are valid after `end`. The CRC does not cover the base offset, so a batch that both
-    /// leaves a gap and overlaps the next batch or segment is treated as damaged.
+    /// Returns whether the batch with `header` has valid offsets, given that the previous batch ends at `end`. The CRC does not
+    /// cover the base offset. A base offset therefore counts as damaged if the batch starts after `end` and also overlaps the
+    /// next batch or segment.
     fn follows(
         &self,
         segment: &Segment,
@@ -266,8 +268,8 @@ impl<'a> Recovery<'a> {
         Ok(next.is_none_or(|next| !(end + 1..header.next_offset()).contains(&next)))
     }
 
-    /// Describes any unexplained gap or overlap between a checked segment that ends at `end` and the segment that starts at
-    /// `next`.
+    /// Compares the end offset `end` of a scanned segment with the base offset `next` of the following segment. Returns a
+    /// description if the gap or overlap between them indicates damage.
     fn damage_before(&self, next: Option<Offset>, end: Offset) -> Option<String> {
         let is_cleaned = Some(end) < self.options.cleaned_to;
         // A crash cannot remove data from a durable segment.
@@ -277,8 +279,9 @@ impl<'a> Recovery<'a> {
         Some(format!("segment ends at offset {end}, and the next one begins at {next}"))
     }
 
-    /// Returns the position of the last indexed batch below the recovery point, and the indexer at that position. Removes all
-    /// later index entries. If the entry does not match its batch, removes all entries.
+    /// Finds the last offset index entry below the recovery point, and removes all later index entries. Returns the position of
+    /// the entry's batch, and the indexer at that position. If the entry does not match its batch, clears the offset and time
+    /// indexes and returns `None`.
     fn last_indexed_batch(
         &self,
         segment: &Segment,
@@ -326,7 +329,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// If [`LogOpenOptions::one_unsynced_batch`] is set, fails for damage that a partial write of the last batch cannot explain.
+    /// Fails if the damage is in a batch that was already synced, which is the case if more batches follow the damage. Does
+    /// nothing unless [`LogOpenOptions::one_unsynced_batch`] is set.
     fn reject_damage_of_synced_batches(
         &self,
         segment: &Segment,

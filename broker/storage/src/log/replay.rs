@@ -21,8 +21,8 @@ use crate::transactions::{Marker, OpenTransactions, ends_transaction};
 type OnAbort<'a> = dyn FnMut(&Segment, AbortedTransaction) -> Result<(), StorageError> + 'a;
 
 impl Log {
-    /// Restores `producers`, which is empty, after the log was opened or truncated. Returns the offset at which the
-    /// replay began.
+    /// Restores the producer state into `producers`, which must be empty. Call this after the log was opened or truncated.
+    /// Returns the offset at which the replay began.
     ///
     /// # Errors
     /// Disk errors and `Corrupt`. The log is then closed, because the producer state is incomplete.
@@ -42,14 +42,15 @@ impl Log {
         Ok(from)
     }
 
-    /// Returns the base offsets whose snapshots were not synced, in order. Pass each to [`Log::repair_snapshot`] after opening.
+    /// Returns the base offsets of the segments whose producer snapshots were not synced, in order. After opening the log, pass
+    /// each offset to [`Log::repair_snapshot`].
     pub fn unsynced_base_offsets(&self) -> Vec<Offset> {
         let segments = self.segments.load();
         segments[index_of(&segments, self.recovery_point()) + 1..].iter().map(|it| it.base_offset).collect()
     }
 
-    /// Rewrites the snapshot at the base offset of a segment if a power loss destroyed it. Once the earlier segments are deleted,
-    /// only this snapshot has the state of their producers. `scratch` must be empty.
+    /// Rewrites the producer snapshot at `base_offset`, the start of a segment, if a power loss destroyed that snapshot. Once the
+    /// earlier segments are deleted, only this snapshot has the state of their producers. `scratch` must be empty.
     ///
     /// # Errors
     /// Disk errors and `Corrupt`. The log stays open, without that snapshot.
@@ -71,7 +72,8 @@ impl Log {
         self.replay_range(self.first_base_offset()..self.end_offset(), &mut (), &mut |_, _| Ok(())).map(drop)
     }
 
-    /// Makes the aborted index agree with the markers from `from` on. Correct entries are not written again.
+    /// Corrects the aborted index so that it matches the transaction markers at or after offset `from`. Correct entries are not
+    /// written again.
     pub(super) fn repair_aborted_index(&self, from: Offset) -> Result<(), StorageError> {
         let segments = self.segments.load_full();
         let segments = &segments[index_of(&segments, from)..];
@@ -98,8 +100,9 @@ impl Log {
         Ok(())
     }
 
-    /// Replays from the newest snapshot at or below `offsets.start`, or from the first batch, to `offsets.end`. Returns the
-    /// offset at which it began.
+    /// Replays the batches up to `offsets.end`. The replay begins at the newest snapshot at or below `offsets.start`. Without
+    /// such a snapshot, it begins at the first batch. Returns the offset at which it began, and the transactions that are still
+    /// open.
     fn replay_range(
         &self,
         offsets: Range<Offset>,

@@ -42,7 +42,8 @@ impl Log {
                 return Ok(());
             }
             match self.roll(&mut writer, end.offset, now, producers) {
-                // On a full disk the snapshot does not fit until the segments are deleted, so roll without it.
+                // A full disk has no space for the producer snapshot until the segments are deleted, so roll without writing a
+                // snapshot.
                 Err(error) if error.is_full() && !self.is_closed() => {
                     self.roll(&mut writer, end.offset, now, &())
                 }
@@ -72,7 +73,8 @@ impl Log {
         self.remove(&removed).map(|()| removed.len())
     }
 
-    /// Returns how many of the oldest segments have expired. As in Kafka, the log start offset and the size limit apply first.
+    /// Returns how many of the oldest segments have expired. As in Kafka, the log start offset and the size limit are applied
+    /// before the age limit.
     fn count_expired(
         &self,
         now: Timestamp,

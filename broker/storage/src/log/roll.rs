@@ -1,8 +1,8 @@
 //! Decides when to roll a new segment, and rolls it.
 //!
-//! A new segment starts at the end offset of the previous one, even if its first batch comes after a gap that compaction left in
-//! the leader's log. Recovery can therefore distinguish such a gap from batches that a power loss removed from the end of a
-//! segment. Apache Kafka instead starts the segment at its first batch.
+//! A new segment starts at the end offset of the previous segment. This is also true if compaction on the leader left an offset
+//! gap before the first batch of the new segment. Such a gap is then inside a segment, so recovery can distinguish it from a gap
+//! between segments, where a power loss removed batches. Apache Kafka instead starts the segment at its first batch.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -115,7 +115,8 @@ impl Log {
         Ok(segment)
     }
 
-    /// Records whether the next segment is preallocated. Not synced: only a recovery without a power loss reads the marker.
+    /// Creates or removes the marker file that shows whether the next segment is preallocated. The change is not synced, because
+    /// recovery ignores this file after a power loss.
     fn mark_preallocation(&self, writer: &mut Writer) -> Result<(), StorageError> {
         let marker = self.dir.join(PREALLOCATION_MARKER);
         if writer.config.preallocate {

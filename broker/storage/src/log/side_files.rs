@@ -1,8 +1,8 @@
 //! Side files hold the bytes that recovery removes from a log, so that an administrator can examine them.
 //!
 //! A side file is named `<time in ms>-<base offset>-<position>.truncated` and is in the log's directory. It holds the bytes of a
-//! segment from that position on. Neither Milena nor Apache Kafka reads it. If the limits are exceeded, the files of the oldest
-//! recovery are removed first, starting with the highest offsets.
+//! segment from that position on. Neither Milena nor Apache Kafka reads it. If the side files exceed [`BYTES_MAX`] or
+//! [`FILES_MAX`], the files of the oldest recovery are removed first, starting with the highest offsets.
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
@@ -47,8 +47,8 @@ impl<'a> SideFiles<'a> {
         segment::remove_files(self.disk, &path)
     }
 
-    /// Copies the bytes after the end of `segment` to a side file. If the disk is full, the call fails if those bytes contain a
-    /// valid batch, and discards them otherwise.
+    /// Copies the bytes after the end of `segment` to a side file. A full disk is an error only if those bytes contain a valid
+    /// batch. Otherwise the copy is skipped on a full disk.
     pub(super) fn copy_tail(&mut self, segment: &Segment) -> Result<(), StorageError> {
         let position = segment.end().position;
         let path = self.path(segment.base_offset, position);
@@ -64,7 +64,8 @@ impl<'a> SideFiles<'a> {
         Ok(())
     }
 
-    /// Enforces the limits and syncs the directory. Returns the remaining files of this recovery.
+    /// Removes the side files that exceed [`BYTES_MAX`] or [`FILES_MAX`], and syncs the directory. Returns the remaining files of
+    /// this recovery.
     pub(super) fn finish(mut self) -> Result<Vec<PathBuf>, StorageError> {
         let entries = self.disk.list(self.dir).context("list", self.dir)?;
         let side_files = entries.iter().filter_map(|entry| {

@@ -37,8 +37,8 @@ impl Log {
         producers: &dyn ProducerState,
     ) -> Result<(), StorageError> {
         let Some(entries) = producers.snapshot() else { return Ok(()) };
-        // The log assumes that a snapshot at the recovery point is durable. Sync such a snapshot now if no other durable snapshot
-        // records the producers of the deleted segments.
+        // The log assumes that a snapshot at or below the recovery point is durable. Sync such a snapshot now if no other durable
+        // snapshot has the producer state of the deleted segments.
         let durable = end <= self.recovery_point() && !entries.is_empty() && self.lacks_snapshot();
         let path = self.snapshot_path(end);
         let written = self.disk.replace(&path, &producers::encode(&entries), durable);
@@ -63,7 +63,8 @@ impl Log {
     }
 
     /// Returns whether a replay from the first segment restores all producers. This requires that the segment starts at offset 0
-    /// or has a snapshot at its base offset. That snapshot is missing after the log was moved, or was rolled on a full disk.
+    /// or has a snapshot at its base offset. The snapshot is missing if the log was moved, or if the segment was created on a
+    /// full disk.
     fn can_replay_from_start(&self) -> bool {
         self.first_base_offset() == Offset::ZERO || self.has_snapshot_at(self.first_base_offset())
     }

@@ -1,8 +1,7 @@
 //! Truncation at the end of a log, for a follower that has records that its leader does not have.
 //!
-//! A crash leaves a prefix of the log without gaps, because each segment's removal is durable before the previous segment
-//! changes.
-//! Afterwards the owner restores its producer state with [`Log::replay`].
+//! Segments are removed newest first, and each removal is durable before the next older segment changes. A crash therefore leaves
+//! a prefix of the log without gaps. After a truncation, the caller restores its producer state with [`Log::replay`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

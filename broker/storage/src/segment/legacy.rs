@@ -1,5 +1,5 @@
-//! Entries in the message formats 0 and 1, which Kafka wrote before 0.11. The log never writes them. It parses their headers so
-//! that recovery does not mistake them for damage, and returns them to readers unchanged.
+//! Entries in the message formats 0 and 1, which Kafka wrote before 0.11. The log never writes such entries. It parses their
+//! headers so that recovery does not mistake the entries for damage. Readers get the entries unchanged.
 //!
 //! | offset | size | field |
 //! |---|---|---|

@@ -13,10 +13,10 @@ const WALK_BYTES: usize = 4 * 1024;
 const FAR_WALK_BYTES: usize = 64 * 1024;
 /// Bytes read at once while checking whole batches.
 const CHECK_BYTES: usize = 1024 * 1024;
-/// The position of the attributes in a batch of format 2.
+/// The position of the first byte that the CRC covers in a batch of format 2. This is the attributes field.
 const CRC_COVERS_FROM: u64 = 21;
-/// A search for a valid batch checks at most the file size plus this many bytes. The limit is needed because record data can look
-/// like batch headers.
+/// A search for a valid batch computes CRCs over at most the file size plus this many bytes. The limit is needed because record
+/// data can look like batch headers, and each false header costs one CRC check.
 const SEARCH_EXTRA_BYTES_MAX: u64 = 256 << 20;
 
 /// Yields the position and header of each batch in a range that is known to hold whole batches.
@@ -127,7 +127,8 @@ impl<'a> BatchCheck<'a> {
         parse_header(&self.chunk).map_or(BATCH_HEADER_BYTES, |header| header.size_bytes()) as u64
     }
 
-    /// Checks the CRC of the next batch as if it had `size` bytes, without reserving memory for them.
+    /// Checks the CRC of the next batch as if the batch had `size` bytes. Reads the bytes in pieces, to limit memory use. Returns
+    /// the damage, or `None` if the CRC matches.
     pub(crate) fn check_in_pieces(&self, size: u64) -> Result<Option<BatchError>, StorageError> {
         let stored = match parse_header(&self.chunk) {
             Ok(header) => header.crc,
@@ -158,7 +159,8 @@ impl<'a> BatchCheck<'a> {
                     // A damaged length field must not cause an allocation as large as the rest of the file. A large batch is
                     // therefore first checked in pieces.
                     let size = (needed as u64).max(CHECK_BYTES as u64).min(left);
-                    // A legacy entry can be shorter than the header of a batch.
+                    // `needed` is reliable only after a whole header or the rest of the file was read. Before that, the entry may
+                    // be in format 0 or 1, and such an entry can be shorter than a batch header.
                     let knows_format = self.chunk.len() as u64 >= left.min(BATCH_HEADER_BYTES as u64);
                     if knows_format
                         && (CHECK_BYTES as u64 + 1..=left).contains(&(needed as u64))
@@ -200,8 +202,8 @@ impl Iterator for BatchCheck<'_> {
     }
 }
 
-/// Searches byte by byte for the first valid batch at or after `from`, and returns its position. If the search reaches its limit,
-/// it returns the position that it could not check.
+/// Searches byte by byte for the first valid batch at or after `from`, and returns its position. If the search reaches its limit
+/// (see [`SEARCH_EXTRA_BYTES_MAX`]), it assumes that the current candidate is valid and returns that position.
 pub(crate) fn find_whole_batch(segment: &Segment, from: u64) -> Result<Option<u64>, StorageError> {
     let size = segment.file_size()?;
     let mut first_end = from;

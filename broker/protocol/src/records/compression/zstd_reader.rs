@@ -56,7 +56,8 @@ impl ZstdReader {
         let Some(workspace) = &mut self.workspace else { return Ok(()) };
         (self.filled, self.consumed) = (0, 0);
         if self.taken == 0 && (1..=BUFFER_BYTES).contains(&self.block.len()) {
-            // If this fails, the block is either too large for the buffer or corrupt. Streaming distinguishes the two.
+            // If this call fails, the block is either too large for the buffer or corrupt. The streaming loop below decompresses
+            // a large block, and reports the error for a corrupt block.
             if let Ok(filled) = workspace.context.decompress(&mut workspace.buffer[..], &self.block) {
                 (self.filled, self.taken, self.is_open) = (filled, self.block.len(), false);
                 return Ok(());

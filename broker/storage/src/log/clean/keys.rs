@@ -15,7 +15,7 @@ const ENTRY_BYTES: u64 = 24;
 
 /// Maximum initial number of entries. A table with a higher limit starts smaller and grows.
 const FIRST_ENTRIES_MAX: usize = 1 << 15;
-/// The ratio of two successive sizes.
+/// The factor by which the table grows in one step.
 const GROWTH: usize = 8;
 
 /// The last offset of each key.

@@ -22,7 +22,8 @@ pub struct CleanedSegment {
     pub(super) segment: Segment,
     indexer: Indexer,
     index_interval_bytes: u32,
-    /// Copies of the batches that are not written yet. A slice would keep its whole read buffer in memory.
+    /// Copies of the batches that are not written yet. They are copied because a slice of a batch would keep the whole read
+    /// buffer in memory.
     buffer: Vec<u8>,
     written_bytes: u32,
 }
@@ -59,7 +60,8 @@ impl Log {
     /// Removes the files of a cleaning that ended early.
     ///
     /// # Errors
-    /// Disk errors, which close the log. If a `.cleaned` file remained, recovery would partly undo a later swap.
+    /// Disk errors, which close the log. The log cannot continue with a leftover `.cleaned` file: after a crash, recovery would
+    /// take that file as a sign that a later swap was incomplete, and would partly undo that swap.
     pub fn discard(&self, group: &SegmentGroup) -> Result<(), StorageError> {
         self.check_open()?;
         let path =

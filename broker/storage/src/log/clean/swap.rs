@@ -32,11 +32,11 @@ const LEFTOVERS: [&str; 4] = [".tmp", ".deleted", ".cleaned", ".swap"];
 pub(in crate::log) const DELETED: &str = "deleted";
 
 impl Log {
-    /// Replaces a group of segments with `cleaned`. If the log was truncated or the group was deleted since the compaction began,
-    /// discards `cleaned` and returns false.
+    /// Replaces a group of segments with `cleaned`. Discards `cleaned` and returns false if, during the compaction, the log was
+    /// truncated or a segment of the group was deleted.
     ///
     /// # Errors
-    /// Disk errors. If the swap is not complete, the log is closed and recovery completes or undoes it.
+    /// Disk errors. If the swap is not complete, the log is closed. The next recovery then completes or undoes the swap.
     pub fn swap(&self, cleaned: CleanedSegment) -> Result<bool, StorageError> {
         let CleanedSegment { group, segment, .. } = cleaned;
         {

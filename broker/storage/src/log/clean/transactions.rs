@@ -15,7 +15,7 @@ pub(super) struct Transactions {
     upcoming: BTreeSet<AbortedTransaction>,
     /// Aborted transactions that have started, each with a flag for whether one of its batches was read.
     aborted: BTreeMap<ProducerId, (AbortedTransaction, bool)>,
-    /// Producers with a batch that does not belong to an aborted transaction.
+    /// The producers that have had a batch of a non-aborted transaction since their last commit marker.
     committed: BTreeSet<ProducerId>,
     /// The aborted transactions that begin below this offset were loaded.
     pub(super) loaded_end: Offset,
@@ -33,7 +33,8 @@ pub(super) enum TxnOutcome {
 }
 
 impl Transactions {
-    /// Adds the aborted transactions from the next batch up to `end`. Some of them may be known already.
+    /// Adds `aborted`, the aborted transactions with records between the next batch and offset `end`. Transactions that are
+    /// already known are skipped.
     pub(super) fn load(&mut self, aborted: Vec<AbortedTransaction>, end: Offset) {
         self.loaded_end = end;
         let is_new = |aborted: &AbortedTransaction| {
@@ -73,7 +74,7 @@ impl Transactions {
 
     fn classify_marker(&mut self, batch: &RecordBatch) -> Result<TxnOutcome, BatchError> {
         let producer_id = batch.header().producer_id;
-        // An earlier compaction has already emptied this marker.
+        // A marker batch has no record if an earlier compaction has already emptied it.
         let Some(record) = batch.records()?.next().transpose()? else { return Ok(TxnOutcome::Unneeded) };
         Ok(match control_record_type(&record) {
             Some(ControlRecordType::Abort) => match self.aborted.remove(&producer_id) {
