@@ -1,11 +1,12 @@
 //! The group coordinator of one `__consumer_offsets` partition. It manages classic groups, consumer and share groups
 //! (`modern.rs`), and committed offsets. Records of streams groups are only preserved (`streams.rs`).
 //!
-//! The server's coordinator task calls it. `classic.rs` lists the states of a classic group. A request that waits for other
-//! members (JoinGroup for the rebalance, SyncGroup for the leader) stores its call id in the member, and a later step responds to
-//! it. The behaviour matches Apache Kafka 4.3's `GroupMetadataManager` and `OffsetMetadataManager`, except:
+//! The server's coordinator task calls [`Coordinator`]. `classic.rs` lists the states of a classic group. A request that waits
+//! for other members (JoinGroup for the rebalance, SyncGroup for the leader) stores its call id in the member, and a later step
+//! sends the response. The behaviour matches Apache Kafka 4.3's `GroupMetadataManager` and `OffsetMetadataManager`, except:
 //!
-//! - If a request is repeated while the first is still pending, the first gets REBALANCE_IN_PROGRESS. Kafka never responds to it.
+//! - If a request is repeated while the first is still pending, the first gets REBALANCE_IN_PROGRESS. Kafka never responds to the
+//!   first request.
 //! - A rejected JoinGroup does not create a group. Kafka writes an empty group.
 //! - Where Kafka's choice depends on hash table order (the next leader, a tied vote), Milena chooses the smallest member id, so
 //!   that the outcome is deterministic.
@@ -103,8 +104,8 @@ impl Coordinator {
         self.run_step(now, |groups, _, context| expiry::start_loaded_timers(groups, context))
     }
 
-    /// Sets the offset of the wall clock from the monotonic clock, so that timers are not affected when the wall clock is
-    /// changed. Call this before each step.
+    /// Sets how far the wall clock is ahead of the monotonic clock. With this value, a change of the wall clock does not affect
+    /// the timers. Call this before each step.
     pub fn set_clock_ahead(&mut self, ahead_ms: i64) {
         self.deadlines.ahead_ms = ahead_ms;
     }

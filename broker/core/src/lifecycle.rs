@@ -6,7 +6,7 @@
 //! | starting | [`Input::CaughtUp`]: the broker has replayed its own registration | recovery |
 //! | recovery | the logs are open ([`Input::Ready`]) and a heartbeat response unfences the broker | running |
 //! | running | [`Input::Stop`], and other brokers can take over | pending controlled shutdown |
-//! | any earlier state, or running without other brokers | [`Input::Stop`] | shutting down |
+//! | not running, starting, recovery, or running without other brokers | [`Input::Stop`] | shutting down |
 //! | pending controlled shutdown | the controller allows it, no response, timeout, or a second stop | shutting down |
 //! | starting | not registered within `initial.broker.registration.timeout.ms` | shutting down, failed |
 //!
@@ -15,8 +15,8 @@
 //! controller no longer knows the registration (BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH), the broker registers again with
 //! the same incarnation id, in any state.
 //!
-//! Differences: Apache Kafka's `BrokerLifecycleManager` polls with heartbeats every 10 ms to find out that it is caught up, and
-//! registers again only when the metadata lacks its registration.
+//! Differences: Apache Kafka's `BrokerLifecycleManager` polls with heartbeats every 10 ms to learn when the broker has caught up.
+//! Kafka registers again only when the broker's registration is missing from the metadata.
 
 use std::collections::BTreeSet;
 
@@ -101,7 +101,7 @@ pub struct HeartbeatResponse {
 pub enum Output {
     /// Sends a registration. Report the result with [`Input::Registered`] or [`Input::NoResponse`].
     Register {
-        /// The epoch of this incarnation if it was registered before.
+        /// The broker epoch of the previous registration, if this process has registered before.
         epoch_before: Option<i64>,
     },
     /// Sends a heartbeat. Report the result with [`Input::Heartbeat`] or [`Input::NoResponse`].
@@ -138,7 +138,7 @@ pub struct Lifecycle {
     /// True if the state changed while a request was in flight. The next request is then sent immediately.
     has_changes: bool,
     next_request_at: Option<Timestamp>,
-    /// The deadline of the first registration, and later of the controlled shutdown.
+    /// During startup, the deadline for the first registration. During a controlled shutdown, the deadline for that shutdown.
     timeout_at: Option<Timestamp>,
 }
 
@@ -198,7 +198,7 @@ impl Lifecycle {
             Input::Stop { has_others } => self.stop(now, has_others),
             Input::Registered(result) => self.on_registered(now, result),
             Input::Heartbeat(result) => self.on_heartbeat(now, result),
-            // When the whole cluster shuts down, the last brokers may have no controller left.
+            // Stop without a retry. When the whole cluster shuts down, the controllers may stop before the last brokers do.
             Input::NoResponse if self.state == State::PendingControlledShutdown => self.shut_down(),
             Input::NoResponse => self.fail(now),
             Input::Deadline => {}

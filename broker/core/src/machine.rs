@@ -1,9 +1,9 @@
 //! The interface of every replicated state machine: groups, transactions and the controller.
 //!
 //! The server calls [`Machine::handle`], appends the records of the [`Outcome`], and only then passes each record to
-//! [`Machine::replay`]. Replay is the only way in which durable state changes. Replies are released once everything appended
-//! before them is committed, even if their own step has no records. The same holds for effects, which are actions that the server
-//! performs outside the machine.
+//! [`Machine::replay`]. Replay is the only way in which durable state changes. The server sends a reply only after all earlier
+//! records are committed, even if the request itself wrote no records. Effects, which are actions that the server performs
+//! outside the machine, wait in the same way.
 //!
 //! A rejected append changes no durable state. When leadership is lost, the machine is dropped, and the next leader rebuilds it
 //! by replaying the log. The rebuilt machine then reports again every effect that its state still requires.
@@ -67,7 +67,7 @@ pub trait Machine {
 
     /// Runs the work that is due at `now`. It is safe to call this early or late.
     ///
-    /// The caller may drop the effects of an outcome without records, so a later call must report them again.
+    /// If an outcome has no records, the caller may drop its effects. A later call must therefore report those effects again.
     fn on_deadline(&mut self, now: Timestamp) -> Outcome<Self::Record, Self::Reply, Self::Effect>;
 }
 

@@ -13,9 +13,9 @@
 //! | [`Replica::on_follower_fetch`], [`Replica::shrink`] ... | a follower fetches or lags | updates high watermark, [`isr`] |
 //! | [`Replica::apply`], [`Replica::truncated`], [`Replica::update_high_watermark`] | this follower fetched | its log is updated |
 //!
-//! A leader's high watermark is the smallest log end offset in the ISR. It also waits for a follower that is about to join the
-//! ISR. It does not advance while the ISR is smaller than `min.insync.replicas` (KIP-966), so committed records are always on at
-//! least that many replicas. It moves back only when the log is truncated.
+//! A leader's high watermark is the smallest log end offset in the ISR. A follower that is about to join the ISR counts too. The
+//! high watermark does not advance while the ISR is smaller than `min.insync.replicas` (KIP-966), so committed records are always
+//! on at least that many replicas. It moves back only when the log is truncated.
 //!
 //! The server holds one lock across plan, append and apply. A plan is therefore never stale when it is applied, and an append
 //! that fails on disk changes nothing. Source: `Partition` and `UnifiedLog` of Apache Kafka, KIP-98, KIP-101.
@@ -48,7 +48,7 @@ pub enum AppendOrigin {
         /// How to verify the batch's transaction.
         transaction: TransactionCheck,
     },
-    /// A coordinator of this broker. Sequences are not checked; `min.insync.replicas` is.
+    /// A coordinator of this broker. The append requires `min.insync.replicas`, but skips the producer sequence check.
     Coordinator,
     /// A coordinator of this broker that writes as part of a transaction.
     Transaction {
@@ -175,7 +175,8 @@ impl Replica {
         self.producers.reload_batch(header);
     }
 
-    /// Scans batches from before a snapshot for transactions whose markers are not committed yet. `headers` must be in log order.
+    /// Finds the transactions whose markers are not committed yet, which a producer snapshot does not store. `headers` are
+    /// batches from before the snapshot, in log order.
     pub fn reload_unreplicated_markers(&mut self, headers: &[BatchHeader]) {
         self.producers.reload_unreplicated_markers(headers);
         self.producers.on_high_watermark(self.high_watermark);
@@ -203,7 +204,7 @@ impl Replica {
     }
 
     /// Returns the log end offset at the start of this leader's epoch, or `None` if this is not the leader. Until the high
-    /// watermark reaches it, the leader does not know how many records are committed.
+    /// watermark reaches that offset, the leader does not know how many records are committed.
     pub fn epoch_start(&self) -> Option<Offset> {
         self.is_leader().then_some(self.epoch_start)
     }
@@ -305,14 +306,14 @@ impl Replica {
     }
 
     /// Records that the batch was rejected with `NOT_ENOUGH_REPLICAS` and will be retried. Later batches of the same producer
-    /// must not be accepted before it.
+    /// must not be accepted before that retry.
     pub fn expect_retry(&mut self, header: &BatchHeader, now: Timestamp) {
         self.producers.expect_retry(header, now);
     }
 
-    /// Returns the verification guard for the first batch of a transaction, which starts at `sequence`. The caller must pass the
-    /// guard to the append after the coordinator has confirmed the transaction. Returns `None` if the transaction is already
-    /// open.
+    /// Returns the verification guard for the first batch of a transaction. `sequence` is the first sequence of that batch. The
+    /// caller asks the coordinator to confirm the transaction, and then passes the guard to the append. The guard proves that the
+    /// transaction did not end in between. Returns `None` if the transaction is already open.
     pub fn guard(
         &mut self,
         producer: (ProducerId, ProducerEpoch),
@@ -356,8 +357,8 @@ impl Replica {
         self.held_from
     }
 
-    /// Validates a request to delete the records before an offset and returns the new log start offset. -1 means the high
-    /// watermark.
+    /// Validates a request to delete the records before `requested`, and returns the new log start offset. If `requested` is -1,
+    /// the high watermark is used.
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER`; `POLICY_VIOLATION` if the topic is `compacted_only`; `OFFSET_OUT_OF_RANGE` if the offset is

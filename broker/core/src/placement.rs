@@ -1,9 +1,9 @@
 //! Places the replicas of new partitions, spreading them first over racks and then evenly over brokers.
 //!
 //! The least loaded broker becomes the leader of a partition. Each further replica goes to the least loaded broker in the rack
-//! that the partition uses least. Load counts only the partitions placed in the same call, so a broker that has just joined does
-//! not receive all new replicas. Ties are broken in broker order, from a random start. Fenced brokers never lead, and get
-//! replicas only if there are not enough unfenced brokers.
+//! that has the fewest replicas of this partition. Load counts only the partitions placed in the same call, so a broker that has
+//! just joined does not receive all new replicas. Ties are broken in broker order, from a random start. Fenced brokers never
+//! lead, and get replicas only if there are not enough unfenced brokers.
 
 use bytestring::ByteString;
 use milena_protocol::NodeId;

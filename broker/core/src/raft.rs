@@ -21,10 +21,11 @@
 //!
 //! A pre-vote does not change the epoch. A node that is not a voter is an observer: it fetches, but never starts an election.
 //!
-//! There are three deliberate differences from Apache Kafka. None disrupts a live leader, because each uses a pre-vote.
+//! There are three deliberate differences from Apache Kafka. Each starts with a pre-vote, so it cannot remove a working leader.
 //!
 //! - An unattached voter requests pre-votes immediately at startup.
-//! - A broken connection to the leader starts a pre-vote immediately, staggered by voter id.
+//! - A broken connection to the leader starts a pre-vote before the fetch timeout. The voters start one after another, in the
+//!   order of their ids.
 //! - A candidate that lost retries after a short random backoff.
 //!
 //! The high watermark is the largest offset that a majority of voters has flushed. It advances only after a majority has flushed
@@ -63,7 +64,8 @@ use leader::Leadership;
 use peers::Peers;
 use recovering::RecoveringVoter;
 
-/// The highest epoch. It is rejected because no epoch could follow it, and a real quorum never reaches it.
+/// The highest possible epoch. Messages with this epoch are rejected, because no later election would be possible. A real quorum
+/// never reaches this epoch.
 const EPOCH_NEVER: LeaderEpoch = LeaderEpoch(i32::MAX);
 /// The maximum number of epochs by which another voter may be ahead of this node. No real quorum holds that many elections while
 /// a voter is down. Without the limit, a single request could exhaust all epochs.
@@ -117,7 +119,8 @@ impl LogEnd {
 pub trait LogView {
     /// Returns the log start offset.
     fn start_offset(&self) -> Offset;
-    /// Returns the largest epoch at or below `epoch` that has records, with its end offset. Both are 0 if there is none.
+    /// Returns the largest epoch that has records and is at most `epoch`, with its end offset. If there is no such epoch, the
+    /// returned epoch and offset are 0.
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> LogEnd;
     /// Returns the end of the oldest snapshot.
     fn earliest_snapshot(&self) -> Option<LogEnd>;
@@ -247,8 +250,8 @@ impl Raft {
         self.settings.can_vote && self.voters.current().contains(&self.settings.local)
     }
 
-    /// Returns true if this node may start an election. That includes a voter whose removal is not known to be committed, because
-    /// it may be the only node whose log has the new voter set.
+    /// Returns true if this node may start an election. A removed voter may still do so until it knows that its removal is
+    /// committed, because it may be the only node whose log has the new voter set.
     fn may_campaign(&self) -> bool {
         self.settings.can_vote && self.voters.any_contains(&self.settings.local)
     }

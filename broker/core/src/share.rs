@@ -1,4 +1,5 @@
-//! Record delivery for share groups (KIP-932): tracks which records are available, acquired by a member, or finished.
+//! Record delivery for share groups (KIP-932): tracks which records are available, acquired by a member, or finished
+//! (acknowledged or archived).
 //!
 //! The partition leader delivers records and processes acknowledgements (`partition`) within share `sessions`. It stores the
 //! resulting state at a share coordinator (`states`). Members and their assignments are managed in `group`.

@@ -8,16 +8,18 @@
 //! | CompleteCommit, CompleteAbort | its Prepare* | [`Request::Marked`]: every marker is written |
 //!
 //! A transaction enters Prepare* through [`Request::End`], a timeout, or [`Request::Init`] while it is open. Prepare* is the
-//! decision: once its record is committed, the outcome never changes. Markers are written after that record is committed, and
-//! again after every load that finds the transaction in this state.
+//! decision: once its record is committed, the outcome never changes. Markers are written after that record is committed, and a
+//! new coordinator writes them again if it loads the transaction in a Prepare* state.
 //!
 //! Two protocol versions are supported. In the older one, a producer keeps its epoch across transactions. In version 2, the end
 //! of each transaction bumps the epoch, so that a delayed request cannot affect the next transaction. Producers get epochs up to
-//! 32,766. The last epoch is reserved for fencing.
+//! 32,766. Epoch 32,767 is reserved, so that the coordinator can always bump the epoch to fence a producer.
 //!
-//! Source: `TransactionCoordinator` and `TransactionMetadata` of Apache Kafka 4.3. Deliberate differences: the state changes as
-//! soon as a record is appended, so only Prepare* causes CONCURRENT_TRANSACTIONS; InitProducerId with an old epoch cannot abort
-//! the transaction of a newer epoch; an abort without partitions completes in one step.
+//! Source: `TransactionCoordinator` and `TransactionMetadata` of Apache Kafka 4.3. Deliberate differences:
+//!
+//! - The state changes as soon as a record is appended, so only Prepare* causes CONCURRENT_TRANSACTIONS.
+//! - InitProducerId with an old epoch cannot abort the transaction of a newer epoch.
+//! - The abort of a transaction without partitions completes in one step.
 
 use std::collections::BTreeMap;
 
@@ -258,7 +260,7 @@ fn check_id_limit(ids: usize) -> Result<(), ErrorCode> {
     if ids < IDS_MAX { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) }
 }
 
-/// Returns whether `epoch` cannot be bumped for a producer any more, so that a new producer id is needed.
+/// Returns true if `epoch` has reached the highest value that a producer may use. The next bump then needs a new producer id.
 fn is_exhausted(epoch: ProducerEpoch) -> bool {
     epoch.0 >= i16::MAX - 1
 }

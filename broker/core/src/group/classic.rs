@@ -8,8 +8,8 @@
 //! | Stable | the leader's assignment is in the log (record) |
 //!
 //! The last record stores the generation, protocol, leader, and members with their assignments. Members that are joining exist
-//! only in memory until the leader's assignment is written. As in Apache Kafka, a new coordinator does not know these members and
-//! makes them join again.
+//! only in memory until the leader's assignment is written. As in Apache Kafka, a new coordinator does not know the joining
+//! members and makes them join again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,15 +72,15 @@ pub(super) struct ClassicGroup {
     pub(super) members: BTreeMap<ByteString, Member>,
     /// Member ids that were issued to clients that have not yet joined with them.
     pub(super) pending: BTreeSet<ByteString>,
-    /// Members of the generation that have not synced.
+    /// The members of the current generation that have not sent SyncGroup yet.
     pub(super) pending_sync: BTreeSet<ByteString>,
     /// Member id by group instance id.
     statics: BTreeMap<ByteString, ByteString>,
     /// The topics that the members subscribe to, or `None` if they are unknown.
     subscribed: Option<BTreeSet<ByteString>>,
-    /// A static member that becomes part of the group when its record is replayed.
+    /// The new instance of a static member. It becomes part of the group when the group record that lists it is replayed.
     pub(super) arriving: Option<Member>,
-    /// The group of another type that this group replaces. It is kept until its records are removed.
+    /// The non-classic group that had the same id before. That old group is kept here until its records are removed from the log.
     pub(super) replaces: Option<Box<Group>>,
 }
 
@@ -244,7 +244,8 @@ impl ClassicGroup {
         self.subscribed.is_some()
     }
 
-    /// Reads the subscribed topics from the members' metadata. Every version of the metadata starts with the fields of version 0.
+    /// Reads the subscribed topics from the members' metadata. The metadata is always decoded as version 0, because every later
+    /// version starts with the same fields.
     pub(super) fn update_subscriptions(&mut self) {
         self.subscribed = if self.is_consumer() {
             let topics =

@@ -14,7 +14,8 @@ pub(super) enum Timer {
     Join(ByteString),
     /// The deadline for the members of a group to sync.
     Sync(ByteString),
-    /// The deadline for a consumer group member to revoke partitions, or to join and sync.
+    /// The deadline for a consumer group member to revoke partitions. For a member that uses the classic protocol, it is the
+    /// deadline to send JoinGroup or SyncGroup.
     Rebalance(ByteString, ByteString),
     /// Fires after the records that change a group's type have been replayed.
     Converted(ByteString),
@@ -27,7 +28,7 @@ pub(super) enum Timer {
 pub(super) struct Deadlines {
     by_time: BTreeSet<(Timestamp, Timer)>,
     by_timer: BTreeMap<Timer, Timestamp>,
-    /// The offset of the wall clock from the monotonic clock.
+    /// How far the wall clock is ahead of the monotonic clock.
     pub(super) ahead_ms: i64,
 }
 

@@ -78,7 +78,7 @@ fn classic_listing(group: &ClassicGroup) -> GroupListing {
     }
 }
 
-/// Returns the progress of the first `max` groups, with at most `max` offsets in total.
+/// Returns the member count, generation and committed offsets of the first `max` groups, with at most `max` offsets in total.
 pub(super) fn progress(groups: &Groups, offsets: &Offsets, topics: &Topics, max: usize) -> Vec<Progress> {
     let mut room = max;
     let classic = groups.classics().map(|group| (&group.id, group.members.len(), group.generation));

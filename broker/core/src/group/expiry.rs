@@ -30,8 +30,10 @@ pub(super) fn start_converted_timers(groups: &mut Groups, context: &mut StepCont
     }
 }
 
-/// Starts the session timers of a group. Starts a rebalance if the group exceeds a lowered size limit, or if it was converted
-/// from a consumer group and has no leader.
+/// Starts the session timers of a group. Also starts a rebalance in two cases:
+///
+/// - The group is too large, because `group.max.size` was lowered.
+/// - The group has no leader after its conversion from a consumer group.
 fn start_timers(group: &mut ClassicGroup, context: &mut StepContext<'_>) {
     for id in group.members.keys() {
         group.renew_session(context, id);
@@ -43,7 +45,7 @@ fn start_timers(group: &mut ClassicGroup, context: &mut StepContext<'_>) {
     }
 }
 
-/// Handles the session timeout of a member or a pending member.
+/// Handles the session timeout of a member, or of a client that received a member id but has not joined with it.
 pub(super) fn session(
     groups: &mut Groups,
     context: &mut StepContext<'_>,
@@ -95,8 +97,8 @@ pub(super) fn sync(groups: &mut Groups, context: &mut StepContext<'_>, group: &B
 
 /// Removes offsets that were unused for the retention time, and empty groups that have no offsets left.
 ///
-/// As in Kafka, an offset stays while an open transaction holds a newer one for its partition: the tombstone would discard
-/// both.
+/// As in Kafka, an offset does not expire while an open transaction has a newer offset for the same partition. The tombstone
+/// would remove the newer offset too.
 pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut StepContext<'_>) {
     groups.prune_transient();
     let pending_groups = offsets.pending_groups();
@@ -127,7 +129,7 @@ pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut St
 }
 
 /// Writes tombstones for the group's expired offsets and returns true if no offsets remain. `unused_since` takes an offset's
-/// topic and commit time, and returns the start of its retention time.
+/// topic and commit time, and returns the time since which the offset is unused, or `None` if it may be in use.
 fn expire_offsets(
     group: &ByteString,
     offsets: &Offsets,

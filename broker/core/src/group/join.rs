@@ -4,8 +4,8 @@
 //! - A static member that rejoins without its member id replaces its previous instance. If the group is stable and would select
 //!   the same protocol, there is no rebalance. The replacement is then written to the log, so that the next coordinator knows the
 //!   new id (KIP-345, KAFKA-10284).
-//! - A member that repeats its request in CompletingRebalance gets the same response again. A request from the leader of a stable
-//!   group, or with changed protocols, starts a rebalance.
+//! - A member that repeats its request in CompletingRebalance gets the same response again. A request with changed protocols
+//!   starts a rebalance. In a stable group, a request from the leader also starts a rebalance.
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
@@ -214,7 +214,8 @@ fn keeps_protocol(group: &ClassicGroup, current: &ByteString, new: &Member) -> b
     ClassicGroup::vote(others.chain(std::iter::once(new))) == group.protocol
 }
 
-/// Writes the group with `new` instead of `current`; replaying the record makes the change.
+/// Writes a group record in which the member `new` replaces the member `current`. The group in memory changes only when that
+/// record is replayed.
 fn write_static_replacement(
     group: &mut ClassicGroup,
     context: &mut StepContext<'_>,

@@ -35,7 +35,8 @@ pub(super) struct Member {
     pub(super) awaiting_join: Option<CallId>,
     /// The SyncGroup that waits for the leader's assignment.
     pub(super) awaiting_sync: Option<CallId>,
-    /// True until the member's first join phase completes. Only a new member can time out while its JoinGroup is pending.
+    /// True until the member's first join phase completes. While this is true, the session can expire even if the member is
+    /// waiting for its JoinGroup response.
     pub(super) is_new: bool,
 }
 
@@ -134,7 +135,8 @@ impl Member {
         self.protocols.iter().any(|supported| supported.name == protocol)
     }
 
-    /// Returns true if the member is waiting for the coordinator's response. Its session does not expire during that time.
+    /// Returns true if the member is waiting for a JoinGroup or SyncGroup response, so that its session must not expire. Always
+    /// returns false for a new member (`is_new`).
     pub(super) fn is_awaiting_response(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }

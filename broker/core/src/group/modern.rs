@@ -7,8 +7,8 @@
 //! | Reconciling | a member has not reached its target assignment |
 //! | Stable | all members have reached their target assignments; a share group with members is always stable |
 //!
-//! A step works on a [`PendingChanges`], a cheap copy of the group that applies each record immediately. The group itself changes only by
-//! replay. Compaction may remove any earlier record, so replay accepts every record in every state.
+//! A step works on a [`PendingChanges`], a cheap copy of the group that applies each record immediately. The group itself changes
+//! only by replay. Replay accepts every record in every state, because compaction may have removed any of the records before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub type TopicPartition = (TopicId, PartitionIndex);
 /// A set of partitions, sorted by topic.
 pub type Partitions = BTreeSet<TopicPartition>;
 
-/// The type of a modern group.
+/// The type of a group whose partitions the coordinator assigns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ModernType {
     /// Each partition has one owner.
@@ -103,17 +103,19 @@ impl Member {
     }
 }
 
-/// The state of a group that exists only in memory. A new coordinator starts with the defaults.
+/// The part of a group's state that is not written to the log. A new coordinator starts with the defaults.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct TransientState {
-    /// The metadata offset and group epoch of the last check that found nothing to update.
+    /// The metadata offset and group epoch at which `update_epoch` last found nothing to update.
     checked: Option<(Offset, i32)>,
-    /// Until this time, a request handler is resolving the group's regular expressions.
+    /// The deadline of the request handler that is matching a regular expression of the group against the topic names. No other
+    /// handler gets such work before this time.
     resolving_until: Timestamp,
     /// The state epoch of the running attempt to initialize share partitions.
     attempt: Option<i32>,
     next_attempt_at: Timestamp,
-    /// The earliest session expiry at the last check, and whether it was less than a heartbeat interval away at that time.
+    /// The cache of `expiry_within`: the earliest session expiry of all members, and whether that expiry was less than one
+    /// heartbeat interval away when it was cached.
     first_expiry: (Timestamp, bool),
 }
 
@@ -125,7 +127,7 @@ pub(super) struct ModernGroup {
     pub(super) epoch: i32,
     /// The hash of the subscribed topics' metadata at the start of the epoch (KIP-1101).
     metadata_hash: i64,
-    /// True if the log has the partition metadata record that Kafka 4.0 wrote instead of the hash.
+    /// True if the log has a partition metadata record for this group. Kafka 4.0 wrote that record instead of `metadata_hash`.
     has_old_metadata: bool,
     target_epoch: i32,
     /// The time at which the target assignment was computed, or 0 if it never was.

@@ -29,7 +29,7 @@ pub(super) struct CommittedOffset {
     /// Set only if the client requested a custom retention time.
     pub(super) expires_at: Option<Timestamp>,
     topic_id: TopicId,
-    /// The sequence number of the record. A later record has a higher number.
+    /// The position of this offset's record in replay order. A later record has a higher number.
     order: u64,
 }
 
@@ -69,8 +69,8 @@ impl Offsets {
         self.set(key, CommittedOffset { order: self.order, ..CommittedOffset::from(value) });
     }
 
-    /// Discards pending transactional offsets for `key`. A later record for the key replaces them, even if their transaction
-    /// commits after that record.
+    /// Discards the offsets that open transactions have written for `key`, because the log now has a newer record for that key.
+    /// The newer record stays in effect even if those transactions commit afterwards.
     fn discard_pending(&mut self, key: &OffsetCommitKey) {
         if self.pending.is_empty() {
             return;
@@ -158,8 +158,8 @@ impl Offsets {
         })
     }
 
-    /// Returns tombstones for the offsets of deleted topics. Skips partitions with a committed or pending offset for a recreated
-    /// topic of the same name, because a tombstone would remove that offset too.
+    /// Returns tombstones for the offsets of deleted topics. A topic may have been recreated under the same name. If a partition
+    /// already has a committed or pending offset for the new topic, it gets no tombstone, which would remove that offset too.
     pub(super) fn tombstones_for_deleted(&self, deleted: &[(ByteString, TopicId)]) -> Vec<GroupRecord> {
         let (mut removed, mut retained) = (BTreeSet::new(), BTreeSet::new());
         let ids: BTreeSet<TopicId> = deleted.iter().map(|(_, id)| *id).collect();
@@ -205,7 +205,8 @@ impl Offsets {
         if !groups.contains(&request.group) || modern.is_some_and(|group| group.kind == ModernType::Share) {
             return Err(ErrorCode::GroupIdNotFound);
         }
-        // The coordinator can read the subscriptions only of groups that use the consumer protocol.
+        // The coordinator can read the members' subscriptions only if the protocol type is `consumer`. With another type, it
+        // cannot tell which offsets are in use.
         if group.is_some_and(|group| !group.is(State::Empty) && !group.is_consumer()) {
             return Err(ErrorCode::NonEmptyGroup);
         }
@@ -239,7 +240,8 @@ impl Offsets {
         known.map(|index| GroupRecord::offset_tombstone(group, topic, index)).collect()
     }
 
-    /// Handles OffsetFetch. Offsets of an earlier topic with the same name are omitted, even if they have no tombstone.
+    /// Handles OffsetFetch. If a topic was deleted and recreated, the offsets of the deleted topic are omitted, even if they have
+    /// no tombstone.
     pub(super) fn fetch(
         &self,
         groups: &Groups,

@@ -10,8 +10,8 @@ use regex::{Regex, RegexBuilder};
 const REPETITIONS_MAX: u32 = 1_000;
 /// The maximum size of a compiled expression.
 const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The maximum number of `\p`, `\P`, `\W` and `\D` classes. The parser expands each into kilobytes before [`COMPILED_BYTES_MAX`]
-/// applies.
+/// The maximum number of `\p`, `\P`, `\W` and `\D` classes. The parser allocates kilobytes for each class, and
+/// [`COMPILED_BYTES_MAX`] is checked only after parsing.
 const UNICODE_CLASSES_MAX: usize = 256;
 /// The maximum number of Unicode and bracketed classes if the flag `i` is used. The parser then visits up to a million code
 /// points for each class.
@@ -55,7 +55,7 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, PatternError> {
     {
         return Err(PatternError::TooManyClasses);
     }
-    // Compile the pattern alone first. Inside the anchoring group, the invalid pattern `a)(b` would be accepted.
+    // Compile the pattern alone first. The next line adds parentheses, which would make an invalid pattern such as `a)(b` valid.
     build(&translated)?;
     Ok(build(&format!(r"\A(?:{translated})\z"))?)
 }
@@ -96,7 +96,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
     Ok(out)
 }
 
-/// Translates what follows a backslash, and returns the rest.
+/// Translates one escape sequence into `out`, and returns the text after the sequence. `text` starts after the backslash.
 fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, PatternError> {
     let letter = text.chars().next().ok_or(PatternError::TrailingBackslash)?;
     let mut rest = &text[letter.len_utf8()..];

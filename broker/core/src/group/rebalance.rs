@@ -41,7 +41,7 @@ impl ClassicGroup {
         self.rebalance_or_complete(context);
     }
 
-    /// Starts a rebalance, or completes the join phase of the running one if all members have joined.
+    /// Starts a rebalance. If a rebalance is already in its join phase, completes that phase once all members have joined.
     pub(super) fn rebalance_or_complete(&mut self, context: &mut StepContext<'_>) {
         if self.is(State::PreparingRebalance) {
             self.complete_if_all_joined(context);
@@ -118,8 +118,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Writes the record of an empty generation. The group becomes empty when the record is replayed. The join timer retries the
-    /// write until then.
+    /// Writes the record of a generation without members. The group becomes empty when the record is replayed. If the append
+    /// fails, the join timer retries it.
     fn write_empty_generation(&mut self, context: &mut StepContext<'_>) {
         context.out.records.push(self.empty_record(self.generation.saturating_add(1), context.now));
         context.deadlines.set(Timer::Join(self.id.clone()), context.now.plus_ms(EMPTY_GENERATION_RETRY_MS));

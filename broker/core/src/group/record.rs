@@ -45,8 +45,8 @@ pub enum GroupRecord {
         producer: ProducerId,
         /// The producer epoch.
         epoch: ProducerEpoch,
-        /// The verification guard, which proves to the log that the partition is part of the transaction. 0 for a record read
-        /// from the log.
+        /// The verification guard (KIP-890). The append needs it as proof that the transaction coordinator has confirmed this
+        /// partition as part of the transaction. It is 0 for a record that was read from the log.
         guard: u64,
         /// Group, topic and partition.
         key: OffsetCommitKey,

@@ -90,7 +90,7 @@ pub enum Reply {
     DeleteOffsets(Result<Vec<DeletedOffsets>, ErrorCode>),
     /// The marker is in the log.
     EndTransaction,
-    /// The progress of the first groups, ordered by id.
+    /// The size, generation and committed offsets of each group, ordered by id, up to the requested limit.
     Progress(Vec<Progress>),
     /// The offsets of the deleted topics were removed.
     TopicsDeleted,
@@ -150,7 +150,7 @@ pub struct Caller {
     pub generation: i32,
 }
 
-/// A protocol that a member supports, with the member's metadata for the leader.
+/// A protocol that a member supports, with the metadata that the group leader needs to compute the assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protocol {
     /// The assignor's name, such as `range`.
@@ -223,7 +223,8 @@ pub struct JoinedMember {
 pub struct JoinRejection {
     /// The error code.
     pub error: ErrorCode,
-    /// The id to rejoin with, the id from the request, or empty, depending on the error.
+    /// With MEMBER_ID_REQUIRED, the member id that the client must join with. With other errors, the id from the request or an
+    /// empty string.
     pub member: ByteString,
 }
 
@@ -276,7 +277,7 @@ pub struct LeaveResult {
 pub struct CommitOffsets {
     /// The member that sent the request.
     pub caller: Caller,
-    /// The custom retention time of versions 2 to 4, or -1 for the broker's setting.
+    /// The retention time that the client requested (request versions 2 to 4), or -1 to use the broker's setting.
     pub retention_time_ms: i64,
     /// True if the request has version 9 or later. Members of consumer groups may then commit, and an unknown group fails with
     /// GROUP_ID_NOT_FOUND.
@@ -294,7 +295,8 @@ pub struct TransactionPart {
     pub producer: ProducerId,
     /// The producer epoch.
     pub epoch: ProducerEpoch,
-    /// The verification guard, which proves to the log that the partition is part of the transaction.
+    /// The verification guard (KIP-890). The append needs it as proof that the transaction coordinator has confirmed this
+    /// `__consumer_offsets` partition as part of the transaction.
     pub guard: u64,
 }
 
@@ -374,7 +376,7 @@ pub struct FetchOffsets {
     pub group: ByteString,
     /// The member id and epoch, if a consumer group member sent the request.
     pub caller: Option<Caller>,
-    /// `None` for every topic with an offset.
+    /// The topics and partitions to fetch. `None` requests all offsets of the group.
     pub topics: Option<Vec<(ByteString, TopicId, Vec<PartitionIndex>)>>,
     /// If true, offsets that an open transaction may still change are not returned (KIP-447).
     pub requires_stable: bool,
@@ -402,7 +404,7 @@ pub struct PartitionOffset {
     pub leader_epoch: LeaderEpoch,
     /// The committed metadata, or empty if there is none.
     pub metadata: ByteString,
-    /// True if the request requires stable offsets and an open transaction may change this one.
+    /// True if the request requires stable offsets and an open transaction may change this offset.
     pub is_unstable: bool,
 }
 

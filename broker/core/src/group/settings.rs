@@ -12,8 +12,8 @@ use crate::config::broker::coordinators as keys;
 use crate::config::group::{self, GroupConfig};
 use crate::metadata::MetadataImage;
 
-/// How long a new member's JoinGroup may stay pending before the member is removed. A new member cannot send heartbeats yet. This
-/// is Kafka's `group.new.member.join.timeout`, which is undocumented there too.
+/// How long a new member's JoinGroup may stay pending before the member is removed. The session timeout does not apply, because a
+/// new member cannot send heartbeats yet. This is Kafka's `group.new.member.join.timeout`, which is undocumented there too.
 pub(super) const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 /// The minimum time that a new group waits for more members, regardless of `group.initial.rebalance.delay.ms`. Consumers that
 /// start together send their requests within milliseconds of each other. Kafka also waits about this long when the delay is set
@@ -27,8 +27,8 @@ pub(super) const MEMBERS_MAX: usize = 100_000;
 pub(super) const WAITING_INTERVAL_MS: i32 = 250;
 /// The maximum number of issued but unused member ids per group (KIP-394). Each expires after its session timeout.
 pub(super) const PENDING_MEMBERS_MAX: usize = 10_000;
-/// The maximum number of protocols per member, which bounds the cost of comparing them with those of all other members. Real
-/// clients list only a few.
+/// The maximum number of protocols per member. The limit is needed because a join compares the member's protocols with the
+/// protocols of all other members. Real clients list only a few.
 pub(super) const PROTOCOLS_MAX: usize = 100;
 /// How long the members of streams groups are assumed to be alive after the coordinator has loaded the log. This is the longest
 /// session timeout that Kafka's defaults allow.
@@ -40,12 +40,13 @@ pub(super) const NAME_BYTES_MAX: usize = i16::MAX as usize;
 pub(super) const MEMBER_NAME_BYTES_MAX: usize = NAME_BYTES_MAX - 37;
 /// The maximum number of tombstones that one offset expiry check writes. The check continues after [`EXPIRY_PAUSE_MS`].
 pub(super) const EXPIRED_PER_STEP_MAX: usize = 5_000;
-/// The pause before an expiry check that reached its limit continues.
+/// The pause after an offset expiry check has written [`EXPIRED_PER_STEP_MAX`] tombstones. The check then continues.
 pub(super) const EXPIRY_PAUSE_MS: i64 = 1_000;
-/// The delay before retrying an empty generation record that the log rejected.
+/// The delay before a failed append is retried. It applies to the record of a generation without members, and to the records that
+/// remove a member.
 pub(super) const EMPTY_GENERATION_RETRY_MS: i64 = 1_000;
 
-/// The broker keys that concern groups and offsets.
+/// The broker settings for groups and offsets.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "each field is the broker key of the same name")]
 pub struct GroupSettings {
@@ -65,7 +66,8 @@ pub struct GroupSettings {
     pub may_upgrade: bool,
     /// Whether `group.consumer.migration.policy` allows downgrades.
     pub may_downgrade: bool,
-    /// This broker's id. Together with `file`, it determines the defaults and bounds of group keys.
+    /// This broker's id. It is needed, together with the properties in `file`, to look up the defaults and bounds of per-group
+    /// settings.
     pub node_id: NodeId,
     pub file: Arc<Properties>,
 }

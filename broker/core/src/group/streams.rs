@@ -1,7 +1,7 @@
 //! Streams groups (KIP-1071) that Apache Kafka wrote to the log. Milena does not implement them.
 //!
-//! Their records are left unchanged, so that a broker that supports them can use them later. The coordinator tracks only the
-//! record keys of each group. It responds to requests as Kafka does:
+//! Their records are left unchanged, so that a broker that supports streams groups can use the records later. The coordinator
+//! tracks only the record keys of each group. It responds to requests as Kafka does:
 //!
 //! | request | no members | members |
 //! |---|---|---|
@@ -10,8 +10,8 @@
 //! | DeleteGroups, OffsetDelete | executed | NON_EMPTY_GROUP |
 //! | DescribeGroups | GROUP_ID_NOT_FOUND, because it is not a classic group | the same |
 //!
-//! The members cannot send heartbeats to Milena. Once the maximum session timeout has passed after loading, the members in the
-//! log are treated as expired, as they would be in Kafka.
+//! The members cannot send heartbeats to Milena. After loading the log, the coordinator waits for the maximum session timeout. It
+//! then treats the members as expired, as Kafka would.
 
 use std::collections::BTreeSet;
 

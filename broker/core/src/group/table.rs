@@ -68,8 +68,8 @@ impl Groups {
         self.by_id.values().filter_map(as_modern)
     }
 
-    /// Returns the non-classic group with this id. This includes a group that a classic group has replaced, until its records are
-    /// removed.
+    /// Returns the non-classic group with this id. If a classic group has replaced it, the old group is still returned until its
+    /// records are removed.
     fn other(&self, id: &str) -> Option<&Group> {
         match self.by_id.get(id)? {
             Group::Classic(group) => group.replaces.as_deref(),
@@ -88,7 +88,8 @@ impl Groups {
         if let Group::Streams(group) = self.other(id)? { Some(group) } else { None }
     }
 
-    /// Returns the tombstones that remove a non-classic group. The state of a share group must be deleted first.
+    /// Returns the tombstones that remove a non-classic group. Fails if the group has members, or if share coordinators may still
+    /// have state for it.
     pub(super) fn remove_other(
         &self,
         id: &ByteString,
@@ -104,13 +105,15 @@ impl Groups {
         }
     }
 
-    /// Checks that a classic group may use `id`, and returns the tombstones of the group that it would replace.
+    /// Checks that a classic group may use `id`. If a non-classic group has that id, returns the tombstones that remove the
+    /// non-classic group.
     pub(super) fn make_room(&self, id: &ByteString, now: Timestamp) -> Result<Vec<GroupRecord>, ErrorCode> {
         let is_share = self.modern(id).is_some_and(|group| group.kind == ModernType::Share);
         self.remove_other(id, now).ok().filter(|_| !is_share).ok_or(ErrorCode::InconsistentGroupProtocol)
     }
 
-    /// Removes the in-memory state of groups that do not exist because the log rejected their first records.
+    /// Removes the `transient` entries that have no group. Such an entry remains if the first records of a new group could not be
+    /// appended.
     pub(super) fn prune_transient(&mut self) {
         self.transient.retain(|id, _| self.by_id.contains_key(id));
     }

@@ -10,12 +10,13 @@ use super::{BrokerImage, MetadataImage, PartitionImage};
 pub const MIGRATING: Uuid = Uuid::nil();
 /// The broker has not decided yet where to put the replica.
 pub const UNASSIGNED: Uuid = Uuid::from_u128(1);
-/// The replica's log is lost or is in an unidentified offline directory.
+/// The replica's log is lost, or is in an offline directory whose id is unknown.
 pub const LOST: Uuid = Uuid::from_u128(2);
 /// The replica's log exists but cannot be read or appended to. Apache Kafka treats this id and [`INCOMPLETE`] as offline
 /// directories.
 pub const CLOSED: Uuid = Uuid::from_u128(98);
-/// The replica's log has lost committed records. When the broker sees this id, it reports the real directory again.
+/// The replica's log has lost committed records. The broker reports the replica's real directory again only after it has seen
+/// this id in the metadata.
 pub const INCOMPLETE: Uuid = Uuid::from_u128(99);
 
 /// Ids below this value are reserved.
@@ -76,8 +77,8 @@ impl PartitionImage {
 }
 
 impl MetadataImage {
-    /// Returns the directory for a new replica on `node`: the broker's only directory, or a reserved id if the broker must
-    /// choose.
+    /// Returns the directory for a new replica on `node`. If the broker has exactly one directory, that directory is used.
+    /// Otherwise the result is a reserved id, and the broker chooses the directory.
     pub fn default_directory(&self, node: NodeId) -> Uuid {
         match self.broker(node).map(|broker| broker.log_dirs.as_slice()) {
             Some([]) => MIGRATING,

@@ -1,8 +1,9 @@
 //! Feature levels: those that this version supports, those that a new cluster finalizes, and those that a cluster migrated from
 //! Apache Kafka may have.
 //!
-//! A feature is supported only if it is implemented, because clients enable protocols based on the finalized levels. Levels that
-//! are known but not implemented stay in the metadata and are not advertised. Their records are retained too.
+//! A feature must be implemented before it is listed as supported, because clients enable protocols based on the finalized
+//! levels. Levels that are known but not implemented stay in the metadata and are not advertised. The records of such features
+//! are retained too.
 
 use std::ops::RangeInclusive;
 
@@ -66,8 +67,9 @@ pub fn is_supported(name: &str, level: i16) -> bool {
     SUPPORTED.iter().any(|feature| feature.name == name && feature.levels.contains(&level))
 }
 
-/// Returns true if Milena can run a cluster with the feature at `level`. The level must be supported, or known to Kafka 4.3 and
-/// safe to retain without implementing it. `metadata.version` must always be supported.
+/// Returns true if Milena can run a cluster with the feature at `level`. For most features, every level that Kafka 4.3 knows is
+/// accepted, because it is safe to retain without an implementation. `metadata.version` must have a supported level. Always
+/// returns false for `kraft.version`.
 pub fn is_acceptable(name: &str, level: i16) -> bool {
     let is_retainable = |(known, max): &(&str, i16)| {
         *known == name && (0..=*max).contains(&level) && ![METADATA_VERSION, KRAFT_VERSION].contains(known)

@@ -13,7 +13,7 @@ use crate::acl::Acls;
 use crate::config::effective::{Layers, TopicConfig, Values};
 use crate::config::{Properties, effective};
 
-/// Cluster metadata at one offset. Cloning shares everything.
+/// Cluster metadata at one offset. Cloning is cheap, because the clones share their data.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MetadataImage {
     pub(super) next_offset: Offset,
@@ -124,7 +124,7 @@ pub struct PartitionImage {
     pub removing_replicas: Vec<NodeId>,
     /// The replicas that a reassignment is adding.
     pub adding_replicas: Vec<NodeId>,
-    /// Replicas that may still become leader without losing records (KIP-966).
+    /// Replicas outside the ISR that can become leader without losing committed records (KIP-966).
     pub eligible_leader_replicas: Vec<NodeId>,
     /// The last replicas known to have been eligible.
     pub last_known_elr: Vec<NodeId>,
@@ -182,12 +182,14 @@ impl ConfigResource {
 }
 
 impl MetadataImage {
-    /// True only if both images have the same partitions on the same brokers. Takes constant time.
+    /// Returns true if both images share their topic and broker data in memory, so their partitions and brokers are equal. False
+    /// does not prove a difference. Takes constant time.
     pub fn shares_partitions_with(&self, other: &Self) -> bool {
         self.topics.ptr_eq(&other.topics) && self.brokers.ptr_eq(&other.brokers)
     }
 
-    /// True only if both images have the same topics. Takes constant time.
+    /// Returns true if both images share their topic names in memory, so they have the same topics. False does not prove a
+    /// difference. Takes constant time.
     pub fn shares_topic_names_with(&self, other: &Self) -> bool {
         self.topic_names.ptr_eq(&other.topic_names)
     }

@@ -45,10 +45,10 @@ pub enum Inconsistency {
         recorded: i64,
     },
     /// A topic already has this name.
-    #[error("topic {0} exists")]
+    #[error("topic {0} already exists")]
     DuplicateTopicName(ByteString),
     /// A topic already has the id of the new topic.
-    #[error("topic {existing} has the id of topic {created}")]
+    #[error("the new topic {created} has the same id as the existing topic {existing}")]
     DuplicateTopicId {
         /// The topic in the image.
         existing: ByteString,
@@ -65,7 +65,7 @@ pub enum Inconsistency {
     #[error("resource type {0} is not known")]
     UnknownResourceType(i8),
     /// A transaction begins inside another one.
-    #[error("a transaction is open")]
+    #[error("the previous metadata transaction is still open")]
     TransactionOpen,
     /// The record ends or aborts a transaction, but none is open.
     #[error("no transaction is open")]
@@ -327,7 +327,7 @@ impl PartitionImage {
         }
         if record.leader != NO_LEADER_CHANGE {
             self.leader = NodeId(record.leader);
-            // Wrap as Java's integers do, because all nodes must compute the same epoch.
+            // Wrap on overflow, as Kafka's Java code does, because all nodes must compute the same epoch.
             self.leader_epoch.0 = self.leader_epoch.0.wrapping_add(1);
         }
         self.partition_epoch = self.partition_epoch.wrapping_add(1);

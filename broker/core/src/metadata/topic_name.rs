@@ -50,8 +50,8 @@ pub fn validate(name: &str) -> Result<(), TopicNameError> {
     }
 }
 
-/// Returns the name as it appears in metric names, where `.` becomes `_`. Returns `None` if it has neither character and so
-/// cannot collide. Metrics cannot distinguish two topics with the same result.
+/// Returns the name as it appears in metric names, where `.` becomes `_`. Two topics with the same result collide: metrics cannot
+/// distinguish them. Returns `None` for a name without `.` and `_`, because such a name cannot collide.
 pub fn metric_name(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

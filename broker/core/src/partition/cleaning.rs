@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The dirty range starts where the last cleaning ended. It ends before the first segment that is active, has uncommitted
-//! records, or has records younger than `min.compaction.lag.ms`. A log is due if its ratio of dirty bytes exceeds
+//! records, or has records younger than `min.compaction.lag.ms`. A log is due for cleaning if its ratio of dirty bytes exceeds
 //! `min.cleanable.dirty.ratio`, or if a dirty record is older than `max.compaction.lag.ms`. The due log with the highest ratio is
 //! cleaned first. Source: `LogCleanerManager` and `LogToClean` of Apache Kafka, KIP-354.
 
@@ -88,7 +88,7 @@ pub fn plan_cleaning(log: &LogFacts<'_>, policy: &CleaningPolicy, now: Timestamp
     Some(CleaningPlan { dirty: from..end, dirty_ratio, is_due })
 }
 
-/// Returns the due plan with the highest dirty ratio.
+/// Returns the plan with the highest dirty ratio among the plans that have `is_due` set.
 pub fn dirtiest<T>(plans: impl IntoIterator<Item = (T, CleaningPlan)>) -> Option<(T, CleaningPlan)> {
     let due = plans.into_iter().filter(|(_, plan)| plan.is_due);
     due.max_by(|(_, a), (_, b)| a.dirty_ratio.total_cmp(&b.dirty_ratio))

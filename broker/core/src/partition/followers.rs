@@ -1,8 +1,10 @@
 //! The leader's view of one follower: its log offsets, the time at which it was last caught up, and its broker epoch.
 //!
-//! A follower was caught up at time `t` if it fetches from an offset at or above the leader's log end offset at `t`. If a fetch
-//! reaches the log end offset that the leader had at the previous fetch, the follower was caught up at the time of that previous
-//! fetch. A follower that is always one small append behind therefore stays in sync.
+//! At each fetch, the leader compares the fetch offset with two of its own log end offsets:
+//!
+//! - If the fetch offset has reached the current log end offset, the follower is caught up now.
+//! - If it has reached only the log end offset from the time of the previous fetch, the follower counts as caught up at that
+//!   time. A follower that is always one small append behind therefore stays in sync.
 //!
 //! Source: `Replica` and `ReplicaState` of Apache Kafka, KIP-903.
 
@@ -52,8 +54,8 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Creates the state of a follower that has not fetched yet. An in-sync follower gets the full lag time to send its first
-    /// fetch.
+    /// Creates the state of a follower that has not fetched yet. An in-sync follower has `replica.lag.time.max.ms` from now to
+    /// send its first fetch.
     pub(super) fn new(node: NodeId, is_in_sync: bool, now: Timestamp) -> Self {
         Self {
             node,

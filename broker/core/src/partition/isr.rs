@@ -2,8 +2,8 @@
 //!
 //! | state | trigger | next |
 //! |---|---|---|
-//! | settled | a follower has reached the high watermark and the start of the epoch | expanding; the follower counts immediately |
-//! | settled | followers lag for too long | shrinking; they count until the controller accepts the change |
+//! | settled | a follower has reached the high watermark and the start of the epoch | expanding; it already counts as in sync |
+//! | settled | followers lag for too long | shrinking; they count as in sync until the controller accepts the change |
 //! | expanding, shrinking | the controller accepts the change | settled, with the new ISR and partition epoch |
 //! | expanding, shrinking | INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED: not applied | settled, with the old ISR |
 //! | expanding, shrinking | an error that means that this leader's metadata is stale | unchanged until a newer image arrives |
@@ -61,7 +61,8 @@ impl Replica {
         fetch: &FollowerFetch,
         now: Timestamp,
     ) -> Result<Option<IsrProposal>, ErrorCode> {
-        // In a new epoch the log may have been truncated, so the follower's position was validated against a different log.
+        // Reject the fetch if the leader epoch changed after the log was read. The log may have been truncated in between, so the
+        // check of the follower's position is no longer valid.
         if self.leadership.is_none() || fetch.leader_epoch != self.leader_epoch {
             return Err(ErrorCode::NotLeaderOrFollower);
         }

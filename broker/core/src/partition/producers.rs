@@ -19,9 +19,10 @@
 //! A transaction is open from its first batch to its marker. The last stable offset stays at the transaction's first offset until
 //! the marker is committed. A producer with an open transaction does not expire.
 //!
-//! A batch must not start a transaction that its coordinator does not know. If the abort marker arrived before the batch, that
-//! transaction would stay open forever. The leader therefore creates a verification *guard*, checks with the coordinator, and
-//! appends only if the guard is unchanged (KIP-890). A producer's guard is invalidated by its next append or marker.
+//! A batch must not start a transaction that the coordinator does not know. For example, a delayed batch that arrives after its
+//! abort marker would start a transaction that never ends. The leader therefore creates a unique number (the verification
+//! *guard*), checks with the coordinator, and appends only if the guard is unchanged (KIP-890). A producer's guard is invalidated
+//! by its next append or marker.
 //!
 //! Source: `ProducerStateManager`, `ProducerAppendInfo` and `ProducerStateEntry` of Apache Kafka. Deliberate difference:
 //! producers expire by the broker's clock. Kafka uses record timestamps, which may be old or absent.
@@ -129,8 +130,8 @@ pub struct Producers {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Guard {
     number: u64,
-    /// The lowest sequence that has waited for verification. The batch with this sequence must be appended first. Its response
-    /// may have been lost.
+    /// The lowest first sequence of the batches that requested this guard. The batch with this sequence must be appended before
+    /// any later batch, even if its verification response was lost.
     lowest_sequence: i32,
     since: Timestamp,
 }
@@ -189,7 +190,7 @@ impl Producers {
         open.map(|(offset, _)| *offset).into_iter().chain(ending.map(|(offset, _)| *offset)).min()
     }
 
-    /// Returns the record timestamp of the last write by the producer of the oldest open transaction.
+    /// Finds the producer of the oldest open transaction, and returns the record timestamp of that producer's last write.
     pub fn oldest_open_timestamp(&self) -> Option<Timestamp> {
         let (_, producer_id) = self.open.first()?;
         self.by_id.get(producer_id).map(|producer| producer.last_timestamp)
@@ -272,8 +273,11 @@ impl Producers {
         if begins { Ok(()) } else { Err(ErrorCode::OutOfOrderSequenceNumber) }
     }
 
-    /// Checks that a coordinator may end the producer's transaction. With one epoch per transaction, a repeated marker finds no
-    /// open transaction and is harmless. A late marker would end the next transaction, so it is rejected.
+    /// Checks that a coordinator may end the producer's transaction.
+    ///
+    /// In version 2 of the transaction protocol, each marker bumps the producer epoch. A marker with the current epoch is
+    /// therefore a duplicate. It is harmless if no transaction is open. Otherwise it would end the next transaction, so it is
+    /// rejected.
     pub(super) fn check_marker(&self, header: &BatchHeader, marker: Marker) -> Result<(), ErrorCode> {
         let Some(producer) = self.by_id.get(&header.producer_id) else { return Ok(()) };
         if marker.coordinator_epoch < producer.coordinator_epoch {
@@ -290,7 +294,8 @@ impl Producers {
         if let Some(producer) = self.by_id.get_mut(&header.producer_id) {
             producer.coordinator_epoch = marker.coordinator_epoch;
         }
-        // Keep the guards of the marker's own epoch, in which the next transaction may already have started verification.
+        // If the marker bumped the epoch, keep the guards of the new epoch. They belong to the next transaction, whose
+        // verification may already have started.
         let last = header.producer_epoch.0.saturating_sub(marker.has_own_epoch.into());
         self.end_guards(header.producer_id, ProducerEpoch(last));
     }
@@ -299,7 +304,7 @@ impl Producers {
         self.guards.extract_if((id, ProducerEpoch(i16::MIN))..=(id, last), |_, _| true).for_each(drop);
     }
 
-    /// Restores the ended transactions from these batches of the log. A snapshot does not store them.
+    /// Rebuilds `ending` from these batches of the log, because a producer snapshot does not store ended transactions.
     pub(super) fn reload_unreplicated_markers(&mut self, headers: &[BatchHeader]) {
         let mut starts = BTreeMap::new();
         for header in headers.iter().filter(|header| header.attributes.is_transactional()) {
@@ -333,7 +338,7 @@ impl Producers {
         is_known && std::mem::take(&mut self.has_uncached_batches)
     }
 
-    /// Caches a batch of the log that precedes the producer's cached batches. Pass the newest batches first.
+    /// Caches a batch from the log if the batch is older than its producer's cached batches. Pass the newest batches first.
     pub(super) fn reload_batch(&mut self, header: &BatchHeader) {
         let Some(producer) = self.by_id.get_mut(&header.producer_id) else { return };
         let batch = BatchMetadata::from_header(header, header.base_offset);
@@ -373,7 +378,7 @@ impl Producers {
         }
     }
 
-    /// Registers an unknown producer whose first batch was rejected temporarily, so that only sequence 0 is accepted next.
+    /// Registers an unknown producer whose first batch failed with a retriable error, so that only sequence 0 is accepted next.
     pub(super) fn expect_retry(&mut self, header: &BatchHeader, now: Timestamp) {
         if header.has_producer_id() && header.base_sequence == 0 {
             self.by_id.entry(header.producer_id).or_insert_with(|| Producer::new(header.producer_epoch, now));

@@ -8,7 +8,7 @@
 //! | any | [`Replica::follow`] | follower of the epoch's leader |
 //! | any | [`Replica::resign`] | neither |
 //!
-//! An image with a lower partition epoch than the controller's last response to this leader is ignored.
+//! A metadata image is ignored if its partition epoch is lower than the partition epoch in the last AlterPartition response.
 //! Source: `Partition.makeLeader` and `makeFollower` of Apache Kafka.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
@@ -24,7 +24,7 @@ impl Replica {
     }
 
     /// Makes this replica the leader, or updates the replicas and ISR within the same epoch. `brokers` looks up the live brokers
-    /// in the image. Does nothing if `leadership` is older than the controller's last response.
+    /// in the image. Does nothing if `leadership` is older than the last AlterPartition response.
     pub fn lead(
         &mut self,
         leadership: Leadership,

@@ -1,7 +1,7 @@
 //! The quota usage of each client or address, in a table of bounded size.
 //!
-//! An entry that was idle for [`IDLE_MS`] is removed. If the table is still full, the quarter of the entries that were idle
-//! longest is removed.
+//! An entry that was idle for [`IDLE_MS`] is removed. If the table is still full, the least recently used 25% of the entries are
+//! removed.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -40,7 +40,7 @@ impl Account {
     }
 }
 
-/// The accounts by owner.
+/// The quota usage of each client or address. `K` identifies the client or address.
 #[derive(Debug, Clone)]
 pub struct Accounts<K> {
     accounts: HashMap<K, Account>,

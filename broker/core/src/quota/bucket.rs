@@ -1,11 +1,11 @@
 //! A leaky bucket that tracks usage and drains at the rate of the limit.
 //!
-//! A client may use the quota of [`Limit::burst_ms`] at once. Above that, it is throttled until its usage fits again: `(used -
-//! room) / rate`, as in `QuotaUtils` of Apache Kafka.
+//! A client may use the quota for [`Limit::burst_ms`] milliseconds at once. That amount is the burst size, `room`. A client that
+//! uses more is throttled for `(used - room) / rate` seconds, as in `QuotaUtils` of Apache Kafka.
 //!
-//! Deliberate difference: Kafka sums the most recent windows and drops the oldest one with all its usage. A busy client can then
-//! send a whole burst each time, and its rate over a minute is off by up to a tenth. In Milena the rate is steady after the first
-//! burst, and a client that opens another connection uses the same bucket.
+//! Deliberate difference: Kafka sums the most recent windows and drops the oldest one with all its usage. Each time a window is
+//! dropped, a busy client can send another burst. Its rate over a minute then differs from the quota by up to 10%. In Milena the
+//! rate is steady after the first burst, and a client that opens another connection uses the same bucket.
 
 use milena_protocol::Timestamp;
 
@@ -16,7 +16,7 @@ pub struct Limit {
     pub rate: f64,
     /// The burst window. The quota of this whole window may be used at once.
     pub burst_ms: i64,
-    /// The maximum throttle time. Usage that would require a longer one is discarded.
+    /// The maximum throttle time. The bucket does not count the part of the usage that would need a longer throttle time.
     pub pause_ms_max: i64,
 }
 
@@ -64,8 +64,8 @@ impl Bucket {
         limit.pause_ms(self.used - limit.room())
     }
 
-    /// Adds an amount if it fits. An amount above the burst size never fits, so it is accepted once the bucket is empty, and the
-    /// following requests wait until it has drained.
+    /// Adds `amount` if the usage then stays within the burst size. An empty bucket accepts any amount, because an amount above
+    /// the burst size could otherwise never be added. Later requests then wait for the bucket to drain.
     ///
     /// # Errors
     /// The milliseconds to wait until the amount fits.

@@ -8,9 +8,9 @@
 //! | `max.connection.creation.rate`, also per listener | the listener pauses |
 //! | `connection_creation_rate` of an address | the new connection is not served, and is closed after a delay |
 //!
-//! The accept loop calls [`Connections::arrive_from`] and then [`Connections::arrive`] once. It waits for the returned time and
-//! until [`Connections::has_room`] is true, and then calls [`Connections::open`]. Source: `ConnectionQuotas` of Apache Kafka,
-//! KIP-308, KIP-402, KIP-612.
+//! The accept loop calls [`Connections::arrive_from`] and then [`Connections::arrive`] once per connection. It waits for the
+//! delay that `arrive` returns, and then until [`Connections::has_room`] is true. Finally it calls [`Connections::open`]. Source:
+//! `ConnectionQuotas` of Apache Kafka, KIP-308, KIP-402, KIP-612.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, HashMap};
@@ -34,7 +34,7 @@ pub struct Limits {
     pub rate_by_ip: HashMap<IpAddr, i32>,
     /// The default `connection_creation_rate` for all other addresses.
     pub default_ip_rate: Option<i32>,
-    /// The limits of each listener that shares the limits above.
+    /// The limits of each listener, by listener name. The broker-wide limits above are shared by these listeners.
     pub listeners: BTreeMap<String, ListenerLimits>,
 }
 
@@ -45,7 +45,8 @@ pub struct ListenerLimits {
     pub max: usize,
     /// `max.connection.creation.rate` of the listener.
     pub creation_rate: i32,
-    /// True for the inter-broker listener if clients have a separate one. It does not wait for the broker-wide `max.connections`.
+    /// True if this is the inter-broker listener and clients use another listener. A protected listener accepts connections even
+    /// when the broker-wide `max.connections` is reached.
     pub is_protected: bool,
 }
 
@@ -150,12 +151,13 @@ impl Connections {
         }
     }
 
-    /// Returns the number of connections above `max.connections`. That many must be closed on unprotected listeners.
+    /// Returns the number of connections above `max.connections`. The caller must close that many connections, on listeners
+    /// without [`ListenerLimits::is_protected`].
     pub fn excess(&self) -> usize {
         self.total.saturating_sub(self.limits.total_max)
     }
 
-    /// Returns true if the listener is protected, so its connections are not closed to make room for others.
+    /// Returns true for a dedicated inter-broker listener. Its connections are never closed to enforce `max.connections`.
     pub fn is_protected(&self, listener: &str) -> bool {
         self.limits.listeners.get(listener).is_some_and(|limits| limits.is_protected)
     }

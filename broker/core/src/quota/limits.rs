@@ -1,7 +1,7 @@
 //! Resolves which quota applies to a client, and which connections share it.
 //!
-//! The first quota in this table that is set applies. A user's quota is shared by all clients of that user. A default quota gives
-//! each name a separate limit.
+//! The table lists the quotas from highest to lowest precedence. A user's quota is shared by all clients of that user. A default
+//! quota gives each user or client id a separate limit.
 //!
 //! | set for | shared by connections with the same |
 //! |---|---|
@@ -116,7 +116,7 @@ impl Limits {
     pub fn new(quotas: &ClientQuotas, kind: Kind) -> Self {
         let mut limits = Self::default();
         for (entity, values) in quotas.iter() {
-            // A log written by Apache Kafka may contain NaN.
+            // The comparison also skips NaN, which a metadata log written by Apache Kafka may contain.
             if let Some(rate) = values.get(kind.key()).filter(|rate| **rate > 0.0) {
                 limits.set(entity, *rate);
             }
@@ -143,7 +143,7 @@ impl Limits {
         *self == Self::default()
     }
 
-    /// Returns the rate per second that applies to a client, and the key under which it is shared.
+    /// Returns the rate per second that applies to a client, and the key of the connections that share this quota.
     pub fn for_client(&self, user: &ByteString, client_id: &ByteString) -> Option<(f64, QuotaKey)> {
         let key = |by_user: bool, by_client: bool| QuotaKey {
             user: by_user.then(|| user.clone()),

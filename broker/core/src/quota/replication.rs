@@ -72,8 +72,8 @@ impl ByteRate {
         }
     }
 
-    /// Returns true if the rate exceeds `limit` bytes per second. It is measured since the oldest retained window began, and over
-    /// at least one window.
+    /// Returns true if the rate exceeds `limit` bytes per second. The rate is measured from the start of the oldest retained
+    /// window. A time shorter than one window counts as one window.
     pub fn is_above(&mut self, now: Timestamp, limit: u64) -> bool {
         self.drop_expired(now);
         let Some((begin, _)) = self.samples.front() else { return false };

@@ -23,7 +23,8 @@ impl Raft {
         self.count(context);
     }
 
-    /// Returns the next epoch, or fails the node if none is left. Only a damaged file or a faulty peer raises the epoch that far.
+    /// Returns the next epoch. If the epoch cannot increase, emits `Output::Fail` and returns `None`. Only a damaged file or a
+    /// faulty peer raises the epoch that far.
     pub(super) fn next_epoch(&self, context: &mut StepContext<'_>) -> Option<LeaderEpoch> {
         let next = LeaderEpoch(self.election.epoch.0.saturating_add(1));
         if next == EPOCH_NEVER {
@@ -45,7 +46,8 @@ impl Raft {
         self.count(context);
     }
 
-    /// Becomes unattached in `epoch`, which is the current epoch or a higher one. A running election timer is kept.
+    /// Changes to the unattached role, in which the node follows no leader. `epoch` is the current epoch or a higher epoch. A
+    /// running election timer is kept.
     pub(super) fn become_unattached(
         &mut self,
         context: &mut StepContext<'_>,
@@ -77,7 +79,7 @@ impl Raft {
         self.role = Role::Unattached { deadline };
     }
 
-    /// Becomes a follower of the leader of `epoch`, which has these endpoints.
+    /// Becomes a follower of `leader` in `epoch`. `endpoints` are the leader's endpoints.
     pub(super) fn become_follower(
         &mut self,
         context: &mut StepContext<'_>,
@@ -100,7 +102,7 @@ impl Raft {
         self.follow_known(context, endpoints);
     }
 
-    /// Becomes a follower of the leader that is already recorded.
+    /// Becomes a follower of the leader in `self.election`.
     pub(super) fn follow_known(&mut self, context: &mut StepContext<'_>, endpoints: Vec<Endpoint>) {
         self.leader_endpoints = endpoints;
         self.peers.reset();
@@ -273,7 +275,8 @@ impl Raft {
         }
     }
 
-    /// Ends an election without a winner. The node returns to the known leader or retries after a backoff.
+    /// Ends an election without a winner. A candidate starts a new pre-vote. After a failed pre-vote, the node follows the known
+    /// leader again, or retries after a backoff if it knows no leader.
     fn end_election(&mut self, context: &mut StepContext<'_>, was_prospective: bool) {
         if !was_prospective {
             return self.become_prospective(context);

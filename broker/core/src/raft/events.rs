@@ -99,7 +99,8 @@ pub enum Output {
     AppendVoters(VoterSet),
     /// Append the leader's batches and flush, or report [`Input::Rejected`].
     Append(Bytes),
-    /// Truncate the log where it diverges from the leader's. The value is the diverging epoch with its end offset on the leader.
+    /// Truncate the log where it diverges from the leader's log. The value is the diverging epoch, and the offset at which that
+    /// epoch ends in the leader's log.
     Truncate(LogEnd),
     /// Store a chunk of the leader's snapshot. After the last chunk, replace the log with the snapshot.
     StoreSnapshot(SnapshotChunk),
@@ -107,8 +108,10 @@ pub enum Output {
     Commit(Offset),
     /// The leader, its epoch or its address changed.
     LeaderChanged,
-    /// The log has caught up and is no longer new ([`super::Settings::has_new_log`]). Persist this before executing later outputs.
+    /// The new log has caught up. Before executing later outputs, record on disk that [`super::Settings::has_new_log`] is now
+    /// false.
     CaughtUp,
-    /// The log contradicts committed data, or no epoch is left, so the process must exit.
+    /// The process must exit, because the leader asked this node to truncate committed records, or because the epoch cannot
+    /// increase.
     Fail(String),
 }

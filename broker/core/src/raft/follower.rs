@@ -21,7 +21,8 @@ const FETCH_WAIT_MS_MAX: i64 = 500;
 pub(super) struct FollowerState {
     /// A voter starts an election if no fetch succeeds before this time.
     fetch_deadline: Timestamp,
-    /// An earlier time to start an election, set when the connection breaks or the leader ends its epoch.
+    /// The time at which to start an election without waiting for `fetch_deadline`. It is set when the connection to the leader
+    /// breaks or the leader ends its epoch.
     campaign_at: Option<Timestamp>,
     /// Set after a lost pre-vote, which shows that other voters still reach the leader. Until this time, a broken connection does
     /// not start an election.
@@ -102,7 +103,7 @@ impl Raft {
         self.peers.send(context, leader, request);
     }
 
-    /// Fetches from a random node to discover the leader, which every response names.
+    /// Fetches from a random node to discover the leader. Every response contains the leader that its sender knows.
     pub(super) fn fetch_from_random_peer(&mut self, context: &mut StepContext<'_>) {
         if self.peers.has_any_in_flight() {
             return;
@@ -135,8 +136,8 @@ impl Raft {
         })
     }
 
-    /// Returns a membership request to send before the next fetch, if one is due. A voter updates its endpoints, and a node with
-    /// auto-join asks to be added (KIP-853, KIP-1186).
+    /// Returns the request, if any, that must be sent before the next fetch to change this node's entry in the voter set. A voter
+    /// updates its endpoints. With `controller.quorum.auto.join.enable`, an observer asks to become a voter (KIP-853, KIP-1186).
     fn membership_request(&mut self, now: Timestamp) -> Option<PeerRequest> {
         let period_ms = UPDATE_VOTER_FETCH_TIMEOUTS * self.settings.fetch_timeout_ms;
         let (me, is_voter, can_vote) = (self.local_voter(), self.is_voter(), self.settings.can_vote);
@@ -295,8 +296,8 @@ impl Raft {
         }
     }
 
-    /// Schedules an election after the connection to the leader broke or the leader reported that it no longer leads. Voters
-    /// start at staggered times.
+    /// Schedules an election after the connection to the leader broke or the leader reported that it no longer leads. Each voter
+    /// uses a different delay, so that the voters do not all start at once.
     fn on_leader_lost(&mut self, now: Timestamp) {
         let rank = self.rank();
         let Role::Follower(follower) = &mut self.role else { return };
@@ -311,7 +312,7 @@ impl Raft {
         }
     }
 
-    /// Returns the number of voters that start an election before this one.
+    /// Returns the number of voters that start an election before this node does.
     fn rank(&self) -> i64 {
         let (local, leader) = (self.settings.local.id, self.election.leader);
         let before = |key: &ReplicaKey| key.id < local && Some(key.id) != leader;

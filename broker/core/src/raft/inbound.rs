@@ -138,7 +138,8 @@ impl Raft {
         id: RequestId,
         response: Result<PeerResponse, RequestFailure>,
     ) {
-        // Ignore the response to a request from a previous role. Any leader information in it will arrive again.
+        // Ignore the response if this node has changed its role since it sent the request. If the response names a leader, a
+        // later message will name that leader again.
         let Some(sent) = self.peers.complete(id) else { return };
         match response {
             Ok(response) => {

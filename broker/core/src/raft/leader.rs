@@ -14,7 +14,7 @@ use super::{
 };
 use crate::machine::CallId;
 
-/// The maximum number of tracked observers. A new one replaces the one that fetched least recently.
+/// The maximum number of tracked observers. At the limit, a new observer replaces the observer whose last fetch is the oldest.
 const OBSERVERS_MAX: usize = 1000;
 /// How long an observer is tracked after its last fetch.
 const OBSERVER_SESSION_MS: i64 = 5 * 60 * 1000;
@@ -83,7 +83,7 @@ pub(super) struct Leadership {
     pub(super) high_watermark: Option<Offset>,
     replicas: BTreeMap<ReplicaKey, Progress>,
     acknowledged: BTreeSet<NodeId>,
-    /// The voters that have fetched in the current check-quorum period.
+    /// The voters that have fetched since `check_quorum_deadline` was last set.
     fetched_voters: BTreeSet<NodeId>,
     check_quorum_deadline: Timestamp,
     resend_begin_epoch_at: Timestamp,
@@ -95,8 +95,8 @@ pub(super) struct Leadership {
 }
 
 impl Leadership {
-    /// Returns the progress of a voter. A static voter's key has no directory id, so it matches two replicas after a disk
-    /// replacement. The one that fetched last is used.
+    /// Returns the progress of a voter. A static voter's key has no directory id. After a disk replacement, the key therefore
+    /// matches both the old and the new replica. The replica that fetched last is used.
     fn progress(&self, key: &ReplicaKey) -> Option<&Progress> {
         let named = self.replicas.get(key).filter(|_| !key.directory_id.is_nil());
         let matching = || self.replicas.values().filter(|progress| progress.key.matches(key));
@@ -205,7 +205,7 @@ impl Raft {
         }
     }
 
-    /// Resigns and notifies the voters of the preferred successors.
+    /// Resigns as leader. `poll_resigned` then sends the list of preferred successors to the other voters.
     pub(super) fn resign(&mut self, context: &mut StepContext<'_>) {
         let Role::Leader(leadership) = &self.role else { return };
         let end = |key: &ReplicaKey| leadership.progress(key).map_or(Offset::NONE, |progress| progress.end);
@@ -222,7 +222,7 @@ impl Raft {
         let Role::Resigned { unacknowledged, successors, deadline } = &self.role else { return None };
         let (unacknowledged, successors, deadline) = (unacknowledged.clone(), successors.clone(), *deadline);
         if deadline <= context.now && !self.is_stopping {
-            // Move to a higher epoch, so that other nodes stop treating this node as the leader of the old one.
+            // Move to a higher epoch, so that other nodes stop treating this node as the leader of the old epoch.
             let epoch = self.next_epoch(context)?;
             self.become_unattached(context, epoch, None);
             return Some(context.now);
@@ -342,7 +342,7 @@ impl Raft {
         PeerResponse::Snapshot(self.status(ErrorCode::None), Some(chunk))
     }
 
-    /// Records that a voter has fetched. Once a majority has fetched, a new check-quorum period starts.
+    /// Records that a voter has fetched. Once a majority has fetched, extends the deadline at which the leader would resign.
     fn update_check_quorum(&mut self, now: Timestamp, key: ReplicaKey) {
         let voters = self.voters.current();
         let needed = voters.majority() - usize::from(voters.contains(&self.settings.local));

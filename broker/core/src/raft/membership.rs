@@ -7,8 +7,8 @@
 //! | UpdateRaftVoter | a voter with the same directory | its endpoints and supported levels are updated |
 //! | a higher `kraft.version` | all static voters have sent UpdateRaftVoter | the same voters are written to the log |
 //!
-//! Every change requires a committed record in the leader's epoch and a committed voter set. The new set takes effect when it is
-//! appended, and the caller gets its response when it is committed.
+//! A change can start only after the leader has committed a record in its own epoch, and after the previous voter set is
+//! committed. The new set takes effect as soon as it is appended. The response is sent when the new set is committed.
 
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
@@ -125,7 +125,7 @@ impl Raft {
         }
         let rest = current.without(key.id);
         if rest.voters.is_empty() {
-            let message = format!("Cannot remove voter {}: it is the only one.", key.id);
+            let message = format!("Cannot remove voter {}: it is the only voter.", key.id);
             return Err(rejection(ErrorCode::InvalidRequest, message));
         }
         context.outputs.push(Output::AppendVoters(rest));
@@ -156,7 +156,8 @@ impl Raft {
         Ok(Some(ChangeState::Appending))
     }
 
-    /// Returns the leader's initial view of the static voters: their configured addresses, and its own full details.
+    /// Returns the static voters as a new leader knows them. The leader's own entry is complete. For the other voters, only the
+    /// configured addresses are known.
     pub(super) fn initial_reported_voters(&self) -> VoterSet {
         let unknown = |voter: &Voter| Voter { kraft_versions: 0..=0, ..voter.clone() };
         let current = self.voters.current();
@@ -185,8 +186,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Returns the highest level that `kraft.version` can be raised to, and the voter set to write then. Returns `None` if this
-    /// replica is not the leader or the log already has a voter set.
+    /// Returns the highest level that `kraft.version` can be raised to, and the voter set that this upgrade must write to the
+    /// log. Returns `None` if this replica is not the leader or the log already has a voter set.
     pub fn next_kraft_version(&self) -> Option<(i16, &VoterSet)> {
         let Role::Leader(leadership) = &self.role else { return None };
         let is_static = self.voters.current().kraft_version == 0;
@@ -199,7 +200,7 @@ impl Raft {
             return Err((ErrorCode::NotLeaderOrFollower, None));
         };
         if key.id.0 < 0 || key.directory_id.is_nil() {
-            return Err(rejection(ErrorCode::InvalidRequest, "The request has no voter id and directory id"));
+            return Err(rejection(ErrorCode::InvalidRequest, "The voter id or the directory id is missing"));
         }
         let timed_out = |what: &str| {
             rejection(ErrorCode::RequestTimedOut, format!("Request timed out waiting for {what}"))
@@ -271,8 +272,8 @@ impl Raft {
     }
 
     pub(super) fn change_committed(&mut self, context: &mut StepContext<'_>, high_watermark: Offset) {
-        // Check the voter set instead of the pending change: the removal request may have timed out, or an earlier leader may
-        // have handled it.
+        // Use the voter set to find out whether this node was removed. `leadership.change` may not have the removal, because the
+        // request may have timed out, or an earlier leader may have handled it.
         let is_removed = !self.voters.current().contains(&self.settings.local)
             && self.voters.uncommitted(high_watermark).is_none();
         let Role::Leader(leadership) = &mut self.role else { return };

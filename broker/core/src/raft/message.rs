@@ -23,7 +23,7 @@ pub struct VoteRequest {
     pub pre_vote: bool,
 }
 
-/// Fetch, key 1, of the metadata log.
+/// A Fetch request (API key 1) for the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchRequest {
     /// The fetching replica. A negative id is a reader that is not a replica.
@@ -120,7 +120,8 @@ pub enum FetchContent {
     Records(Bytes),
     /// Used only on the leader: the caller must respond with the log from this offset to its flushed end.
     ReadFrom(Offset),
-    /// The replica's log diverges from the leader's. The value is the diverging epoch with its end offset on the leader.
+    /// The replica's log diverges from the leader's log. The value is the diverging epoch, and the offset at which that epoch
+    /// ends in the leader's log.
     Diverging(LogEnd),
     /// The leader's log starts after the fetch position, so the replica must fetch this snapshot.
     Snapshot(LogEnd),
@@ -129,13 +130,13 @@ pub enum FetchContent {
 /// A chunk of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotChunk {
-    /// The snapshot id, which is the end of the log that it covers.
+    /// The snapshot id: the end offset and last epoch of the records that the snapshot covers.
     pub id: LogEnd,
     /// The byte position of the chunk in the snapshot.
     pub position: u64,
     /// The size of the whole snapshot in bytes.
     pub size: u64,
-    /// The chunk's data. It is empty in the leader's output, where the caller must fill it in.
+    /// The chunk's data. On the leader, the state machine leaves this empty, and the caller must read the data from the snapshot.
     pub bytes: Bytes,
 }
 

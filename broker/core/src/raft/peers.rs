@@ -11,8 +11,8 @@ use super::{Output, PeerRequest, RequestId, StepContext};
 /// The number of consecutive failures after which the backoff stops growing. The backoff is then 32 times
 /// `controller.quorum.retry.backoff.ms`.
 const FAILURES_MAX: u32 = 5;
-/// The maximum number of tracked addresses. At the limit, addresses without a request in flight or a backoff are removed. The
-/// limit is needed because an AddRaftVoter request can name any address.
+/// The maximum number of tracked addresses. At the limit, only the addresses that have a request in flight or a running backoff
+/// are kept. The limit is needed because an AddRaftVoter request can name any address.
 const PEERS_MAX: usize = 1000;
 
 /// A request in flight, kept to interpret its response.
@@ -30,7 +30,7 @@ struct Peer {
     failures: u32,
 }
 
-/// The request state of the addresses contacted in the current role.
+/// The requests in flight and the backoff of each address. They are cleared when this node changes its role.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Peers {
     next_id: u64,

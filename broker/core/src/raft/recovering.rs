@@ -4,9 +4,9 @@
 //!
 //! | request | from | granted |
 //! |---|---|---|
-//! | pre-vote | any voter | as by every voter, by comparing the logs |
+//! | pre-vote | any voter | by the normal rule, which compares the logs |
 //! | vote | a voter without records | if the recovering voter has an empty log too, and has seen no voter with records |
-//! | vote | a voter with records | if the recovering voter has seen all other voters, and no log is longer than the candidate's |
+//! | vote | a voter with records | if the recovering voter knows all other voters' log ends, and none is after the candidate's |
 //!
 //! A recovering voter learns the log ends of the other voters from their requests and from the responses to its own pre-votes. It
 //! becomes a candidate only if it would vote for itself. It becomes an ordinary voter in any of these cases:
@@ -24,7 +24,7 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset};
 
 use super::{LogEnd, Output, Raft, StepContext, VoteRequest};
 
-/// The known extent of another voter's log.
+/// The recovering voter's knowledge of where another voter's log ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LogExtent {
     /// The log ends here or earlier.
@@ -79,7 +79,7 @@ impl Raft {
         }
     }
 
-    /// Returns the known log extent of each other voter.
+    /// Returns where the log of each other voter ends, as far as this node knows.
     fn log_extents(&self, recovering: &RecoveringVoter) -> Vec<(NodeId, Option<LogExtent>)> {
         let extent = |id| (id, recovering.others.get(&id).copied());
         self.others().into_iter().map(|(key, _)| extent(key.id)).collect()
@@ -123,8 +123,7 @@ impl Raft {
         }
     }
 
-    /// Handles the election of the candidate that this voter voted for in `epoch`. This ends recovery if the candidate had no
-    /// records.
+    /// Called when this voter's chosen candidate has won the election of `epoch`. Ends recovery if that candidate had no records.
     pub(super) fn on_voted_leader(&mut self, context: &mut StepContext<'_>, epoch: LeaderEpoch) {
         if self.recovering.as_ref().is_some_and(|recovering| recovering.bootstrap_epoch == Some(epoch)) {
             self.end_recovery(context);

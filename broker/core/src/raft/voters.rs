@@ -138,7 +138,8 @@ impl VoterHistory {
         self.recorded.split_off(&end);
     }
 
-    /// Drops all sets below `committed` except the last. Committed records are never truncated, so the others are not needed.
+    /// Keeps the newest committed voter set and drops all older sets. Truncation never removes committed records, so an older set
+    /// cannot take effect again.
     pub(super) fn prune_before(&mut self, committed: Offset) {
         let uncommitted = self.recorded.split_off(&committed);
         if let Some((_, last)) = std::mem::replace(&mut self.recorded, uncommitted).pop_last() {

@@ -5,11 +5,11 @@
 //! | available | acquired | a member fetches the record; its delivery count increases |
 //! | available | archived | it is a marker, was aborted, or was removed by compaction |
 //! | acquired | acknowledged | the member accepts it |
-//! | acquired | archived | the member rejects it, or its last delivery fails |
-//! | acquired | available | the member releases it, its session ends, or its lock expires |
+//! | acquired | archived | the member rejects it, or its last allowed delivery fails |
+//! | acquired | available | the member releases it, the member's session ends, or the record's lock expires |
 //!
-//! The start offset advances past finished records. Acquisitions are not stored, so a delivery may be missing from the delivery
-//! count after a leader change. Every other change is stored before the response to its request is sent
+//! The start offset advances past acknowledged and archived records. Acquisitions are not stored, so a delivery may be missing
+//! from the delivery count after a leader change. Every other change is stored before the response to its request is sent
 //! ([`SharePartition::take_changes`]). If storing fails, the leader reloads the state. Source: `SharePartition` of Apache Kafka
 //! 4.3.
 
@@ -81,7 +81,7 @@ pub struct AcquireRequest {
     pub records_max: i64,
     /// If true, `records_max` is a strict limit (KIP-1206). Otherwise the last batch is delivered completely.
     pub is_exact: bool,
-    /// The size at which the acquired records are split into separate entries in the response.
+    /// The preferred number of records per `AcquiredRecords` entry in the response.
     pub batch_size: i64,
 }
 
@@ -92,7 +92,8 @@ pub struct RecordCounts {
     pub held: i64,
     /// The records that were delivered and are waiting for redelivery.
     pub released: i64,
-    /// The records that were rejected or reached the delivery limit since the state was loaded.
+    /// The number of records that were rejected or that reached the delivery limit. The count starts at 0 when the state is
+    /// loaded.
     pub given_up: i64,
 }
 
@@ -222,9 +223,9 @@ impl SharePartition {
         acquired
     }
 
-    /// Returns how many records may be delivered together after `count` failed deliveries. Once half of the allowed deliveries
-    /// are used, the limit shrinks with each delivery, and is 1 for the last. Otherwise a record that crashes its consumers would
-    /// use up the deliveries of its neighbours.
+    /// Returns how many records may be delivered together after `count` failed deliveries, or `None` for no limit. The limit
+    /// starts when half of the allowed deliveries have failed. It shrinks with each delivery, and is 1 for the last delivery.
+    /// Without it, one record that crashes its consumers would make the other records of its batch reach the delivery limit too.
     fn portion(&self, count: i16, batch_size: i64) -> Option<i64> {
         let max = self.settings.deliveries_max;
         let halvings = u32::try_from(count - (max - max / 2).max(2)).ok()? + 1;

@@ -60,8 +60,8 @@ impl<C: PartialEq> Sessions<C> {
         Self { max, open: BTreeMap::new() }
     }
 
-    /// Validates a request's epoch and advances or opens the session. After a closing epoch, the session stays until
-    /// [`Self::close`].
+    /// Validates a request's epoch and advances or opens the session. [`CLOSING_EPOCH`] does not remove the session: the caller
+    /// must also call [`Self::close`].
     ///
     /// # Errors
     /// Fails if the session does not exist, the session limit is reached, or the epoch is wrong.
@@ -84,7 +84,8 @@ impl<C: PartialEq> Sessions<C> {
         Ok(())
     }
 
-    /// Updates the partitions of a session and returns them. Each call rotates the order, so that no partition starves.
+    /// Updates the partitions of a session and returns them. Each call rotates the order, so that each partition is read first in
+    /// turn.
     ///
     /// # Errors
     /// Fails if the session does not exist or would exceed its partition limit.

@@ -1,7 +1,8 @@
 //! The share coordinator of one `__share_group_state` partition: the stored state of share partitions.
 //!
 //! - Initialize sets the state epoch, Read sets the leader epoch, and Write sets neither. Older epochs are fenced.
-//! - The topic is not compacted. [`Snapshots`] rewrites every state, after which the earlier log can be deleted.
+//! - The topic is not compacted. Instead, [`Snapshots`] writes a new snapshot of every share partition. All earlier records can
+//!   then be deleted.
 //! - A delayed Write never moves the start offset back or makes a finished record available again. Kafka's
 //!   `ShareCoordinatorShard` allows both.
 
@@ -47,7 +48,8 @@ pub enum StateReply {
 #[derive(Debug, Clone, PartialEq)]
 pub struct StateStep(pub ShareKey, pub Operation);
 
-/// Writes a snapshot of every state if that would shorten the log. The value is the current number of records in the log.
+/// Writes a snapshot of every share partition, so that the earlier records can be deleted. The value is the current number of
+/// records in the log. The snapshots are written only if there would be fewer snapshots than that number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Snapshots(pub i64);
 
@@ -56,7 +58,7 @@ pub struct Snapshots(pub i64);
 pub enum Operation {
     /// Resets the state with this state epoch and start offset.
     Initialize(i32, Offset),
-    /// Returns the state to the leader with this epoch.
+    /// Returns the state to a partition leader. The value is that leader's epoch.
     Read(LeaderEpoch),
     /// Returns the state without its ranges.
     Summary,
@@ -226,8 +228,8 @@ impl ShareStates {
         }
     }
 
-    /// Returns true if the state topic is compacted, as it is if version 0.1 created it. Compaction would remove updates that are
-    /// still needed, so the coordinator then writes only snapshots.
+    /// Returns true if the state topic is compacted. Milena 0.1 created the topic with compaction. Compaction would remove
+    /// updates that are still needed, so the coordinator then writes only snapshots.
     fn is_compacted(&self) -> bool {
         let topic = ConfigResource::new(ResourceType::Topic, topic_name::SHARE_GROUP_STATE);
         let policy = self.image.config(&topic).and_then(|values| values.get(CLEANUP_POLICY.name));
@@ -279,8 +281,8 @@ impl Machine for ShareStates {
                 state.merge(stored);
                 self.states.insert(key.clone(), state);
             }
-            // Skip an update for an unknown share partition. The earlier snapshot was deleted with the start of the log, and a
-            // later snapshot follows.
+            // Skip an update for an unknown share partition. The snapshot before this update was in the deleted part of the log,
+            // and a newer snapshot follows later in the log.
             ShareRecord::Update(key, update) => {
                 if let Some(state) = self.states.get_mut(key) {
                     state.merge(update);

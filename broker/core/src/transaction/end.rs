@@ -1,6 +1,7 @@
 //! EndTxn: a producer commits or aborts its transaction.
 //!
-//! Each cell shows the result of a commit / of an abort. "Invalid" is INVALID_TXN_STATE. "Retry" is success without a change.
+//! In a cell with two results, the first is for a commit and the second is for an abort. "Invalid" is INVALID_TXN_STATE. "Retry"
+//! is success without a change. "An empty abort" aborts a transaction without partitions, which bumps the epoch.
 //!
 //! | state | version 2, current epoch | version 2, previous epoch | older versions |
 //! |---|---|---|---|
@@ -10,8 +11,8 @@
 //! | CompleteCommit | invalid / an empty abort | retry / invalid | retry / invalid |
 //! | CompleteAbort | invalid / an empty abort | invalid / retry | invalid / retry |
 //!
-//! A request has the previous epoch if the producer retries it because the response was lost. If the first attempt exhausted the
-//! epochs, the retry has the previous producer id.
+//! A request has the previous epoch if the producer retries it because the response was lost. If the first attempt had the
+//! highest allowed epoch, the coordinator assigned a new producer id. The retry then has the previous producer id.
 
 use milena_protocol::{ErrorCode, ProducerEpoch, Timestamp};
 

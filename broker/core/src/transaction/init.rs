@@ -1,4 +1,5 @@
-//! InitProducerId: assigns the producer id and epoch of a transactional id.
+//! InitProducerId: assigns the producer id and epoch of a transactional id. "Idle" below means Empty, CompleteCommit or
+//! CompleteAbort.
 //!
 //! | state of the id | epoch in the request | result |
 //! |---|---|---|
@@ -35,7 +36,7 @@ impl Transactions {
         }
     }
 
-    /// Returns whether the transactional id needs a new producer id, now or after the abort.
+    /// Returns whether the transactional id needs a new producer id, either now or after its open transaction is aborted.
     fn needs_id(&self, id: &str, next: &Transaction) -> bool {
         let runs_out = || self.ids.get(id).is_some_and(|known| is_exhausted(known.epoch));
         next.producer_id == NO_ID || next.state.is_decided() && runs_out()

@@ -166,7 +166,7 @@ pub struct TimeOut {
     pub id: ByteString,
     /// The producer of the transaction.
     pub producer: Producer,
-    /// An unused producer id, in case the epochs are exhausted.
+    /// An unused producer id. It replaces the current id if the producer epoch has reached its maximum.
     pub fresh: ProducerId,
     /// The finalized `transaction.version`.
     pub level: i16,

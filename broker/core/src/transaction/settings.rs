@@ -7,8 +7,8 @@ use crate::config::broker::coordinators as keys;
 pub(super) const IDS_MAX: usize = 1_000_000;
 /// Maximum number of ids that expire in one step. The next step follows after [`EXPIRY_PAUSE_MS`].
 pub(super) const EXPIRED_PER_STEP_MAX: usize = 1_000;
-/// The pause after an expiry step that reached its limit. The pause is needed because the next step finds the same ids if the log
-/// rejected the tombstones.
+/// The pause after [`EXPIRED_PER_STEP_MAX`] ids have expired in one step. If the tombstones could not be appended, the next step
+/// finds the same ids. Without the pause, this would be a busy loop.
 pub(super) const EXPIRY_PAUSE_MS: i64 = 1_000;
 /// Maximum size of a transactional id. The log stores its length in 16 bits.
 pub(super) const ID_BYTES_MAX: usize = i16::MAX as usize;

@@ -75,11 +75,11 @@ pub struct Transaction {
     pub producer_id: ProducerId,
     /// The current producer epoch.
     pub epoch: ProducerEpoch,
-    /// The previous epoch, if a recovering producer may retry with it. Not stored in the log.
+    /// The previous epoch, which a retried InitProducerId may still use, or -1. Not stored in the log.
     pub(super) last_epoch: ProducerEpoch,
-    /// The producer id that was used before the epochs were exhausted, or -1.
+    /// The earlier producer id that was replaced when its epoch reached the maximum, or -1.
     pub(super) previous_producer_id: ProducerId,
-    /// The producer id to use after this transaction because the epochs are exhausted, or -1.
+    /// The producer id to use after this transaction. It is set only if the epoch has reached its maximum, and is -1 otherwise.
     pub(super) next_producer_id: ProducerId,
     /// The transaction timeout.
     pub timeout_ms: i32,
@@ -151,8 +151,8 @@ impl Transaction {
         next
     }
 
-    /// Returns the Prepare* state for a commit or abort under protocol `version`, whether the producer or the coordinator ends
-    /// the transaction.
+    /// Returns the PrepareCommit or PrepareAbort state. `version` is the transaction protocol version. This is used both for a
+    /// producer's EndTxn and for an abort by the coordinator.
     pub(super) fn decided(&self, is_commit: bool, version: i16, fresh: ProducerId, now: Timestamp) -> Self {
         let state = if is_commit { State::PrepareCommit } else { State::PrepareAbort };
         let started_at = if self.state == State::Ongoing { self.started_at } else { now };

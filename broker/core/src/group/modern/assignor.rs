@@ -15,7 +15,8 @@ const ROUNDS_MAX: usize = 16;
 pub enum Assignor {
     /// Gives members equal numbers of partitions, and moves as few partitions as possible.
     Uniform,
-    /// Gives each member a contiguous range. A member gets the same indexes in topics with the same partition count.
+    /// Gives each member a contiguous range of each topic's partitions. If two topics have the same partition count, a member
+    /// gets the same partition indexes in both.
     Range,
     /// For share groups: every member gets a partition, and all partitions get the same number of members.
     Simple,
@@ -30,7 +31,7 @@ pub(super) struct Subscriber {
 /// The partitions of the topics that have the same subscribers.
 struct Pool {
     partitions: Vec<TopicPartition>,
-    /// The partitions assigned to each subscriber, keyed by its index in the member list.
+    /// The partitions assigned to each subscriber. The key is the subscriber's index in the member list.
     shares: BTreeMap<usize, Vec<TopicPartition>>,
 }
 
@@ -111,7 +112,7 @@ impl Pool {
         self.shares.keys().map(|member| (loads[*member], *member)).collect()
     }
 
-    /// Gives each partition without an owner to the member that has the fewest.
+    /// Gives each unowned partition to the member that has the fewest partitions.
     fn assign_unowned(&mut self, loads: &mut [usize]) {
         let mut takers = self.by_load(loads);
         for partition in self.partitions.drain(..) {

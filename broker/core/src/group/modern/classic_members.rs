@@ -122,7 +122,8 @@ pub(in crate::group) fn heartbeat(
 ) -> Result<(), ErrorCode> {
     let mut pending = open(groups, &caller.group)?;
     let member = validate_and_renew(&pending.group, context, caller)?;
-    // Update the group epoch and the target assignment here too. The group may have no other member whose heartbeat updates them.
+    // A classic heartbeat must also update the group epoch and the target assignment. If all members use the classic protocol, no
+    // ConsumerGroupHeartbeat arrives to update them.
     pending.update_epoch(context);
     pending.update_target(context, pending.group.timeouts(context));
     let (group, current) = (&pending.group, &member.current);

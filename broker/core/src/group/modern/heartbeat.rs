@@ -2,9 +2,9 @@
 //!
 //! Differences from Kafka's `GroupMetadataManager`:
 //!
-//! - The heartbeat interval is shortened while a member waits for partitions or revokes them. It is also shortened to end just
-//!   after another member's session would expire. In Kafka, a released partition waits up to five seconds for the next heartbeat
-//!   of its new owner.
+//! - The heartbeat interval is shortened while a member waits for partitions or revokes them. If another member's session is
+//!   about to expire, the next heartbeat is due just after that expiry. In Kafka, a released partition waits up to five seconds
+//!   for the next heartbeat of its new owner.
 //! - A static member may repeat its first heartbeat. Kafka responds with UNRELEASED_INSTANCE_ID, which is fatal for the client.
 
 use std::sync::Arc;
@@ -169,7 +169,7 @@ fn admit(
         return Ok(());
     }
     let message = format!(
-        "The member has epoch {epoch}, and the group coordinator has {} for it. The member must abandon all its partitions and \
+        "The member has epoch {epoch}, but the group coordinator expects {}. The member must abandon all its partitions and \
          rejoin.",
         current.epoch
     );

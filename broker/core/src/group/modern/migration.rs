@@ -4,9 +4,10 @@
 //! | event | result |
 //! |---|---|
 //! | a consumer-protocol member joins a classic group | a consumer group with classic members; the generation becomes its epoch |
-//! | the last such member leaves or is replaced by a classic member | a classic group; the epoch becomes its generation |
+//! | the last consumer-protocol member leaves or becomes a classic member | a classic group; the epoch becomes its generation |
 //!
-//! A classic group that must rebalance is written without a leader, so that the next coordinator also starts that rebalance.
+//! If a group needs a rebalance after its conversion to a classic group, its record is written without a leader. A coordinator
+//! that loads such a record starts the rebalance, so a coordinator change does not lose it.
 
 use std::sync::Arc;
 

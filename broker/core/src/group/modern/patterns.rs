@@ -1,5 +1,6 @@
-//! Subscriptions by regular expression. The heartbeat's request handler resolves the member's expression outside the coordinator
-//! task, using the client's permissions. The result is stored as a record.
+//! Subscriptions by regular expression. To resolve an expression means to find the topics that match it. The request handler of
+//! the member's heartbeat does this outside the coordinator task, with the client's permissions. The result is stored as a
+//! record.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ const RESOLVING_MS: i64 = 1_000;
 const SEARCH_PAUSE_MS: i64 = 10_000;
 
 impl PendingChanges {
-    /// Returns the member's regular expression if it is new or its matching topics may have changed.
+    /// Returns the member's regular expression if the caller must resolve it: the expression is new, or the topics that match it
+    /// may have changed.
     pub(super) fn outdated_pattern(
         &mut self,
         context: &StepContext<'_>,

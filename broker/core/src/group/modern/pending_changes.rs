@@ -1,4 +1,4 @@
-//! A copy of a group with the records of the current step already applied, and the operations that steps have in common.
+//! Collects the records that one request or timer writes for a group, and applies them to a copy of the group.
 
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ impl PendingChanges {
         let has_other_names =
             before.subscription.subscribed_topic_names != after.subscription.subscribed_topic_names;
         let has_other_pattern = before.pattern() != after.pattern();
-        // A new expression bumps the group epoch only after it is resolved.
+        // A new regular expression bumps the group epoch only after its matching topics are known.
         let is_resolved = after.pattern().is_none_or(|pattern| self.group.patterns.contains_key(pattern));
         self.is_changed |=
             has_other_names || has_other_pattern && (is_resolved || before.pattern().is_some());
@@ -115,7 +115,7 @@ impl PendingChanges {
         self.write(Change::Current(new.clone(), Some(Arc::new(current))));
     }
 
-    /// Returns true if neither the group nor the topics have changed since a step last found nothing to update.
+    /// Returns true if the group and the topics are the same as when `update_epoch` last found nothing to update.
     pub(super) fn is_checked(&self, context: &StepContext<'_>) -> bool {
         !self.is_changed && self.transient.checked == Some((context.topics.version, self.group.epoch))
     }
@@ -149,7 +149,8 @@ impl PendingChanges {
         if group.epoch <= group.target_epoch || is_recent {
             return;
         }
-        // Static members come first, so that `range` gives them the same partitions after a restart.
+        // Sort static members first, by instance id. A restart does not change that id, so the `range` assignor gives them the
+        // same partitions again.
         let mut members = Vec::from_iter(&group.members);
         members.sort_by_key(|(_, it)| (it.subscription.instance_id.is_none(), &it.subscription.instance_id));
         let subscribers = members.iter().map(|(id, member)| Subscriber {

@@ -6,8 +6,9 @@
 //! | Unreleased | the member has the target epoch, but other members hold part of its target | they release those partitions |
 //! | Stable | the member has its whole target | its target or subscription changes |
 //!
-//! A partition is free if no other member has it assigned or is still revoking it (KAFKA-16147, KAFKA-19449). Members of a share
-//! group get their target immediately. Source: `CurrentAssignmentBuilder` of Apache Kafka 4.3.
+//! A member can receive a partition only if no other member holds it. A member holds its assigned partitions and the partitions
+//! that it is still revoking (KAFKA-16147, KAFKA-19449). Members of a share group get their target immediately. Source:
+//! `CurrentAssignmentBuilder` of Apache Kafka 4.3.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,7 +70,7 @@ impl CurrentAssignment {
 
 impl ModernGroup {
     /// Computes the next assignment of a member that subscribes to `topics`. `owned` has the partitions that the member reports
-    /// as owned. If it is `None`, the member is assumed to still own all of them.
+    /// as owned. If `owned` is `None`, the member is assumed to still own all partitions in `current`.
     pub(super) fn next_assignment(
         &self,
         id: &ByteString,

@@ -117,7 +117,8 @@ impl ModernRecord {
         })
     }
 
-    /// Decodes the rest of a key of type `kind`, and its value. Returns `None` for the key types of other group types.
+    /// Decodes a record. `kind` is the key type, which the caller has already read from `key`. Returns `None` if the record does
+    /// not belong to a consumer group or share group.
     pub(in crate::group) fn decode(
         kind: i16,
         key: &mut Decoder,

@@ -12,7 +12,8 @@ use crate::group::settings::EMPTY_GENERATION_RETRY_MS;
 use crate::group::table::Groups;
 
 impl PendingChanges {
-    /// Removes members. Also sets a short session timer for each, which retries the removal if the log rejects the records.
+    /// Removes members. Also sets a short session timer for each member. If the records cannot be appended, the member stays in
+    /// the group, and that timer retries the removal.
     pub(super) fn fence(&mut self, context: &mut StepContext<'_>, members: &[ByteString]) {
         for id in members {
             self.remove(id);
@@ -28,8 +29,8 @@ impl PendingChanges {
         }
     }
 
-    /// Returns the milliseconds until the earliest session expiry, if that is within `interval_ms`. The expiry is cached, so few
-    /// calls scan all members.
+    /// Returns the milliseconds until the earliest session expiry, if that is within `interval_ms`. The expiry is cached, so most
+    /// calls do not need to scan the members.
     pub(super) fn expiry_within(&mut self, context: &StepContext<'_>, interval_ms: i32) -> Option<i32> {
         let near =
             |end: Timestamp| i32::try_from(end.ms_since(context.now)).ok().filter(|ms| *ms < interval_ms);

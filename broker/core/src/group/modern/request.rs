@@ -11,7 +11,8 @@ use super::{ModernType, Partitions, TopicPartition};
 pub struct MemberHeartbeat {
     /// The type of the member's group.
     pub kind: ModernType,
-    /// A null field means unchanged. A share group heartbeat uses only some of these fields.
+    /// The request, in which a null field means that the value is unchanged. A share group heartbeat uses only some of the
+    /// fields.
     pub request: ConsumerGroupHeartbeatRequest,
     /// The client id from the request header.
     pub client_id: ByteString,
@@ -28,7 +29,8 @@ pub struct Membership {
     pub interval_ms: i32,
     /// The member's assignment. `None` means unchanged.
     pub assignment: Option<Partitions>,
-    /// A regular expression to resolve with the client's permissions. The result is reported as a [`ResolvedPattern`].
+    /// A regular expression whose matching topics the request handler must find, with the client's permissions. The handler
+    /// reports the result as a [`ResolvedPattern`].
     pub unresolved: Option<ByteString>,
     /// Share partitions to initialize.
     pub initialization: Option<Initialization>,

@@ -1,5 +1,5 @@
 //! Tracks the partitions for which a share group has state. Share coordinators store that state, and request handlers send the
-//! requests to them.
+//! requests to those coordinators.
 //!
 //! | a partition is | from | until |
 //! |---|---|---|
@@ -7,7 +7,8 @@
 //! | initialized | that attempt succeeds; only these partitions are assigned | its state or its topic is deleted |
 //! | deleting | an administrator deletes its offsets or the group | the share coordinators have deleted the state |
 //!
-//! A new partition of a known topic starts at offset 0, because `latest` would skip its first records (KAFKA-20742).
+//! A partition that is added to an already initialized topic starts at offset 0. With `share.auto.offset.reset=latest`, the group
+//! would otherwise skip the first records of that partition (KAFKA-20742).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -199,8 +200,8 @@ fn partitions_of(context: &StepContext<'_>, topics: &BTreeSet<TopicId>) -> Parti
     topics.flat_map(|topic| topic.partitions().map(|(index, _)| (topic.id, index))).collect()
 }
 
-/// Starts changing start offsets. For a topic that is new to the group, all other partitions are initialized too. Otherwise they
-/// would later be treated as newly added partitions.
+/// Starts changing start offsets. If a topic is new to the group, its partitions that are missing from the request are
+/// initialized too. Otherwise they would later look like newly added partitions, and would start at offset 0.
 pub(in crate::group) fn alter(
     groups: &mut Groups,
     context: &mut StepContext<'_>,

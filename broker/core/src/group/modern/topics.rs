@@ -42,8 +42,8 @@ impl Topics {
         names.filter_map(|name| Some(self.image.topic(name)?.id)).collect()
     }
 
-    /// Returns Kafka's metadata hash of these topics (KIP-1101). A different hash would make every group rebalance when it
-    /// migrates from or to Kafka.
+    /// Returns the metadata hash of these topics (KIP-1101). It must equal the hash that Kafka computes. Otherwise every group
+    /// would rebalance after a migration from or to Kafka.
     pub(super) fn hash(&mut self, names: &BTreeSet<&ByteString>) -> i64 {
         let mut bytes = Vec::new();
         for topic in names.iter().filter_map(|name| self.image.topic(name)) {
