@@ -5,8 +5,9 @@
 //! exception is a broker's configuration, which is requested from that broker. Each call sends one request for all its items and
 //! returns one result per item.
 //!
-//! If the connection was closed or dropped, the next call reconnects and starts with the next address, because the previous
-//! broker may be running but isolated from the others. A call is never retried, because the broker may have executed it.
+//! If the connection was closed or dropped, the next call reconnects. It tries the next bootstrap address first, because the
+//! previous broker may be running but isolated from the other brokers. A call is never retried, because the broker may already
+//! have executed the request.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -52,7 +53,8 @@ pub use user_quotas::Quotas;
 /// One result per item, keyed by the item's name.
 pub type PerItem<K, V> = BTreeMap<K, Result<V, Refused>>;
 
-/// Controllers write at most 10,000 records per request, and one change may need several records.
+/// Maximum number of changes in one request. Controllers write at most 10,000 records per request, and one change may need
+/// several records.
 const CHANGES_PER_REQUEST_MAX: usize = 1000;
 /// Time that brokers may spend on a change before they return `REQUEST_TIMED_OUT`.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -28,7 +28,7 @@ mod transport;
 pub use negotiate::Versions;
 use transport::{Call, Reply};
 
-/// The fraction of a SASL session's lifetime during which the connection is used.
+/// A connection sends requests only during this fraction of its SASL session's lifetime. After that it counts as closed.
 const SESSION_LIFETIME_FRACTION: f64 = 0.85;
 
 /// Error codes that mean authentication failed.
@@ -111,14 +111,15 @@ impl Connection {
     pub async fn dial(address: &str, options: Options) -> Result<Self, ClientError> {
         let failed = |reason: String| ClientError::Dial { address: address.to_owned(), reason };
         let connect_timeout = options.connect_timeout;
-        // The TLS handshake makes this future large. Without the box, the future of every request that may connect would be at
-        // least as large.
+        // Box the future of `open`, which the TLS handshake makes large. Otherwise it would be stored inline in the future of
+        // every request that may need to connect.
         timeout(connect_timeout, Box::pin(Self::open(address, options)))
             .await
             .unwrap_or_else(|_| Err(failed(format!("no response within {} ms", connect_timeout.as_millis()))))
             .map_err(|error| match &error {
                 ClientError::Dial { .. } => error,
-                // A retry would fail in the same way.
+                // Do not convert an authentication error to the retriable `Dial` error, because a retry would fail in the same
+                // way.
                 ClientError::Refused(rejection) if AUTHENTICATION_ERRORS.contains(&rejection.code) => error,
                 _ => failed(error.to_string()),
             })

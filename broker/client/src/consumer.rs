@@ -98,11 +98,11 @@ pub struct ConsumerRecord {
     pub topic: ByteString,
     /// Its partition.
     pub partition: PartitionIndex,
-    /// Epoch of the leader that appended it.
+    /// Epoch of the leader that appended the record.
     pub leader_epoch: LeaderEpoch,
-    /// Whether its timestamp is the time at which it was appended.
+    /// Whether the record's timestamp is the log append time, and not the time that the producer set.
     pub is_append_time: bool,
-    /// How often a share group has delivered it, this time included.
+    /// How many times a share group has delivered the record, including this delivery.
     pub delivery_count: Option<i16>,
     /// Its content.
     pub record: Record,

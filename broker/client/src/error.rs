@@ -2,7 +2,8 @@
 
 use milena_protocol::{ByteString, DecodeError, ErrorCode};
 
-/// Why a request failed. The broker may still have executed it, except after `Dial` and `Version`.
+/// Why a request failed. After `Dial` or `Version`, the request was not sent. After any other error, the broker may have executed
+/// the request.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
     /// Name resolution, the TCP connect or the handshake failed.

@@ -1,8 +1,8 @@
 //! A Kafka client, used for requests between brokers, by the operator and by the command-line tools.
 //!
-//! [`connection`] talks to one address and never follows metadata. [`admin`] reaches a cluster through its bootstrap addresses.
-//! [`producer`] and [`consumer`] use it to write and read records. Every reconnect resolves the host name again, because pod
-//! addresses change.
+//! [`connection`] talks to one address and does not use metadata to find other brokers. [`admin`] reaches a cluster through its
+//! bootstrap addresses. [`producer`] and [`consumer`] use [`admin`] to write and read records. Every reconnect resolves the host
+//! name again, because pod addresses change.
 
 pub mod admin;
 pub mod connection;

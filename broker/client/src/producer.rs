@@ -26,7 +26,7 @@ mod partitioner;
 pub use partitioner::Partitioner;
 use partitioner::Sticky;
 
-/// Bytes that each record is charged in the buffer, in addition to its content.
+/// Each record counts towards the buffer limit with the size of its content plus this many bytes.
 const RECORD_OVERHEAD_BYTES: usize = 100;
 
 /// Which replicas must have a batch before the leader responds.
@@ -44,7 +44,7 @@ pub enum Acks {
 /// Producer settings. The defaults are those of Kafka's Java client.
 #[derive(Debug, Clone)]
 pub struct ProducerOptions {
-    /// Which replicas must have a record.
+    /// Which replicas must have a record before the leader acknowledges it.
     pub acks: Acks,
     /// How long a record waits for more records to fill its batch.
     pub linger: Duration,
@@ -84,9 +84,9 @@ pub struct ProducerRecord {
     pub topic: String,
     /// Its partition; without one the partitioner chooses.
     pub partition: Option<PartitionIndex>,
-    /// `None` is null.
+    /// The key, or `None` for a null key.
     pub key: Option<Bytes>,
-    /// `None` is null.
+    /// The value, or `None` for a null value.
     pub value: Option<Bytes>,
     /// Key and value of each header.
     pub headers: Vec<(String, Option<Bytes>)>,
@@ -232,7 +232,7 @@ impl Producer {
             );
             queue
         });
-        // The task runs until the last sender of its queue is dropped.
+        // The result can be ignored, because the partition's task keeps receiving until the last sender of its queue is dropped.
         queue.send(queued).ok();
     }
 }

@@ -96,8 +96,8 @@ impl Tls {
         Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client()?)))))
     }
 
-    /// Builds a configuration for connecting to this process itself. It trusts only the process's own certificate, at any
-    /// address.
+    /// Builds a configuration for connections from this process to its own listeners. It trusts only the process's own
+    /// certificate, and does not verify the host name.
     ///
     /// # Errors
     /// As [`Tls::new`].
@@ -152,7 +152,8 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// Returns the TLS server name of `address`. An invalid host gets a placeholder that fails hostname verification, if enabled.
+/// Returns the TLS server name of `address`. An invalid host is replaced by a placeholder name, so the handshake fails if
+/// hostname verification is enabled.
 fn server_name(address: &str) -> ServerName<'static> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');

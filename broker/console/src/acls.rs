@@ -13,8 +13,8 @@ use crate::page::{Page, Pagination, link, table};
 use crate::route::Done;
 use crate::user::ConsoleUser;
 
-/// Valid values for an ACL, the default first. Kafka's tables also contain values that are meant for filters. Those values are
-/// excluded, because a deletion that used one would match many ACLs.
+/// The values that an ACL may have. The first value of each list is the default. Kafka also defines values that are meant only
+/// for filters. They are excluded, because a deletion with a filter value would match many ACLs.
 const ACL_PERMISSIONS: &[&str] = &["Allow", "Deny"];
 const ACL_OPERATIONS: &[&str] = OPERATIONS.split_at(1).1;
 const ACL_RESOURCE_TYPES: &[&str] = KINDS.split_at(1).1;

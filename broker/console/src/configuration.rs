@@ -38,7 +38,7 @@ struct Setting {
     is_dynamic: bool,
     source: &'static str,
     meaning: &'static str,
-    /// Set only for a key that Milena does not support.
+    /// Describes how Milena treats the key. Set only for a key that Milena does not support.
     effect: Option<&'static str>,
 }
 
@@ -99,7 +99,7 @@ pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
         resource = ConfigResource::all_brokers();
     }
     if user.fields.text("value").len() > STRING_BYTES_MAX {
-        return Err(Failure::bad_request(format!("A value has at most {STRING_BYTES_MAX} bytes.")));
+        return Err(Failure::bad_request(format!("A value may have at most {STRING_BYTES_MAX} bytes.")));
     }
     let change = user.fields.optional("value")?.map_or(ConfigChange::Delete, ConfigChange::Set);
     let changes = [(resource, [(key, change)].into())];

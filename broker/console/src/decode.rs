@@ -27,7 +27,7 @@ pub use registry::Registry;
 
 /// The formats that a console user can choose.
 pub(crate) const FORMATS: [&str; 5] = ["auto", "text", "hex", "integer", "protobuf"];
-/// A larger record is not decoded as Avro or Protobuf, because the decoded tree needs many times the record's size in memory.
+/// Maximum size of a key or value that is decoded as Avro or Protobuf. The decoded tree needs many times that size in memory.
 const STRUCTURED_BYTES_MAX: usize = 256 * 1024;
 
 /// The text that a page displays for a key, value or header.
@@ -108,8 +108,8 @@ fn structured(field: &Field) -> Option<&[u8]> {
 }
 
 fn without_schema(field: &Field, format: &str, bytes_max: usize) -> Decoded {
-    // Keep four bytes beyond the limit. A truncated text is then longer than the limit, even if the limit splits a multi-byte
-    // character.
+    // Keep four bytes beyond the limit, so that truncation can be detected later: the decoded text is then longer than the limit,
+    // even if the limit splits a multi-byte character.
     let beginning = &field.bytes[..field.bytes.len().min(bytes_max + 4)];
     let lossy = || ("text", String::from_utf8_lossy(beginning).into_owned());
     let fields = || Some(("protobuf fields", protobuf::raw_fields(structured(field)?, bytes_max)?));
@@ -190,7 +190,7 @@ impl fmt::Display for DisplayValue {
 impl Render for DisplayValue {
     fn render(&self) -> Markup {
         html! {
-            // Browsers ignore the first newline in a `pre` element.
+            // Browsers drop a newline at the start of a `pre` element. Add one, so that a leading newline of the text is kept.
             @if self.format == "null" { small { "null" } } @else { pre { "\n" (self.to_string()) } }
             @if let Some(note) = &self.note { small { (note) } }
         }

@@ -31,7 +31,7 @@ impl Fields {
         Self(pairs(uri.query().unwrap_or_default().as_bytes()))
     }
 
-    /// Adds the fields of a body of at most `bytes_max`.
+    /// Adds the fields in the request body. Fails if the body is larger than `bytes_max`.
     pub(crate) async fn read(&mut self, request: Request, bytes_max: usize) -> Result<(), Failure> {
         let (head, body) = request.into_parts();
         let bytes = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
@@ -64,7 +64,7 @@ impl Fields {
             let Some(part) = parts.next_field().await.map_err(|error| upload_error(&error))? else { break };
             let name = part.name().unwrap_or_default().to_owned();
             let bytes = part.bytes().await.map_err(|error| upload_error(&error))?;
-            // The upload is decoded as UTF-16 if it starts with that byte-order mark.
+            // Although this calls `UTF_8`, an upload that starts with a UTF-16 byte-order mark is decoded as UTF-16.
             let (text, _, is_malformed) = UTF_8.decode(&bytes);
             if is_malformed {
                 return Err(upload_error(&"it is neither UTF-8 nor UTF-16"));

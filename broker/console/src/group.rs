@@ -58,7 +58,7 @@ struct Progress {
     lag: Option<i64>,
     /// Id of the member that the partition is assigned to.
     member: Option<String>,
-    /// Id of another member that has the partition in its target assignment.
+    /// Id of the member that will own the partition after the rebalance, if that member does not own it yet.
     next_member: Option<String>,
     /// Number of members that the partition is assigned to.
     readers: usize,
@@ -72,7 +72,7 @@ struct Progress {
 pub(crate) async fn describe(user: &ConsoleUser) -> Result<GroupDescription, Failure> {
     let id = user.fields.exact("id");
     user.require(Operation::Describe, Kind::Group, id)?;
-    // Check that the topic exists, because a FindCoordinator request would create it.
+    // Without the offsets topic there are no groups. Check this first, because a FindCoordinator request would create the topic.
     user.image
         .topic("__consumer_offsets")
         .ok_or_else(|| Failure::not_found(format!("There is no group {id}.")))?;
@@ -213,7 +213,7 @@ impl Group {
         ];
         html! {
             (table("Partitions", &columns, &progress))
-            p { small { "The last three columns cover the partitions that this broker leads, while members read them." } }
+            p { small { "The last three columns cover only partitions that this broker leads and members are reading." } }
         }
     }
 

@@ -1,9 +1,10 @@
 //! Protects the console against cross-site requests made through a user's browser.
 //!
-//! Another site cannot read a response unless its host name is made to resolve to the console's address (DNS rebinding). Without
+//! Another site can read a response only by making its own host name resolve to the console's address (DNS rebinding). Without
 //! authentication, the console therefore accepts only `localhost`, an IP address or a configured name in the `Host` header. With
-//! authentication it accepts any host name, because the session cookie is bound to the name that the user chose. Other sites may
-//! only link to a page. Pages run only the console's own script and cannot be embedded in a frame.
+//! authentication, the console accepts any host name, because the browser sends the session cookie only to the host name where
+//! the user logged in. Other sites may only link to a page. Pages run only the console's own script and cannot be embedded in a
+//! frame.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -48,7 +48,8 @@ pub(crate) async fn log_in(State(console): State<Arc<Console>>, request: Request
         request.headers().get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
     match start_session(&console, request).await {
         Ok(cookie) => {
-            // Without a `Path` attribute the cookie applies to this page's directory, whatever prefix a proxy adds.
+            // Omit the `Path` attribute. The cookie then applies to the directory of this page's URL, including any path prefix
+            // that a proxy adds.
             let cookie =
                 format!("{cookie}; HttpOnly; SameSite=Lax{}", if is_https { "; Secure" } else { "" });
             ([(SET_COOKIE, cookie)], Redirect::to(&next)).into_response()

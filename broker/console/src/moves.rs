@@ -24,7 +24,7 @@ struct Row {
     partition: i32,
     adding: Vec<i32>,
     removing: Vec<i32>,
-    /// Size of the new replica that has copied the least.
+    /// Bytes copied so far: the size of the smallest replica among those being added.
     copied_bytes: Option<u64>,
     size_bytes: Option<u64>,
 }

@@ -24,7 +24,7 @@ mod problems;
 
 use problems::Problem;
 
-/// Kept short, because this page is needed most when no controller responds.
+/// Timeout for describing the quorum. It is short, because users need this page most when no controller responds.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]

@@ -21,7 +21,8 @@ mod scan;
 mod search;
 pub(crate) mod write;
 
-/// Maximum number of concurrent requests of each kind that hold record batches or uploads in the broker's memory.
+/// Maximum number of concurrent requests of each kind (see `Permits`). These requests are limited because they hold record
+/// batches or uploads in the broker's memory.
 const PERMITS_MAX: usize = 2;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -58,7 +59,7 @@ async fn acquire(permits: &Arc<Semaphore>, kind: &str) -> Result<OwnedSemaphoreP
     let permit = timeout(PERMIT_TIMEOUT, permits.clone().acquire_owned()).await.ok().and_then(Result::ok);
     permit.ok_or_else(|| {
         Failure::unavailable(format!(
-            "The console runs {PERMITS_MAX} {kind} at a time. Try again in a moment."
+            "The console runs at most {PERMITS_MAX} {kind} at a time. Try again in a moment."
         ))
     })
 }

@@ -99,7 +99,7 @@ pub(crate) async fn apply(user: ConsoleUser) -> Result<Done, Failure> {
     let id = user.fields.exact("id");
     user.require(Operation::Read, Kind::Group, id)?;
     let mut offsets = BTreeMap::new();
-    // A commit can fail for individual partitions, so validate all of them first.
+    // Validate all partitions first. Otherwise the commit could succeed for some partitions and fail for others.
     for item in user.fields.text("offsets").split(',') {
         let ((topic, index), offset) = parse(item).ok_or_else(|| {
             Failure::bad_request(format!("{item:?} is not of the form topic:partition:offset."))

@@ -5,17 +5,18 @@ use std::collections::VecDeque;
 use serde::Serialize;
 
 pub(crate) const SPAN_SECONDS: u32 = 3600;
-/// All points but the newest are at least this far apart.
+/// Minimum time between two consecutive points. Only the newest point may be closer to the point before it.
 pub(crate) const STEP_SECONDS: u32 = 10;
 
-/// Points of Unix time in seconds and value, oldest first. A run of equal values is stored as two points.
+/// Points as (Unix time in seconds, value), oldest first. Of consecutive points with the same value, only the first and the last
+/// are stored.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(crate) struct Series(VecDeque<(u32, f32)>);
 
 impl Series {
     pub(crate) fn push(&mut self, now: u32, value: f64) {
         let (points, value) = (&mut self.0, value as f32);
-        // The clock may have been set back.
+        // Keep only points before `now`, so that the series stays sorted if the clock was set back.
         points.retain(|(time, _)| *time < now);
         let mut newest = points.iter().rev();
         if let (Some(last), Some(before)) = (newest.next(), newest.next())

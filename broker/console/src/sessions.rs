@@ -162,8 +162,8 @@ fn stored_keys(console: &Console, credentials: Option<&Credentials>) -> [Option<
     [Hash::Sha256, Hash::Sha512].map(|hash| Some(image.credential(user, hash as i8)?.stored_key.clone()))
 }
 
-/// Returns the password mechanisms to try. The mechanism that is most likely to succeed comes first, because each failed attempt
-/// is recorded in the audit log.
+/// Returns the password mechanisms to try, starting with the one most likely to succeed. This order avoids failed attempts, which
+/// are recorded in the audit log.
 fn mechanisms(console: &Console, user: &str, mut offered: Vec<Mechanism>) -> Vec<Mechanism> {
     let image = console.view.image();
     offered.retain(|mechanism| *mechanism != Mechanism::OAuthBearer);
@@ -175,8 +175,8 @@ fn mechanisms(console: &Console, user: &str, mut offered: Vec<Mechanism>) -> Vec
     offered
 }
 
-/// Tries `logins` in order, and returns a client for the first login that the broker accepts. The error names no mechanism: their
-/// order depends on the user's stored credentials, which the error must not reveal.
+/// Tries `logins` in order, and returns a client for the first login that the broker accepts. The error does not name a SASL
+/// mechanism. The order of `logins` depends on the user's stored credentials, so a name could reveal which credentials exist.
 async fn authenticate(console: &Console, logins: Vec<Login>) -> Result<Arc<Admin>, Failure> {
     for login in logins {
         let admin = client(console, Some(login))?;

@@ -24,9 +24,10 @@ mod collect;
 /// Time between two collections when no page is requested.
 const INTERVAL: Duration = Duration::from_secs(60);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// After a collection, the task pauses for this multiple of the collection's duration, up to [`INTERVAL`].
+/// Statistics count as fresh for this multiple of the time that it took to collect them, up to [`INTERVAL`]. After that, a page
+/// request starts a new collection.
 const PAUSE_FACTOR: u32 = 100;
-/// A page waits at most this long for new statistics, and only if the last collection took less than this.
+/// Maximum time that a page waits for new statistics. If the last collection took longer than this, the page does not wait.
 const WAIT_MAX: Duration = Duration::from_millis(30);
 
 #[derive(Debug, Default)]

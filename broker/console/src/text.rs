@@ -18,7 +18,7 @@ pub(crate) fn size(bytes: u64) -> String {
     format!("{value:.1} TiB")
 }
 
-/// Formats a number with two decimals, or with none if it is whole or at least 100.
+/// Formats a number with two decimal places. Whole numbers, and numbers of 100 or more, get no decimal places.
 pub(crate) fn amount(value: f64) -> String {
     if value >= 100.0 || value.fract() == 0.0 { format!("{value:.0}") } else { format!("{value:.2}") }
 }

@@ -48,7 +48,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Topics, Failure> {
     found.sort_by_cached_key(|topic| {
         Reverse(match sort {
             "size" => size(topic),
-            // Non-negative floats have the same order as their bit patterns.
+            // Use the bits of the rate as an integer sort key. Non-negative floats have the same order as their bit patterns.
             "rate" => rate(topic).map(f64::to_bits),
             "partitions" => u64::try_from(topic.partition_count()).ok(),
             "health" => Some(unhealthy(topic) as u64),

@@ -63,7 +63,8 @@ impl ConsoleUser {
         self.can_describe(Kind::Cluster, &CLUSTER)
     }
 
-    /// Fails unless the user is authorized. Checks the browser's address, because the brokers see only the console's address.
+    /// Fails unless the user is authorized. This check matches the hosts in ACLs against the browser's address. The brokers
+    /// cannot do that, because they see only the console's address.
     pub(crate) fn require(&self, operation: Operation, kind: Kind, name: &str) -> Result<(), Failure> {
         if self
             .permissions

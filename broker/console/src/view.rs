@@ -40,8 +40,8 @@ pub trait View: Send + Sync {
     /// Returns the `min.insync.replicas` of a topic.
     fn min_in_sync(&self, image: &MetadataImage, topic: &str) -> usize;
 
-    /// Returns the batch that contains `offset`, or the next batch, if it is in a file on this broker and is visible to all
-    /// consumers.
+    /// Returns the batch that contains `offset`, or else the next batch. A batch is returned only if this broker stores it in a
+    /// file and all consumers can see it.
     fn batch(&self, topic: &str, partition: PartitionIndex, offset: Offset) -> Option<FileSlice>;
 
     /// Returns the record counts of the share partitions that this broker leads.

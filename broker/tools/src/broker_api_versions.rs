@@ -1,5 +1,5 @@
-//! `kafka-broker-api-versions`: lists the API versions of each broker. It fails without retrying, because scripts that wait for a
-//! broker poll its exit code.
+//! `kafka-broker-api-versions`: lists the API versions of each broker. The tool fails without retrying, because scripts run it in
+//! a loop and check its exit code to wait for a broker.
 
 use std::io::Write as _;
 use std::time::Duration;

@@ -16,7 +16,7 @@ fn number(properties: &Properties, name: &str, default: usize) -> Result<usize, 
 }
 
 fn invalid_value(name: &str, value: &str, allowed: &str) -> Failure {
-    Failure::Failed(format!("Invalid value {value} for configuration {name}: one of {allowed}"))
+    Failure::Failed(format!("Invalid value {value} for configuration {name}: must be one of {allowed}"))
 }
 
 /// Returns the producer options for `properties`.

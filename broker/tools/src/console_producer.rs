@@ -50,7 +50,7 @@ const PROPERTIES: [(&str, &str, Option<&str>); 7] = [
     ("batch-size", "batch.size", None),
     ("max-partition-memory-bytes", "batch.size", None),
 ];
-/// Lines that are read ahead.
+/// Maximum number of lines that were read from standard input and are waiting for the producer.
 const LINES_AHEAD: usize = 1000;
 
 pub(crate) async fn run(arguments: Vec<String>, _: &mut Out) -> Result<(), Failure> {
@@ -78,7 +78,7 @@ pub(crate) async fn run(arguments: Vec<String>, _: &mut Out) -> Result<(), Failu
         }
     }
     producer.flush().await;
-    // Let the reporting tasks run, now that all deliveries have completed.
+    // All deliveries have completed. Yield, so that the `report` tasks can print their errors before the tool exits.
     tokio::task::yield_now().await;
     Ok(())
 }

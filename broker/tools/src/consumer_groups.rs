@@ -1,6 +1,6 @@
 //! `kafka-consumer-groups`: lists, describes and deletes consumer groups, and resets their offsets.
 //!
-//! As in Apache Kafka, a group that does not exist prints `Error:` but exits with code 0.
+//! As in Apache Kafka, if a group does not exist, the tool prints `Error:` but exits with code 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;

@@ -11,7 +11,8 @@ use tokio::net::TcpStream;
 use crate::failure::Failure;
 use crate::{BROKERS, Out, TOOLS as KAFKAS};
 
-/// The helper commands. `zookeeper-server-start` does nothing, but scripts for older Kafka versions call it before the broker.
+/// The helper commands. `zookeeper-server-start` does nothing. It exists because scripts for older Kafka versions call it before
+/// they start the broker.
 pub(crate) const TOOLS: [&str; 5] = ["environment", "names", "nc", "version", "zookeeper-server-start"];
 /// Handles the `nc` modes that this program does not implement.
 const BUSYBOX: &str = "/bin/busybox";

@@ -231,7 +231,7 @@ async fn remove_controller(cluster: &Cluster, options: &Options, out: &mut Out) 
         let cluster_id = cluster.describe(false).await?.cluster_id;
         cluster.admin.remove_raft_voter(&cluster_id, (NodeId(id), directory)).await?;
     }
-    // Kafka also prints two spaces here.
+    // The trailing space is intended: Kafka's tool also prints two spaces before "KRaft".
     let done = if is_dry { "DRY RUN of removing " } else { "Removed " };
     Ok(writeln!(out, "{done} KRaft controller {id} with directory id {text}")?)
 }

@@ -264,7 +264,7 @@ async fn assignment_of(
     }
 }
 
-/// Returns the assignment of the topics that exist, and the names of the other topics.
+/// Returns the assignment of the topics that exist, and the names of the topics that do not exist.
 async fn find_assignment(
     cluster: &Cluster,
     topics: impl Iterator<Item = &String>,

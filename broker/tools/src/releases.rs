@@ -16,7 +16,7 @@ const NAMES: [&str; 25] = [
 const FIRST: i16 = 7;
 /// The `metadata.version` level of Apache Kafka 4.3.
 const LATEST: i16 = 30;
-/// The other features: name, level, and the first `metadata.version` that enables that level.
+/// The features other than `metadata.version`: name, level, and the first `metadata.version` that enables that level.
 const FEATURES: [(&str, i16, i16); 6] = [
     ("kraft.version", 1, 21),
     ("transaction.version", 2, 24),

@@ -39,7 +39,8 @@ const SPECS: &[Spec] = &[
     ("producer-epoch", Takes::Value, "abort: the producer epoch"),
     ("coordinator-epoch", Takes::Value, "abort: the epoch of the last coordinator"),
 ];
-/// Transaction timeout of the producer that is created only to fence the previous one.
+/// Transaction timeout in the InitProducerId request of `forceTerminateTransaction`. That request only fences the previous
+/// producer.
 const FENCING_TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -187,7 +188,7 @@ async fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<NodeId
         .await
 }
 
-/// Returns the active producers that a replica has for partitions of one topic.
+/// Returns the active producers of some partitions of one topic, as one broker reports them.
 async fn producers(
     cluster: &Cluster,
     node: NodeId,

@@ -14,7 +14,8 @@ pub struct ClusterDescription {
     pub cluster_id: ByteString,
     /// The broker to which changes may be sent.
     pub controller: Option<NodeId>,
-    /// Registered brokers. Fenced brokers are included only if the broker supports version 2 (KIP-1073).
+    /// Registered brokers. Fenced brokers are included only if the responding broker supports version 2 of DescribeCluster
+    /// (KIP-1073).
     pub brokers: Vec<BrokerDescription>,
 }
 

@@ -107,9 +107,9 @@ pub struct ConfigEntry {
     pub value: Option<String>,
     /// The source of the value.
     pub source: ConfigSource,
-    /// Whether it cannot be changed at run time.
+    /// Whether the key is read-only, so that its value cannot be changed at run time.
     pub read_only: bool,
-    /// Whether the broker hides it.
+    /// Whether the value is a secret, which the broker does not return.
     pub sensitive: bool,
 }
 

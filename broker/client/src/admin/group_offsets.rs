@@ -24,7 +24,8 @@ pub struct CommittedOffset {
     pub leader_epoch: Option<LeaderEpoch>,
     /// The metadata string that the member committed with the offset.
     pub metadata: String,
-    /// For a share group: the number of unfinished records at or after the offset.
+    /// For a share group: the lag, which is the number of records at or after `offset` that the group has not finished
+    /// processing.
     pub unfinished: Option<i64>,
 }
 

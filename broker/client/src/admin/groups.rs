@@ -126,8 +126,8 @@ impl Admin {
         Ok(groups.collect())
     }
 
-    /// Describes a consumer group or a classic group. An unknown group has the state `Dead`; newer brokers return
-    /// GROUP_ID_NOT_FOUND instead.
+    /// Describes a consumer group or a classic group. For an unknown group, older brokers return the state `Dead`, and newer
+    /// brokers return the error `GROUP_ID_NOT_FOUND`.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let coordinator = self.coordinator(group).await?;
         match self.describe_consumer_group(group, coordinator.clone()).await {

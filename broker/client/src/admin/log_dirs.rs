@@ -25,12 +25,13 @@ pub struct LogDirDescription {
 pub struct LogDirs {
     /// The directories without an error.
     pub online: Vec<LogDirDescription>,
-    /// The directories with an error. They list no partitions, except for a full directory of a Milena broker.
+    /// The directories with an error. Their partition lists are empty, with one exception: a Milena broker still lists the
+    /// partitions of a full directory.
     pub offline: Vec<LogDirDescription>,
 }
 
 impl Admin {
-    /// Describes the log directories of a broker that are online.
+    /// Describes a broker's online log directories.
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDirDescription>, ClientError> {
         Ok(self.describe_all_log_dirs(node).await?.online)
     }

@@ -29,7 +29,7 @@ impl Admin {
         users: &[String],
     ) -> Result<BTreeMap<String, BTreeMap<Hash, u32>>, ClientError> {
         let mut passwords = BTreeMap::new();
-        // Kafka interprets an empty list as all users.
+        // If `users` is empty, no request is sent. This matters because Kafka interprets an empty list as all users.
         for users in users.chunks(CHANGES_PER_REQUEST_MAX) {
             let names = users.iter().map(|name| UserName { name: text(name) }).collect();
             let request = DescribeUserScramCredentialsRequest { users: Some(names) };

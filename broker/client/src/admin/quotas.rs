@@ -22,7 +22,8 @@ pub enum QuotaMatch {
 }
 
 impl Admin {
-    /// Returns the quotas, by entity and key, of the entities that have exactly the types in `filter`.
+    /// Returns the quotas of the entities that match `filter`, by entity and quota key. An entity matches only if it has exactly
+    /// the entity types in `filter`.
     pub async fn describe_client_quotas(
         &self,
         filter: &BTreeMap<String, QuotaMatch>,

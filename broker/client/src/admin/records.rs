@@ -16,7 +16,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// The parameters of one read.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchRead {
-    /// The first batch contains this offset, or follows it.
+    /// The offset to read from. The first returned batch contains this offset or starts after it.
     pub offset: Offset,
     /// The size limit. If the first batch exceeds it, only that batch is returned.
     pub bytes_max: i32,
@@ -51,7 +51,7 @@ impl Admin {
                 Refused::check(data.error_code, None)?;
                 return batches::visible_batches(data, read.offset, read.read_committed);
             }
-            // If the client exceeds its quota, the response omits the partition.
+            // The response omits the partition if the client exceeds its quota. Wait for the throttle time, then retry.
             let pause = Duration::from_millis(response.throttle_time_ms.max(0).cast_unsigned().into());
             tokio::time::sleep(pause.min(PAUSE_MAX)).await;
         }

@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::CloseSignal;
 
-/// Minimum number of bytes to reserve at a time for a response. If the previous response was larger, its size is used instead.
-/// Responses on one connection have similar sizes, so most fit without reallocation.
+/// Minimum number of bytes by which the response buffer grows. If the previous response was larger than this, the buffer grows by
+/// the size of that response. Responses on one connection have similar sizes, so most fit without reallocation.
 const READ_CHUNK_BYTES: usize = 16 * 1024;
 
 /// A request to write.
@@ -30,7 +30,7 @@ pub(super) struct Reply {
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
-/// Calls whose requests were sent, oldest first. The in-flight permits limit its length.
+/// A queue of the calls whose requests were sent, oldest first. Each call holds an in-flight permit, which bounds the queue.
 #[derive(Default)]
 struct PendingCalls(Mutex<VecDeque<Reply>>);
 

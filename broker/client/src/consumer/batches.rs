@@ -72,7 +72,7 @@ fn corrupt(reason: String) -> ClientError {
 }
 
 /// Tracks aborted transactions while batches are read. `ahead` holds the transactions that start after the current batch. `open`
-/// holds the ids of producers whose aborted transaction has started, until their abort marker is read.
+/// holds producer ids: an id is added when the producer's aborted transaction starts, and removed at its abort marker.
 struct AbortedTransactions {
     ahead: VecDeque<AbortedTransaction>,
     open: BTreeSet<i64>,

@@ -135,7 +135,7 @@ impl GroupConsumer {
     /// call now count as processed.
     ///
     /// # Errors
-    /// Returns errors that are not retriable, such as a group of another type.
+    /// Returns errors that are not retriable, for example if the group id belongs to a group of another type.
     pub async fn poll(&mut self, max_wait: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
         let end = Instant::now() + max_wait;
         self.finished = self.offsets();
@@ -282,7 +282,7 @@ impl GroupConsumer {
     /// Prepares to rejoin: commits offsets before the partitions are reassigned, and resets the membership.
     async fn rejoin(&mut self) {
         if self.options.commit_interval.is_some() {
-            // Without the commit the next owner reads these records again.
+            // Ignore a failed commit. The next owner of the partitions then reads the uncommitted records again.
             self.commit().await.ok();
         }
         self.membership = None;
@@ -355,7 +355,7 @@ impl GroupConsumer {
             protocols: vec![protocol],
             reason: None,
         };
-        // The coordinator responds only after all members have joined.
+        // Use a longer timeout, because the coordinator responds only after all members have joined.
         coordinator.send_within(self.options.rebalance_timeout + self.options.session_timeout, &request).await
     }
 
@@ -366,7 +366,7 @@ impl GroupConsumer {
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
         let subscriber = |member: JoinGroupResponseMember| {
             let mut metadata = Decoder::new(member.metadata);
-            // Later versions only add fields.
+            // Skip the version number and decode the subscription as version 0, because later versions only add fields.
             metadata.i16()?;
             let subscription = ConsumerProtocolSubscription::decode(&mut metadata, 0)?;
             Ok(Subscriber {
@@ -380,7 +380,7 @@ impl GroupConsumer {
         for topic in members.iter().flat_map(|member| &member.topics) {
             if !counts.contains_key(topic) {
                 let leaders = patiently(PAUSE * 10, || self.admin.leaders(topic)).await;
-                // A topic that does not exist has no partitions yet.
+                // If the lookup failed, for example because the topic does not exist yet, assign none of its partitions.
                 counts.insert(
                     topic.clone(),
                     leaders.map_or(0, |leaders| i32::try_from(leaders.len()).unwrap_or(i32::MAX)),

@@ -103,7 +103,8 @@ impl Sender {
                     parts.extend([second, batch]);
                 }
                 Err(error) => {
-                    // The leader may or may not have the batch, so later batches cannot continue this sequence.
+                    // It is unknown whether the leader appended the batch, so the next sequence number is unknown too. Later
+                    // batches therefore need a new producer id.
                     self.identity = None;
                     batch.into_iter().for_each(|queued| drop(queued.outcome.send(Err(error.clone()))));
                 }

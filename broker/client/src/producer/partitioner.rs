@@ -3,7 +3,7 @@
 //! | client | with a key | without a key |
 //! |---|---|---|
 //! | Java | murmur2 of the key | one partition for a batch, then another |
-//! | librdkafka | CRC-32 of the key, if it is not empty | the same |
+//! | librdkafka | CRC-32 of the key, if it is not empty | as in Java |
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

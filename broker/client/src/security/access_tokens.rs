@@ -16,11 +16,11 @@ use super::{Lookup, SecurityError, bearer, jaas, jwt};
 
 /// The fraction of a token's lifetime for which the token is reused.
 const LIFETIME_FRACTION: f64 = 0.8;
-/// Longer token lifetimes are capped at this value before the fraction is applied.
+/// Longer token lifetimes are capped at this value before they are multiplied by `LIFETIME_FRACTION`.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Prefix of the JAAS options that are sent as SASL extensions.
 const EXTENSION: &str = "extension_";
-/// Config keys of Apache Kafka's token retrieval methods that are not implemented.
+/// Config keys that select a token retrieval method which Apache Kafka has, but this client does not.
 const UNSUPPORTED_KEYS: [&str; 2] =
     ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.claim.iss"];
 

@@ -67,7 +67,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         (Some(word), Ok(value)) => format!("{word}={}", escaped(value)),
         _ => {
             let value = attribute.attr_value();
-            // Java's output includes the tag and the length.
+            // Like Java, print the whole DER encoding of the value, including its tag and length.
             let mut text = format!("{}=#", word.unwrap_or(&number));
             for byte in encoded(value.tag().0, value.data) {
                 write!(text, "{byte:02x}").expect("writing to a String cannot fail");
@@ -95,7 +95,8 @@ fn escaped(value: &str) -> String {
 fn encoded(tag: u32, data: &[u8]) -> Vec<u8> {
     let mut bytes: Vec<u8> = match u8::try_from(tag) {
         Ok(tag) if tag < 0x1f => vec![tag],
-        // A larger tag follows 0x1f in groups of seven bits. The high bit is set in all groups except the last.
+        // A tag that does not fit in the first byte is written as 0x1f, followed by seven bits of the tag per byte. The high bit
+        // is set in all of those bytes except the last.
         _ => {
             let group = |index: u32| ((tag >> (7 * index)) & 0x7f) as u8 | (u8::from(index > 0) << 7);
             std::iter::once(0x1f).chain((0..=tag.ilog2() / 7).rev().map(group)).collect()

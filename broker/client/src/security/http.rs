@@ -179,7 +179,8 @@ where
 {
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(NoDocument::retriable)?;
-    // The task ends when the response is complete. A connection error also fails the request, which reports it.
+    // The task ends when the response is complete. Its result is ignored, because a connection error also fails the request
+    // below.
     drop(spawn(async move { drop(connection.await) }));
     sender.send_request(request).await.map_err(NoDocument::retriable)
 }

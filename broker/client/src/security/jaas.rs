@@ -74,7 +74,7 @@ fn read_sections(text: &str) -> Result<Sections, SyntaxError> {
     while let Some(token) = reader.next()? {
         let Token::Word(name) = token else { return reader.syntax_error("the name of a section is missing") };
         if reader.next()? != Some(Token::Symbol('{')) {
-            return reader.syntax_error("a section has no {");
+            return reader.syntax_error("a section has no { after its name");
         }
         let mut modules = Vec::new();
         loop {
@@ -84,7 +84,7 @@ fn read_sections(text: &str) -> Result<Sections, SyntaxError> {
             }
             match reader.module()? {
                 Some(module) => modules.push(module),
-                None => return reader.syntax_error("a section has no }"),
+                None => return reader.syntax_error("a section has no } at its end"),
             }
         }
         reader.next()?;
@@ -162,7 +162,7 @@ impl<'a> Reader<'a> {
             word.push(next);
             self.next_char();
         }
-        // Java's tokenizer reads this as a number, not as a word.
+        // Reject a leading digit, because Java's tokenizer would read a number there, not a word.
         if word.starts_with(|first: char| first.is_ascii_digit()) {
             return self.syntax_error("a value that begins with a digit needs quotes");
         }

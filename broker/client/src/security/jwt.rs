@@ -96,7 +96,7 @@ impl KeySet {
         }
         let keys: Vec<_> = listed.iter().filter_map(SigningKey::read).collect();
         if keys.is_empty() {
-            return Err("none of its keys is a signing key".to_owned());
+            return Err("the key set is unusable: none of its keys is a signing key".to_owned());
         }
         Ok(Self(keys))
     }
@@ -106,8 +106,8 @@ impl KeySet {
         self.0.is_empty()
     }
 
-    /// Returns whether the set has the key that `token` refers to. Also returns true for a malformed token, which no key can
-    /// verify.
+    /// Returns whether the set has the key that `token` refers to. Also returns true for a malformed token, because a missing key
+    /// is not the reason why such a token fails.
     pub fn has_key_of(&self, token: &str) -> bool {
         jsonwebtoken::decode_header(token).map_or(true, |header| self.find_key(&header).is_some())
     }
@@ -143,7 +143,7 @@ impl TokenRules {
         let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a signed JWT")?;
         let key = keys.find_key(&header).ok_or_else(|| {
             let id: String = header.kid.iter().flat_map(|id| id.chars()).take(KEY_ID_CHARS_MAX).collect();
-            format!("the identity provider has no key {id:?} for {:?}", header.alg)
+            format!("the identity provider has no key {id:?} for the algorithm {:?}", header.alg)
         })?;
         let claims = jsonwebtoken::decode::<Map<String, Value>>(token, key, &self.validation(header.alg));
         let claims = Claims(claims.map_err(|error| self.reason(error.kind()))?.claims);
@@ -255,7 +255,7 @@ impl Claims {
         let Some(value) = self.0.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
         let seconds = value.as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let time = seconds.and_then(|seconds| UNIX_EPOCH.checked_add(seconds));
-        time.map(Some).ok_or_else(|| format!("{name} of the token is not a valid time").into())
+        time.map(Some).ok_or_else(|| format!("the claim {name} of the token is not a valid time").into())
     }
 
     /// Returns the token's scopes. As in Apache Kafka, a string claim is one scope, even if it contains spaces.

@@ -152,7 +152,8 @@ fn nonce() -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-/// Fills `bytes` with random data. Panics on failure, because TLS would not work without randomness either.
+/// Fills `bytes` with random data. Panics if the system provides none. That is acceptable, because TLS would also fail on such a
+/// system.
 fn fill(bytes: &mut [u8]) {
     aws_lc_rs::rand::fill(bytes).expect("the system provides random bytes");
 }
@@ -292,7 +293,8 @@ impl ClientExchange {
 
     /// Processes the server's first message. Returns the client's final message and the expected final message of the server.
     pub fn answer(&self, message: &[u8]) -> Option<(String, String)> {
-        /// Limits the CPU time that a server can demand before it has authenticated.
+        /// The server chooses the iteration count before it has proved its identity. This limit bounds the CPU time that the
+        /// server can make the client spend.
         const ITERATIONS_MAX: u32 = 1 << 20;
         let message = std::str::from_utf8(message).ok()?;
         let mut parts = message.split(',');

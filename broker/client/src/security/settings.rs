@@ -84,7 +84,7 @@ impl TlsSettings {
             if provider.cipher_suites.is_empty() {
                 let known: Vec<_> = aws_lc_rs::ALL_CIPHER_SUITES.iter().map(name).collect();
                 return Err(SecurityError(format!(
-                    "ssl.cipher.suites={} names none of {}",
+                    "ssl.cipher.suites={} names none of the supported cipher suites: {}",
                     self.suites.join(","),
                     known.join(", ")
                 )));
@@ -232,7 +232,8 @@ fn trust_store(key: Lookup<'_>) -> Result<Option<Vec<CertificateDer<'static>>>, 
     }
 }
 
-/// Checks a store that is set inline. An inline store is PEM, so it must have no location and no password.
+/// Checks a store whose contents are given directly in a config value. Such a store is PEM, so it must have no location and no
+/// password.
 fn check_inline(keys: &StoreKeys, key: Lookup<'_>) -> Result<(), SecurityError> {
     if key(keys.location).is_some() {
         return invalid(keys.location, "both a location and the contents of the store are specified");

@@ -1,7 +1,7 @@
 //! Reads key stores and trust stores. As in Java, the first bytes identify the format: JKS, PKCS12 or PEM.
 //!
-//! A trust store trusts its CA certificates and the leaf certificate of each key in it. A PKCS12 store written by OpenSSL marks
-//! no certificate as trusted, so all its certificates are trusted.
+//! When a store is used as a trust store, its CA certificates and the leaf certificate of each private key are trusted. OpenSSL
+//! does not mark trusted certificates in a PKCS12 store, so all certificates of such a store are treated as trusted.
 //!
 //! A location may be a directory, such as a mounted Kubernetes Secret. `tls.key` and `tls.crt` form the key store, and all other
 //! `.crt` files form the trust store.
@@ -38,11 +38,11 @@ pub(super) enum StoreError {
     JksKeyPassword,
     #[error("the JKS store has an entry of the unknown type {0}")]
     JksEntryType(u32),
-    #[error("neither a JKS nor a PKCS12 store, and no certificate in PEM")]
+    #[error("the data is neither a JKS nor a PKCS12 store, and contains no certificate in PEM")]
     UnknownFormat,
     #[error("a PEM BEGIN line is not terminated")]
     PemBegin,
-    #[error("the end of {label} is missing")]
+    #[error("invalid PEM: the end of {label} is missing")]
     PemEnd { label: String },
     #[error("{label} cannot be read: {error}")]
     PemSection { label: String, error: rustls::pki_types::pem::Error },

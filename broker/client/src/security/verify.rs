@@ -83,7 +83,8 @@ impl ServerCertVerifier for Trust {
             let checked =
                 self.servers.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
             match checked {
-                // The chain is valid. The name is checked below.
+                // These errors mean that the chain is valid and only the host name did not match. The host name is checked below,
+                // with Java's rules.
                 Err(Error::InvalidCertificate(
                     CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
                 )) => {}

@@ -11,8 +11,8 @@ use super::error::SchemaError;
 use super::json;
 use super::registry::{Sources, check_name};
 
-/// Limit on the fields of all records, after each record-typed field is expanded to that record's fields. The parser's cycle
-/// check visits all these fields, and their number can double with each record.
+/// Maximum total number of fields in a schema's record types. The fields of a nested record type are counted again for each use
+/// of that type. The parser's cycle check visits all these fields, and their number can double with each record type.
 const EXPANDED_FIELDS_MAX: usize = 1_000_000;
 
 /// A schema and the schemas that it references. The parser accepts only one document, so they are combined as the branches of a
@@ -55,7 +55,7 @@ struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Adds the records that `node` defines, and returns the name of its own type.
+    /// Adds the record types that `node` defines. Returns the type name of `node`, or `None` if it has no name.
     fn add(&mut self, node: &'a Value, namespace: &'a str) -> Result<Option<Name<'a>>, SchemaError> {
         if let Some(reference) = node.as_str() {
             let name = qualify(reference, namespace);
@@ -69,7 +69,7 @@ impl<'a> Records<'a> {
         let Some(name) = node["name"].as_str() else { return Ok(None) };
         let name = qualify(name, node["namespace"].as_str().unwrap_or(namespace));
         check_name(name.0.len() + name.1.len())?;
-        // The parser also accepts a type in the form `{"array": null}`.
+        // Treat an object in `type` as an array or map too, because the parser also accepts the form `{"array": null}`.
         if node["type"].is_object() || matches!(node["type"].as_str(), Some("array" | "map")) {
             self.containers.insert(name.1);
         }
@@ -82,7 +82,8 @@ impl<'a> Records<'a> {
     }
 
     fn check_expansion(&self) -> Result<(), SchemaError> {
-        // Avro does not allow references to arrays or maps. The parser accepts them, and then expands them without a limit.
+        // Reject references to arrays or maps, which Avro does not allow. The parser would accept such a reference and expand it
+        // without a limit.
         if let Some(name) = self.containers.intersection(&self.references).next() {
             return Err(SchemaError::ContainerReference { name: (*name).to_owned() });
         }

@@ -1,4 +1,4 @@
-//! Errors from loading a schema and from decoding a record with it. In the messages, "it" is the schema.
+//! Errors from loading a schema and from decoding a record with that schema.
 
 /// Why a record cannot be decoded with its schema.
 #[derive(Debug, thiserror::Error)]
@@ -9,29 +9,29 @@ pub(super) enum SchemaError {
     Registry { reason: String },
     #[error("the registry's response is not a schema: {0}")]
     InvalidResponse(serde_json::Error),
-    #[error("it refers to more than {max} other schemas")]
+    #[error("the schema refers to more than {max} other schemas")]
     TooManyReferences { max: usize },
-    #[error("it is larger than {bytes_max} bytes with its references")]
+    #[error("the schema is larger than {bytes_max} bytes with its references")]
     TooLarge { bytes_max: usize },
-    #[error("it has more than {max} brackets")]
+    #[error("the schema has more than {max} brackets")]
     TooManyBrackets { max: usize },
-    #[error("it has more than {max} commas and semicolons")]
+    #[error("the schema has more than {max} commas and semicolons")]
     TooManySeparators { max: usize },
-    #[error("its nested records have more than {max} fields")]
+    #[error("the schema's nested records have more than {max} fields")]
     TooManyFields { max: usize },
-    #[error("it has a name longer than {bytes_max} bytes")]
+    #[error("the schema has a name longer than {bytes_max} bytes")]
     NameTooLong { bytes_max: usize },
-    #[error("its types are nested too deep")]
+    #[error("the schema's types are nested too deep")]
     TooDeep,
-    #[error("it refers to the array or map {name} by name")]
+    #[error("the schema refers to the array or map {name} by name")]
     ContainerReference { name: String },
     #[error("the type {kind} is unknown")]
     UnknownType { kind: String },
     #[error("the schema is empty")]
     Empty,
-    #[error("it cannot be compiled")]
+    #[error("the schema cannot be compiled")]
     CompilerPanic,
-    #[error("it was not compiled in time")]
+    #[error("the schema was not compiled in time")]
     CompileTimeout,
     #[error("the record's message type is not in the schema")]
     UnknownMessageType,
@@ -49,7 +49,8 @@ pub(super) enum SchemaError {
     ProtobufRecord(#[from] prost_reflect::prost::DecodeError),
 }
 
-/// A failed load in the cache. It holds only a truncated message, because a compiler error can contain the whole schema.
+/// The cached error of a schema that failed to load. The message is truncated, because a compiler error can contain the whole
+/// schema.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct LoadFailure(pub(super) String);

@@ -1,4 +1,5 @@
-//! Writes and indents JSON within limits: a few bytes of a record can describe a huge or a very deep value.
+//! Writes and indents JSON. Size and nesting depth are limited, because a few bytes of a record can decode to a huge or deeply
+//! nested value.
 
 use std::io::{self, Write};
 
@@ -37,7 +38,8 @@ impl Formatter for Depth {
     }
 }
 
-/// Indents complete or truncated JSON by changing only whitespace. A parser would round numbers and drop duplicate keys.
+/// Indents complete or truncated JSON by changing only whitespace. The JSON is not parsed, because a parser would round numbers
+/// and drop duplicate keys.
 pub(super) fn indent(json: &str) -> String {
     let mut text = String::new();
     let (mut depth, mut is_in_string, mut is_escaped, mut previous) = (0_usize, false, false, ' ');

@@ -19,11 +19,14 @@ use super::{hex, json, readable};
 
 /// The file name under which the main schema is compiled.
 const MAIN: &str = "registered-schema.proto";
-/// Larger field numbers are legal, but usually mean that non-Protobuf bytes parsed by coincidence.
+/// The largest field number that is accepted without a schema. Larger numbers are legal, but usually mean that the bytes are not
+/// Protobuf and were parsed successfully only by coincidence.
 const FIELD_NUMBER_MAX: u32 = 2047;
-/// Limit on `import public` statements in all files of a schema. The compiler follows every path through these imports.
+/// Limit on `import public` statements in all files of a schema. It bounds the compile time, because the compiler follows every
+/// path through these imports.
 const PUBLIC_IMPORTS_MAX: usize = 24;
-/// Bytes of options that the parser may copy for the ranges of `extensions` statements, in all files of a schema.
+/// The parser copies the options of an `extensions` statement for each additional range in that statement. This is the limit on
+/// the copied bytes, for all files of a schema together.
 const COPIED_OPTION_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -80,8 +83,9 @@ impl Protobuf {
     }
 }
 
-/// Checks the depth and the full name of a package or message, and of the messages in it. Removes reserved ranges:
-/// decoding does not need them, and the compiler can report an error for each pair of a field and a range.
+/// Checks the nesting depth and the length of the full name, for a package or message and for all messages in it. Also removes
+/// reserved ranges. Decoding does not need them, and they can make the compiler report one error for each pair of a field and a
+/// range.
 fn prepare_scope(
     messages: &mut [DescriptorProto],
     enums: &mut [EnumDescriptorProto],
@@ -89,7 +93,7 @@ fn prepare_scope(
     depth: usize,
 ) -> Result<(), SchemaError> {
     check_name(name_bytes)?;
-    // Dropping the schema is recursive, and happens on a thread with the default stack size.
+    // Limit the depth to prevent a stack overflow: the schema is dropped recursively, on a thread with the default stack size.
     if depth > json::DEPTH_MAX {
         return Err(SchemaError::TooDeep);
     }
@@ -102,8 +106,9 @@ fn prepare_scope(
     Ok(())
 }
 
-/// Returns an upper bound for the length of every name in `source`. The check must run before parsing, because the parser copies
-/// a name for each field of an `extend`. A dotted name can contain whitespace and comments, so only punctuation ends a name.
+/// Returns an upper bound for the length of every name in `source`. Name lengths must be checked before parsing, because the
+/// parser copies a name for each field of an `extend`. A dotted name can contain whitespace and comments, so only punctuation
+/// ends a name.
 fn longest_name_bytes(source: &str) -> usize {
     let mut current = 0;
     let length = |(_, letter): (usize, char)| {

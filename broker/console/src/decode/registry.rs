@@ -26,9 +26,9 @@ const CACHE_BYTES_MAX: usize = 64 << 20;
 const REFERENCES_MAX: usize = 100;
 /// Limit on the total size of the registry's responses for one schema and its references.
 const DOCUMENTS_BYTES_MAX: usize = 2 << 20;
-/// Limit on the commas and semicolons in one schema. This bounds its fields, symbols and other elements.
+/// Limit on the commas and semicolons in one schema. It bounds the number of fields, symbols and other elements in the schema.
 const SEPARATORS_MAX: usize = 32_000;
-/// Estimated memory of one compiled element.
+/// Estimated memory of one element of a compiled schema, such as a field or an enum symbol.
 const ELEMENT_BYTES: usize = 1024;
 /// Limit on the length of a type's full name. The compilers copy that name for each member of the type.
 const NAME_BYTES_MAX: usize = 512;

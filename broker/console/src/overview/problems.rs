@@ -16,7 +16,7 @@ use crate::unavailable::UnavailableReplica;
 /// Maximum number of partitions listed by name in one problem. The rest are only counted.
 const NAMES_MAX: usize = 10;
 const FREE_PERCENT_MIN: u64 = 5;
-/// Maximum time that a voter may lag behind the active controller before it is reported.
+/// A voter is reported as a problem if it lags behind the active controller for longer than this.
 const VOTER_LAG_MS_MAX: i64 = 10_000;
 
 #[derive(Debug, Serialize)]

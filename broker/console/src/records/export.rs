@@ -70,7 +70,7 @@ pub(crate) async fn start(user: ConsoleUser) -> Result<Response, Failure> {
     if !search.offline.is_empty() {
         let offline = list(&search.offline);
         return Err(Failure::unavailable(format!(
-            "The file would lack the partitions without a leader: {offline}."
+            "Cannot export, because there are partitions without a leader: {offline}."
         )));
     }
     let cells = (format == "csv").then(|| Decoder::from_request(&user, CELL_BYTES_MAX)).transpose()?;

@@ -58,7 +58,7 @@ struct Header {
     value_base64: Option<String>,
 }
 
-/// Returns all headers of a record, for copying it. Fails if the excerpt omits some headers.
+/// Returns all headers of a record, so that the record can be copied. Fails if `record` holds only some of its headers.
 pub(super) fn all_headers(
     record: &Excerpt,
 ) -> Result<impl Iterator<Item = (String, Option<&Field>)>, Failure> {
@@ -107,9 +107,9 @@ pub(super) fn csv(
     format!("{partition},{},{},{}\r\n", record.offset, text::format_time(record.timestamp), cells.join(","))
 }
 
-/// Quotes a CSV cell and prevents formula injection. A spreadsheet evaluates a cell that starts like a formula, unless an
-/// apostrophe comes first. A spreadsheet that splits lines at semicolons or tabs ignores the quotes, so a cell can also start
-/// after one of those characters or after a newline.
+/// Quotes a CSV cell and prevents formula injection. A spreadsheet evaluates a cell that starts like a formula, so an apostrophe
+/// is inserted before such text. The same is done after each semicolon, tab and newline: a spreadsheet that splits lines at
+/// semicolons or tabs ignores the quotes, and starts a new cell there.
 fn cell(text: &str) -> String {
     let (mut cell, mut may_begin) = (String::from('"'), true);
     for letter in text.chars().map(text::visible) {

@@ -1,9 +1,9 @@
 //! Reads an offset range of one partition in order, keeping one decompressed batch in memory. The caller must check
 //! authorization.
 //!
-//! Records are normally fetched from the leader with the console user's credentials. The exception is a batch of large records
-//! that this broker stores, if the caller needs only the start of each record. That batch is read from the local segment file,
-//! where the rest of each record can be skipped.
+//! Records are normally fetched from the leader with the console user's credentials. There is one exception, for callers that
+//! need only the start of each record. If this broker stores a batch of large records, that batch is read from the local segment
+//! file, where the rest of each record can be skipped.
 
 use std::ops::Range;
 
@@ -16,7 +16,8 @@ use crate::user::ConsoleUser;
 
 /// Maximum number of bytes of a key or value that a page keeps. A larger field is not decoded with its schema.
 pub(super) const FIELD_BYTES_MAX: usize = 256 * 1024;
-/// The fetch size doubles from the minimum to the maximum, because a page needs few records and a search needs many.
+/// The fetch size starts at the minimum and doubles up to the maximum. An unfiltered page needs only a few records, but a search
+/// may have to read many.
 const FETCH_BYTES_MIN: i32 = 32 * 1024;
 const FETCH_BYTES_MAX: i32 = 1024 * 1024;
 
@@ -24,7 +25,7 @@ const FETCH_BYTES_MAX: i32 = 1024 * 1024;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mode {
     pub(super) read_committed: bool,
-    /// If false, fields are truncated to [`FIELD_BYTES_MAX`].
+    /// Whether keys and values are read completely. If false, they are truncated to [`FIELD_BYTES_MAX`].
     pub(super) reads_all_bytes: bool,
 }
 

@@ -20,11 +20,12 @@ use crate::failure::Failure;
 use crate::page::ROWS_MAX;
 use crate::user::ConsoleUser;
 
-/// No new window is started after this time.
+/// Time limit for filling one page. After it, no further window (range of offsets) is read.
 const SEARCH_MAX: Duration = Duration::from_secs(3);
-/// A window is not doubled if reading it took longer than this.
+/// A partition's window (the number of offsets read at a time) doubles only if the last read took less than this.
 const WINDOW_TIME: Duration = Duration::from_millis(50);
-/// One row more than a page holds, to detect that the partition has more rows.
+/// The size of the first window, and the maximum number of rows kept from one window. It is one more than a page holds, so that
+/// the scan can detect that the partition has more rows.
 const WINDOW_ROWS: usize = ROWS_MAX + 1;
 
 /// Sort key of a row: timestamp, partition and offset. Timestamp and offset are negated in a backward search.
@@ -35,7 +36,7 @@ struct Cursor {
     /// Offsets still to scan: they are not on the page and may match the filter.
     left: Range<i64>,
     window: i64,
-    /// The timestamp in the rank of the partition's last row.
+    /// The timestamp part of the `Rank` of the row that was last added from this partition.
     time: i64,
     is_finished: bool,
 }
@@ -92,8 +93,8 @@ impl<'a> Scan<'a> {
         let mut reader = Reader::new(self.user, (search.topic.clone(), index), range.clone(), mode);
         let mut found = VecDeque::new();
         while let Some(record) = reader.next().await? {
-            // Check the deadline for each record, because a window can become huge while it crosses offsets that compaction
-            // removed. The first window is always completed, so that every page makes progress.
+            // Check the deadline for each record, because a window can be huge: offsets that compaction removed are fast to read,
+            // so the window keeps doubling there. The first window is always completed, so that every page makes progress.
             if !is_first && Instant::now() > deadline {
                 return Ok(());
             }

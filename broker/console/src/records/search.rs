@@ -90,8 +90,8 @@ impl Search {
         Ok(partitions.into_iter().zip(ranges).collect())
     }
 
-    /// Narrows the ranges by two fields. `at` resumes after the previous page and lists only unfinished partitions. `after` skips
-    /// the records that a live tail has already shown.
+    /// Narrows the offset ranges with two request fields. `at` holds the positions where the previous page ended, and lists only
+    /// partitions that have more records. `after` holds the positions up to which the live tail has already shown records.
     fn narrow(&mut self, fields: &Fields) -> Result<(), Failure> {
         let (at, after) = (parse_positions(fields, "at")?, parse_positions(fields, "after")?);
         self.ranges.retain(|index, _| at.is_empty() || at.contains_key(index));

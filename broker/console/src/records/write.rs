@@ -34,7 +34,8 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<ProducePage, Failure> {
 
 pub(crate) async fn produce(user: ConsoleUser) -> Result<Done, Failure> {
     let fields = &user.fields;
-    // Browsers send each newline in a form as CR LF. Requests without a form token come from programs and are not changed.
+    // Browsers send each newline in a form as CR LF, so convert it back to LF. A request without a CSRF token comes from a
+    // program, not from a form, so its value is used unchanged.
     let value = if fields.text("token").is_empty() {
         fields.exact("value").to_owned()
     } else {
@@ -54,7 +55,8 @@ pub(crate) async fn produce(user: ConsoleUser) -> Result<Done, Failure> {
     send(&user, user.topic("topic", Operation::Write)?, vec![record]).await
 }
 
-/// Produces a copy of a record. Within the same topic, the copy goes to the original's partition, regardless of the partitioner.
+/// Produces a copy of a record. If the target is the original topic, the copy goes to the original partition, regardless of the
+/// partitioner.
 pub(crate) async fn replay(user: ConsoleUser) -> Result<Done, Failure> {
     let fields = &user.fields;
     let target = user.topic(if fields.text("to").is_empty() { "topic" } else { "to" }, Operation::Write)?;

@@ -12,7 +12,7 @@ use super::{ClusterStats, Disk, GroupStats, PartitionStats, TopicLag, TopicStats
 use crate::series::{self, Series};
 
 const PARTITIONS_PER_REQUEST_MAX: usize = 200;
-/// Maximum number of time series for topic rates, and separately for group lag. A series uses up to 4 KiB.
+/// Maximum number of time series. The limit applies separately to topic rates and to group lag. A series uses up to 4 KiB.
 const SERIES_MAX: usize = 2500;
 
 struct Collector<'a> {
@@ -92,8 +92,8 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// Finds the partitions that `broker` leads but has no log for. If the only replica of a partition fails to create its log,
-    /// the metadata does not show that failure.
+    /// Finds the partitions that `broker` leads but has no log for. The metadata is not enough for this: it shows no failure if
+    /// the only replica of a partition cannot create its log.
     fn find_logs_missing_on(&mut self, broker: NodeId) {
         for topic in self.image.topics() {
             let Some(stats) = self.next.topics.get_mut(&topic.id) else { continue };
@@ -140,7 +140,7 @@ impl Collector<'_> {
                     .map(|it| it.history.clone())
                     .unwrap_or_default();
                 lag.into_iter().for_each(|lag| history.push(self.now, lag as f64));
-                // A constant lag needs only two points, so it does not count towards the limit.
+                // The series of a constant lag has only two points, so it does not count towards `SERIES_MAX`.
                 self.lag_series += usize::from(history.points().len() > 2);
             }
             TopicLag { topic, lag, history }

@@ -153,7 +153,7 @@ async fn reset(
             OffsetArg::End => end,
             OffsetArg::Offset(offset) => offset.clamp(start, end),
             OffsetArg::Last(count) => end.saturating_sub(count).max(start),
-            // If no record is that recent, use the end offset.
+            // If no record has a timestamp at or after the requested time, use the end offset.
             OffsetArg::At(_) => {
                 time_offsets.get(&partition).copied().filter(|offset| *offset >= 0).unwrap_or(end)
             }

@@ -77,7 +77,8 @@ pub(super) async fn alter(
     entities[0].print_updated(out)
 }
 
-/// Returns the quotas of the entities that have exactly these types and match the given names.
+/// Returns the quotas that match the given entities. A quota must have exactly the same entity types, and the same name wherever
+/// a name is given.
 async fn quotas(
     cluster: &Cluster,
     entities: &[Entity],

@@ -19,7 +19,7 @@ pub(super) enum Deserializer {
 }
 
 impl Deserializer {
-    /// Looks up a deserializer by class name. Returns `None` for those that leave the bytes unchanged.
+    /// Looks up a deserializer by class name. Returns `None` if that deserializer leaves the bytes unchanged.
     pub(super) fn new(class: &str) -> Result<Option<Self>, Failure> {
         let name = class.trim().rsplit('.').next().unwrap_or_default().trim_end_matches("Deserializer");
         Ok(Some(match name {

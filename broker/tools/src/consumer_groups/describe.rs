@@ -57,8 +57,8 @@ struct Row {
     member: [String; 3],
 }
 
-/// Returns the rows: first the assigned partitions, starting with the members that own the most, then the unassigned partitions
-/// that have a committed offset.
+/// Returns one row per partition. Assigned partitions come first, starting with the member that owns the most partitions.
+/// Unassigned partitions that have a committed offset follow.
 async fn offsets(
     cluster: &Cluster,
     group: &str,

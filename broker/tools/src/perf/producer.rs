@@ -70,7 +70,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             let (since, bytes) = (Instant::now(), value.len());
             let record =
                 ProducerRecord { topic: topic.to_owned(), value: Some(value), ..ProducerRecord::default() };
-            // The producer's buffer limits the number of records in flight.
+            // The `sent` channel needs no bound, because the producer's buffer limits the number of records in flight.
             sent.send((index, since, bytes, producer.send(record).await?)).ok();
             if throughput > 0.0 {
                 sleep_until(began + Duration::from_secs_f64((index + 1) as f64 / throughput)).await;

@@ -63,8 +63,8 @@ pub(super) async fn set(
     Ok(())
 }
 
-/// Returns the throttled-replica configs for each topic, and the brokers involved. For a partition that is already being
-/// reassigned, the replicas that are being added still count as targets, not as sources.
+/// Returns the throttled-replica configs for each topic, and the brokers involved. If an earlier reassignment is still adding a
+/// replica, that replica is throttled as a receiver of data (follower), not as a sender (leader).
 fn moves(
     requested: &ReassignmentPlan,
     moving: &BTreeMap<TopicPartition, Reassignment>,

@@ -66,7 +66,7 @@ pub(super) async fn find(options: &Options, cluster: &Cluster, out: &mut Out) ->
     table::print(titles, found.into_iter().map(row), out)
 }
 
-/// The scope and the timeout of a search.
+/// The partitions to search, and how long a transaction must be open before it can count as hanging.
 struct Search<'a> {
     topic: Option<&'a str>,
     partition: Option<i32>,

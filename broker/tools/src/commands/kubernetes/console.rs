@@ -1,4 +1,4 @@
-//! `kubectl milena console`: forwards a local port to the console's Service, and opens it in a browser.
+//! `kubectl milena console`: forwards a local port to the console's Service, and opens the console in a browser.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -30,7 +30,7 @@ pub(super) async fn open(
         tokio::process::Command::from(kubectl).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     let mut lines = BufReader::new(forward.stdout.take().expect("stdout is piped")).lines();
     let forwarded = async {
-        // Forwarding from 127.0.0.1:41234 -> 9645
+        // Read the local port from kubectl's first line, such as `Forwarding from 127.0.0.1:41234 -> 9645`.
         let first = lines.next_line().await?.unwrap_or_default();
         let Some((_, port)) = first.split_once(" -> ").and_then(|(local, _)| local.rsplit_once(':')) else {
             return Err(Failure::Failed(format!(
