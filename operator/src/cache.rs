@@ -26,8 +26,8 @@ use crate::queue::Queue;
 /// The annotation in which `kubectl apply` stores a copy of the manifest.
 const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// How long the operator waits for the caches of KafkaUsers and Secrets. They may never fill, because a version 0.1.0
-/// installation lacks the CRD or the RBAC permissions for them.
+/// How long the operator waits for the caches of KafkaUsers and Secrets. These caches may never fill, because an installation of
+/// version 0.1.0 lacks the CRD or the RBAC permissions that the watches need.
 const NEWER_KINDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All objects of one kind in the watched namespaces. Clones share the objects.
@@ -72,9 +72,9 @@ pub(crate) struct Caches {
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     pub(crate) clusters: Queue,
-    /// One entry reconciles all topics of a cluster.
+    /// Each entry names a cluster. All topics of that cluster are reconciled together.
     pub(crate) topics: Queue,
-    /// One entry reconciles all users of a cluster.
+    /// Each entry names a cluster. All users of that cluster are reconciled together.
     pub(crate) users: Queue,
 }
 
@@ -121,7 +121,7 @@ impl Watches<'_> {
         Ok(caches)
     }
 
-    /// Watches objects that belong to a cluster, identified by their label.
+    /// Watches the objects that belong to clusters. A label on each object names its cluster.
     fn watch_owned<K>(&self) -> Cache<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>

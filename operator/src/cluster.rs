@@ -35,11 +35,12 @@ use crate::operator::{Operator, is_paused};
 use crate::queue::Requeue;
 use crate::report::{self, ReportError};
 
-/// Upper bound of the delay between reconciles while a cluster with several nodes does not match its spec.
+/// The longest delay between reconciles of a multi-node cluster that does not match its spec yet.
 const REQUEUE_DELAY: Duration = Duration::from_secs(1);
-/// Lower bound of that delay, for clusters that reconcile quickly.
+/// The shortest delay between reconciles of a cluster that does not match its spec yet.
 const REQUEUE_DELAY_MIN: Duration = Duration::from_millis(200);
-/// The delay is this multiple of the reconcile's duration, within the two bounds above.
+/// The requeue delay is the duration of the last reconcile times this factor, clamped between `REQUEUE_DELAY_MIN` and
+/// `REQUEUE_DELAY`.
 const REQUEUE_DELAY_FACTOR: u32 = 10;
 
 /// Why a cluster could not be observed, or its status could not be written.
@@ -99,7 +100,8 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         return Ok(Requeue::Never);
     };
     let uid = require_uid(&cluster)?;
-    // Kubernetes deletes the objects that the cluster owns, including the PVCs if `deleteClaims` is set.
+    // A deleted cluster needs no cleanup here. Kubernetes deletes the objects that the cluster owns, including the PVCs if
+    // `deleteClaims` is set.
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::Never);
     }
@@ -174,7 +176,8 @@ async fn reconcile_invalid(
     ReconcileOutcome { cluster_id, ..ReconcileOutcome::new(health, requeue) }
 }
 
-/// Updates the disruption budgets from the state of the cluster, without using the spec. Node drains depend on them.
+/// Updates the disruption budgets from the state of the cluster, without using the spec. Node drains need current budgets even
+/// while the spec is invalid.
 async fn update_budgets(
     operator: &Operator,
     cluster: &KafkaCluster,

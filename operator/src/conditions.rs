@@ -1,7 +1,7 @@
 //! The status conditions `Ready`, `Progressing` and `Degraded`. Each records the resource generation that it refers to.
 //!
-//! kstatus and `kubectl wait` read `Ready` and the top-level `observedGeneration`. A rejected spec also sets `Stalled`, so that
-//! kstatus, and Flux through it, reports a failure immediately instead of waiting.
+//! `kubectl wait` and kstatus (the status library that Flux uses) read `Ready` and the top-level `observedGeneration`. For a
+//! rejected spec the operator also sets `Stalled`, so that kstatus reports a failure immediately instead of waiting.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -18,7 +18,7 @@ pub(crate) enum Health {
     ReadyWithWarning { message: String, reason: &'static str, warning: String },
     /// The resource is converging to its spec and needs no user action.
     Progressing { reason: &'static str, message: String },
-    /// The spec was rejected. The user must change it, or an object that it refers to.
+    /// The spec was rejected. The user must change either the spec or an object that the spec refers to.
     Rejected { reason: String, message: String },
     /// An operation failed and will be retried.
     Failing { reason: String, message: String },

@@ -41,7 +41,8 @@ pub(crate) const APPROVED_PLAN: &str = "kafka.milena.dev/approved-plan";
 const CRD_BYTES_MAX: usize = 65_000;
 
 impl KafkaCluster {
-    /// Returns the larger of the desired and the current broker count. Brokers that are being removed may still have replicas.
+    /// Returns the larger of the desired and the current broker count. The current count matters because brokers that are being
+    /// removed may still have replicas.
     pub(crate) fn brokers(&self) -> i32 {
         let existing = self.status.as_ref().map_or(0, |status| status.brokers);
         self.spec.brokers.max(existing)
@@ -71,7 +72,8 @@ impl KafkaUser {
         self.spec.cluster_ref.key(self.namespace())
     }
 
-    /// Returns true if the Secret `name` in the user's namespace is the user's own Secret or holds its password.
+    /// Returns true if the Secret `name` is this user's own Secret, or is the source of this user's password. The caller must
+    /// check that the namespaces match.
     pub(crate) fn uses_secret(&self, name: &str) -> bool {
         let password = self.spec.authentication.as_ref().and_then(|it| it.password.as_ref());
         self.metadata.name.as_deref() == Some(name)

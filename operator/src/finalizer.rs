@@ -1,7 +1,7 @@
 //! Finalizers for resources whose state in Kafka must be deleted with them.
 //!
-//! The finalizer is added before anything is written to Kafka, and removed after that state is deleted. A resource never has the
-//! finalizer while its cluster is deleted or being deleted, so that a namespace can always be deleted.
+//! The finalizer is added before anything is written to Kafka, and removed after that state is deleted. The finalizer is also
+//! removed if the resource's cluster is gone or is being deleted. Otherwise it could block the deletion of a namespace.
 
 use std::fmt::Debug;
 
@@ -36,7 +36,7 @@ impl Finalized for KafkaUser {
 
 /// An error while updating the finalizers of a resource.
 #[derive(Debug, Error)]
-#[error("change the finalizers of {name}: {}", error_message(source))]
+#[error("cannot change the finalizers of {name}: {}", error_message(source))]
 pub(crate) struct FinalizerError {
     name: String,
     source: Box<kube::Error>,

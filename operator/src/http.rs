@@ -1,7 +1,7 @@
 //! The operator's HTTP endpoints: `/metrics`, `/livez` and `/readyz`.
 //!
-//! The leader is ready once its caches are filled. A standby is ready if it can reach the API server, because a Deployment update
-//! must not wait for the Lease that the old pod holds.
+//! The leader is ready once its caches are filled. A standby is ready if it can reach the API server. If readiness required the
+//! Lease, a Deployment update would never finish, because the old pod holds the Lease until the new pod is ready.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

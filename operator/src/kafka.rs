@@ -33,8 +33,8 @@ pub(crate) struct Sessions {
 #[derive(Debug)]
 struct Session {
     admin: Arc<Admin>,
-    /// The resource version of the CA Secret that signed the operator's certificate, and the time to renew that certificate.
-    /// `None` for plaintext.
+    /// The resource version of the CA Secret at the time when the operator's certificate was issued, and the time to renew that
+    /// certificate. `None` for plaintext.
     certificate: Option<(Option<String>, Timestamp)>,
 }
 

@@ -34,7 +34,8 @@ pub(crate) struct Candidate {
     duration: Duration,
 }
 
-/// The last observed version of another holder's Lease, and the time since which it is unchanged.
+/// The last observed resource version of a Lease that another process holds, and the time when this process first saw that
+/// version.
 struct ObservedLease {
     version: Option<String>,
     since: Instant,
@@ -53,8 +54,8 @@ impl Candidate {
         Self { leases: Api::namespaced(client, namespace), name, identity, duration }
     }
 
-    /// Waits until this process holds the Lease. Calls `reached` after each unsuccessful attempt. The argument is true if the API
-    /// server responded.
+    /// Waits until this process holds the Lease. After each unsuccessful attempt, calls `reached(true)` if the API server
+    /// responded normally, or `reached(false)` after an error or a timeout.
     pub(crate) async fn acquire(&self, reached: impl Fn(bool)) -> Lease {
         let mut observed = ObservedLease { version: None, since: Instant::now() };
         loop {

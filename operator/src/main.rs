@@ -53,7 +53,7 @@ use tracing_subscriber::EnvFilter;
 
 use cli::{Cli, Command, LogFormat};
 
-/// jemalloc returns memory to the operating system after a reconcile of many topics.
+/// The operator uses jemalloc because it returns freed memory to the operating system after a reconcile of many topics.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -11,7 +11,7 @@ pub(crate) const MANAGER: &str = "milena-operator";
 pub(crate) const CLUSTER_LABEL: &str = "kafka.milena.dev/cluster";
 pub(crate) const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 pub(crate) const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
-/// Argo CD treats every object with this label as part of the application with that name.
+/// Argo CD treats an object with this label as part of the application that the label's value names.
 pub(crate) const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 /// PVC annotation with the Kafka cluster id of the volume.
 pub(crate) const CLUSTER_ID_ANNOTATION: &str = "kafka.milena.dev/cluster-id";
@@ -23,7 +23,8 @@ pub(crate) const HTTP_PORT: i32 = 9644;
 /// Port of the console. It is not 8080, because sidecars often use that port.
 pub(crate) const CONSOLE_PORT: i32 = 9645;
 
-/// PVC annotation with the number of controllers that the metadata quorum started with. Absent if that was one.
+/// PVC annotation with the number of controllers that the metadata quorum started with. Absent if the quorum started with one
+/// controller.
 pub(crate) const INITIAL_CONTROLLERS_ANNOTATION: &str = "kafka.milena.dev/initial-controllers";
 /// The zone label of a node. Since Kubernetes 1.35, pods have it too.
 pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -175,8 +176,8 @@ impl ClusterKey {
         labels
     }
 
-    /// Returns the labels of a PVC. They omit [`INSTANCE_LABEL`], because Argo CD would delete a PVC with that label after it
-    /// outlives its cluster.
+    /// Returns the labels of a PVC. They omit [`INSTANCE_LABEL`], because Argo CD would delete a PVC with that label once the
+    /// PVC's cluster is deleted.
     pub(crate) fn pvc_labels(&self, role: Role) -> BTreeMap<String, String> {
         let mut labels = self.labels(role);
         labels.remove(INSTANCE_LABEL);

@@ -77,7 +77,7 @@ pub(crate) fn run_concurrently<F: Future>(writes: Vec<F>) -> impl Stream<Item = 
     stream::iter(writes).buffer_unordered(CONCURRENT_WRITES_MAX)
 }
 
-/// Runs all futures to completion and returns the first error, so that one failing resource does not block the others.
+/// Runs all futures to completion, so that one failing resource does not block the others. Then returns the first error.
 pub(crate) async fn run_all<E, F: Future<Output = Result<(), E>>>(writes: Vec<F>) -> Result<(), E> {
     run_concurrently(writes).fold(Ok(()), |first: Result<(), E>, next| async { first.and(next) }).await
 }

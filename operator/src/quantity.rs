@@ -6,7 +6,7 @@ const BINARY: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
 /// Parses a quantity as a number of bytes. Returns `None` if `text` is not a valid quantity.
 pub(crate) fn bytes(text: &str) -> Option<f64> {
-    // `2E` is two exabytes, `2E9` two billion bytes.
+    // Try a plain number first, because `E` can be an exponent or a unit: `2E9` is two billion bytes, but `2E` is two exabytes.
     if let Ok(plain) = text.parse::<f64>() {
         return plain.is_finite().then_some(plain);
     }

@@ -51,8 +51,8 @@ impl Spread {
         self.racks.len()
     }
 
-    /// Returns the number of brokers to which Kafka assigns replicas of new topics. This includes fenced brokers, as long as one
-    /// unfenced broker can be the leader.
+    /// Returns the number of brokers to which Kafka assigns replicas of new topics. Fenced brokers count too. Returns 0 if all
+    /// brokers are fenced, because a new partition needs an unfenced leader.
     pub(crate) fn assignable_brokers(&self) -> usize {
         if self.racks.is_empty() { 0 } else { self.registered }
     }

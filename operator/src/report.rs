@@ -25,7 +25,7 @@ const NOT_FOUND: u16 = 404;
 
 /// An error while writing a status.
 #[derive(Debug, Error)]
-#[error("write the status of {name}: {}", error_message(source))]
+#[error("cannot write the status of {name}: {}", error_message(source))]
 pub(crate) struct ReportError {
     name: String,
     source: Box<kube::Error>,
@@ -208,7 +208,8 @@ where
         action: "Reconcile".to_owned(),
         secondary: None,
     };
-    // Use a new recorder each time. A shared one would merge Events with the same reason under the first one's text.
+    // Use a new recorder each time. A shared recorder would merge Events that have the same reason, and keep only the text of the
+    // first Event.
     let recorder = Recorder::new(operator.client.clone(), operator.reporter.clone());
     if let Err(error) = recorder.publish(&event, &resource.object_ref(&())).await {
         tracing::warn!(%error, "cannot publish Event");

@@ -33,7 +33,8 @@ use crate::{cluster, topic, user};
 
 /// Number of workers for each of the three queues: clusters, topics and users.
 const WORKERS: usize = 8;
-/// Must be shorter than the Lease duration, so that running work ends before another operator can take over.
+/// How long a shutdown waits for the workers. Must be shorter than the Lease duration, so that running work ends before another
+/// operator can take over.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Read timeout for API server responses. It is the only way to detect a dead connection in the pool.
@@ -63,7 +64,7 @@ pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
         listen(options.http_listen).await.with_context(|| format!("bind {}", options.http_listen))?;
     tracing::info!(address = %socket.local_addr()?, "serving metrics and health");
     tasks.spawn(http::serve(socket, metrics.clone(), readiness.clone(), stop.clone()));
-    let config = Config::infer().await.context("find the API server")?;
+    let config = Config::infer().await.context("cannot find the API server")?;
     let client = connect(&config, RESPONSE_TIMEOUT)?;
     let watch_client = connect(&config, WATCH_TIMEOUT)?;
     let candidate = Candidate::new(
@@ -106,16 +107,16 @@ fn connect(config: &Config, read_timeout: Duration) -> anyhow::Result<Client> {
     config.reset_reader_on_write = true;
     // The client's own retries would repeat a stale request for minutes. A failed reconcile is retried with fresh state instead.
     config.default_retry = false;
-    Client::try_from(config).context("create the Kubernetes client")
+    Client::try_from(config).context("cannot create the Kubernetes client")
 }
 
 impl Process {
     async fn lead(&self) -> anyhow::Result<()> {
-        tracing::info!(identity = self.options.identity, "leading");
+        tracing::info!(identity = self.options.identity, "acquired the Lease; this operator is now leading");
         self.readiness.set(false);
         self.metrics.set_leader(true);
         let started = self.stop.run_until_cancelled(self.operator()).await;
-        // A shutdown also ends the watches, which is not a failure.
+        // A shutdown also ends the watches. Ignore a startup error in that case.
         let Some(operator) = started.filter(|_| !self.stop.is_cancelled()).transpose()? else {
             return Ok(());
         };
@@ -144,7 +145,7 @@ impl Process {
             Reporter { controller: MANAGER.to_owned(), instance: Some(self.options.identity.clone()) };
         let copies_zones = match self.options.copy_zones {
             Some(copies) => copies,
-            None => zone::needs_copying(&self.client).await.context("get the API server's version")?,
+            None => zone::needs_copying(&self.client).await.context("cannot get the API server's version")?,
         };
         Ok(Operator {
             copies_zones,

@@ -14,7 +14,7 @@ use crate::crd::{KafkaTopic, KafkaUser};
 use crate::finalizer::{self, Finalized};
 use crate::report::error_message;
 
-/// Must be shorter than the termination grace period in the Helm chart.
+/// Time limit for removing the finalizers. Must be shorter than the termination grace period in the Helm chart.
 const TIMEOUT: Duration = Duration::from_secs(100);
 const CONCURRENT_WRITES_MAX: usize = 16;
 const NOT_FOUND: u16 = 404;

@@ -56,7 +56,7 @@ impl TopicError {
     }
 }
 
-/// A resource that owns its topic.
+/// A KafkaTopic resource that manages its Kafka topic. If several resources name the same topic, only one of them is the owner.
 #[derive(Debug)]
 struct Owner {
     resource: Arc<KafkaTopic>,
@@ -235,9 +235,9 @@ impl Owner {
         self.is_terminating() && validate::deletes(&self.resource) && finalizer::is_set(&*self.resource)
     }
 
-    /// Returns true if `existing` is this resource's topic. Either the status records the topic's id, or the id is not recorded
-    /// yet and the topic matches the spec. A pre-existing topic for which the resource was rejected does not belong to the
-    /// resource.
+    /// Returns true if the Kafka topic `existing` belongs to this resource. That is the case if the status records the topic's
+    /// id, or if the topic already matches the spec. So if the spec was rejected because it conflicts with a pre-existing topic,
+    /// that topic does not belong to the resource.
     fn owns(&self, existing: &ObservedTopic) -> bool {
         let is_recorded = self
             .resource
@@ -304,8 +304,8 @@ fn plan_all(
     (batch, rejections)
 }
 
-/// Removes the finalizer of a terminating resource whose topic is deleted or is retained. Writes the status of any other
-/// resource.
+/// Finishes the reconcile of one resource. If the resource is terminating, removes its finalizer once the topic is gone or is
+/// known to stay in Kafka. In all other cases, writes the status.
 async fn finish(operator: &Operator, owner: Owner, topic_outcome: TopicOutcome) -> Result<(), TopicError> {
     if owner.is_terminating() && topic_outcome.is_kept {
         report::topic_kept(operator, &owner.resource).await;

@@ -10,9 +10,10 @@ use crate::crd::{DeletionPolicy, KafkaTopic};
 /// Maximum number of topics listed by name in the error.
 const NAMED_MAX: usize = 10;
 
-/// Fails if any topic has or would get a finalizer, and lists those topics.
+/// Fails if any KafkaTopic has `deletionPolicy: Delete`, because the operator gives such resources a finalizer. The error lists
+/// them.
 pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
-    let client = Client::try_default().await.context("find the API server")?;
+    let client = Client::try_default().await.context("cannot find the API server")?;
     let mut apis: Vec<Api<KafkaTopic>> =
         scope.namespaces().iter().map(|namespace| Api::namespaced(client.clone(), namespace)).collect();
     if apis.is_empty() {
@@ -24,7 +25,7 @@ pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
             Ok(topics) => topics,
             // The CRD is not installed, so there are no topics.
             Err(kube::Error::Api(status)) if status.code == 404 => continue,
-            Err(error) => return Err(error).context("list the topics"),
+            Err(error) => return Err(error).context("cannot list the KafkaTopics"),
         };
         let with_finalizer =
             topics.items.into_iter().filter(|topic| topic.spec.deletion_policy == DeletionPolicy::Delete);

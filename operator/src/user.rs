@@ -1,7 +1,8 @@
 //! Reconciles all users of one cluster together: observe, plan, record, apply, status.
 //!
-//! Before a resource writes to the cluster, the intended writes are recorded in its status. Its reconcile ends there, and the
-//! status update triggers another reconcile that continues. The cached status therefore always lists everything that was written.
+//! Before the operator writes to Kafka for a KafkaUser, it records the intended writes in that resource's status and stops. The
+//! status update triggers another reconcile, which performs the writes. The cached status therefore always lists everything that
+//! was written.
 
 mod acl;
 mod apply;
@@ -245,8 +246,8 @@ async fn hash_password(password: String) -> PasswordChange {
     PasswordChange::Set(tokio::task::spawn_blocking(hashed).await.expect("hashing does not panic"))
 }
 
-/// Removes the finalizer of a terminating resource whose state in Kafka is deleted. Writes the status of any other resource.
-/// Returns false if the reconcile must be retried.
+/// Finishes the reconcile of one resource. If the resource is terminating, removes its finalizer once its state in Kafka is
+/// deleted. In all other cases, writes the status. Returns false if the reconcile must be retried.
 async fn finish(
     operator: &Operator,
     managed_user: &ManagedUser,

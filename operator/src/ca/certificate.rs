@@ -22,7 +22,8 @@ pub(crate) struct Certificate {
     pub(crate) names: Vec<String>,
     /// DER-encoded.
     public_key: Vec<u8>,
-    /// The subject key identifier. It and `authority_key_id` are empty if the certificate lacks the extension.
+    /// The subject key identifier. This field and `authority_key_id` are each empty if the certificate lacks that X.509
+    /// extension.
     key_id: Vec<u8>,
     authority_key_id: Vec<u8>,
 }

@@ -54,9 +54,9 @@ impl ApplyError {
     }
 }
 
-/// Prevents the same manifest from being applied repeatedly. It records manifests that the API server stores in a normalised form
-/// (a CPU value of `0.5` becomes `500m`). It also records writes that have not reached the cache yet, because the cached object
-/// is stale until then. Each map has at most one entry per object.
+/// Prevents repeated applies of a manifest that only seems to differ from the cached object. There are two such cases. The API
+/// server may store a value in a normalised form (a CPU value of `0.5` becomes `500m`), or the last write may not have reached
+/// the cache yet. Each map covers one case, and has at most one entry per object.
 #[derive(Debug, Default)]
 pub(crate) struct ApplyTracker {
     forms: Mutex<HashMap<ObjectKey, NormalisedForm>>,
@@ -86,8 +86,8 @@ impl ApplyTracker {
         }
     }
 
-    /// Removes the entries of a deleted cluster, matching object names by the cluster name prefix. This can also remove entries
-    /// of another cluster with the same prefix; those are recorded again.
+    /// Removes the entries of a deleted cluster: all entries whose object name starts with the cluster's name. Another cluster
+    /// whose name has the same prefix loses its entries too, but a later apply records them again.
     pub(crate) fn remove_cluster(&self, key: &ClusterKey) {
         let others =
             |(_, namespace, name): &ObjectKey| *namespace != key.namespace || !name.starts_with(&key.name);
@@ -205,7 +205,8 @@ pub(crate) fn check_secret(
     check_owners(Kind::Secret, name, &key.name, uid, owners, false)
 }
 
-/// Checks the controller owner of an object. `may_adopt` allows an object that has no owner.
+/// Checks that the object's controlling owner reference names this cluster. If `may_adopt` is true, an object without an owner is
+/// accepted too.
 fn check_owners(
     kind: Kind,
     name: &str,
@@ -228,7 +229,8 @@ fn check_owners(
     }
 }
 
-/// Returns the resource version as a number. Versions have always increased, and Kubernetes guarantees that since 1.35.
+/// Returns the resource version as a number, so that versions can be compared. Since 1.35, Kubernetes guarantees that a later
+/// version is a larger number. Older releases behave the same in practice.
 fn version(object: &Value) -> Option<u64> {
     object["metadata"]["resourceVersion"].as_str()?.parse().ok()
 }

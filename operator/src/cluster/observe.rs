@@ -69,7 +69,7 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
         observed.add(Kind::StatefulSet, &caches.stateful_sets, key, name.clone());
         let set = caches.stateful_sets.get(&key.namespace, &name);
         observed.stateful_sets.extend(set.map(|set| (role, set)));
-        // A removed pod exists until it has stopped, and its PVC exists even longer.
+        // Also look up removed nodes: the pod of a removed node exists until it has stopped, and its PVC exists even longer.
         let count = desired.max(observed.replicas(role)).max(observed.volumes(role)).clamp(0, PODS_MAX);
         for id in role.first_id()..role.first_id() + count {
             if role == Role::Broker {
@@ -138,7 +138,7 @@ impl ObservedCluster {
         cluster: &KafkaCluster,
     ) -> Result<(), kube::Error> {
         let listeners = &cluster.spec.listeners;
-        // After a spec change, objects of the previous spec may still exist.
+        // After a spec change, list all three kinds, because objects that only the previous spec needed may still exist.
         let observed_generation = cluster.status.as_ref().and_then(|status| status.observed_generation);
         let is_new = observed_generation != cluster.metadata.generation;
         let has_issuer = |listener: &Listener| {
@@ -226,8 +226,8 @@ impl ObservedCluster {
         })
     }
 
-    /// Returns the Kafka cluster id. The id on the PVCs is preferred, so that a recreated cluster adopts them. The fallbacks are
-    /// the id in the status, and then the resource's UID.
+    /// Returns the Kafka cluster id. The id on the PVCs is preferred, so that a recreated cluster can adopt those PVCs. If the
+    /// PVCs have no id, the id in the status is used. If the status has none either, the id is derived from the resource's UID.
     pub(crate) fn cluster_id(&self, cluster: &KafkaCluster, uid: &str) -> String {
         let before = || cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
         let annotated =
@@ -235,8 +235,8 @@ impl ObservedCluster {
         annotated.or_else(before).unwrap_or_else(|| kafka_uuid(uid))
     }
 
-    /// Returns the initial voters of a new metadata quorum. Volumes that are formatted later must get the same voters as those
-    /// formatted first. Returns an empty list once several nodes have formed the quorum.
+    /// Returns the initial voters with which empty volumes are formatted. While a new metadata quorum is forming, this list must
+    /// not change, so that all volumes get the same voters. Returns an empty list once several nodes have formed the quorum.
     pub(crate) fn first_voters(&self, cluster: &ValidatedCluster, view: Option<&ClusterView>) -> Vec<i32> {
         if view.is_some_and(ClusterView::has_quorum) {
             return Vec::new();

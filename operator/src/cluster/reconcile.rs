@@ -1,6 +1,7 @@
 //! Reconciles a cluster with a valid spec: observes Kafka, plans the changes, applies them, and assesses the result.
 //!
-//! The order of the writes in [`Reconciler::apply`] matters. Objects come before evictions, and evictions before requests to Kafka.
+//! The order of the writes in [`Reconciler::apply`] matters. It first applies the Kubernetes objects, then evicts pods, and then
+//! sends requests to Kafka.
 
 use std::time::Instant;
 
@@ -38,8 +39,8 @@ struct Reconciler<'a> {
     observed: &'a ObservedCluster,
     cluster_id: &'a str,
     pods: Vec<PodView>,
-    /// Set until the StatefulSet controller has observed the last change. This waiting state is then used instead of the planned
-    /// rolling restart.
+    /// A waiting state, which is set while the StatefulSet controller has not observed the last change. If set, it replaces the
+    /// planned rolling restart.
     applying: Option<Roll>,
     current: CurrentNodes,
     /// True if the cluster has one node. The operator restarts that node without checking its state in Kafka.
@@ -52,7 +53,7 @@ struct Reconciler<'a> {
 
 /// The changes that one reconcile plans.
 struct Changes {
-    /// The spec with the nodes and the encryption that the cluster can run at this stage.
+    /// The spec to apply now. During scaling or a TLS migration, its node counts and TLS stage differ from the user's spec.
     running: ValidatedCluster,
     addresses: Addresses,
     roll: Roll,
@@ -139,7 +140,7 @@ pub(super) async fn describe(
     }
     let admin = operator.admin(key, brokers);
     let mut view = kafka::observe(&admin).await;
-    // The connected broker may just have stopped. The next connection goes to another one.
+    // The connected broker may just have stopped. Retry once, because the next connection goes to another broker.
     if matches!(view, Err(ClientError::Closed { .. })) {
         view = kafka::observe(&admin).await;
     }
@@ -170,7 +171,8 @@ impl<'a> Reconciler<'a> {
         let brokers = cluster.brokers.max(current.pods);
         let mut response =
             if is_single { None } else { describe(operator, &cluster.key, brokers, &pods).await };
-        // With one address for all brokers, the operator cannot read the log directories of a specific broker.
+        // Skip the log directories if `--broker-address-override` is set, because the operator then cannot reach a specific
+        // broker.
         if let Some(Ok(view)) = &mut response
             && !operator.sessions.is_overridden()
             && (current.pods > cluster.brokers || current.leaving_from.is_some())
@@ -208,7 +210,7 @@ impl<'a> Reconciler<'a> {
             .unwrap_or_else(|| roll::next_pods(view, &self.pods, self.is_single, blocker));
         let roll = approval::postpone_roll(roll, &self.pods, self.pending_approval.as_deref());
         let roll = volume_migration::postpone_roll(roll, observed, view);
-        // Without an approval, no node is removed or loses a role.
+        // While approval is pending, pass no view. `nodes::running` then keeps all existing nodes and their roles.
         let running = nodes::running(cluster, self.current, view.filter(|_| self.pending_approval.is_none()));
         let pods = Some(&*self.pods).filter(|_| self.applying.is_none());
         let encryption = tls_migration::desired_stage(cluster.encryption, observed, pods);
@@ -240,7 +242,8 @@ impl<'a> Reconciler<'a> {
         if let Some(view) = self.view().filter(|_| !changed) {
             pvcs::delete_unused(&operator.client, cluster, observed, view).await;
         }
-        // Evictions come first, because the observed state may be out of date after a slow scaling step.
+        // Evict before executing the scaling step. That step can be slow, and an eviction after it could be based on outdated
+        // state.
         let (roll, requeue) = evict::continue_roll(operator, &cluster.key, observed, roll, changed).await?;
         let step = scaling
             .as_ref()
@@ -269,14 +272,14 @@ impl<'a> Reconciler<'a> {
         })
     }
 
-    /// Repairs need no approval.
+    /// Returns true if `step` may run: either no approval is pending, or the step is a repair, which needs no approval.
     fn is_approved(&self, step: &scale_up::Step) -> bool {
         self.pending_approval.is_none()
             || self.view().is_some_and(|view| approval::is_repair(step, self.cluster, view))
     }
 
-    /// Applies every object that differs from its manifest. Skips ConfigMaps and StatefulSets if `can_start` is false, which
-    /// means that the pods could not start. Returns true if a StatefulSet changed.
+    /// Applies every object that differs from its manifest. Returns true if a StatefulSet changed. `can_start` is false if new
+    /// pods would fail to start because a certificate is missing. ConfigMaps and StatefulSets are then skipped.
     async fn apply_objects(&self, changes: &Changes, can_start: bool) -> Result<bool, ApplyError> {
         let (operator, observed, view) = (self.operator, self.observed, self.view());
         let context = BuildContext {

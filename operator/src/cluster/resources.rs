@@ -22,10 +22,12 @@ use super::validate::ValidatedCluster;
 use crate::crd::{GROUP, ListenerStatus};
 use crate::names::{ClusterKey, Role};
 
-/// Annotation on every applied object with a hash of its manifest, so that removing a field counts as a change.
+/// Annotation that holds a hash of the object's manifest. The operator compares only the fields that a manifest contains, so
+/// without the hash it would not notice that a field was removed from the manifest.
 const APPLIED_ANNOTATION: &str = "kafka.milena.dev/applied";
 
-/// Number of brokers in the bootstrap servers of an external listener, so that at least one responds.
+/// How many brokers are listed as bootstrap servers of an external listener. Listing several lets clients connect while one is
+/// down.
 const BOOTSTRAP_BROKERS: usize = 3;
 /// The kind that owns every object.
 pub(crate) const CLUSTER_KIND: &str = "KafkaCluster";
@@ -179,7 +181,8 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Ve
         }
     }
     parts.extend(pods);
-    // Applied last, so that the brokers are still created if the Gateway API is not installed.
+    // The console's objects come last. Its HTTPRoute cannot be applied without the Gateway API, and that failure must not prevent
+    // the creation of the brokers.
     for (kind, body) in console::objects(cluster, context.console_broker) {
         parts.push((kind, Role::Broker, key.console(), body));
     }

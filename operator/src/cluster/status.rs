@@ -141,7 +141,7 @@ fn assess_brokers(
     }
 }
 
-/// Returns the ready state, with a warning about brokers that have no rack although their pod has a zone label.
+/// Returns the ready state. Adds a warning if a broker has no rack although its pod has a zone label.
 fn ready(message: String, observed: &ObservedCluster, view: &ClusterView) -> Health {
     let has_rack = |id: i32| view.brokers.get(&NodeId(id)).is_none_or(|broker| broker.rack.is_some());
     let in_zone = observed.pods.iter().filter(|(_, pod)| pod.labels().contains_key(ZONE_LABEL));
@@ -214,7 +214,8 @@ fn offered(count: usize) -> String {
     )
 }
 
-/// Formats a partition count. At `MOVING_MAX` the count is a lower bound, because no more moves are planned at a time.
+/// Formats a count of partitions to move. A count of `MOVING_MAX` gets the prefix "at least", because planning stops at that
+/// limit.
 fn at_least(count: usize) -> String {
     if count < MOVING_MAX { count.to_string() } else { format!("at least {count}") }
 }

@@ -27,7 +27,8 @@ const BROKERS_MAX: i32 = FIRST_CONTROLLER_ID;
 const CONTROLLERS_MAX: i32 = 9;
 /// Maximum number of volumes per node.
 pub(crate) const VOLUMES_MAX: i32 = 16;
-/// Number of brokers that form the metadata quorum if there are no dedicated controllers and enough brokers.
+/// Number of brokers that are voters in a cluster without dedicated controllers. A cluster with fewer brokers than this has one
+/// voter.
 pub(crate) const COMBINED_CONTROLLERS: i32 = 3;
 /// Config keys whose value is a replication factor.
 const REPLICATION_KEYS: [&str; 4] = [
@@ -309,8 +310,9 @@ pub(crate) fn validate(
     })
 }
 
-/// Checks that the cluster can adopt the PVCs of an earlier cluster with the same name. The new cluster inherits the old
-/// metadata, so it would miss the data on any PVC that no node adopts. `left` returns how many nodes of a role left PVCs.
+/// Checks that the cluster can adopt the PVCs of an earlier cluster with the same name. Every PVC needs a node that adopts it,
+/// because the inherited metadata still refers to the data on all PVCs. `left(role)` is the number of earlier nodes of that role
+/// whose PVCs still exist.
 pub(crate) fn check_adoption(
     cluster: &ValidatedCluster,
     left: impl Fn(Role) -> i32,
@@ -442,7 +444,7 @@ fn check_replicas(config: &BTreeMap<String, String>, brokers: i32) -> Result<(),
     Ok(())
 }
 
-/// Rejects a configuration with which a broker would fail to start. Running brokers then keep their current configuration.
+/// Rejects a configuration with which a broker would fail to start. A rejected configuration is never applied to running brokers.
 fn check_keys(config: &BTreeMap<String, String>) -> Result<(), ValidationError> {
     let mut properties = Properties::default();
     if config.get(REBUILD_KEY).is_some_and(|value| value.trim().to_lowercase().parse::<bool>().is_err()) {

@@ -56,8 +56,8 @@ pub(crate) fn bare<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
     Schema::try_from(value).expect("a schema without descriptions is still a schema")
 }
 
-/// Returns the schema of a list of arbitrary objects. Their full schema would be as large as all others together, and the API
-/// server validates them later in the generated object.
+/// Returns the schema of a list of arbitrary objects. The full schema of these objects would double the size of the CRD. The API
+/// server still validates them later, as part of the object that the operator generates.
 pub(crate) fn objects(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",

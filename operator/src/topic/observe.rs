@@ -33,8 +33,8 @@ impl Reassignments {
         Ok(Self { brokers: Some(brokers.collect()), moving: admin.list_reassignments().await? })
     }
 
-    /// Lists the reassignments again after describing the topics. One that started in between would otherwise look like a
-    /// permanently higher replication factor.
+    /// Lists the reassignments again after describing the topics. A reassignment that started after the first listing would
+    /// otherwise look like a permanently higher replication factor.
     async fn refresh(&mut self, admin: &Admin) -> Result<(), ClientError> {
         if self.brokers.is_some() {
             self.moving.extend(admin.list_reassignments().await?);
@@ -42,7 +42,7 @@ impl Reassignments {
         Ok(())
     }
 
-    /// Returns the number of partitions being reassigned, including those that the operator did not start.
+    /// Returns the number of partitions being reassigned. Reassignments that another client started count too.
     pub(super) fn len(&self) -> usize {
         self.moving.len()
     }

@@ -142,7 +142,8 @@ fn config_changes(
     set.chain(reset).collect()
 }
 
-/// Normalises a value as Kafka returns it: `compact,delete` for `compact, delete`, and `1.0` for `1`.
+/// Converts a value to the form in which Kafka returns it. For example, `compact, delete` becomes `compact,delete`, and the
+/// floating-point value `1` becomes `1.0`.
 fn normalise(key: &str, value: &str) -> String {
     topic::key(key).map_or_else(|| value.to_owned(), |key| key.display_value(value))
 }

@@ -35,7 +35,7 @@ impl TopicOutcome {
         }
     }
 
-    /// Returns true if the owner's topic is known not to exist. A failed lookup does not count.
+    /// Returns true if the owner's topic no longer exists. Returns false if the lookup failed, because the topic may still exist.
     pub(super) fn is_gone(&self, owner: &Owner) -> bool {
         match &self.observed {
             Some(existing) => !owner.owns(existing),
@@ -129,8 +129,8 @@ fn partitions(count: i32) -> String {
     if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") }
 }
 
-/// Returns the status with the config keys that the resource is about to set for the first time, or `None` if there are none.
-/// They are recorded first, because they may get set even if the reconcile then fails.
+/// Adds to the status the config keys that the resource is about to set for the first time. Returns `None` if there are no such
+/// keys. The keys are recorded before the request is sent, because Kafka may set them even if the reconcile then fails.
 pub(super) fn with_new_keys(owner: &Owner) -> Option<TopicStatus> {
     let desired = owner.desired.as_ref().ok()?;
     let new: Vec<_> = desired.config.keys().filter(|key| !owner.applied().contains(key)).cloned().collect();

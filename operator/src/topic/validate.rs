@@ -27,7 +27,7 @@ const DEFAULT_REPLICATION_FACTOR: i32 = 3;
 pub(crate) struct ValidatedTopic {
     pub(crate) name: String,
     pub(crate) partitions: i32,
-    /// The replication factor in the spec. `None` accepts that of an existing topic.
+    /// The replication factor in the spec. If `None`, an existing topic keeps its replication factor.
     pub(crate) replication_factor: Option<i32>,
     /// The replication factor for creating the topic.
     pub(crate) initial_replication_factor: i32,

@@ -12,11 +12,12 @@ use crate::conditions::Health;
 use crate::crd::KafkaUser;
 use crate::operator::Operator;
 
-/// A KafkaUser that has state in the cluster, or should have.
+/// A KafkaUser whose credential, ACLs or quotas exist in Kafka or must be written there.
 #[derive(Debug)]
 pub(super) struct ManagedUser {
     pub(super) resource: Arc<KafkaUser>,
-    /// The user name in SCRAM credentials and quotas that this reconcile works on.
+    /// The Kafka user name, as used in SCRAM credentials and quotas. After a rename, this is the previous name until the state
+    /// under that name is removed.
     pub(super) name: String,
     /// `None` if everything that the resource wrote must be removed.
     pub(super) desired: Option<ValidatedUser>,
@@ -38,8 +39,8 @@ pub(super) struct Work<'a> {
 }
 
 impl ManagedUser {
-    /// Fails if there is nothing to write to the cluster or remove from it for this resource. The error is the `Health` to
-    /// report.
+    /// Prepares a resource for the reconcile. If the resource has nothing to write to Kafka and nothing to remove, returns `Err`
+    /// with the `Health` to report.
     pub(super) fn new(resource: &Arc<KafkaUser>, ownership: Ownership) -> Result<Self, Health> {
         let status = resource.status.clone().unwrap_or_default();
         let written = ManagedState::from(&status.written);

@@ -18,7 +18,7 @@ pub(super) const KEYS: [&str; 2] = [PASSWORD, JAAS_CONFIG];
 /// Maximum length of a password, because SASL messages are small.
 const BYTES_MAX: usize = 1024;
 
-/// Returns the combined cached versions of the user's Secret and of its sources.
+/// Joins the cached resource versions of the user's Secret, the password Secret `from` and the CA Secrets into one string.
 pub(super) fn cached_version(
     operator: &Operator,
     user: &KafkaUser,
@@ -39,8 +39,8 @@ fn version(own: &str, source: Option<String>, issuer: &Issuer) -> String {
     format!("{own}/{}/{}", source.unwrap_or_default(), issuer.version)
 }
 
-/// Makes sure that the user's Secret has a password. It uses the one in `from` if set, else the existing one, else a new random
-/// one.
+/// Makes sure that the user's Secret has a password. If `from` is set, the password is copied from that Secret key. Otherwise the
+/// existing password is kept, or a random password is generated if there is none.
 pub(super) async fn ensure(
     operator: &Operator,
     user: &KafkaUser,

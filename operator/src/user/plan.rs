@@ -1,8 +1,8 @@
 //! Plans the changes to a user from its desired, previously written and observed state, and finds conflicts. This module does no
 //! I/O.
 //!
-//! A resource changes and removes only state that it wrote itself. Other state is left unchanged: it is accepted if it matches
-//! the spec, and is a conflict otherwise.
+//! A resource changes and removes only state that it wrote itself. State that was written in another way is never changed. If
+//! such state differs from the spec, the plan reports a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,11 +66,11 @@ pub(crate) struct ObservedUser {
 /// The state of the Secrets that hold a user's password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SecretState {
-    /// Their current versions have been applied to the cluster.
+    /// The current versions of the Secrets have been applied to the cluster.
     Applied,
-    /// They have changed and must be read again.
+    /// The Secrets have changed and must be read again.
     Changed,
-    /// They cannot be used.
+    /// The Secrets cannot be used.
     Unusable,
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Plan {
     pub(super) delete: Vec<AccessRule>,
     /// A value of `None` deletes the quota.
     pub(super) quotas: BTreeMap<String, Option<f64>>,
-    /// Everything that the resource may have written once execution of the plan has started.
+    /// Everything that may be in Kafka for this resource if the plan is only partly executed.
     pub(super) intended: ManagedState,
     /// Everything that the resource has written once the plan is complete.
     pub(super) settled: ManagedState,
@@ -142,7 +142,8 @@ fn plan_password(plan: &mut Plan, desired: &ValidatedUser, observed: &ObservedUs
 
 fn plan_acls(plan: &mut Plan, desired: &ValidatedUser, written: &ManagedState, observed: &ObservedUser) {
     let Some(present) = &observed.acls else {
-        // The written ACLs are still in the metadata, and apply again when authorization is enabled.
+        // Authorization is off. Keep the written ACLs in the status, because they stay in Kafka's metadata and apply again when
+        // authorization is enabled.
         plan.settled.acls = written.acls.clone();
         return;
     };

@@ -1,8 +1,9 @@
-//! Manages the Secret with a user's credentials. It is named like the KafkaUser, and a Secret with another owner is never
-//! modified.
+//! Manages the Secret with a user's credentials. The Secret has the same name as the KafkaUser. A Secret with another owner is
+//! never modified.
 //!
-//! The caches hold only the versions of users' Secrets, not their contents. A Secret is read when its version, or the version of
-//! one of its sources, differs from the one in the status.
+//! A user's Secret is built from source Secrets: the cluster's CA Secrets, and optionally a Secret with the password. The caches
+//! hold only the resource versions of users' Secrets, not their contents. The operator reads a user's Secret only if its version
+//! or a source's version differs from the version in the status.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +49,7 @@ impl SecretError {
 /// Identifies the up-to-date Secret of a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct AppliedSecret {
-    /// The versions of the Secret and of its sources.
+    /// The resource versions of the user's Secret and of the CA and password Secrets from which it was built.
     pub(super) version: String,
     /// When its certificate expires, if it has one.
     pub(super) expires: Option<Timestamp>,
@@ -82,8 +83,8 @@ pub(super) async fn read_own(api: &Api<Secret>, user: &KafkaUser) -> Result<Opti
     Ok(own)
 }
 
-/// Creates the Secret or updates the keys that differ, and returns its version. Labels, annotations and keys that the operator
-/// does not manage are kept.
+/// Creates the Secret, or updates the keys that differ. Returns the Secret's resource version. Keeps any label, annotation or key
+/// that the operator does not manage.
 pub(super) async fn write(
     api: &Api<Secret>,
     user: &KafkaUser,

@@ -1,7 +1,7 @@
 //! Decides which resource owns each user, and converts its spec to the desired state. This module does no I/O.
 //!
-//! If several resources name the same user, one owns it until that resource is gone. The owner is the resource that has written
-//! state for the user, else the oldest, else the first by namespace and name.
+//! If several resources name the same user, one resource owns the user until that resource is gone. A resource that has already
+//! written state for the user is preferred. Otherwise the oldest resource is the owner. Ties are decided by namespace and name.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

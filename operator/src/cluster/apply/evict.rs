@@ -35,7 +35,8 @@ pub(crate) struct EvictionError {
     source: Box<kube::Error>,
 }
 
-/// Evicts the next pods of the rolling restart. If the StatefulSet has just changed, waits for its watch event instead.
+/// Evicts the next pods of the rolling restart. If `changed` is true, a StatefulSet has just changed and no pod is evicted. The
+/// watch event for that change triggers the next reconcile.
 pub(crate) async fn continue_roll(
     operator: &Operator,
     key: &ClusterKey,

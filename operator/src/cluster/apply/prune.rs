@@ -1,6 +1,6 @@
 //! Deletes objects that the spec no longer needs: the Services of a removed external listener or a removed broker, cert-manager
-//! Certificates, Gateway routes, and all objects of dedicated controllers once brokers have replaced them as voters. A leftover
-//! load balancer would keep accepting clients.
+//! Certificates, and Gateway routes. Otherwise an unused load balancer would keep accepting clients. The objects of dedicated
+//! controllers are deleted too, once brokers have replaced those controllers as voters.
 
 use std::collections::HashSet;
 
@@ -58,7 +58,7 @@ pub(crate) async fn remove(
     }
 }
 
-/// Returns the remaining objects of dedicated controllers, if the cluster no longer has any.
+/// If the cluster no longer has dedicated controllers, returns the objects that they left behind.
 fn controller_leftovers(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Vec<Leftover> {
     if cluster.replicas(Role::Controller) > 0 {
         return Vec::new();

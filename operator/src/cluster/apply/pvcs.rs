@@ -114,7 +114,7 @@ fn is_smaller(pvc: &PersistentVolumeClaim, desired: &str) -> bool {
 }
 
 /// Deletes the PVCs of removed nodes. Broker PVCs are deleted only if the spec allows it. Controller PVCs are always deleted:
-/// they hold no user records, and a stale metadata log must never vote again.
+/// they hold no user records, and a controller that is added later must never vote with their stale metadata log.
 pub(crate) async fn delete_unused(
     client: &Client,
     cluster: &ValidatedCluster,

@@ -1,4 +1,5 @@
-//! Executes a volume migration: replaces PVCs, and recreates StatefulSets, whose PVC templates are immutable.
+//! Executes a volume migration by replacing PVCs and recreating StatefulSets. A StatefulSet must be recreated because its PVC
+//! templates are immutable.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -11,7 +12,7 @@ use crate::cluster::plan::volume_migration::{REPLACED_ANNOTATION, class_of, diff
 use crate::cluster::validate::ValidatedCluster;
 use crate::report::error_message;
 
-/// Marks and deletes the PVCs of a node. Kubernetes keeps the volumes until the pod has stopped.
+/// Sets `REPLACED_ANNOTATION` on the PVCs of a node, then deletes them. Kubernetes keeps the volumes until the pod has stopped.
 pub(crate) async fn replace_pvcs(
     client: &Client,
     cluster: &ValidatedCluster,
@@ -38,7 +39,7 @@ pub(crate) async fn replace_pvcs(
 }
 
 /// Deletes the StatefulSets whose PVC template has the wrong storage class, and leaves their pods running. The next reconcile
-/// recreates the StatefulSets, which adopt the pods. Returns true if any StatefulSet needed this.
+/// recreates the StatefulSets, which adopt the pods. Returns true if any StatefulSet had the wrong storage class.
 pub(crate) async fn recreate_stateful_sets(
     client: &Client,
     cluster: &ValidatedCluster,

@@ -1,7 +1,8 @@
 //! Copies the zone label from a node to its pods. Kubernetes does this itself since version 1.35.
 //!
-//! A broker reads its rack from the label when its process starts. The label is usually set by then, because the volume, network
-//! and image must be prepared first. A broker that starts earlier gets its rack at its next restart.
+//! A broker reads its rack from the label when its process starts. The operator usually sets the label in time, because the
+//! kubelet must first prepare the pod's volume, network and image. A broker that starts before the label is set has no rack until
+//! its next restart.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Patch, PatchParams};
@@ -20,7 +21,8 @@ pub(crate) async fn needs_copying(client: &Client) -> Result<bool, kube::Error> 
     Ok(is_older(&version.major, &version.minor))
 }
 
-/// Compares a version with `LABELLED_SINCE`. Cloud providers report minor versions such as `34+`.
+/// Returns true if the Kubernetes version is older than `LABELLED_SINCE`. A suffix of `minor` is ignored, because cloud providers
+/// report values such as `34+`.
 fn is_older(major: &str, minor: &str) -> bool {
     let digits: String = minor.chars().take_while(char::is_ascii_digit).collect();
     major == "1" && digits.parse().is_ok_and(|minor: u32| minor < LABELLED_SINCE)

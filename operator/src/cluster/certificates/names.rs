@@ -1,5 +1,5 @@
-//! Computes the subject alternative names of the certificate that all nodes of a role share. They cover every name under which
-//! one of those nodes is reached. This module does no I/O.
+//! Computes the subject alternative names of node certificates. All nodes of a role share one certificate, so it must list every
+//! name under which any of those nodes is reached. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 
-/// Maximum number of brokers that are listed by name in the certificate. Above it, one wildcard covers all Services of the
-/// namespace. Java clients read at most 32 KiB of a certificate.
+/// Maximum number of brokers that are listed by name in the certificate, because Java clients read at most 32 KiB of a
+/// certificate. A larger cluster gets one wildcard name that covers all Services of the namespace.
 const NAMED_MAX: i32 = 200;
 /// The default DNS domain of Kubernetes clusters.
 const DOMAIN: &str = "cluster.local";
@@ -18,7 +18,8 @@ pub(crate) fn for_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addre
     let peers = key.service_host(&key.headless_service(role));
     let mut names = BTreeSet::from([format!("*.{peers}"), format!("*.{peers}.{DOMAIN}")]);
     let quorum = cluster.quorum_nodes().filter(|(node_role, _)| *node_role == role);
-    // The wildcards above already cover the pod names.
+    // In a cluster created by version 0.1.0 (`is_first`), the controller hosts are pod names, which the wildcards above already
+    // cover.
     names.extend(
         quorum.filter(|_| !cluster.layout.is_first).map(|(role, id)| cluster.controller_host(role, id)),
     );

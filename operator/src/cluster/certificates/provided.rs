@@ -16,7 +16,7 @@ use crate::names::ClusterKey;
 /// The state of the externally provided certificate Secrets.
 #[derive(Debug, Default)]
 pub(crate) struct ProvidedCerts {
-    /// Their CA certificates in PEM, for clients to trust.
+    /// The CA certificates from those Secrets, in PEM. Clients must trust these CAs.
     pub(crate) ca_certificates: String,
     /// Describes a missing Secret or file that prevents the pods from starting.
     pub(crate) missing: Option<String>,

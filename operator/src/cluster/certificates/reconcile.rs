@@ -37,7 +37,8 @@ pub(crate) struct CertificatesOutcome {
     pub(crate) failure: Option<ApplyError>,
 }
 
-/// Creates and renews the certificates of `cluster`, whose node counts must be the current ones.
+/// Creates and renews the certificates of `cluster`. The node counts in `cluster` must be those that run now, which can differ
+/// from the spec during scaling.
 pub(crate) async fn reconcile_certificates(
     operator: &Operator,
     cluster: &ValidatedCluster,

@@ -52,8 +52,8 @@ pub(crate) fn pending_pods(reports: Option<&Reports>, is_done: impl Fn(&Report) 
     }
 }
 
-/// Fetches the report of each pod. `provided_listeners` holds the broker config names of listeners with an externally provided
-/// certificate.
+/// Fetches the report of each pod. `provided_listeners` lists the listeners that have an externally provided certificate, named
+/// as in the broker config.
 pub(crate) async fn fetch(
     pods: impl Iterator<Item = &Pod>,
     provided_listeners: &BTreeSet<String>,

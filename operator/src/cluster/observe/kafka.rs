@@ -1,13 +1,13 @@
 //! The state of a cluster as read through the Kafka protocol, and the safety checks based on it. Only `observe` does I/O.
 //!
-//! A broker may stop if both conditions hold without it:
+//! A broker may stop if both of these conditions still hold after it has stopped:
 //!
 //! - Every partition has at least `min.insync.replicas` replicas in sync, and never fewer than one.
 //! - The caught-up voters are a majority of all voters.
 //!
-//! Sometimes a condition cannot hold even when everything is in sync: a partition with one replica, a partition with two replicas
-//! that must both be in sync, or a quorum with one voter. The broker then waits only until everything is in sync, because
-//! otherwise it could never stop.
+//! In three cases, stopping a broker always breaks a condition: a partition with one replica, a partition with two replicas that
+//! must both be in sync, and a quorum with one voter. In these cases the operator waits only until everything is in sync.
+//! Otherwise it could never stop the broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,7 +117,7 @@ impl PartitionView {
         format!("{}-{}", self.topic, self.index)
     }
 
-    /// Returns the number of replicas that must stay in sync while one stops.
+    /// Returns how many replicas must remain in sync when the broker of one replica stops.
     fn required(&self) -> usize {
         self.min_in_sync.max(1).min(self.target().len().saturating_sub(1))
     }
@@ -191,7 +191,7 @@ impl ClusterView {
         (stay < majority).then(|| format!("the metadata quorum would lose its majority{hint}"))
     }
 
-    /// Returns true if any single node can be stopped safely now.
+    /// Returns true if one node can be stopped safely now, no matter which node it is.
     pub(crate) fn can_stop_any_node(&self) -> bool {
         let nodes = self.brokers.keys().chain(self.voters.keys());
         let nodes: BTreeSet<_> = nodes.copied().collect();
@@ -204,7 +204,7 @@ impl ClusterView {
         self.brokers.contains_key(&node) || self.voters.contains_key(&node)
     }
 
-    /// Returns the `ids` that are unregistered or fenced brokers.
+    /// Returns those of `ids` whose broker is fenced or is not registered.
     pub(crate) fn absent(&self, ids: impl Iterator<Item = i32>) -> Vec<i32> {
         ids.filter(|id| self.brokers.get(&NodeId(*id)).is_none_or(|broker| broker.fenced)).collect()
     }
@@ -293,7 +293,7 @@ fn metadata_replicas(quorum: &QuorumDescription) -> (MetadataReplicas, MetadataR
         if Some(replica.id) == quorum.leader {
             return true;
         }
-        // Old versions of DescribeQuorum return no timestamps.
+        // Old versions of DescribeQuorum return no timestamps, so compare offsets instead.
         if now_ms < 0 {
             return replica.log_end_offset >= quorum.high_watermark;
         }
@@ -303,7 +303,8 @@ fn metadata_replicas(quorum: &QuorumDescription) -> (MetadataReplicas, MetadataR
         let mut found = MetadataReplicas::new();
         for it in replicas {
             let replica = MetadataReplica { directory: it.directory, caught_up: caught_up(it) };
-            // A node that lost its directory is listed with both the old and the new directory id for a while.
+            // For a while, a node that lost its directory is listed twice: with the old and with the new directory id. Prefer the
+            // entry that has caught up.
             if found.get(&it.id).is_none_or(|existing| !existing.caught_up) {
                 found.insert(it.id, replica);
             }
@@ -311,7 +312,7 @@ fn metadata_replicas(quorum: &QuorumDescription) -> (MetadataReplicas, MetadataR
         found
     };
     let (voters, mut observers) = (all(&quorum.voters), all(&quorum.observers));
-    // After a node has rejoined as a voter, the leader still lists its old directory as an observer.
+    // After a node has rejoined as a voter, the leader still lists the node's old directory as an observer. Drop that entry.
     let votes = |id: &NodeId| voters.get(id).is_some_and(|voter| voter.caught_up);
     observers.retain(|id, replica| replica.caught_up || !votes(id));
     (voters, observers)

@@ -1,4 +1,5 @@
-//! Checks that the Services of a cluster route to its brokers. kube-proxy notices a ready pod later than the operator does.
+//! Checks that the Services of a cluster route to its brokers. A ready pod may not be reachable yet, because kube-proxy notices
+//! that the pod is ready later than the operator does.
 
 use std::io::ErrorKind;
 use std::time::Duration;

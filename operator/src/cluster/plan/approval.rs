@@ -59,8 +59,8 @@ pub(crate) fn postpone_roll(planned: Roll, pods: &[PodView], pending: Option<&st
     }
 }
 
-/// Returns true if `step` is a repair, which needs no approval. Adding the one missing voter counts as a repair: either that
-/// voter was lost, or the step completes the quorum.
+/// Returns true if `step` is a repair, which needs no approval. Adding a voter counts as a repair if exactly one voter is
+/// missing. Such a step either restores a lost voter, or finishes a quorum change that has already started.
 pub(crate) fn is_repair(step: &Step, cluster: &ValidatedCluster, view: &ClusterView) -> bool {
     match step {
         Step::RemoveVoter { id, directory } => {

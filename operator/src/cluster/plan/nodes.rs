@@ -20,7 +20,7 @@ pub(crate) struct CurrentNodes {
     pub(crate) controllers: i32,
     /// True if the brokers also have the controller role.
     pub(crate) combined: bool,
-    /// Lowest id of the brokers being removed. Brokers from this id on may be cordoned.
+    /// The lowest id among the brokers that are being removed. Brokers with this id or a higher id may be cordoned.
     pub(crate) leaving_from: Option<i32>,
 }
 
@@ -33,8 +33,8 @@ impl CurrentNodes {
     }
 }
 
-/// Returns `cluster` with the node counts that it needs now. If the cluster does not respond, no existing node is removed or
-/// loses a role.
+/// Returns a copy of `cluster` with the numbers of nodes that must run now. If Kafka does not respond (`view` is `None`), all
+/// existing nodes keep running and keep their roles.
 pub(crate) fn running(
     cluster: &ValidatedCluster,
     current: CurrentNodes,
@@ -44,7 +44,8 @@ pub(crate) fn running(
     let view = view.filter(|view| !view.voters.is_empty());
     let controller_nodes = controller_nodes(cluster, current, view);
     let dedicated = |it: &Controllers| Controllers { replicas: controller_nodes.dedicated, ..it.clone() };
-    // If the scale-down cannot start, keep `sized_for` at the current number of pods.
+    // If the scale-down cannot start, keep `sized_for` at the current number of pods, so that the broker configuration does not
+    // change.
     let may_scale_down = current.pods <= cluster.brokers || current.leaving_from == Some(cluster.brokers);
     ValidatedCluster {
         brokers: brokers(cluster, current, view),
@@ -64,11 +65,11 @@ fn brokers(cluster: &ValidatedCluster, current: CurrentNodes, view: Option<&Clus
     // A cordoned broker must keep running, so that the request to uncordon it can reach it.
     let cordoned = view.disks.iter().filter(|(_, disk)| disk.is_cordoned).map(|(id, _)| *id);
     let ids = replicas.copied().chain(surplus_voters(cluster, view, current)).chain(cordoned);
-    // Higher ids are controllers, or brokers that this operator does not manage.
+    // Ids of `most` and above belong to dedicated controllers, or to brokers that this operator does not manage.
     let ids = ids.filter(|id| id.0 < most);
     let needed = ids.map(|id| id.0 + 1).max().unwrap_or(0);
-    // The voters' Services depend on the broker count. A scale-down to fewer than three brokers therefore keeps the first three
-    // until it can reach the final count in one step.
+    // With fewer than three brokers, only the first broker gets a quorum Service, so the other voters would lose their addresses.
+    // A scale-down to fewer than three brokers therefore keeps the first three until it can reach the final count in one step.
     let is_small = cluster.brokers < COMBINED_CONTROLLERS
         && (needed > cluster.brokers || surplus_voters(cluster, view, current).any(|id| id.0 < most));
     let least = if is_small { current.pods.min(COMBINED_CONTROLLERS) } else { 0 };

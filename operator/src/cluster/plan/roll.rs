@@ -37,7 +37,7 @@ pub(crate) enum Roll {
     Stop { pods: Vec<String> },
 }
 
-/// The state of a pod that a rolling restart depends on.
+/// The information about a pod that is needed to plan a rolling restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PodView {
     pub(crate) id: NodeId,
@@ -54,7 +54,8 @@ pub(crate) struct PodView {
 /// The pod label in which the StatefulSet controller stores the revision.
 const REVISION_LABEL: &str = "controller-revision-hash";
 
-/// Returns the pods of a cluster. Fails with a waiting state until the StatefulSet controller has observed the newest spec.
+/// Returns the pods of a cluster. Returns `Err(Roll::Waiting)` if the StatefulSet controller has not observed the newest spec
+/// yet.
 pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
     let mut newest = BTreeMap::new();
     for (role, set) in &observed.stateful_sets {
@@ -158,9 +159,11 @@ fn choose(view: &ClusterView, outdated: &[&PodView]) -> Roll {
     rolling(blocker.unwrap_or_default())
 }
 
-/// Returns how many pods the PodDisruptionBudgets allow to be unavailable. During a restart step, the budget is the number of
-/// ready pods in that step. Otherwise the budget is one if any single node can stop safely. A budget above zero is raised by the
-/// number of new pods that have not joined the cluster yet, because the cluster does not depend on those pods.
+/// Returns how many pods the PodDisruptionBudgets allow to be unavailable. If `roll` is about to stop pods, the budget is the
+/// number of those pods that are ready. Otherwise the budget is one if each node could safely stop on its own, and zero if not.
+///
+/// New pods that have not joined the cluster count as unavailable, although the cluster does not depend on them. Their number is
+/// therefore added to a budget that is above zero.
 pub(crate) fn budget(view: Option<&ClusterView>, pods: &[PodView], roll: &Roll, single: bool) -> Budget {
     if single {
         return Budget { brokers: 1, controllers: 1 };

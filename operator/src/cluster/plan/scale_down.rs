@@ -8,8 +8,8 @@
 //! | has no replicas, but still a pod | stop the pod ([`super::nodes`]) |
 //! | has neither replicas nor a pod | unregister it |
 //!
-//! The scale-down does not start if a partition has more replicas than the brokers that would remain, or if the remaining disks
-//! are too small. Only Kafka's internal topics get a lower replication factor.
+//! The scale-down does not start if a partition has more replicas than the number of brokers that would remain, or if the
+//! remaining disks are too small. Kafka's internal topics are an exception: the operator lowers their replication factor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ pub(crate) enum ScaleDown {
     },
 }
 
-/// Uncordons the brokers whose removal was cancelled.
+/// Returns the step that uncordons the brokers whose removal was cancelled, if any of them is still cordoned.
 pub(crate) fn uncordon_retained(
     cluster: &ValidatedCluster,
     view: &ClusterView,
@@ -167,8 +167,8 @@ pub(crate) fn blocker(
     })
 }
 
-/// Returns new assignments that move replicas off the `leaving` brokers, and the number of partitions that still have replicas on
-/// them.
+/// Returns new assignments that move replicas off the `leaving` brokers. Also returns the number of partitions that still have
+/// replicas on those brokers.
 fn moves(cluster: &ValidatedCluster, view: &ClusterView, leaving: &BTreeSet<NodeId>) -> (Assignments, usize) {
     let staying: BTreeMap<_, _> = view
         .brokers
@@ -189,7 +189,7 @@ fn moves(cluster: &ValidatedCluster, view: &ClusterView, leaving: &BTreeSet<Node
         let mut without = (*partition).clone();
         without.removing.extend(to_remove);
         let count = internal_replicas(cluster, partition).unwrap_or(usize::MAX).min(target.len());
-        // There may be too few brokers while one of the remaining brokers is down.
+        // If a remaining broker is down, `resize` may find too few brokers. A later reconcile then plans this partition again.
         if let Some(replicas) = spread.resize(&without, count) {
             assignments.insert(partition.key(), replicas);
         }

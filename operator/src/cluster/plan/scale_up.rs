@@ -98,7 +98,8 @@ pub(crate) enum Balance {
     Even,
     /// A rebalance is running. Holds the number of partitions that are moving or planned; more may follow.
     Moving(usize),
-    /// Holds the number of partitions that would move first if `rebalance` were set.
+    /// The replicas are uneven, but `rebalance` is off. Holds the number of partitions in the first batch that a rebalance would
+    /// move.
     Offered(usize),
 }
 
@@ -182,11 +183,12 @@ fn quorum_survives_restart(cluster: &ValidatedCluster) -> bool {
     cluster.voters().len() > 1 || !cluster.storage_of(cluster.voting_role()).ephemeral
 }
 
-/// Decides whether a quorum change runs before the rolling restart. A quorum that cannot tolerate the loss of a voter gets its
-/// new voter first. Otherwise a node drain could evict a voter, because each pod restart raises the PodDisruptionBudget.
+/// Decides whether a quorum change runs before the rolling restart. If the quorum cannot tolerate the loss of a voter, the new
+/// voter is added first. The reason is that each pod restart raises the PodDisruptionBudget, and a node drain could use the
+/// raised budget to evict a voter.
 fn roll_order(change: &quorum::Change, view: &ClusterView, pods: &[PodView]) -> RollOrder {
     let is_first = match &change.step {
-        // An outdated pod may lack the controller role until it restarts.
+        // If the new voter's pod is outdated, do not delay the restart: the pod may get the controller role only by restarting.
         Some(Step::AddVoter(voter)) if view.voters.len() == 2 => {
             !pods.iter().any(|pod| pod.id == voter.id && pod.outdated)
         }
@@ -195,8 +197,8 @@ fn roll_order(change: &quorum::Change, view: &ClusterView, pods: &[PodView]) -> 
     if is_first { RollOrder::First } else { RollOrder::Any }
 }
 
-/// Removes the throttle from topics that no longer move. Does nothing without `moveRate`, because users may throttle topics
-/// manually.
+/// Returns the step that removes the throttle from topics whose reassignments have finished. Returns `None` if the spec has no
+/// `moveRate`, because a user may then have set the throttles manually.
 fn unthrottle(cluster: &ValidatedCluster, view: &ClusterView) -> Option<Step> {
     let is_moving = |topic: &&String| view.partitions.iter().any(|it| it.topic == **topic && it.is_moving());
     let finished: Vec<_> = view.throttled.iter().filter(|topic| !is_moving(topic)).cloned().collect();
@@ -208,8 +210,8 @@ fn step(assignments: Assignments, capacity: usize) -> Option<Step> {
     (!assignments.is_empty()).then_some(Step::Move(assignments))
 }
 
-/// Returns new assignments for under-replicated partitions of internal topics, and the number of partitions that need or are
-/// getting more replicas.
+/// Returns new assignments for the partitions of internal topics whose replication factor is too low. Also returns the number of
+/// partitions that still need more replicas or are getting them now.
 fn internal_topics(cluster: &ValidatedCluster, view: &ClusterView) -> (Assignments, usize) {
     let mut spread = Spread::new(&view.brokers, &view.partitions);
     let mut assignments = Assignments::new();

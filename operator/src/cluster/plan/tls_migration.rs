@@ -92,7 +92,8 @@ pub(crate) fn desired_stage(
         true => pod_stages.clone().collect(),
     };
     let distance = |stage: &Encryption| (*stage as i32 - target as i32).abs();
-    // The stages differ if the operator was killed after updating only one of the two StatefulSets.
+    // The stages differ if the operator was killed after updating only one of the two StatefulSets. Continue from the stage that
+    // is closest to the target.
     let Some(current) = stages.into_iter().min_by_key(distance) else { return target };
     // A single node has no peers, so it can switch at once.
     if observed.nodes() <= 1 && observed.pods.len() <= 1 {

@@ -13,7 +13,8 @@ use crate::cluster::observe::{Node, ObservedCluster};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 
-/// Annotation on a PVC that the operator is replacing. Its pod may be stopped, which deletes the records on the volume.
+/// Annotation on a PVC that the operator is replacing. The operator may stop the pod that uses the PVC. The volume and its
+/// records are then deleted.
 pub(crate) const REPLACED_ANNOTATION: &str = "kafka.milena.dev/replaced";
 /// Maximum number of topics listed by name in a message.
 const NAMED_MAX: usize = 3;
@@ -31,7 +32,8 @@ pub(crate) enum VolumeMigration {
     Blocked(String),
 }
 
-/// Returns true if the operator has deleted this PVC to replace it, so that its pod must stop.
+/// Returns true if the operator has requested the deletion of this PVC in order to replace it. The deletion completes only after
+/// the pod that uses the PVC has stopped.
 pub(crate) fn is_replaced(pvc: &PersistentVolumeClaim) -> bool {
     pvc.metadata.deletion_timestamp.is_some() && pvc.annotations().contains_key(REPLACED_ANNOTATION)
 }
@@ -77,8 +79,9 @@ pub(crate) fn plan(
     }
 }
 
-/// Postpones stopping a pod whose volume is being replaced while that volume holds the only copy of some data. A topic may have
-/// been created, or a replica lost, since the PVC was deleted.
+/// Postpones the rolling restart if it would delete the only copy of some data. Stopping a pod deletes those of its volumes that
+/// are being replaced. The check in `plan` is not enough, because a topic may have been created or a replica lost since that
+/// check.
 pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Option<&ClusterView>) -> Roll {
     let Roll::Stop { pods } = &planned else { return planned };
     let is_stopped = |node: &Node| observed.pods.get(node).is_some_and(|pod| pods.contains(&pod.name_any()));

@@ -85,7 +85,8 @@ pub(crate) fn desired_min_in_sync(cluster: &ValidatedCluster) -> i32 {
     set.unwrap_or(MIN_IN_SYNC.min(cluster.sized_for - 1).max(1))
 }
 
-/// Returns the defaults that the spec's `config` may override. They depend on the broker count only below three brokers.
+/// Returns the defaults that the spec's `config` may override. The defaults are the same for all clusters of three or more
+/// brokers.
 fn defaults(brokers: i32) -> BTreeMap<String, String> {
     let replicas = REPLICATION_FACTOR.min(brokers).to_string();
     let in_sync = MIN_IN_SYNC.min(brokers - 1).max(1);
@@ -146,7 +147,8 @@ fn managed_keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)>
     keys
 }
 
-/// In combined mode all brokers get the controller role. The quorum itself records which of them are voters.
+/// Returns the value of `process.roles`. In combined mode all brokers get the controller role, even those that are not voters.
+/// The metadata quorum stores the list of voters itself.
 fn process_roles(cluster: &ValidatedCluster, role: Role) -> &'static str {
     match role {
         Role::Broker if cluster.controller_nodes.combined => COMBINED,

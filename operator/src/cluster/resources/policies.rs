@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::{COMPONENT_LABEL, CONSOLE_PORT, ClusterKey, HTTP_PORT, REPLICATION_PORT, Role};
 
-/// Builds the NetworkPolicy of a role. Client listeners and metrics are open to all; internal listeners only to peers and the
-/// operator. A disabled policy stays in place and allows all traffic.
+/// Builds the NetworkPolicy of a role. Client listeners and metrics are open to all sources. Internal listeners are open only to
+/// the cluster's pods and the operator. If the spec disables the policy, the object is still built, but allows all traffic.
 pub(super) fn network(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> Value {
     let ingress = match cluster.network_policy.enabled {
         true => ingress(cluster, role, operator_namespace),

@@ -62,7 +62,8 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
     if cluster.encryption.has_certificates() {
         for listener in INTERNAL_LISTENERS.map(str::to_lowercase) {
             set(format!("listener.name.{listener}.ssl.client.auth"), "required");
-            // Nodes connect by IP address, so host names cannot be verified. Their certificates identify them as nodes.
+            // Nodes connect by IP address, so host names cannot be verified. A peer's certificate still proves that the peer is a
+            // node.
             set(format!("listener.name.{listener}.ssl.endpoint.identification.algorithm"), "");
         }
     }
@@ -94,8 +95,8 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
     keys
 }
 
-/// The ConfigMap key and file name of the client configuration in broker pods. Any user who can run commands in those pods is a
-/// super user.
+/// The ConfigMap key and file name of the client configuration in broker pods. That configuration uses the node's certificate, so
+/// anyone who can run commands in a broker pod can act as a super user.
 pub(super) const CLIENT: &str = "client.properties";
 
 /// Returns the contents of [`CLIENT`] if the brokers connect to each other with TLS.

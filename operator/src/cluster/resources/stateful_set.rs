@@ -1,8 +1,8 @@
 //! Builds the StatefulSets: one for the brokers, and one for the dedicated controllers if there are any.
 //!
-//! Pods start in parallel, because with an ordered start the first pod would wait for a quorum that needs the later ones. Only
-//! the operator replaces pods (`OnDelete`), because it checks when a broker may stop. The selector and the PVC templates contain
-//! nothing that changes between versions.
+//! Pods start in parallel. With an ordered start, the first pod would wait for a quorum that cannot form without the later pods.
+//! Only the operator replaces pods (`OnDelete`), because the operator checks when a broker may stop. The selector and the PVC
+//! templates are immutable, so they contain nothing that changes between operator versions.
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -22,8 +22,8 @@ use crate::names::{
 const USER: i64 = 10001;
 /// Time allowed for a broker's clean shutdown.
 const GRACE_SECONDS: i64 = 60;
-/// How long a stopping broker keeps serving requests. kube-proxy is notified of the pod's deletion no earlier than the broker, so
-/// without this delay a Service would send clients to a closed port.
+/// How long a stopping broker keeps serving requests. kube-proxy may learn of the pod's deletion later than the broker does.
+/// Without this delay, a Service would send clients to a closed port in the meantime.
 const LINGER_MS: u32 = 1000;
 /// Mount path of the configuration.
 pub(super) const CONFIG_DIR: &str = "/etc/milena";
@@ -282,8 +282,8 @@ fn security_context(cluster: &ValidatedCluster) -> Value {
     }
 }
 
-/// Builds a PVC template. Its annotations record the cluster id and the initial quorum size for a cluster that adopts the PVC
-/// later.
+/// Builds a PVC template. Its annotations record the cluster id and the initial quorum size. A recreated cluster reads both
+/// values when it adopts the PVC.
 fn pvc_template(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>, volume: i32) -> Value {
     let template = &context.templates[&role];
     let mut spec = json!({

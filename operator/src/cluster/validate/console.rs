@@ -1,12 +1,12 @@
-//! Decides whether a cluster has a console, and which listener the console uses for its users.
+//! Decides whether a cluster has a console, and which listener authenticates the console's users.
 
 use super::ValidationError;
 use crate::cluster::validate::layout::Layout;
 use crate::crd::{AuthenticationType, Console, Listener};
 use crate::names::CONSOLE_PORT;
 
-/// Returns the console settings with the listener filled in. If the spec has no `console`, it is enabled where possible, except
-/// in clusters created by version 0.1.0.
+/// Returns the console settings with the listener filled in. If the spec has no `console` field, the console is enabled as long
+/// as the listeners allow it. Clusters created by version 0.1.0 have no console by default.
 pub(super) fn console(
     desired: Option<&Console>,
     listeners: &[Listener],

@@ -15,8 +15,8 @@ use crate::names::{HTTP_PORT, REPLICATION_PORT};
 
 /// PVC annotation with the controller port. Clusters created by version 0.1.0 do not have it.
 pub(crate) const CONTROLLER_PORT_ANNOTATION: &str = "kafka.milena.dev/controller-port";
-/// The default controller port. Strimzi also reserves this port, so it conflicts with no client listener after a migration from
-/// Strimzi.
+/// The default controller port. Strimzi also reserves this port, so a cluster that is migrated from Strimzi has no client
+/// listener on it.
 const CONTROLLER_PORT: u16 = 9090;
 const FIRST_CONTROLLER_PORT: u16 = 9093;
 
