@@ -6,8 +6,8 @@
 //! quorum, and [`QuorumHandle::failed`] returns the cause.
 //!
 //! Startup order: format the directory if it is empty, load the latest snapshot, follow the leader or win the election, replay
-//! the committed records. In a single-node quorum, the node is already the leader when the start returns. It first writes the
-//! bootstrap records of a new cluster and registers its controller.
+//! the committed records. In a single-node quorum, the node is already the leader when startup completes. Before that, the node
+//! writes the bootstrap records of a new cluster and registers its controller.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ struct Shared {
     image: ArcSwap<MetadataImage>,
     leader: watch::Receiver<QuorumLeader>,
     failure: watch::Receiver<Option<String>>,
-    /// True once a task applies new images.
+    /// True once [`QuorumHandle::follow`] has been called to apply new images to the broker.
     is_followed: AtomicBool,
     /// True after a stop was requested. The exit of the thread is then not a failure.
     stopping: AtomicBool,
@@ -282,13 +282,13 @@ impl QuorumHandle {
         into_response::<Q>(self.send_to_controller(request.into_request()).await.0)
     }
 
-    /// Returns the controller's response and the end offset of the records that it depends on.
+    /// Returns the controller's response, and the metadata offset from which images contain the result.
     async fn send_to_controller(&self, request: ControllerRequest) -> (ControllerReply, Offset) {
         let reply = mailbox::call(&self.0.commands, |reply| Command::Submit { request, reply }).await;
         reply.unwrap_or_else(|| (unavailable(), Offset::ZERO))
     }
 
-    /// Passes a Raft request from another node to the local replica. Returns `None` during shutdown.
+    /// Lets the local replica handle another node's Raft request. Returns `None` during shutdown.
     pub(crate) async fn handle_peer_request(&self, request: PeerRequest) -> Option<PeerResponse> {
         mailbox::call(&self.0.commands, |response| Command::PeerRequest { request, response }).await
     }

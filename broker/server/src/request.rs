@@ -98,12 +98,13 @@ impl RequestContext {
         }
     }
 
-    /// Returns the client's address in Java's format for an address without a host name.
+    /// Returns the client's address as `/IP`, which is how Java prints an address without a host name.
     pub(crate) fn client_host(&self) -> ByteString {
         format!("/{}", self.peer.ip().to_canonical()).into()
     }
 
-    /// Returns the client to charge for a controller mutation. From `strict_version`, a request above the quota is rejected.
+    /// Returns the client to charge for a controller mutation. If the request version is at least `strict_version`, a request
+    /// that exceeds the quota is rejected.
     pub(crate) fn quota_client(&self, strict_version: i16) -> Client {
         let (user, client_id) = (self.principal.name.clone(), self.client_id.clone());
         Client { user, client_id, is_strict: self.version >= strict_version }
@@ -111,8 +112,8 @@ impl RequestContext {
 }
 
 impl RequestContext {
-    /// Returns true if the client may send delegation token requests: it is authenticated, and not with a token. For a forwarded
-    /// request, the forwarding broker has already checked the authentication.
+    /// Returns true if the client may send delegation token requests. The client must have authenticated by a method other than a
+    /// delegation token. For a forwarded request, the forwarding broker has already checked the authentication.
     pub(crate) fn may_use_tokens(&self) -> bool {
         let is_authenticated = match self.listener.protocol {
             SecurityProtocol::Plaintext => false,
@@ -218,7 +219,7 @@ impl LocalChannel {
         };
         let handler = self.handler.upgrade().ok_or_else(|| ended("the broker is not running"))?;
         let version = handler.max_version(R::KEY);
-        let unreadable = |_| ended("the request cannot be framed");
+        let unreadable = |_| ended("the request cannot be encoded");
         let bytes =
             frames::request_frame(0, Some(client_id), version, request).into_bytes().map_err(unreadable)?;
         let frame = frames::parse_request(bytes.slice(size_of::<i32>()..)).map_err(ClientError::Decode)?;

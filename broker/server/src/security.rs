@@ -2,10 +2,10 @@
 //!
 //! Keys and certificates are read at startup. [`Security::watch_for_changes`] reloads them when a config or one of the files
 //! changes. Only new connections use the reloaded values. If the new values are invalid, the previous ones stay in use and the
-//! metrics report it.
+//! metrics report the failed reload.
 //!
-//! A node connects to a listener of another node with its own configuration for that listener name. Broker-only processes
-//! therefore also need the configuration of the controller listener.
+//! To connect to another node's listener, a node uses its local configuration for the listener of that name. Broker-only
+//! processes therefore also need the configuration of the controller listener.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -191,7 +191,8 @@ impl Security {
         milena_client::Security { tls: self.outbound_tls(listener).and_then(ListenerTls::to_itself), login }
     }
 
-    /// Maps a client certificate to a principal and its expiry time. Returns `None` if there is no certificate.
+    /// Maps a client certificate to a principal, and also returns the certificate's expiry time. Returns `None` if there is no
+    /// certificate.
     pub(crate) fn user(
         &self,
         listener: &str,

@@ -1,8 +1,9 @@
 //! The partition leader's side of share groups: the share sessions of members, and a share partition for each partition that a
 //! group reads.
 //!
-//! The first fetch loads a share partition from its coordinator. It is unloaded when the leadership ends or the group's last
-//! session closes, so that the next member sees any start offset that an administrator has set in between.
+//! The first fetch loads a share partition from its coordinator. The share partition is unloaded when the leadership ends or the
+//! group's last session closes. The next member then loads it again, and sees any start offset that an administrator has set in
+//! the meantime.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

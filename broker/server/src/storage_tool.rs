@@ -21,7 +21,7 @@ pub struct FormatRequest {
     pub properties: PathBuf,
     /// The cluster that the directories belong to.
     pub cluster_id: String,
-    /// Skip directories that are already formatted.
+    /// Whether to skip directories that are already formatted.
     pub ignore_formatted: bool,
     /// True if this node is the only initial voter of the quorum.
     pub standalone: bool,

@@ -38,8 +38,8 @@ pub(crate) async fn call_coordinator<Q: TypedRequest<Transactions>>(
     broker.transactions.call(id, request).await
 }
 
-/// Sends a request that returns the producer of a transactional id. If the producer's epochs are exhausted, repeats it with a new
-/// producer id.
+/// Sends a request that returns the producer of a transactional id. If the producer's epochs are exhausted, repeats the request
+/// with a new producer id.
 pub(crate) async fn producer<
     Q: TypedRequest<Transactions, Response = Result<Option<Producer>, ErrorCode>>,
 >(

@@ -10,14 +10,14 @@
 //! has its own `meta.properties`, with the same cluster id and node id but a different directory id (KIP-858). If such a
 //! directory cannot be read or formatted, it is offline until the next start.
 //!
-//! If only the metadata log directory was lost, the cluster id comes from the other directories and the log from the other
-//! controllers. If the node is the only controller, the log cannot be recovered and startup fails.
+//! If only the metadata log directory was lost, the node reads the cluster id from its other directories and fetches the log from
+//! the other controllers. If the node is the only controller, the log cannot be recovered and startup fails.
 //!
 //! A formatted directory keeps its cluster id regardless of the configuration, so a recreated cluster adopts existing volumes.
-//! The directory ids of the initial controllers are derived from the cluster id and node id. This lets them be formatted in
-//! parallel, because each can compute the ids of all. Other directory ids are random. A voter that lost its directory and is no
-//! longer listed as an initial controller therefore gets a new identity, and the other voters do not confuse it with the old one
-//! (KIP-853).
+//! The directory ids of the initial controllers are derived from the cluster id and node id. Each initial controller can
+//! therefore compute the ids of all the others, so they can be formatted in parallel. Other directory ids are random. If a voter
+//! loses its directory and is no longer listed as an initial controller, it gets a new random id. The other voters then treat it
+//! as a new replica (KIP-853).
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -152,7 +152,7 @@ fn join(
         let known = adopt(config, dir, known)?;
         ensure!(
             known.cluster_id == meta.cluster_id,
-            "log directory {} belongs to cluster {}, the metadata log to cluster {}",
+            "log directory {} belongs to cluster {}, but the metadata log belongs to cluster {}",
             dir.display(),
             known.cluster_id,
             meta.cluster_id
@@ -283,8 +283,8 @@ pub(super) fn initial_id(cluster_id: &str, controller: &InitialController) -> Uu
     controller.directory.unwrap_or_else(|| derived_id(cluster_id, controller.id.0))
 }
 
-/// Returns a directory id that every node can compute: a hash of the cluster id, the node id and a counter. The counter skips ids
-/// that start with a dash.
+/// Returns a directory id that every node can compute: a hash of the cluster id, the node id and a counter. The counter is
+/// incremented until the id's text does not start with a dash.
 pub(super) fn derived_id(cluster_id: &str, node_id: i32) -> Uuid {
     let attempt =
         |n: u32| Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{cluster_id}/{node_id}/{n}").as_bytes());

@@ -1,13 +1,13 @@
 //! `__cluster_metadata-0` on disk: batches of metadata records and control records in Kafka's format, and the snapshots that
 //! replace the deleted start of the log.
 //!
-//! Data batches contain framed records (KIP-631); control batches mark the start of an epoch (KIP-595). Records count only after
-//! they are flushed. The records appended between two flushes form one batch, and a batch is written only after the previous one
-//! is flushed. A crash can therefore leave only the last batch partially written. Damage before that batch fails the startup
-//! instead of being truncated.
+//! Data batches contain framed records (KIP-631); control batches mark the start of an epoch (KIP-595). Records count towards the
+//! high watermark only after they are flushed. The records appended between two flushes form one batch, and a batch is written
+//! only after the previous one is flushed. A crash can therefore leave only the last batch partially written. If an earlier batch
+//! is damaged, startup fails and the log is not truncated.
 //!
-//! A follower that catches up writes many batches at once, and first records their start offset (`unsynced`). The log is never
-//! read below the latest snapshot, and every snapshot starts a new segment.
+//! The exception is a follower that catches up: it writes many batches at once, after storing their start offset in the
+//! `unsynced` file. The log is never read below the latest snapshot, and every snapshot starts a new segment.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use super::voters;
 
 /// Bytes read at a time while the log is replayed.
 const REPLAY_READ_BYTES: usize = 1 << 20;
-/// Pending records are written without waiting for the flush once they reach this size.
+/// Once the pending records reach this size, they are written immediately instead of at the next flush.
 const PENDING_BYTES_MAX: usize = 1 << 20;
 /// Once a batch reaches this size, the next record starts a new batch. Replicas reject batches larger than 8 MiB. Only a metadata
 /// transaction can reach this size.
@@ -116,7 +116,7 @@ impl MetadataLog {
         LogEnd { offset: written, epoch: self.log.last_epoch().unwrap_or_else(snapshot_epoch) }
     }
 
-    /// Loads the latest snapshot, and collects the voter sets in the log after it with their offsets.
+    /// Loads the latest snapshot, then scans the rest of the log for voter sets and their offsets.
     pub(super) fn open_state(&mut self) -> anyhow::Result<(MetadataLoader, VoterHistory)> {
         let snapshot = self.snapshots.read_latest()?;
         let start = self.snapshots.latest().map_or(Offset(0), |id| id.offset);
@@ -234,7 +234,8 @@ impl MetadataLog {
         (!complete.is_empty()).then_some((complete, voter_sets))
     }
 
-    /// Truncates the log where it diverges from a log whose epoch `end.epoch` ends at `end.offset`. Returns the new end.
+    /// Truncates the log where it diverges from the leader's log. In the leader's log, `end.epoch` ends at `end.offset`. Returns
+    /// the new end.
     pub(super) fn truncate(&mut self, end: LogEnd) -> anyhow::Result<LogEnd> {
         let own = self.end_of_epoch(end.epoch);
         self.log.truncate_to(own.offset.min(end.offset))?;
@@ -283,8 +284,8 @@ impl MetadataLog {
         self.write(builder, epoch, now)
     }
 
-    /// Appends a new voter set, preceded by the `kraft.version` level if it differs from `before`. Returns the offset of the
-    /// voters record.
+    /// Appends a new voter set. If its `kraft.version` differs from the previous level, `before`, first appends the new level.
+    /// Returns the offset of the voters record.
     pub(super) fn append_voters(
         &mut self,
         voters: &VoterSet,
@@ -409,7 +410,8 @@ impl LogView for MetadataLog {
             }
             _ => LogEnd::default(),
         };
-        // The last epoch before the log start may have no records left. The earliest snapshot still provides its end offset.
+        // Retention may have deleted all records of the last epoch before the log start. The id of the earliest snapshot still
+        // gives the end offset of that epoch.
         let before = self.snapshots.earliest().filter(|id| id.epoch <= epoch && id.epoch > known.epoch);
         before.unwrap_or(known)
     }

@@ -1,6 +1,7 @@
-//! Detects a metadata log that may lack records that this voter once acknowledged. This applies if the log is new, if the
-//! directory was restored from a copy or a volume snapshot, or if the voter has since run with another directory. Such a voter
-//! restricts its votes (`RecoveringVoter` in `core::raft`) until it has all records that the leader has committed.
+//! Detects that the metadata log may be missing records that this voter acknowledged earlier. Records may be missing if the log
+//! is new, if the directory was restored from a copy or a volume snapshot, or if the voter used a different metadata directory in
+//! its last run. Such a voter restricts its votes (`RecoveringVoter` in `core::raft`) until it has all records that the leader
+//! has committed.
 //!
 //! | file in the log's directory | contents |
 //! |---|---|
@@ -24,7 +25,8 @@ const HOME_FILE: &str = ".milena_home";
 const MARKER_FILE: &str = ".milena_new_log";
 const META_PROPERTIES: &str = "meta.properties";
 
-/// Writes the marker file if the log has no segment yet or is not the log of the last run. Call it before opening the log.
+/// Writes `.milena_new_log` if the log has no segment yet, or if the last run may have used a different log. Call it before
+/// opening the log.
 pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) -> anyhow::Result<()> {
     let entries = match disk.list(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -67,8 +69,8 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
             is_other => is_other != Some(None),
         };
         if unless_broken(disk.replace(&id_file, meta_file_id.as_bytes(), true))?.is_none() && exists {
-            // The file could not be replaced, so truncate it, which needs no disk space. Its old id would make the earlier
-            // metadata volume look current, but an empty file matches no volume.
+            // The file could not be replaced, so truncate it, which needs no disk space. If the file kept its old id, a later
+            // startup could accept the previous metadata volume as up to date. An empty file matches no volume.
             let emptied = disk
                 .open(&id_file, Open::Existing)
                 .and_then(|file| file.set_len(0).and_then(|()| file.sync()));

@@ -51,7 +51,7 @@ pub(super) enum Action {
     Reply { call_id: CallId, reply: ControllerReply, offset: Offset },
     /// Publish a new image to the broker.
     Publish(Arc<MetadataImage>),
-    /// The leader or the information about it changed.
+    /// The leader changed, or another field of [`QuorumLeader`] did.
     LeaderChanged,
 }
 
@@ -69,11 +69,12 @@ pub(super) struct Node {
     pub(super) dir: LogDir,
     pub(super) log: MetadataLog,
     pub(super) raft: Raft,
-    /// Committed records only.
+    /// Builds the metadata image from committed records only.
     loader: MetadataLoader,
     /// The controller, while this node is the active controller.
     pub(super) controller: Option<Controller>,
-    /// End offset of the first batch of this node's epoch. The controller becomes active once it is committed.
+    /// End offset of the first batch that this node wrote as the leader of the current epoch. The controller becomes active once
+    /// that batch is committed.
     activate_at: Option<Offset>,
     election_file: ElectionFile,
     pending_replies: VecDeque<PendingReply>,
@@ -210,7 +211,8 @@ impl Node {
         Ok(())
     }
 
-    /// Flushes the appended records. Publishes the records that this commits and sends their responses.
+    /// Flushes the appended records. If the flush commits records, publishes the new image and sends the responses that waited
+    /// for the commit.
     pub(super) fn flush(&mut self, now: Timestamp) -> anyhow::Result<()> {
         if self.log.is_dirty() {
             self.log.flush(now)?;

@@ -19,11 +19,11 @@ use super::wire;
 use crate::config::Config;
 use crate::config::dialer;
 
-/// The feature whose supported levels are requested from a new voter.
+/// The leader asks a new voter which levels of this feature it supports.
 const KRAFT_VERSION: &str = "kraft.version";
 /// Maximum number of in-flight requests on one connection.
 const IN_FLIGHT_MAX: usize = 8;
-/// Maximum number of replicas whose last failure is stored to avoid logging it repeatedly.
+/// Maximum number of replicas whose last failure is stored. A stored failure is not logged again.
 const FAILURES_MAX: usize = 64;
 
 /// Selects the connection: `Fetch` for Fetch and FetchSnapshot, `Control` for all other requests.
@@ -141,7 +141,8 @@ impl Peers {
         Ok(match request {
             PeerRequest::Vote(request) => {
                 let wire_request = wire::vote_request(&request, cluster);
-                // A replica that does not support pre-votes must not mistake a pre-vote for a vote.
+                // Pre-votes need version 2 of Vote (API key 52). With an older version, the replica would treat a pre-vote as a
+                // real vote.
                 let known = connection.versions().highest(52, 2..=2);
                 if request.pre_vote && known.is_none() {
                     let address = connection.address().to_owned();

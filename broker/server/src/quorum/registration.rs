@@ -50,7 +50,7 @@ pub(super) fn settings(config: &Config, cluster_id: &str, voters: &VoterSet) -> 
     }
 }
 
-/// Fails if the cluster has finalized a feature level that this version can neither implement nor safely ignore.
+/// Checks that this Milena version implements, or can safely ignore, every feature level that the cluster has finalized.
 pub(super) fn check(image: &MetadataImage) -> anyhow::Result<()> {
     for (name, level) in image.features() {
         ensure!(

@@ -175,8 +175,8 @@ fn parse(contents: Bytes, position: &mut usize) -> anyhow::Result<Snapshot> {
     if is_complete { Ok(snapshot) } else { Err(anyhow!("the snapshot has no footer")) }
 }
 
-/// Reads the timestamp of the last covered log batch from the first bytes of a snapshot. Returns 0 if they contain no valid
-/// header.
+/// Returns the timestamp of the last log batch that a snapshot covers. `first` holds the first bytes of the snapshot file.
+/// Returns 0 if these bytes contain no valid header.
 pub(super) fn last_contained(first: Bytes) -> Timestamp {
     let batch = batches(first).next().and_then(Result::ok);
     let records = batch.and_then(|batch| control_records(&batch).ok()).unwrap_or_default();

@@ -76,7 +76,7 @@ pub(super) struct Snapshots {
     files: BTreeMap<(Offset, LeaderEpoch), File>,
     /// Bytes of the log that no snapshot covers.
     uncovered_bytes: u64,
-    /// Start time of the last snapshot, or of the process if it has not started a snapshot yet.
+    /// The time when the last snapshot was started. Before the first snapshot of this process, the time of startup.
     last_begun: Timestamp,
 }
 

@@ -53,8 +53,8 @@ pub(super) fn to_record(voters: &VoterSet) -> VotersRecord {
     VotersRecord { version: 0, voters: voters.voters.iter().map(voter).collect() }
 }
 
-/// Returns the voter set at the start of the log. It comes from the snapshot if present, otherwise from the static configuration,
-/// otherwise (for an empty log) from the initial controllers.
+/// Returns the voter set at the start of the log. The snapshot's voters (`recorded`) take precedence, then the static voters of
+/// the configuration. If neither exists and the log is empty, returns the initial controllers.
 pub(super) fn first(config: &Config, recorded: VoterSet, dir: (&str, Uuid), is_empty: bool) -> VoterSet {
     if !recorded.voters.is_empty() {
         return recorded;
@@ -126,7 +126,8 @@ pub(crate) fn is_alone(config: &Config) -> bool {
     }
 }
 
-/// Returns true if `address` refers to this node's controller listener, by loopback, advertised or bind host.
+/// Returns true if `address` refers to this node's controller listener. The host may be a loopback address, the advertised host
+/// or the bind host.
 fn is_own(own: &Listener, address: &Address) -> bool {
     let host = &*address.host;
     let is_here = matches!(host, "localhost" | "127.0.0.1" | "::1");

@@ -160,7 +160,8 @@ pub(crate) fn from_fetch_request(request: fetch::FetchRequest, version: i16) -> 
             offset: Offset(partition.fetch_offset),
             epoch: LeaderEpoch(partition.last_fetched_epoch),
         },
-        // Before version 18 the fetcher does not send its high watermark, so the leader never responds early to update it.
+        // Before version 18 the fetcher does not send its high watermark, so use the maximum. The leader then never responds
+        // early only to send a newer high watermark.
         high_watermark: if version >= 18 { Offset(partition.high_watermark) } else { Offset(i64::MAX) },
         wait_ms_max: i64::from(request.max_wait_ms),
     })

@@ -1,8 +1,9 @@
 //! One partition on this broker: its log, its replica state, and the requests that wait for it.
 //!
-//! An append runs plan -> append -> apply under one short lock, which is never held across an await. Reads take no lock. After
-//! each change, the high watermark and the leadership are published in a watch channel. Called by `api/`, the coordinators and
-//! [`crate::replica::registry`]. If `flush.messages` requires it, `flush` syncs records before they are acknowledged.
+//! An append has three steps: plan it, write it to the log, and apply it to the replica state. All three run under one lock,
+//! which is held briefly and never across an await. Reads take no lock. After each change, the high watermark and the leadership
+//! are published in a watch channel. Called by `api/`, the coordinators and [`crate::replica::registry`]. If `flush.messages`
+//! requires it, `flush` syncs records before they are acknowledged.
 //!
 //! Invariant: the replica state matches the contents of the log. Only the log applies batches to the state (see `producers`), and
 //! every log error is handled by `failure`.
@@ -71,7 +72,7 @@ pub(crate) struct Progress {
     pub(crate) log_end: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) is_leader: bool,
-    /// Leader only: the first epoch of the current continuous leadership.
+    /// Leader only: the epoch since which this replica has been the leader without interruption.
     pub(crate) led_since: Option<LeaderEpoch>,
     /// True if another replica is the leader.
     pub(crate) is_follower: bool,
@@ -118,7 +119,7 @@ pub(crate) struct Partition {
     log: ArcSwap<Log>,
     dir: ArcSwap<LogDir>,
     future: Mutex<Option<moving::Future>>,
-    /// True while a flush runs for requests that wait for a sync. Changed only under the `state` lock.
+    /// True while a background flush is syncing records that requests are waiting for. Changed only under the `state` lock.
     is_flushing: AtomicBool,
     state: Mutex<Replica>,
     config: ArcSwap<TopicConfig>,
@@ -132,8 +133,8 @@ pub(crate) struct Partition {
     flushed_at: AtomicI64,
     /// Bytes that log recovery would have to read after a crash, as of the last check.
     unchecked_bytes: AtomicU32,
-    /// True once the directory name may belong to another log. The lock is held while files are created, renamed or deleted,
-    /// except by appends.
+    /// True once this partition has given up its directory, whose name another log may then reuse. Every operation except an
+    /// append holds this lock while it creates, renames or deletes files.
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
     failures: failure::Failures,
@@ -168,8 +169,9 @@ impl Partition {
         self.append_batch(self.lock(), batch, origin, now).map_err(reject)
     }
 
-    /// Returns the verification guard for the first batch of a transaction, which has this `sequence`. The append must present
-    /// the guard after the coordinator has verified the transaction. Returns `None` if a transaction is already open.
+    /// Returns the verification guard for the first batch of a transaction. `sequence` is the sequence number of that batch.
+    /// After the coordinator has verified the transaction, the caller must pass the guard to the append. Returns `None` if a
+    /// transaction is already open.
     pub(crate) fn guard(
         &self,
         producer: (ProducerId, ProducerEpoch),
@@ -272,8 +274,8 @@ impl Partition {
         self.close_if_appends_keep_failing(state, appended, now)
     }
 
-    /// Builds the result for a duplicate batch. As in Kafka, it has the timestamp of the first attempt, regardless of the topic's
-    /// timestamp type.
+    /// Builds the result for a duplicate batch. As in Kafka, the result has the timestamp of the original batch, regardless of
+    /// the topic's timestamp type.
     fn duplicate(
         &self,
         batch: &milena_core::partition::BatchMetadata,
@@ -377,7 +379,8 @@ impl Partition {
             held_from: state.held_from(),
             has_failed: false,
         };
-        // Subscribers read the value before they wait, so skipping the notification when there are no receivers loses no update.
+        // Notify only if there are subscribers. A later subscriber misses nothing, because it reads the current value before it
+        // waits.
         let is_watched = || self.progress.receiver_count() > 0;
         self.progress.send_if_modified(|published| {
             progress.has_failed = published.has_failed;
@@ -385,7 +388,8 @@ impl Partition {
         });
     }
 
-    /// Returns the last stable offset, raised to the log start offset because an open transaction can begin below it.
+    /// Returns the last stable offset, but at least the log start offset. An open transaction can begin below the log start
+    /// offset.
     fn last_stable_offset(&self, state: &Replica) -> Offset {
         let (stable, committed) = (state.last_stable_offset(), state.high_watermark());
         if stable < committed { stable.max(self.log().start_offset()).min(committed) } else { stable }

@@ -82,7 +82,7 @@ struct Inner {
     assignments: Assignments,
     lost: LostLogs,
     moves: Moves,
-    /// Serializes changes.
+    /// Held while the set of local partitions or their checkpoints change, so that only one change runs at a time.
     changes: Mutex<()>,
     producer_ids: ProducerIds,
     pending_deletes: PendingDeletes,
@@ -99,7 +99,7 @@ struct HostedPartitions {
     image: MetadataImage,
     by_id: imbl::HashMap<TopicId, Arc<HostedTopic>>,
     by_name: imbl::HashMap<ByteString, Arc<HostedTopic>>,
-    /// True if an offline replica was reopened in the current change.
+    /// True if an offline replica was reopened during the current `change_hosted` call.
     has_reopened: bool,
 }
 
@@ -139,8 +139,8 @@ impl Partitions {
         })))
     }
 
-    /// Stores the broker epoch of this run, or its pending registration, in the log directories. The write continues in the
-    /// background if the future is dropped.
+    /// Writes the run marker to the log directories. The marker holds this process's broker epoch or its pending registration.
+    /// The write continues in the background if the future is dropped.
     pub(crate) fn mark_run(&self, run: BrokerRun) -> impl Future<Output = ()> + use<> {
         let partitions = self.clone();
         let marked = crate::runtime::task::spawn_blocking(move || {
@@ -149,7 +149,8 @@ impl Partitions {
         async move { marked.await.unwrap_or_default() }
     }
 
-    /// Returns the previous run if none of its writes were lost. Returns `None` after a machine crash.
+    /// Returns the run marker of the previous broker process, if all writes of that process were preserved. Returns `None` after
+    /// a machine crash.
     pub(crate) fn last_run(&self) -> Option<BrokerRun> {
         self.0.dirs.last_run()
     }
@@ -238,7 +239,8 @@ impl Partitions {
         self.0.delete(&removed);
     }
 
-    /// Opens the partitions of `topic` that are assigned to this broker, updates the open ones, and removes the others.
+    /// Opens or updates each partition of `topic` that is assigned to this broker. Moves partitions that are no longer assigned
+    /// to `removed`.
     fn host(&self, hosted: &mut HostedPartitions, topic: &TopicImage, removed: &mut Vec<Arc<Partition>>) {
         let mut partitions =
             hosted.by_id.get(&topic.id).map(|topic| HostedTopic::clone(topic)).unwrap_or_default();

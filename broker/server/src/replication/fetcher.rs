@@ -2,8 +2,8 @@
 //!
 //! [`Followers::apply`] is called once per new image, after the partitions have applied it. A log that could not be opened at
 //! that time is followed once it opens. A fetcher is a task with one connection to the leader's inter-broker listener, and it
-//! stops when it has no partitions left. The partition checks each of the fetcher's log changes under its lock, against the
-//! leader epoch.
+//! stops when it has no partitions left. Before a fetcher changes a log, the partition takes its lock and checks that the
+//! fetcher's leader epoch is still current.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

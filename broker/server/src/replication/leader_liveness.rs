@@ -33,7 +33,7 @@ const LISTING_PERIOD: Duration = Duration::from_secs(5);
 pub(crate) struct LeaderLiveness(watch::Sender<BTreeMap<NodeId, Instant>>);
 
 impl LeaderLiveness {
-    /// Records that the connection to a leader broke or could not be opened. Repeated calls keep the first time.
+    /// Records that the connection to a leader broke or could not be opened. Repeated calls keep the timestamp of the first call.
     pub(crate) fn lost(&self, leader: NodeId) {
         self.0.send_modify(|lost| {
             lost.entry(leader).or_insert_with(Instant::now);
@@ -50,8 +50,8 @@ impl LeaderLiveness {
         is_listed(&self.0.borrow(), node, Instant::now())
     }
 
-    /// Waits until each unreachable leader is fenced or reachable again, so that clients can rely on the metadata. Has a time
-    /// limit.
+    /// Waits until each unreachable leader is fenced or reachable again, so that clients can rely on the metadata. Waits at most
+    /// [`CONFIRMATION_TIMEOUT`] for each leader.
     pub(crate) async fn wait_for_confirmation(&self, quorum: &QuorumHandle) {
         let mut lost = self.0.subscribe();
         loop {
@@ -69,8 +69,8 @@ impl LeaderLiveness {
     }
 }
 
-/// Returns the deadline for confirming the unreachable leaders that are still active in `image`, or `None` if there is nothing to
-/// wait for.
+/// Returns the time until which to wait for the controller to fence the unreachable leaders. Returns `None` if that time has
+/// passed, or if none of these leaders is still active in `image`.
 fn confirmation_deadline(
     lost: &BTreeMap<NodeId, Instant>,
     image: &MetadataImage,

@@ -142,8 +142,8 @@ impl Connections {
 }
 
 impl State {
-    /// Signals the excess connections to close, longest idle first. Connections that were already signalled count towards the
-    /// excess.
+    /// Signals the excess connections to close, longest idle first. Connections that are already closing reduce the number to
+    /// signal.
     fn end_excess(&self) {
         let excess = self.counts.excess();
         if excess == 0 {

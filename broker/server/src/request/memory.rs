@@ -1,8 +1,8 @@
 //! Limits on the memory that requests and responses hold, across all connections.
 //!
 //! A request is charged for the buffer space that it uses as it arrives, never for its declared size. The charge lasts until its
-//! response is sent. Partially received requests would deadlock when the pool is empty, so one request at a time may exceed the
-//! pool. Requests therefore hold at most the pool size plus `socket.request.max.bytes`.
+//! response is sent. If partially received requests used up the pool, they would wait for each other forever. One request at a
+//! time may therefore exceed the pool. In total, requests hold at most the pool size plus `socket.request.max.bytes`.
 //!
 //! The size of a response is known only after it is built, so the response limit is soft. While finished responses hold more than
 //! [`ResponseMemory`] allows, no further request starts. File slices use no memory and are not counted.
@@ -17,7 +17,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 /// Number of bytes that one permit represents.
 const PERMIT_BYTES: usize = 1024;
 
-/// The memory pool for requests, and a single permit to exceed it.
+/// The memory pool for requests, and a permit that lets one request at a time exceed the pool size.
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
     pool: Arc<Semaphore>,
@@ -70,7 +70,7 @@ impl RequestMemory {
     }
 }
 
-/// Keeps the count of waiting requests incremented until it is dropped.
+/// A guard that counts one request as waiting for memory until the guard is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl<'a> Waiting<'a> {

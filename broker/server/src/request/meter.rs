@@ -1,7 +1,7 @@
 //! Measures the processing time of a connection, and stores the time until which it is muted.
 //!
-//! A connection's task reads, handles and writes for one client, so the duration of its polls is the client's CPU usage. Each
-//! response charges the time that has accumulated since the previous charge.
+//! A connection's task reads, handles and writes for one client, so the duration of its polls is the client's CPU usage. With
+//! each response, the time used since the previous charge is charged to the client's quota.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};

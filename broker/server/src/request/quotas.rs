@@ -122,8 +122,8 @@ impl Quotas {
         self.fetched.take(context, bytes as f64)
     }
 
-    /// Charges a request's processing time, and its bytes if it is a Produce. `throttle_time_ms` is the field of the response,
-    /// which a handler or the controller may already have set. Mutes the connection for the longest of these throttle times.
+    /// Charges a request's processing time, and its bytes if it is a Produce. `field` is the response's `throttle_time_ms`, which
+    /// a handler or the controller may already have set. Mutes the connection for the longest of these throttle times.
     pub(crate) fn throttle(
         &self,
         context: &RequestContext,

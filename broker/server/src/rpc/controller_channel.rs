@@ -3,9 +3,9 @@
 //! If the local controller is active, the request goes directly to the same handler that serves network requests. Otherwise it
 //! goes to the leader's controller listener. The host name is resolved on every connection attempt, because pod addresses change.
 //!
-//! NOT_CONTROLLER, a refused connection and a lost connection are retried until the caller's timeout expires: immediately if a
-//! new leader is known, otherwise after a pause. A request may therefore be executed despite an error, or executed twice, as with
-//! Apache Kafka's `NodeToControllerRequestThread`.
+//! NOT_CONTROLLER, a refused connection and a lost connection are retried until the caller's timeout expires. The retry is
+//! immediate if a new leader is known; otherwise it follows a pause. A request may therefore be executed despite an error, or
+//! executed twice, as with Apache Kafka's `NodeToControllerRequestThread`.
 //!
 //! A channel has one connection, and responses arrive in order. A caller that must not wait behind other requests creates a
 //! separate connection with [`ControllerChannel::with_separate_connection`].

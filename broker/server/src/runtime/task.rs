@@ -2,7 +2,7 @@
 //! that can be paused and killed.
 //!
 //! All other code spawns tasks and blocks only through these functions. Work that must run as long as the process is spawned with
-//! [`spawn_essential`] or wrapped with [`report_panic`], together with a name under which `/livez` reports its panic. Every panic
+//! [`spawn_essential`] or wrapped with [`report_panic`]. Both take a name, which `/livez` shows if the work panics. Every panic
 //! is logged and counted (see `logging`).
 
 use std::io;

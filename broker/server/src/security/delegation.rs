@@ -1,5 +1,5 @@
 //! Delegation token secrets. A token's secret is its id, signed with `delegation.token.secret.key`. No metadata record contains
-//! it.
+//! the secret.
 //!
 //! A client authenticates with a token through SCRAM, with the secret as the password. Hashing the password takes milliseconds,
 //! so the result is cached.

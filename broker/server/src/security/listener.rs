@@ -242,7 +242,7 @@ fn check_names(
     let (old, new) = (&before.subject, &after.subject);
     ensure!(
         old == new || is_allowed("ssl.allow.dn.changes"),
-        "the subject changes from {old} to {new}, and ssl.allow.dn.changes is false"
+        "the certificate subject changes from {old} to {new}, and ssl.allow.dn.changes is false"
     );
     let lost: Vec<&str> =
         before.names.iter().filter(|name| !after.names.contains(name)).map(String::as_str).collect();

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use super::CHECK_INTERVAL;
 use crate::runtime::task;
 
-/// Minimum time between two fetches that unknown keys trigger.
+/// Tokens with an unknown key trigger at most one fetch in this interval.
 const ON_DEMAND_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// Maximum time that an authentication waits for a fetch.
 const WAIT_MAX: Duration = Duration::from_secs(10);

@@ -1,9 +1,9 @@
 //! A listener's SASL settings: the mechanisms, the PLAIN users, and this node's own credentials.
 //!
 //! A node authenticates to other nodes with the `username` and `password` of its JAAS entry. The controller and inter-broker
-//! listeners also accept this name and password for SCRAM while the user has no stored credential. Stored credentials are part of
-//! the metadata, and controllers must authenticate to each other before they can fetch the metadata. All other listeners accept
-//! stored SCRAM credentials only.
+//! listeners also accept this name and password for SCRAM while the user has no stored credential. This fallback is needed
+//! because stored credentials are part of the metadata, which controllers can fetch only after they have authenticated to each
+//! other. All other listeners accept stored SCRAM credentials only.
 //!
 //! Source: `JaasContext`, `ChannelBuilders` and `PlainServerCallbackHandler` of Apache Kafka.
 

@@ -1,4 +1,5 @@
-//! One share partition during one leadership. Its task loads the state, then persists changes and expires acquisition locks.
+//! A share partition, which exists only while this broker continuously leads the topic partition. Its task loads the state, then
+//! persists changes and expires acquisition locks.
 //!
 //! One write is in flight at a time, and it contains all changes since the previous write. If a write fails, the share partition
 //! stops as if the leader had changed: its callers get an error, and the next fetch loads the persisted state.
@@ -15,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Shares;
 use crate::replica::partition::{self, Isolation, Partition, Progress};
 
-/// The pause before a failed load is reported, because clients fetch again immediately.
+/// The pause before a failed load is reported. It limits the retry rate, because clients fetch again immediately after an error.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The availability of records, which fetches wait on.
@@ -37,7 +38,7 @@ pub(super) struct LeaderSharePartition {
     leadership: Progress,
     /// `None` while loading and after the share partition has stopped.
     state: Mutex<Option<SharePartition>>,
-    /// The number of persisted changes and, once stopped, the error for the changes that were not persisted.
+    /// The number of persisted changes, and the error for all other changes. The error is set when the share partition stops.
     stored: watch::Sender<(u64, Option<ErrorCode>)>,
     wake: Notify,
     started: Instant,
@@ -149,8 +150,8 @@ impl LeaderSharePartition {
         }
     }
 
-    /// Loads the state and returns its epoch. An initial start offset is persisted immediately; otherwise the next leader would
-    /// choose a later one.
+    /// Loads the state and returns its epoch. If no start offset is stored yet, chooses one and persists it immediately. Without
+    /// that write, the next leader would choose a later start offset.
     async fn load(&self, shares: &Shares) -> Result<i32, ErrorCode> {
         let settings = shares.settings(&self.key.group);
         let mut stored = shares.persister.read(&self.key, self.leadership.leader_epoch).await?;

@@ -1,4 +1,5 @@
-//! Compaction of one partition: planning and running a cleaning. Reads and appends continue during a cleaning.
+//! Compaction of one partition: plans and runs a cleaning, which is one pass of the log cleaner over the log. Reads and appends
+//! continue during a cleaning.
 
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -138,8 +139,8 @@ impl Partition {
         facts.collect()
     }
 
-    /// Flushes the records that will be cleaned. The recovery point must be stored before the cleaning, because afterwards lost
-    /// data cannot be distinguished from a compaction gap.
+    /// Flushes the records that will be cleaned. The recovery point must be stored before the cleaning, because compaction leaves
+    /// gaps in the offsets, and recovery cannot distinguish such gaps from lost data.
     pub(crate) fn prepare_cleaning(&self) -> Result<(), Failure> {
         self.flush()
     }
@@ -152,12 +153,12 @@ impl Partition {
         limits: TableLimits,
         pace: &mut CleanerThrottle<'_>,
     ) -> Result<Option<CompactionStats>, Failure> {
-        // Do not compact during a move. The future log may already have a value, and compaction could remove the value's
-        // tombstone before the tombstone is copied.
+        // Do not compact during a move. The future log (the copy in the target directory) may already have a record. If
+        // compaction removed that record's tombstone before it is copied, the future log would keep the deleted record.
         if self.future_dir().is_some() {
             return Ok(None);
         }
-        // No move starts during a cleaning, but the plan may refer to the log from before an earlier move.
+        // No move starts during a cleaning, but a move may have replaced the log after the plan was made.
         let log = self.log.load_full();
         if !log.segments().iter().any(|segment| segment.base_offset == plan.dirty.end) {
             return Ok(None);
@@ -168,8 +169,8 @@ impl Partition {
         }
     }
 
-    /// Handles a cleaning error. Marks the log as uncleanable if the error is permanent and leaves the log open, because every
-    /// later cleaning would fail in the same way.
+    /// Handles a cleaning error. If the log is still open after a permanent error, marks it as uncleanable, because every later
+    /// cleaning would fail in the same way.
     fn cleaning_failed(&self, log: &Log, error: &StorageError) -> Failure {
         let failure = self.handle(log, error);
         if failure == Failure::Undone && !error.is_transient() {
@@ -232,8 +233,8 @@ impl Partition {
         }
     }
 
-    /// Runs `work`, which accesses files in the log's directory by name. Returns `None` instead if the directory may now belong
-    /// to another log.
+    /// Runs `work`, which accesses files in the log's directory by name. Skips `work` and returns `None` if this partition has
+    /// given up the directory, because another log may now use the same path.
     pub(super) fn with_dir_lock<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
         let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
         if *is_retired { Ok(None) } else { work().map(Some) }

@@ -49,7 +49,7 @@ pub(crate) struct CloseCause {
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     close_cause: OnceLock<CloseCause>,
-    /// The time of the first undone append after the last successful append, or 0 if there is none.
+    /// The time since which every append has failed with [`Failure::Undone`], or 0 if appends are not failing.
     undone_since: AtomicI64,
     /// True if an error was logged since the last successful change. Further errors are then not logged.
     has_logged: AtomicBool,
@@ -133,7 +133,7 @@ impl Partition {
         since != 0 && now().ms_since(Timestamp(since)) >= UNDONE_MS_MAX
     }
 
-    /// Closes a replica whose log is intact but which must not continue.
+    /// Closes the replica for `reason`, without marking its log as damaged.
     pub(crate) fn close_for(&self, reason: &str) -> Failure {
         self.close_after_failure(CloseCause { message: reason.to_owned(), is_damage: false })
     }
@@ -153,7 +153,8 @@ impl Partition {
         self.failures.inherited.get_or_init(|| (count, now()));
     }
 
-    /// Returns the number of inherited failures, or 0 if the replica has recovered since.
+    /// Returns the number of consecutive failures before this log was opened, or 0 once it has been open for
+    /// `RECOVERED_AFTER_MS`.
     pub(crate) fn recent_failures(&self) -> u32 {
         let inherited = self.failures.inherited.get();
         inherited

@@ -53,7 +53,8 @@ impl Partition {
     pub(crate) fn flush_if_old(&self) -> Result<(), Failure> {
         let flushed_at = Timestamp(self.flushed_at.load(Ordering::Relaxed));
         let is_finished = self.log().recovery_point() < self.log().active_base_offset();
-        // A checkpoint may already have synced the held records without releasing them.
+        // Flush even if a checkpoint has already synced the held records. A checkpoint does not wake the appends that wait for
+        // them.
         let is_held = self.progress().held_from.is_some();
         let is_old = || now().ms_since(flushed_at) >= self.config.load().flush_ms;
         if is_finished || is_held || self.log().durable_end() < self.log().end_offset() && is_old() {
@@ -62,8 +63,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Starts a background flush unless one is running. A running flush repeats until no records are held. The caller must hold
-    /// the state lock.
+    /// Starts a background flush unless one is running. A running flush repeats until no append waits for a sync. The caller must
+    /// hold the state lock.
     pub(super) fn begin_flush(self: &Arc<Self>, _state: &Replica) {
         if !self.is_flushing.swap(true, Ordering::Relaxed) {
             let partition = self.clone();

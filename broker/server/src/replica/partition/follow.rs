@@ -1,7 +1,7 @@
 //! The follower side of a partition: appends the leader's batches unchanged and truncates records that the leader does not have.
 //!
-//! Only the fetchers ([`crate::replication::fetcher`]) call it, and each call names a leader epoch. The call changes nothing if
-//! the replica has since become the leader or follows in another epoch.
+//! Only the fetchers ([`crate::replication::fetcher`]) call this module, and each call passes a leader epoch. The call changes
+//! nothing if the replica has since become the leader or follows in another epoch.
 
 use std::collections::VecDeque;
 
@@ -65,7 +65,7 @@ impl Partition {
     ) -> Result<Position, StepError> {
         let offset = fetched.offset;
         let appended = self.append_unsynced(fetched, epoch);
-        // Flush even if the append was rejected, because the error also reports the log end offset.
+        // Flush even if the append was rejected. The error also gives the fetcher the log end offset as its next fetch offset.
         let is_due = self.log().end_offset() - self.log().durable_end() >= self.config.load().flush_messages;
         if is_due && let Err(failure) = self.flush() {
             let last_epoch = self.log().epoch_of(offset + -1).unwrap_or(LeaderEpoch::NONE);
@@ -98,7 +98,7 @@ impl Partition {
         self.position().ok_or(StepError::Failed)
     }
 
-    /// Returns the error for a rejected step. The error tells the fetcher to retry the step, unless the log is closed.
+    /// Returns the error for a rejected append or truncation. The error tells the fetcher to retry, unless the log is closed.
     pub(crate) fn rejected(&self) -> StepError {
         step_error(Failure::Undone, self.position())
     }
@@ -109,7 +109,7 @@ impl Partition {
     }
 
     /// Resolves `target` to an offset. Also returns the log end offset after the truncation. The caller must lower the
-    /// checkpoints to that offset before it calls [`Partition::truncate_as_follower`].
+    /// checkpoints to that log end offset before it calls [`Partition::truncate_as_follower`].
     pub(crate) fn plan_truncation(
         &self,
         epoch: LeaderEpoch,
@@ -184,7 +184,7 @@ impl Partition {
     }
 }
 
-/// Converts a log failure to a fetcher error. An undone step is retried from `position`.
+/// Converts a log failure to a fetcher error. If the log is unchanged, the fetcher retries from `position`.
 fn step_error(failure: Failure, position: Option<Position>) -> StepError {
     match failure {
         Failure::Undone => position.map_or(StepError::Failed, StepError::Rejected),

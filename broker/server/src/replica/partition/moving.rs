@@ -80,7 +80,8 @@ impl Partition {
         let log = Log::open(disk.clone(), path, log_config(&config), opening)?;
         if !is_resumed {
             dir::write_topic_id(&**disk, path, self.topic_id)?;
-            // Sync the topic id now. Even an empty copy has a start offset, which another topic must not inherit.
+            // Sync the topic id now. Without the id, another topic with the same name could inherit the copy's start offset,
+            // which even an empty copy has.
             dir::sync_topic_id(&**disk, path)?;
         }
         if log.end_offset() > self.log().end_offset() {
@@ -198,8 +199,9 @@ impl Partition {
         Ok(Some(log_dir))
     }
 
-    /// Renames the copy to the log's name, opens it there, and renames the old log to `deleted`. After an error, both keep their
-    /// previous names. A crash between the renames leaves two logs; the metadata then points to the directory of the copy.
+    /// Renames the copy to the log's name, opens it there, and renames the old log to `deleted`. After an error, the copy and the
+    /// old log keep their previous names. A crash between the renames leaves two logs; the metadata then points to the directory
+    /// of the copy.
     fn swap_dirs(
         &self,
         disk: &Arc<dyn Disk>,

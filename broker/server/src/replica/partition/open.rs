@@ -39,8 +39,9 @@ pub(crate) struct PartitionParams<'a> {
     pub(crate) has_topic_id: bool,
 }
 
-/// A checkpoint syncs the active segment once recovery would have to read this many of its bytes after a crash. The sync shortens
-/// that recovery. A log that grew by this much since the previous check is skipped, because the sync would stall its producers.
+/// Threshold for the bytes of the active segment that recovery would have to read after a crash. At this threshold, a checkpoint
+/// syncs the segment to shorten the recovery. A log that grew by this much since the previous check is skipped, because the sync
+/// would stall its producers.
 const CHECKPOINT_BYTES: u32 = 16 << 20;
 
 impl Partition {
@@ -49,7 +50,7 @@ impl Partition {
         self.log().has_lost_batches()
     }
 
-    /// See [`Log::forget_lost_batches`].
+    /// See [`Log::clear_lost_batches`].
     pub(crate) fn forget_lost_batches(&self) -> Result<(), StorageError> {
         self.log().clear_lost_batches().inspect_err(|error| _ = self.dir().health.report(error))
     }

@@ -16,10 +16,10 @@ pub(crate) struct ReadRequest {
     /// The epoch of the reader's last record, or -1 if not provided.
     pub(crate) last_fetched_epoch: LeaderEpoch,
     pub(crate) bytes_max: usize,
-    /// Return the first batch even if it exceeds `bytes_max`.
+    /// Whether to return the first batch even if it exceeds `bytes_max`.
     pub(crate) at_least_one: bool,
     pub(crate) isolation: Isolation,
-    /// Reject the read if this replica is a follower.
+    /// Whether to reject the read if this replica is a follower.
     pub(crate) leader_only: bool,
 }
 
@@ -72,7 +72,8 @@ impl Partition {
     /// Reads batches. Never waits for an append.
     pub(crate) fn read(&self, request: &ReadRequest) -> Result<Read, ErrorCode> {
         self.dir.load().health.check_read()?;
-        // Load the progress before the log, so that the log contains every aborted transaction below the last stable offset.
+        // Read the last stable offset first. The log is read afterwards, so it contains every aborted transaction below that
+        // offset.
         let progress = self.progress();
         if progress.has_failed {
             return Err(ErrorCode::KafkaStorageError);

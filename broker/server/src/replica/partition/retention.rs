@@ -38,7 +38,7 @@ impl Partition {
         // Read this offset before the flush. If a segment rolls concurrently, the flush does not sync the new producer snapshot.
         let active = self.log().active_base_offset();
         let flushed = flush();
-        // On a full disk, delete even if the flush failed, because only the deletion can free space for the flush.
+        // On a full disk, delete even if the flush failed, because a flush cannot succeed until the deletion has freed space.
         let can_delete = flushed.is_ok() || self.dir().health.is_full();
         (if can_delete { active } else { active.min(self.recovery_point()) }, flushed)
     }
@@ -61,7 +61,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Returns the log start offset that results from deleting the records below `requested`. -1 means the high watermark.
+    /// Returns the log start offset that results from deleting the records below `requested`. If `requested` is -1, uses the high
+    /// watermark.
     pub(crate) fn plan_new_start(&self, requested: Offset) -> Result<Offset, ErrorCode> {
         let config = self.config.load();
         self.lock().plan_new_start(requested, config.cleanup_compact && !config.cleanup_delete)

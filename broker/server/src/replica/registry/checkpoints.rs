@@ -1,8 +1,8 @@
 //! The checkpoint files of a log directory: recovery points, log start offsets, high watermarks and cleaner offsets.
 //!
-//! A line identifies its partition by name, without the topic id, so it must never outlive the records that it describes. Before
-//! a log is created, moved into the directory or truncated, its lines are removed or lowered and the files are written. If that
-//! write fails, the log is not changed.
+//! A line identifies its partition by name, without the topic id. An outdated line would be applied to other records under the
+//! same name, so it must not stay on disk. Before a log is created, moved into the directory or truncated, its lines are removed
+//! or lowered and the files are written. If that write fails, the log is not changed.
 //!
 //! The directory keeps all lines in memory. The lines of an offline or missing log are left unchanged. Nothing is written to a
 //! failed directory.
@@ -41,7 +41,7 @@ impl File {
     }
 
     /// Reads the file. Returns `None` if the recovery point file or the high watermark file is missing or corrupt, because
-    /// callers must detect that.
+    /// callers must distinguish that case from an empty file.
     fn read(self, disk: &dyn Disk, dir_path: &Path) -> Result<Option<Offsets>, StorageError> {
         match self {
             Self::RecoveryPoints => dir::read_recovery_points(disk, dir_path),
@@ -69,7 +69,7 @@ pub(super) struct Checkpoints {
     was_absent: [bool; 4],
     /// True if the file on disk differs from `lines`.
     is_stale: [bool; 4],
-    /// Partitions whose lines were lowered or removed in memory. The files on disk may still have the old lines.
+    /// Partitions whose offsets were lowered or removed in memory. The files on disk may still have the old lines.
     lowered: BTreeSet<PartitionKey>,
 }
 
@@ -114,7 +114,7 @@ impl Checkpoints {
         files.iter().for_each(|file| self.set(*file, &partition.key, file.offset(partition)));
     }
 
-    /// Lowers the lines of a partition that are above `end`.
+    /// Lowers each checkpointed offset of a partition to at most `end`.
     pub(super) fn lower(&mut self, key: &PartitionKey, end: Offset) {
         for file in File::ALL {
             self.set(file, key, self.offset(file, key).unwrap_or(Offset::NONE).min(end));
@@ -160,7 +160,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Writes the files if lines of this partition were lowered or removed. One write covers all such partitions.
+    /// Writes the checkpoint files if this partition's offsets were lowered or removed in memory. The write also stores the
+    /// changes of all other partitions in the directory.
     pub(super) fn write_lowered(&self, disk: &dyn Disk, key: &PartitionKey) -> Result<(), StorageError> {
         let is_lowered = self.checkpoints().lowered.contains(key);
         if is_lowered { self.write_checkpoints(disk, &File::ALL) } else { Ok(()) }

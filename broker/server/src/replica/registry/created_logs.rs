@@ -1,8 +1,8 @@
 //! The `.milena_made` file lists the logs created in a directory since its `replication-offset-checkpoint` was last written. Each
 //! line has a topic id and a partition index.
 //!
-//! A log that is in neither of the two files was never created, because the broker was killed first. The lines are not synced:
-//! they survive a killed process, and they are ignored after a machine crash.
+//! If neither file lists an assigned log, the broker was killed before it created that log. The lines are not synced: they
+//! survive a killed process, and they are ignored after a machine crash.
 
 use std::collections::BTreeSet;
 use std::io;

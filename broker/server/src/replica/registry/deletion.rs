@@ -102,7 +102,7 @@ impl Inner {
         removed.iter().for_each(|partition| partition.dir().checkpoints().remove(&partition.key));
         for dir in self.dirs.online().filter(|dir| removed.iter().any(|partition| partition.is_in(dir))) {
             // Continue after an error: on a full disk, this write succeeds only after the deletion has freed space. Continuing is
-            // safe, because no new log reuses a name while the checkpoint files still have lines for that name.
+            // safe, because a new log with the same name is created only after the old checkpoint lines are removed from disk.
             dir.write_checkpoints(&*self.disk, &File::ALL).ok();
         }
         for partition in removed {
@@ -127,7 +127,7 @@ impl Inner {
     /// Retries renaming the directories of deleted logs. The caller must hold the `changes` lock.
     pub(super) fn rename_deleted(&self, image: &MetadataImage) {
         let is_online = |log: &PendingRename| self.dirs.online().any(|dir| dir.path == log.log_dir);
-        // Skip a replica that was assigned to this broker again, because it has reused the log.
+        // Skip a replica that was assigned to this broker again, because the new replica uses the existing log.
         let is_deleted =
             |log: &PendingRename| self.assignment(image, &(log.topic_id, log.key.index)).is_none();
         // Postpone the rename while a log with the same name is being opened. That log can replace the directory at any moment.

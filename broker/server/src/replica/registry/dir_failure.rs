@@ -1,9 +1,9 @@
 //! Handles the failure of one log directory while the others keep working (KIP-112, KIP-858).
 //!
-//! The directory's logs are taken offline. Waiting and new requests for them get KAFKA_STORAGE_ERROR until the controller has
-//! elected other leaders. Heartbeats report the failure to the controller, which removes the directory from the broker's
-//! registration. If that does not happen within `log.dir.failure.timeout.ms`, the process exits. The directory is examined again
-//! at the next startup.
+//! The directory's logs are taken offline. Requests for these logs, including requests that are already waiting, get
+//! KAFKA_STORAGE_ERROR until the controller has elected other leaders. Heartbeats report the failure to the controller, which
+//! removes the directory from the broker's registration. If that does not happen within `log.dir.failure.timeout.ms`, the process
+//! exits. The directory is examined again at the next startup.
 
 use std::sync::Arc;
 

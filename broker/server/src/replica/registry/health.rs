@@ -81,7 +81,7 @@ impl DirHealth {
         *self.state.borrow() == State::Full
     }
 
-    /// Whether the directory is full, and a probe has confirmed it.
+    /// Whether the directory is full, and the last test write (`probe`) also failed.
     pub(crate) fn stays_full(&self) -> bool {
         self.is_full() && self.has_failed_probe.load(Ordering::Relaxed)
     }

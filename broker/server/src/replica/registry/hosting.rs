@@ -27,7 +27,7 @@ pub(super) struct LogToOpen<'a> {
 /// A high watermark above any log end offset. Storing it marks a log as incomplete.
 pub(super) const BEYOND_ANY_END: Offset = Offset(i64::MAX);
 
-/// How an existing log is opened. The default is the recovery after a kill.
+/// How an existing log is opened. The default values assume that the previous process was killed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Recovery {
     /// True if a clean shutdown closed the log.
@@ -39,7 +39,7 @@ pub(super) struct Recovery {
     /// True if recovery must check the whole log instead of starting at the recovery point.
     pub(super) checks_whole_log: bool,
     pub(super) rebuilds_aborted_index: bool,
-    /// True if no power loss occurred that could explain missing records.
+    /// True if the log should contain everything that was written to it, so that missing records cannot be due to a power loss.
     pub(super) has_kept_writes: bool,
 }
 
@@ -68,7 +68,7 @@ impl LogToOpen<'_> {
         let recovery_point =
             checkpoints.offset(File::RecoveryPoints, key).filter(|_| !recovery.checks_whole_log);
         // Milena leaves gaps between segments only below the recovery point or the cleaner offset. Apache Kafka can leave them
-        // anywhere in a compacted log. Only a power loss can remove the end of a segment.
+        // anywhere in a compacted log. A gap can also mean that the end of a segment was lost, but only after a power loss.
         let may_have_gaps = checkpoints.was_absent(File::RecoveryPoints)
             || self.config.cleanup_compact && (!self.dir.has_power_loss() || recovery.checks_whole_log);
         LogOpenOptions {
@@ -87,8 +87,8 @@ impl LogToOpen<'_> {
 }
 
 impl Inner {
-    /// Chooses the directory for a log that is not open, and counts the log in that directory. Returns `None` if the log is
-    /// offline, may be in a failed directory, or is lost and must not be created yet.
+    /// Chooses the directory for a log that is not open, and increments that directory's log count. Returns `None` in three
+    /// cases: the log is offline, it may be in a failed directory, or it is lost and must not be recreated yet.
     pub(super) fn place(
         &self,
         topic: &TopicImage,
@@ -135,7 +135,7 @@ impl Inner {
         others.any(|node| live_replica(image, assigned, *node).is_some_and(|broker| !broker.is_stopping))
     }
 
-    /// Opens or creates a log. If a directory with its name belongs to another topic, that directory is moved aside.
+    /// Opens or creates a log. If the log's directory exists but has another topic id, first renames it to a `-stray` directory.
     pub(super) fn open_partition(&self, log: &LogToOpen<'_>) -> anyhow::Result<Partition> {
         let (key, topic, log_dir, disk) = (log.key(), log.topic, &log.dir, &*self.disk);
         let path = log_dir.path.join(key.to_string());

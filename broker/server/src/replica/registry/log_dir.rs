@@ -5,7 +5,8 @@
 //! metadata log directory or the last remaining directory fails.
 //!
 //! A new log goes to the directory that the metadata assigns. Without an assignment, it goes to the directory with the fewest
-//! logs that is neither full nor cordoned (KIP-1066). A log that may be in an offline directory is not recreated elsewhere.
+//! logs. Full and cordoned directories are avoided (KIP-1066). A log that may be in an offline directory is not recreated
+//! elsewhere.
 //!
 //! Source: `LogManager` and `Partition.createLogInAssignedDirectoryId` of Apache Kafka.
 
@@ -48,11 +49,12 @@ pub(crate) struct LogDir {
     pub(super) was_online: bool,
     /// The clean shutdown marker of the last run, if it shut down cleanly.
     pub(super) clean_shutdown: Option<CleanShutdown>,
-    /// The last run, if the machine has not restarted since, which means that none of its writes were lost.
+    /// The run marker of the previous broker process. Set only if the machine has not restarted since, so that all writes of that
+    /// process were preserved.
     last_run: Option<BrokerRun>,
     /// True if the last run ended with a machine crash. Logs that were created but never written to may then be missing.
     machine_crashed: bool,
-    /// True while logs may still need recovery from a power loss that happened before this run or an earlier one.
+    /// True while logs may still need recovery from a power loss. The flag survives broker restarts until the logs are recovered.
     has_power_loss: AtomicBool,
     /// True if the last run ended with a clean shutdown that closed every log.
     pub(super) closed_all_logs: bool,
@@ -63,7 +65,8 @@ pub(crate) struct LogDir {
     logs: AtomicUsize,
     /// Directories of future logs (copies for a move) that were found at startup.
     futures: Mutex<Vec<(PartitionKey, PathBuf)>>,
-    /// True if the directory holds a log copy that no move keeps up to date. The next startup must not resume it.
+    /// True if the directory holds a future log that is no longer kept up to date. The next startup must not resume a move from
+    /// that future log.
     pub(super) has_stale_copy: AtomicBool,
     /// Logs in the last run's checkpoint that were not found at startup. `None` if the checkpoint file is missing too.
     missing: Mutex<Option<BTreeSet<PartitionKey>>>,
@@ -175,7 +178,7 @@ impl LogDir {
         self.missing().is_some()
     }
 
-    /// Returns whether a log that was not found existed here in the last run, or `None` if that is unknown.
+    /// For a log that startup did not find, returns whether it existed here in the last run. Returns `None` if that is unknown.
     pub(super) fn had_log(&self, key: &PartitionKey, id: &Key) -> Option<bool> {
         let is_checkpointed = self.missing().as_ref().is_none_or(|missing| missing.contains(key));
         match self.clean_shutdown.is_some() || self.last_run.is_some() {
@@ -257,8 +260,8 @@ impl LogDirs {
         self.all.iter().filter(|dir| dir.is_online())
     }
 
-    /// Chooses the directory for a log that is in no online directory, and counts the log there. Returns `None` while the log may
-    /// be in an offline directory.
+    /// Chooses the directory for a log that was not found in any online directory, and increments the chosen directory's log
+    /// count. Returns `None` while the log may be in an offline directory.
     pub(super) fn place(&self, assigned: Uuid) -> Option<Arc<LogDir>> {
         let assigned_dir = self.online().find(|dir| dir.id == assigned);
         let is_free = || assigned == UNASSIGNED || self.all.iter().all(|dir| dir.is_online());

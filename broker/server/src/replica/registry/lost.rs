@@ -1,11 +1,11 @@
 //! Handles lost logs: their log directory is missing or was emptied.
 //!
 //! An empty log created in place of a lost one would look like a valid replica and could become the leader. The broker therefore
-//! creates it only once it can replicate from another leader, or once this broker is elected to start from an empty log. Until
-//! then the partition is not served here, and the directory may still return.
+//! creates the empty log only when another broker is the leader, or when the controller elects this broker despite the loss.
+//! Until then, this broker does not serve the partition, and the missing directory can still be restored.
 //!
 //! The controller detects missing directories from the registration, but it cannot detect an emptied one. The broker therefore
-//! reports those logs as [`LOST`] before it requests unfencing.
+//! reports the logs of an emptied directory as [`LOST`] before it requests unfencing.
 //!
 //! | directory in the metadata | a log that is not found is lost if |
 //! |---|---|
@@ -17,7 +17,7 @@
 //! | [`CLOSED`] or [`INCOMPLETE`] | all directories of this broker can be read |
 //! | not assigned yet | never, because no log was created |
 //!
-//! A log that is not found, but is not lost according to this table, waits for a failed directory to return.
+//! If a missing log is not lost according to this table, it stays offline until the failed directory is available again.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -32,7 +32,7 @@ use super::{Inner, Partitions, key};
 use crate::quorum::QuorumHandle;
 use crate::rpc::update_queue::Key;
 
-/// The lowest stored high watermark that proves that a log existed, even after a power loss.
+/// A stored high watermark of at least this value proves that the log existed, even after a power loss.
 const HAD_RECORDS: Offset = Offset(1);
 
 /// The logs that were found to be lost at startup.
@@ -54,7 +54,7 @@ impl LostLogs {
 }
 
 impl Partitions {
-    /// Waits until the metadata shows every log that was reported as lost or offline. The broker may then be unfenced.
+    /// Waits until the metadata contains all of this broker's reports of lost and offline logs. The broker may then be unfenced.
     pub(crate) async fn await_loss_reports(&self, quorum: &QuorumHandle) {
         let reported = self.0.lost.reported().clone();
         if !reported.is_empty() {
@@ -124,7 +124,7 @@ impl Inner {
         self.lost.all().contains(key)
     }
 
-    /// Removes the checkpoint lines of the lost logs that may be created now, all at once.
+    /// Finds all lost logs that may now be recreated empty. Removes their checkpoint lines and stops tracking them as lost.
     pub(super) fn clear_lost_logs(&self, image: &MetadataImage) {
         self.lost.all().retain(|id| {
             let Some((topic, assigned)) = self.assignment(image, id) else { return false };

@@ -12,8 +12,8 @@ use tokio_util::task::TaskTracker;
 use super::Partitions;
 use crate::runtime::task;
 
-/// Interval of the single scan over all logs for finished segments and deleted files, which is most of an idle broker's work. It
-/// is also the resolution of `flush.ms` and `file.delete.delay.ms`.
+/// Interval at which one scan checks all logs for segments to flush and deleted files to remove. This scan is most of an idle
+/// broker's work. The interval is also the resolution of `flush.ms` and `file.delete.delay.ms`.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes one of the checkpoint files.
@@ -40,7 +40,7 @@ impl Partitions {
             (high_watermarks, Self::write_high_watermarks),
         ];
         for (interval, write) in checkpoints {
-            // A file that cannot be written stays stale until the next run.
+            // A failed write is retried after the next interval.
             self.every("checkpoints", interval, tasks, stop, move |partitions| drop(write(partitions)));
         }
         self.every("retention", retention, tasks, stop, Self::clean);
@@ -50,7 +50,7 @@ impl Partitions {
         self.move_in_background(tasks, stop);
     }
 
-    /// Runs `work` periodically. A panic aborts only the current run.
+    /// Runs `work` periodically. A panic aborts only the current call of `work`.
     fn every(
         &self,
         name: &'static str,
@@ -87,7 +87,7 @@ impl Partitions {
     pub(super) fn flush_and_sweep(&self) {
         self.sweep_logs();
         for partition in self.all() {
-            // The next run retries a step that failed and was undone.
+            // Ignore errors: if the log is still open, the next scan retries the failed step.
             partition.flush_if_old().ok();
             partition.sweep().ok();
         }

@@ -4,8 +4,8 @@
 //! `replica.alter.log.dirs.io.max.bytes.per.second`. When a copy has caught up, its directory is reported to the controller. Once
 //! the metadata shows that directory, the copy replaces the log.
 //!
-//! Startup resumes the copies that it finds; after a crash it restarts them from the beginning. If a request names a replica that
-//! is not on this broker yet, the directory is stored and used when the replica is created.
+//! After a clean shutdown, startup resumes unfinished moves. After a crash, these moves start again with an empty copy. If a
+//! request names a replica that is not on this broker yet, the directory is stored and used when the replica is created.
 //!
 //! Source: `ReplicaManager.alterReplicaLogDirs` and `ReplicaAlterLogDirsThread` of Apache Kafka.
 
@@ -62,7 +62,7 @@ impl Moves {
     }
 
     /// Returns true if the target directory of a move may have been reported to the controller. `is_stored` is true if the
-    /// metadata already has it.
+    /// metadata already assigns the replica to the target directory.
     pub(super) fn has_reported(&self, key: &Key, is_stored: bool) -> bool {
         self.moving().get_mut(key).is_some_and(|moving| {
             moving.is_reported |= is_stored;
@@ -291,7 +291,7 @@ impl Inner {
         }
     }
 
-    /// Deletes a copy. Its name is unique, so it can be removed even if it cannot be renamed.
+    /// Deletes a copy. If the rename fails, the copy is removed under its current name. That is safe because the name is unique.
     fn delete_copy(&self, key: &PartitionKey, dir: &LogDir, path: &Path, delay_ms: i64) {
         let renamed = dir.path.join(key.deleted_dir_name(Uuid::new_v4()));
         match self.disk.rename(path, &renamed) {
@@ -321,7 +321,8 @@ impl Inner {
         }
     }
 
-    /// Whether a copy may belong to a replica of this broker whose log is not open.
+    /// Whether the future log at `path` may hold the only data of a replica: the replica is assigned to this broker, but its log
+    /// is not open.
     fn may_be_only_copy(&self, hosted: &HostedPartitions, key: &PartitionKey, path: &Path) -> bool {
         let Some(topic) = hosted.image.topic(&key.topic) else { return false };
         let is_open = hosted.by_id.get(&topic.id).is_some_and(|it| it.contains_key(&key.index));

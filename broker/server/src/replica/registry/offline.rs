@@ -31,7 +31,7 @@ use super::{HostedPartitions, Inner, LogDir, lost};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
-/// Maximum number of retry intervals between two attempts to open a log.
+/// Maximum backoff between two attempts to open a log, in ticks of the periodic task that reopens logs.
 const RETRY_TICKS_MAX: u32 = 30;
 
 pub(super) struct OfflineReplica {
@@ -194,7 +194,7 @@ impl Inner {
         }
     }
 
-    /// Whether `image` shows the report of every offline replica that must not be elected.
+    /// Whether `image` contains this broker's reports for all offline replicas that the controller must not elect.
     pub(super) fn shows_offline_replicas(&self, image: &MetadataImage) -> bool {
         self.offline().iter().filter(|(_, replica)| replica.dir.is_online()).all(|(id, replica)| {
             self.assignment(image, id).is_none_or(|(_, assigned)| self.shows_report(assigned, replica))
@@ -238,8 +238,8 @@ impl Inner {
             }
     }
 
-    /// Returns true if the metadata marks this replica as [`LOST`]. The controller keeps that value for a replica outside the
-    /// ISR, regardless of the broker's reports.
+    /// Returns true if the metadata marks this replica as [`LOST`] and the replica is outside the ISR. The controller then keeps
+    /// [`LOST`], regardless of the broker's reports.
     fn is_lost(&self, assigned: &PartitionImage) -> bool {
         assigned.directory(self.node_id) == Some(LOST) && !assigned.isr.contains(&self.node_id)
     }

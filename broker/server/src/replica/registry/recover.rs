@@ -82,8 +82,8 @@ impl Partitions {
     }
 }
 
-/// Returns true if the process ran out of file descriptors. Such an error must not fail a directory, which would stay offline for
-/// the whole run.
+/// Returns true if the process ran out of file descriptors. Such an error must not mark a directory as failed, because the
+/// directory would stay offline until the next restart.
 fn is_out_of_files(error: &anyhow::Error) -> bool {
     let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
     causes.any(|cause| matches!(Errno::from_io_error(cause), Some(Errno::MFILE | Errno::NFILE)))
@@ -116,8 +116,8 @@ impl Inner {
         hosted.partitions().for_each(|partition| self.report_directory(image, partition));
         self.report_offline(image);
         for dir in self.dirs.online().filter(|dir| !dir.has_log_list()) {
-            // These files distinguish a lost log from one that never existed. The periodic checkpoint task retries a failed
-            // write.
+            // The next startup needs these files to distinguish a lost log from a log that never existed. The periodic checkpoint
+            // task retries a failed write.
             self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
         self.hosted.store(Arc::new(hosted));
@@ -163,8 +163,8 @@ impl Inner {
         Ok(logs)
     }
 
-    /// Finds the logs of the image in the directories, with their recovery settings. An unreadable directory goes offline; if it
-    /// is the only directory, this function fails.
+    /// Searches the directories for the logs that `image` assigns to this broker, and returns them with their recovery settings.
+    /// An unreadable directory goes offline; if it is the only directory, this function fails.
     fn known_logs(&self, image: &MetadataImage) -> anyhow::Result<HashMap<PartitionKey, FoundLog>> {
         let mut all = HashMap::new();
         for dir in self.dirs.online() {
@@ -213,7 +213,8 @@ impl Inner {
             if let (Some(topic_id), Some(failed)) =
                 (topic_id, self.dirs.all().iter().find(|dir| !dir.is_online()))
             {
-                // The original log may return with its directory, and it may have more records than the copy.
+                // The failed directory may become available again with the original log, which may have more records than the
+                // copy.
                 dir.has_stale_copy.store(true, Ordering::Relaxed);
                 self.await_directory(topic_id, key, failed);
                 continue;
@@ -230,8 +231,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Chooses between two logs of one partition: the only one with the right topic id, or else the one in the directory that the
-    /// metadata assigns. The other log is moved aside.
+    /// Chooses between two logs of one partition. If only one log has the right topic id, chooses that log. Otherwise, chooses
+    /// the log in the directory that the metadata assigns. The rejected log is renamed to a `-stray` directory.
     fn choose(
         &self,
         image: &MetadataImage,
@@ -253,7 +254,7 @@ impl Inner {
         };
         let dir_names = || found.each_ref().map(|(dir, _)| dir.path.display().to_string()).join(" and ");
         let position =
-            position.with_context(|| format!("the log of {key} is in {}, remove one", dir_names()))?;
+            position.with_context(|| format!("the log of {key} is in both {}; remove one", dir_names()))?;
         let other = &found[1 - position].0;
         let path = other.path.join(key.to_string());
         if are_of_other_topics[1 - position] {
@@ -307,8 +308,8 @@ impl Inner {
         Ok(found)
     }
 
-    /// Classifies the subdirectories of a log directory. Returns the logs of the image, schedules partly deleted logs for
-    /// removal, and moves unknown logs aside.
+    /// Classifies the subdirectories of a log directory. Returns the logs that `image` assigns to this broker, schedules partly
+    /// deleted logs for removal, and renames unknown logs to `-stray` directories.
     fn classify_subdirs(&self, dir: &LogDir, image: &MetadataImage) -> anyhow::Result<Vec<PartitionKey>> {
         let mut known = Vec::new();
         let mut deleted = Vec::new();
@@ -347,7 +348,7 @@ impl Inner {
     }
 
     /// Returns true if the log was recovered after the last power loss. With eligible leader replicas (ELR) enabled, a power loss
-    /// removes a replica from the ELR and the ISR until it has recovered.
+    /// removes a replica from the ELR and the ISR until it has recovered. A replica in either set has therefore recovered.
     fn was_recovered(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
         image.features().get(ELIGIBLE_LEADER_REPLICAS_VERSION).is_some_and(|level| *level > 0)
             && image.partition(&key.topic, key.index).is_some_and(|it| is_electable(self.node_id, it))

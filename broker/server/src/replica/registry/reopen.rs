@@ -1,7 +1,7 @@
 //! Periodic failure handling: takes closed logs offline, probes full directories, and reopens offline logs.
 //!
-//! Recovery can be slow, so it runs in a different task than the reports, without the `changes` lock. No log is created under the
-//! name of a log that is being opened.
+//! Log recovery can be slow, so it runs without the `changes` lock, and a separate task reports failures to the controller. No
+//! log is created under the name of a log that is being opened.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -98,7 +98,8 @@ impl Inner {
         }
     }
 
-    /// Brings each incomplete log back online if the metadata allows it. One checkpoint write covers all of these logs.
+    /// Brings each log that lost committed records back online if the metadata allows it. One checkpoint write covers all of
+    /// these logs.
     fn accept_incomplete(&self, hosted: &mut HostedPartitions) {
         let mut accepted = Vec::new();
         for (id, replica) in self.offline().iter() {
@@ -120,7 +121,7 @@ impl Inner {
     }
 
     /// Puts a reopened partition back into service. Checks the metadata and the directory again, because they may have changed
-    /// while the log was opened.
+    /// while the log was being opened.
     fn return_to_service(&self, hosted: &mut HostedPartitions, partition: Arc<Partition>) {
         let Some((topic, assigned)) = self.assignment(&hosted.image, &(partition.topic_id, partition.index))
         else {

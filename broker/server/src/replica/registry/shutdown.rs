@@ -52,7 +52,7 @@ impl Partitions {
             .map(|(dir, synced)| (dir, synced.and_then(|()| close(dir))))
             .collect();
         // Remove the run markers of failed directories first. If a removal fails, the other directories must store broker epoch
-        // -1, so that the next startup treats this run as a power loss.
+        // -1, so that the next startup assumes a power loss.
         inner.dirs.unmark_failed(&*inner.disk);
         let mark = |(dir, closed): (&Arc<LogDir>, Result<bool, StorageError>)| {
             let marked = closed.and_then(|closed_all_logs| {
@@ -116,7 +116,8 @@ impl Inner {
         let Some(run) = self.dirs.ending_run(dir, broker_epoch) else { return Ok(()) };
         let mark_stopped = || self.dirs.mark_stopped(&*self.disk, dir, run);
         if dir.clean_shutdown.is_none() && !is_recovered {
-            // A clean shutdown marker would hide that the logs still need recovery from a power loss.
+            // Write no clean shutdown marker, because the next startup must see that the logs still need recovery from a power
+            // loss.
             return mark_stopped();
         }
         let marker = CleanShutdown { broker_epoch: run.broker_epoch };

@@ -1,9 +1,9 @@
 //! The task of one fetcher. It performs the I/O for [`milena_core::fetcher::Fetcher`].
 //!
 //! The task connects, fetches and executes the resulting steps. After a connection failure it reconnects, with a backoff that
-//! grows to `replica.fetch.backoff.ms`. When partitions are added, a fetch that is waiting for records at the leader is
-//! cancelled, so that the partitions of a failed leader are followed immediately. This happens at most once per
-//! `replica.fetch.wait.max.ms`.
+//! grows to `replica.fetch.backoff.ms`. Adding partitions cancels a fetch that is waiting for records at the leader. After a
+//! leader failure, the affected partitions are therefore fetched from their new leader immediately. A fetch is cancelled at
+//! most once per `replica.fetch.wait.max.ms`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -177,7 +177,8 @@ impl FetcherTask {
         tokio::time::sleep_until(earliest).await;
         loop {
             self.changed.notified().await;
-            // Cancelling a fetch in mid-response would fetch its data twice.
+            // Cancel only if the fetcher has caught up. Otherwise a response may be arriving, and its data would be fetched
+            // twice.
             if self.state().fetcher.is_caught_up() {
                 return;
             }

@@ -18,11 +18,11 @@ const PORT_TRIES_MAX: usize = 32;
 #[derive(Debug)]
 pub(crate) struct TcpListener {
     sockets: Vec<tokio::net::TcpListener>,
-    /// Counts the polls, so that the socket that is polled first rotates.
+    /// The number of polls so far. Used to start each poll with a different socket.
     polls: AtomicUsize,
 }
 
-/// Listens on `localhost`, or on the first address of another `host`.
+/// Listens on the first address that `host` resolves to. For `localhost`, listens on both loopback addresses.
 pub(crate) async fn listen(host: &str, port: u16, options: &SocketOptions) -> io::Result<TcpListener> {
     let sockets = if host.eq_ignore_ascii_case("localhost") {
         listen_locally(port, options)?
@@ -91,7 +91,8 @@ fn open(address: SocketAddr, options: &SocketOptions) -> io::Result<tokio::net::
         socket.set_only_v6(false)?;
     }
     if let Some(bytes) = options.receive_buffer_bytes {
-        // Accepted connections inherit the size. The TCP window scale cannot change after a connection is established.
+        // Set the size on the listening socket, so that accepted connections inherit it. The size determines the TCP window
+        // scale, which cannot change after a connection is established.
         socket.set_recv_buffer_size(bytes)?;
     }
     socket.set_reuse_address(true)?;

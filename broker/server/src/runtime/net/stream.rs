@@ -70,7 +70,8 @@ impl Stream {
     }
 }
 
-/// Treats a close without `close_notify` as a normal end of the stream. This is safe because frames have a length prefix.
+/// Returns true if the peer closed the connection without `close_notify`. Callers treat that as a normal end of the stream, which
+/// is safe because the length prefix reveals a truncated frame.
 fn is_end(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::UnexpectedEof
 }

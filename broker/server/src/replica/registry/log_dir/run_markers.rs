@@ -14,7 +14,7 @@ const NO_EPOCH: i64 = -1;
 
 #[derive(Debug, Default)]
 pub(super) struct Markers {
-    /// The latest run of this process.
+    /// The latest marker contents of this process, as passed to `mark_run`.
     run: Option<BrokerRun>,
     /// True if the marker was written to every online directory.
     is_written: bool,
@@ -72,7 +72,8 @@ impl LogDirs {
         errors
     }
 
-    /// Makes the next start treat this run as a power loss, because writes to the failed directories may have been lost.
+    /// Makes the next start assume that this run ended with a power loss, because writes to the failed directories may have been
+    /// lost.
     pub(in crate::replica::registry) fn unmark_failed(&self, disk: &dyn Disk) {
         // Without the lock, a concurrent write could recreate the marker.
         let mut markers = self.markers();
@@ -101,7 +102,7 @@ impl LogDirs {
         }
     }
 
-    /// Records the end of `run` in the run marker of `dir`, whose data must be durable.
+    /// Records in the run marker of `dir` that `run` has ended. The caller must have synced the data in `dir`.
     pub(in crate::replica::registry) fn mark_stopped(
         &self,
         disk: &dyn Disk,
@@ -115,16 +116,17 @@ impl LogDirs {
     /// Returns the previous run if all directories kept its writes. This is the case after a clean shutdown, and after a kill if
     /// the machine has not restarted since. Returns `None` after a machine crash.
     ///
-    /// A run that was killed before it saw its registration may or may not be registered, and may have written its marker to only
-    /// some directories.
+    /// The markers can differ if the process was killed while it was registering. The controller may or may not have completed
+    /// that registration, and the process may have updated the marker in only some directories.
     pub(in crate::replica::registry) fn last_run(&self) -> Option<BrokerRun> {
         let runs = self.all.iter().map(|dir| dir.last_intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
         let newest = *runs.iter().max_by_key(|run| (run.broker_epoch, run.registers_as.is_some()))?;
         let precedes_newest = |run: &BrokerRun| match run.registers_as {
-            // This directory, or another one, may have lost writes of the newest run.
+            // `NO_EPOCH` means that this directory or another directory may have lost writes of the newest run.
             _ if run.broker_epoch == NO_EPOCH => false,
-            // This marker has a pending registration, and a newer epoch in another directory shows that it completed. Do not
-            // repeat the registration: the controller would keep the old incarnation's state, such as a controlled shutdown.
+            // This marker has a pending registration, and a newer epoch in another directory shows that the registration
+            // completed. Do not repeat the registration: the controller would keep the old incarnation's state, such as a
+            // controlled shutdown.
             Some(_) => run.broker_epoch < newest.broker_epoch,
             None => run.broker_epoch == newest.broker_epoch,
         };
