@@ -510,7 +510,7 @@ async fn failed_eviction_is_reported() -> Result<()> {
     fixture.apply("KafkaCluster", "demo", with("config", json!({"num.partitions": 4}))).await?;
     let failed = ("Degraded", "True", "EvictionFailed");
     let message = fixture.await_condition("KafkaCluster", "demo", failed).await;
-    assert!(message.starts_with("evict demo-broker-0: "), "{message}");
+    assert!(message.starts_with("cannot evict demo-broker-0: "), "{message}");
     fixture.delete("PodDisruptionBudget", "second").await?;
     until("the pod is replaced", || async {
         (fixture.get("Pod", "demo-broker-0").await?.metadata.uid != before).then_some(())

@@ -198,7 +198,7 @@ async fn replicas_of_a_topic_are_added_and_removed() -> Result<()> {
         )
         .await?;
     let message = fixture.await_condition("KafkaTopic", "many", ("Ready", "False", "NotEnoughBrokers")).await;
-    assert_eq!(message, "replicationFactor: 4 needs as many brokers, but the cluster has 3");
+    assert_eq!(message, "replicationFactor: 4 needs that many brokers, but the cluster has 3");
     Ok(())
 }
 

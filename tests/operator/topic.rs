@@ -341,7 +341,7 @@ async fn rejections_by_kafka_are_reported() -> Result<()> {
     fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "RefusedByKafka")).await;
     fixture.apply("KafkaTopic", "many", topic_with(1, "replicationFactor", json!(3))).await?;
     let message = fixture.await_condition("KafkaTopic", "many", ("Ready", "False", "NotEnoughBrokers")).await;
-    assert_eq!(message, "replicationFactor: 3 needs as many brokers, but the cluster has 1");
+    assert_eq!(message, "replicationFactor: 3 needs that many brokers, but the cluster has 1");
     assert_eq!(describe(&kafka, "orders").await, None);
     fixture.apply("KafkaTopic", "orders", topic(1)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;

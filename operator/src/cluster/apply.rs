@@ -31,7 +31,7 @@ pub(crate) enum ApplyError {
     EarlierCluster { kind: Kind, name: String },
     #[error("the Secret {name} cannot be used: {source}. If you delete it, the operator creates a new CA")]
     AuthorityUnusable { name: String, source: CaError },
-    #[error("apply {kind:?} {name}: {}", error_message(source))]
+    #[error("cannot apply {kind:?} {name}: {}", error_message(source))]
     ApplyFailed { kind: Kind, name: String, source: Box<kube::Error> },
 }
 

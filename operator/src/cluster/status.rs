@@ -209,9 +209,7 @@ pub(crate) fn offer(scaling: &ScalingPlan) -> Option<String> {
 
 fn offered(count: usize) -> String {
     let count = at_least(count);
-    format!(
-        "brokers have unequal numbers of replicas: with spec.rebalance set to true, {count} partitions move"
-    )
+    format!("brokers have unequal numbers of replicas: set spec.rebalance to true to move {count} partitions")
 }
 
 /// Formats a count of partitions to move. A count of `MOVING_MAX` gets the prefix "at least", because planning stops at that
@@ -351,8 +349,8 @@ mod tests {
                 order: RollOrder::Any,
             })
         };
-        assert!(offer(7).unwrap().ends_with(", 7 partitions move"));
-        assert!(offer(100).unwrap().ends_with(", at least 100 partitions move"));
+        assert!(offer(7).unwrap().ends_with("to move 7 partitions"));
+        assert!(offer(100).unwrap().ends_with("to move at least 100 partitions"));
     }
 
     #[test]

@@ -207,7 +207,7 @@ pub(crate) enum ValidationError {
         role.as_str()
     )]
     EarlierVolumes { cluster: String, role: Role, has: i32, wants: i32 },
-    #[error("config: {key}: {wants} replicas need as many brokers, but the cluster has {brokers}")]
+    #[error("config: {key}: {wants} replicas need that many brokers, but the cluster has {brokers}")]
     NotEnoughBrokers { key: String, wants: i32, brokers: i32 },
     #[error("config: {} {} set by the operator", .keys.join(", "), if .keys.len() == 1 { "is" } else { "are" })]
     OperatorOwnedKey { keys: Vec<String> },

@@ -49,13 +49,13 @@ pub(crate) enum Rejection {
     TopicClaimed { topic: String, owner: String },
     #[error("partitions can grow but never shrink: the topic has {has}, the spec asks for {wants}")]
     PartitionDecrease { has: i32, wants: i32 },
-    #[error("replicationFactor: {wants} needs as many brokers, but the cluster has {brokers}")]
+    #[error("replicationFactor: {wants} needs that many brokers, but the cluster has {brokers}")]
     NotEnoughBrokers { wants: i32, brokers: i32 },
     #[error(
         "replicationFactor: the topic has {has}, the spec asks for {wants}; a single broker cannot move replicas"
     )]
     ReplicationFactorChange { has: i32, wants: i32 },
-    #[error("replicationFactor: {wants} needs as many brokers, but only {active} are available")]
+    #[error("replicationFactor: {wants} needs that many brokers, but only {active} are available")]
     WaitingForBrokers { wants: i32, active: usize },
     #[error("config: {0} is reserved for reassignments")]
     OperatorOwnedKey(String),

@@ -29,7 +29,7 @@ const CONFLICT: u16 = 409;
 
 /// An eviction that failed for a reason other than the PodDisruptionBudget.
 #[derive(Debug, Error)]
-#[error("evict {pod}: {}", error_message(source))]
+#[error("cannot evict {pod}: {}", error_message(source))]
 pub(crate) struct EvictionError {
     pod: String,
     source: Box<kube::Error>,

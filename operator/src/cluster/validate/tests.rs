@@ -35,7 +35,7 @@ fn invalid_specs_are_rejected_with_a_specific_reason() {
         (
             "brokers: 3, config: {offsets.topic.replication.factor: 4}",
             "NotEnoughBrokers",
-            "offsets.topic.replication.factor: 4 replicas need as many brokers, but the cluster has 3",
+            "offsets.topic.replication.factor: 4 replicas need that many brokers, but the cluster has 3",
         ),
         ("brokers: 1, config: {node.id: 1}", "OperatorOwnedKey", "config: node.id is set by the operator"),
         ("brokers: 1, config: {log.dirs: /x, listeners: y}", "OperatorOwnedKey", "listeners, log.dirs are"),

@@ -129,7 +129,10 @@ fn running_reassignment_is_not_changed() {
 fn plan_waits_for_missing_brokers() {
     let rejection = resized(2, 3, &[partition(0, &[0])]).unwrap_err();
     assert!(rejection.is_temporary());
-    assert_eq!(rejection.to_string(), "replicationFactor: 3 needs as many brokers, but only 2 are available");
+    assert_eq!(
+        rejection.to_string(),
+        "replicationFactor: 3 needs that many brokers, but only 2 are available"
+    );
     let brokers = [(NodeId(0), BrokerView::default())].into();
     let mut new = desired_topic(1, &[]);
     new.initial_replication_factor = 3;
