@@ -29,8 +29,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Forwards a request and returns the active controller's response. Returns `None` if this node is the active controller or if no
-/// controller responds. The caller must then handle the request locally.
+/// Forwards a request and returns the active controller's response. Returns `None` if the request arrived on a controller
+/// listener, if this node is the active controller, or if no valid response arrives. The caller must then handle the request
+/// locally.
 pub(crate) async fn forward<R: Request>(
     broker: &Broker,
     context: &RequestContext,

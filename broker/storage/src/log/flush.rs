@@ -41,7 +41,7 @@ impl Log {
         self.with_sync_lock(|| self.flush_locked())
     }
 
-    /// Runs `sync` while no other sync of this log runs. After a sync has failed, all later calls fail too. The kernel reports a
+    /// Runs `sync` while no other sync of this log runs. After a permanent error, all later calls fail too. The kernel reports a
     /// write error to only one sync, so a second sync could succeed although data was lost.
     pub(super) fn with_sync_lock(
         &self,

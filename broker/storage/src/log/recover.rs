@@ -329,8 +329,10 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Fails if the damage is in a batch that was already synced, which is the case if more batches follow the damage. Does
-    /// nothing unless [`LogOpenOptions::one_unsynced_batch`] is set.
+    /// Fails if the damage is in a batch that was already synced. A valid batch after the damage proves the sync. From
+    /// [`LogOpenOptions::unsynced_from`] on, only data in a later segment proves it.
+    ///
+    /// Does nothing unless [`LogOpenOptions::one_unsynced_batch`] is set.
     fn reject_damage_of_synced_batches(
         &self,
         segment: &Segment,

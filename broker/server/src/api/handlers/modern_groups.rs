@@ -32,11 +32,11 @@ pub(super) fn check_enabled(broker: &Broker, kind: ModernType) -> Result<(), Rej
     let key = &GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
     let message = if broker.image().features().get(feature).is_none_or(|level| *level < 1) {
         format!(
-            "The cluster has not enabled {} groups. Run: kafka-features upgrade --feature {feature}=1",
+            "The cluster has not enabled the {} protocol. Run: kafka-features upgrade --feature {feature}=1",
             kind.name()
         )
     } else if kind == ModernType::Consumer && !broker.config.properties.list(key).contains(&kind.name()) {
-        format!("Consumer groups are disabled: the broker setting {} does not list consumer.", key.name)
+        format!("The consumer protocol is disabled: the broker setting {} does not list consumer.", key.name)
     } else {
         return Ok(());
     };

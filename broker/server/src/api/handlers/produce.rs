@@ -251,8 +251,8 @@ fn first_error(attempt: &[TopicAttempt]) -> Option<ErrorCode> {
 }
 
 /// Waits for every append, at most until `deadline`. With `acks=all`, an append must be replicated to the ISR. With other `acks`
-/// values, it must be written to disk. Waiting in sequence is as fast as waiting concurrently, because the response needs all
-/// results.
+/// values, it only waits for a sync, if the topic's configuration requires one. Waiting in sequence is as fast as waiting
+/// concurrently, because the response needs all results.
 async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline: Instant) {
     for attempt in attempt.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let (Some(partition), Ok(appended)) = (&attempt.partition, &attempt.result) else { continue };
