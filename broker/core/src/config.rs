@@ -183,8 +183,8 @@ impl Key {
         parse::parse(self, text)
     }
 
-    /// Parses and validates a dynamic update. Like Apache Kafka, it rejects a value that would lock out clients, because they
-    /// could then not revert the update.
+    /// Parses and validates a dynamic update. Like Apache Kafka, it rejects a value that would lock out clients, because no
+    /// client could connect to revert that update.
     pub fn parse_change(&self, text: &str) -> Result<Value, ConfigError> {
         parse::parse_change(self, text)
     }

@@ -303,7 +303,7 @@ impl Machine for Controller {
         if late_ms > self.settings.session_timeout_ms() / 2 {
             self.sessions.renew(now);
         }
-        // Only one task may produce records per call, because each must see the changes of the previous one.
+        // Stop after the first timer task that produces records. The next task must see their effect, so it runs in a later call.
         let mut records = self.fence_expired(now);
         self.remove_restarted_from_isrs(&mut records);
         for round in [Self::balance, Self::elect_unclean, Self::sweep_tokens] {

@@ -40,8 +40,8 @@ use session::Session;
 pub use step::{Action, FetchedRecords, Step, StepError};
 use truncation::{EpochEnd, Reset, reset};
 
-/// The initial backoff of a partition after an error. The backoff is short because the leader may only be waiting for its new
-/// epoch, which arrives soon.
+/// The initial backoff of a partition after an error. It is short, because a new leader often returns errors only until it has
+/// read its own election from the metadata log.
 pub const DELAY_MS_MIN: i64 = 20;
 
 /// The fetching broker's id and the `replica.fetch.*` settings.

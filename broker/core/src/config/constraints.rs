@@ -86,8 +86,8 @@ pub fn conflicts_while_running(properties: &Properties) -> impl Iterator<Item = 
     conflicts(properties).chain(local_retention(properties))
 }
 
-/// Checks that `value` is at least `distance` below `bound`. If `value` is not set explicitly, the error reports `bound` as
-/// invalid.
+/// Checks that `value` is at least `distance` below `bound`. The error names `value` if the user has set that key, and otherwise
+/// `bound`.
 fn ordered(
     properties: &Properties,
     value: &'static Key,

@@ -44,8 +44,8 @@ pub struct ConfigEntry {
     pub value: Option<String>,
     /// The source of the value.
     pub source: Source,
-    /// Whether DescribeConfigs lists this entry as a synonym. A default is listed under the name of the broker key that defines
-    /// it, and is not listed if no broker key defines it.
+    /// Whether DescribeConfigs lists this entry as a synonym. For a default value, this is true only if a broker key defines the
+    /// default. The entry then has the name of that broker key.
     pub listed: bool,
 }
 
@@ -87,8 +87,8 @@ impl Layers<'_> {
         found
     }
 
-    /// Resolves a topic key for DescribeConfigs. Returns the effective value, then the topic's own value and the values of the
-    /// corresponding broker key. Values that are set only through a synonym of that broker key are not listed.
+    /// Resolves a topic key for DescribeConfigs. Returns the effective value, then the topic's own value, then the values of the
+    /// corresponding broker key. The list omits the synonyms of that broker key, such as `log.roll.hours` for `log.roll.ms`.
     pub fn describe_topic(&self, key: &'static Key) -> Vec<ConfigEntry> {
         let own = own(self.own, key, Source::Topic);
         let strongest = topic::synonyms(key).first().map(|synonym| synonym.key);

@@ -25,7 +25,7 @@ pub enum FileError {
 pub fn entries(file: &[u8]) -> Result<BTreeMap<String, String>, FileError> {
     let text = join_surrogates(decode(file)?);
     let mut entries = BTreeMap::new();
-    // The parser detects byte-order marks and panics if such text ends inside a character, so always pass it UTF-8.
+    // Always pass UTF-8 to the parser. It panics on text that has a byte-order mark and ends inside a character.
     PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8).read_into(|name, value| {
         entries.insert(name, value);
     })?;

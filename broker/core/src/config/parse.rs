@@ -62,7 +62,7 @@ fn parse_type(key: &Key, text: &str) -> Result<Value, ConfigError> {
         Type::List => {
             let entries = distinct(list(trimmed));
             match entries.iter().any(String::is_empty) {
-                // Skip empty entries, because kafka-reassign-partitions.sh adds and removes throttled replicas one by one.
+                // Skip empty entries. kafka-reassign-partitions.sh can leave them when it edits the list of throttled replicas.
                 true if key.valid == Valid::ThrottledReplicas => {
                     Ok(Value::List(entries.into_iter().filter(|entry| !entry.is_empty()).collect()))
                 }

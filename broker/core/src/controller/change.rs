@@ -183,8 +183,8 @@ impl<'a> Change<'a> {
         incomplete.find(|node| self.view.may_lead(self.transition, *node))
     }
 
-    /// Returns a live broker to lead with an empty log. This requires that all logs are lost, or that an admin accepts the loss
-    /// of logs that are unreachable.
+    /// Returns a live broker that becomes the leader with an empty log. This is allowed if the logs of all replicas are lost. It
+    /// is also allowed if an admin accepts the loss of the unreachable logs.
     fn leader_with_empty_log(&self) -> Option<NodeId> {
         let are_gone = || self.replicas.iter().all(|node| self.directory(*node) == LOST);
         let may_begin = self.election == Election::UncleanAllowEmpty || are_gone();

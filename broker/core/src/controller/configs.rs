@@ -132,8 +132,8 @@ impl Controller {
         }
     }
 
-    /// Validates the resulting configuration of a resource. Invalid values that an older version stored are skipped unless the
-    /// request changes them, so they do not block other changes.
+    /// Validates the configuration that a resource would have after the request. An older version may have stored invalid values.
+    /// They must not block other changes, so they are checked only if the request changes them.
     fn validate(
         &self,
         resource: &ConfigResource,

@@ -39,7 +39,7 @@ struct Session {
     has_sent_heartbeat: bool,
     /// The last metadata offset that the broker reported.
     metadata_offset: Offset,
-    /// The offset of the last record that moved leadership away from the broker when its controlled shutdown began.
+    /// A controlled shutdown begins with records that move leadership away from the broker. This is the offset of the last one.
     shutdown_offset: Option<Offset>,
 }
 

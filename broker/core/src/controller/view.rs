@@ -174,9 +174,9 @@ impl<'a> View<'a> {
         records
     }
 
-    /// Returns the partition changes for the end of a broker's previous incarnation. `is_clean` is true if it shut down cleanly
-    /// and so lost no data. The new incarnation has the directories `present`; replicas in other directories are lost. After a
-    /// clean shutdown, the broker stays in the ISR of the partitions that match `stays`.
+    /// Returns the partition changes that are needed because a broker has restarted. `is_clean` is true if it shut down cleanly
+    /// and so lost no data. `present` lists its current directories; replicas in other directories are lost. After a clean
+    /// shutdown, the broker stays in the ISR of the partitions that match `stays`.
     pub(super) fn end_incarnation(
         self,
         id: NodeId,
@@ -193,7 +193,7 @@ impl<'a> View<'a> {
         records
     }
 
-    /// Returns the changes for the partitions that match `select`, after the broker has lost committed records of them.
+    /// Returns the partition changes after the broker has lost committed records. `select` identifies the affected partitions.
     pub(super) fn lose(self, id: NodeId, select: impl Fn(&PartitionImage) -> bool) -> Vec<MetadataRecord> {
         let counts = |p: &PartitionImage| {
             p.isr.contains(&id) || p.eligible_leader_replicas.contains(&id) || p.leader == id

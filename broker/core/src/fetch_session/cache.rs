@@ -6,8 +6,8 @@ use milena_protocol::Timestamp;
 
 use super::{PARTITIONS_MAX, Session};
 
-/// Any new session may evict a session that was unused for longer than this. A larger new session may evict a session that is
-/// older than this.
+/// The time after which a session can be evicted. If a session was unused for this long, any new session may evict it. If it was
+/// created this long ago but is still in use, a new session with more partitions may evict it.
 pub const EVICTION_MS: i64 = 120_000;
 /// A session that is unused for longer is removed even if the cache has room. Equals the default of
 /// `connections.max.idle.ms`.

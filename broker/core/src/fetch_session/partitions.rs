@@ -118,8 +118,8 @@ impl CachedPartition {
         let is_failed = outcome.error != ErrorCode::None;
         let is_moved = self.high_watermark != outcome.high_watermark
             || self.log_start_offset != outcome.log_start_offset;
-        // Send the high watermark again next time: the client must see that the error has cleared, and a follower with a
-        // diverging log only truncates and ignores the rest of the response.
+        // In these cases, the next response must repeat the high watermark. After an error, this shows the client that the error
+        // has cleared. A follower with a diverging log ignores the high watermark of this response, because it only truncates.
         let is_ignored = is_failed || outcome.is_redirected;
         self.high_watermark = if is_ignored { NOT_SENT } else { outcome.high_watermark };
         self.log_start_offset = outcome.log_start_offset;

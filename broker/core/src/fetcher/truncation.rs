@@ -1,9 +1,9 @@
 //! Computes the offset to which a follower truncates its log, so that the log becomes a prefix of the leader's log.
 //!
-//! The leader responds with its largest epoch at or below the epoch of the follower's last record, and with the end offset of
-//! that epoch. If the follower has the same epoch, the logs match up to the smaller end offset. Otherwise none of the follower's
-//! later epochs exist on the leader. The follower then truncates to the end of its next lower epoch and fetches again with that
-//! epoch.
+//! The follower sends the epoch of its last record. The leader responds with its latest epoch that is not newer, and with the end
+//! offset of that epoch. If the follower's log has this epoch, the logs match up to the smaller end offset. Otherwise none of the
+//! follower's later epochs exist on the leader. The follower then truncates to the end of its next lower epoch and fetches again
+//! with that epoch.
 //!
 //! Source: KIP-101, KIP-279; `AbstractFetcherThread.getOffsetTruncationState` and `fetchOffsetAndTruncate` of Apache Kafka.
 
@@ -20,7 +20,8 @@ pub struct EpochEnd {
     pub end_offset: Offset,
 }
 
-/// Returns the offset to truncate to. `own` is the follower's largest epoch at or below the epoch in the leader's response.
+/// Returns the offset to truncate to. `leader` comes from the leader's response. `own` is the latest epoch in the follower's log
+/// that is not newer than `leader`.
 pub fn target(leader: EpochEnd, own: EpochEnd, log_end: Offset, high_watermark: Offset) -> Offset {
     let offset = if leader.end_offset < Offset::ZERO {
         high_watermark
