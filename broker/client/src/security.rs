@@ -105,8 +105,8 @@ impl Tls {
         Ok(Self(Arc::new(RwLock::new(Arc::new(settings.client_for_self()?)))))
     }
 
-    /// Builds a configuration for peers that use the same settings. It trusts the configured certificate in addition to the trust
-    /// store, and presents that certificate only if `shows_certificate` is true.
+    /// Builds a configuration for connections to nodes that may have the same certificate as this node. It trusts this node's
+    /// certificate in addition to the trust store. It presents the certificate only if `shows_certificate` is true.
     ///
     /// # Errors
     /// As [`Tls::new`].

@@ -30,7 +30,7 @@ pub(crate) fn properties_from_env() -> Result<Properties, Failure> {
     path.as_deref().map(read).transpose().map(Option::unwrap_or_default)
 }
 
-/// Returns the properties of `--command-config`, overridden by those of `--command-property`.
+/// Returns the properties of `--command-config`, or of the environment without that option. `--command-property` overrides them.
 pub(crate) fn properties(options: &Options) -> Result<Properties, Failure> {
     let mut properties = options.value("command-config").map_or_else(properties_from_env, read)?;
     properties.extend(pairs(options.values("command-property")));

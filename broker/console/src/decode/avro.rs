@@ -33,7 +33,7 @@ impl Avro {
     }
 
     pub(super) fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, SchemaError> {
-        // The leading zero byte selects the first branch of the union, which is the main schema.
+        // The compiled schema is a union of the main schema and its references. A leading zero byte selects the main schema.
         let datum = [&[0], payload].concat();
         Ok(json::write(
             &Transcoder::new(DeserializerState::from_slice(&datum, &self.0).deserializer()),

@@ -20,8 +20,8 @@ pub struct EpochEnd {
     pub end_offset: Offset,
 }
 
-/// Returns the offset to truncate to. `leader` comes from the leader's response. `own` is the latest epoch in the follower's log
-/// that is not newer than `leader`.
+/// Returns the offset to truncate to. The argument `leader` is the epoch from the fetch response. `own` is the same epoch in the
+/// follower's log, or the next lower epoch that the follower has.
 pub fn target(leader: EpochEnd, own: EpochEnd, log_end: Offset, high_watermark: Offset) -> Offset {
     let offset = if leader.end_offset < Offset::ZERO {
         high_watermark

@@ -1,15 +1,16 @@
 //! EndTxn: a producer commits or aborts its transaction.
 //!
-//! In a cell with two results, the first is for a commit and the second is for an abort. "Invalid" is INVALID_TXN_STATE. "Retry"
-//! is success without a change. "An empty abort" aborts a transaction without partitions, which bumps the epoch.
+//! The table shows the result for each state and level of `transaction.version`. In a cell with two results, the first is for a
+//! commit and the second is for an abort. "Invalid" is INVALID_TXN_STATE. "No-op" is success without a change. "An empty abort"
+//! aborts a transaction without partitions, which bumps the epoch.
 //!
 //! | state | version 2, current epoch | version 2, previous epoch | older versions |
 //! |---|---|---|---|
 //! | Empty | invalid / an empty abort | PRODUCER_FENCED | invalid |
 //! | Ongoing | moves to Prepare* | PRODUCER_FENCED | moves to Prepare* |
 //! | Prepare* | CONCURRENT_TRANSACTIONS | CONCURRENT_TRANSACTIONS | CONCURRENT_TRANSACTIONS |
-//! | CompleteCommit | invalid / an empty abort | retry / invalid | retry / invalid |
-//! | CompleteAbort | invalid / an empty abort | invalid / retry | invalid / retry |
+//! | CompleteCommit | invalid / an empty abort | no-op / invalid | no-op / invalid |
+//! | CompleteAbort | invalid / an empty abort | invalid / no-op | invalid / no-op |
 //!
 //! A request has the previous epoch if the producer retries it because the response was lost. If the first attempt had the
 //! highest allowed epoch, the coordinator assigned a new producer id. The retry then has the previous producer id.

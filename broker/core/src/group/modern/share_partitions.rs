@@ -153,8 +153,8 @@ impl PendingChanges {
         Initialization { state_epoch: self.group.epoch, starts }
     }
 
-    /// Ends the initialization attempt with `state_epoch`. Fails if it is not the latest attempt. Without this check, members
-    /// could start to read a partition, and a request of the later attempt could then reset that partition.
+    /// Ends an initialization attempt, which `state_epoch` identifies. Fails if a newer attempt has started. The newer attempt
+    /// can still reset the partitions, so members must not read them yet.
     fn end_attempt(
         &mut self,
         context: &StepContext<'_>,
