@@ -1,8 +1,8 @@
 //! Stores the cluster's ACLs and authorizes requests against them.
 //!
 //! An ACL applies to resources of one type. It matches a literal name, a name prefix, or all names (`*`). A matching Deny ACL
-//! takes precedence over a matching Allow ACL. A request that no ACL allows is denied, unless the resource has no ACLs at all and
-//! `allow.everyone.if.no.acl.found` is true.
+//! takes precedence over a matching Allow ACL. A request needs a matching Allow ACL, with one exception: if
+//! `allow.everyone.if.no.acl.found` is true, every request for a resource without ACLs is allowed.
 //!
 //! ACLs are indexed by principal, resource type and name, so the cost of a lookup does not grow with the number of ACLs.
 //!

@@ -99,7 +99,7 @@ pub enum Valid {
     NonEmpty,
     /// `*`, or entries of the form partition:broker.
     ThrottledReplicas,
-    /// `latest`, `earliest` or `by_duration:` and an ISO 8601 duration.
+    /// `latest`, `earliest`, or `by_duration:<ISO 8601 duration>`.
     OffsetReset,
 }
 

@@ -87,7 +87,7 @@ pub const RECORDS_PER_REQUEST_MAX: usize = 10_000;
 /// The maximum number of records in one batch. A larger change becomes a metadata transaction, which may span batches.
 pub const RECORDS_PER_BATCH_MAX: usize = 10_000;
 /// The maximum size of the records in one batch. A larger change becomes a metadata transaction. Replicas reject batches above 8
-/// MiB, and records of earlier decisions may share the batch.
+/// MiB. This limit is lower, because the same batch may also contain the records of earlier changes.
 pub const BYTES_PER_BATCH_MAX: usize = 4 << 20;
 /// The number of producer ids that are allocated to a broker at a time.
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
@@ -150,7 +150,7 @@ impl Controller {
     }
 
     /// Records whether this node is the only reader of the metadata log. If other nodes fetch the log, the controller
-    /// periodically writes a no-op record, which gives them its current time.
+    /// periodically writes a no-op record, from which those nodes learn the controller's current time.
     pub fn set_alone(&mut self, is_alone: bool) {
         self.settings.is_alone = is_alone;
     }

@@ -14,22 +14,26 @@
 //! | expected epoch, no partitions remain | closed | the partitions in the request, without a session |
 //! | expected epoch | advances to the next epoch | only the partitions that changed |
 //!
-//! The epoch advances when a request begins. If a duplicate or pipelined request advances it again before the first request
-//! finishes, the first request gets INVALID_FETCH_SESSION_EPOCH and changes nothing. The epoch wraps from `i32::MAX` to 1.
+//! The session epoch advances when a request begins. A duplicate or pipelined request may advance the epoch again before the
+//! first request finishes. The first request then gets INVALID_FETCH_SESSION_EPOCH and changes nothing. The epoch wraps from
+//! `i32::MAX` to 1.
 //!
 //! The cache is full if it has no free slot or holds [`PARTITIONS_MAX`] partitions. It then evicts, in this order:
 //!
 //! 1. A session that was unused for [`EVICTION_MS`].
-//! 2. For a new follower session: the smallest consumer session, or else the smallest old follower session if that is smaller
-//!    than the new one.
-//! 3. For a new consumer session: the smallest old consumer session if that is smaller than the new one.
+//! 2. For a new follower session: the smallest consumer session. If there is none, the smallest old follower session, which must
+//!    be smaller than the new session.
+//! 3. For a new consumer session: the smallest old consumer session, which must be smaller than the new session.
 //!
-//! A session is old if its age exceeded [`EVICTION_MS`] when it was last used. A session that is unused for ten minutes always
-//! expires.
+//! The size of a session is its number of partitions. A session is old if more than [`EVICTION_MS`] passed between its creation
+//! and its last use. A session that is unused for ten minutes always expires.
 //!
-//! Differences from Kafka's `FetchSessionCache`: there is one cache instead of eight shards, so that even a small number of slots
-//! can be fully used. [`PARTITIONS_MAX`] bounds memory, which Kafka does not. The high watermark is sent again to a client that
-//! was redirected or that fetches with a different leader epoch, because that client ignored the previous response.
+//! Differences from Kafka's `FetchSessionCache`:
+//!
+//! - There is one cache instead of eight shards, so that even a small number of slots can be fully used.
+//! - [`PARTITIONS_MAX`] bounds the memory use. Kafka has no such limit.
+//! - The high watermark is sent again if the client ignored it in the previous response. This happens when that response had a
+//!   diverging epoch or a preferred read replica, or when the client's leader epoch has changed.
 
 use std::collections::HashMap;
 
@@ -46,8 +50,8 @@ use cache::Cache;
 pub use cache::EVICTION_MS;
 use partitions::CachedPartitions;
 
-/// The maximum number of partitions in all sessions. A new session evicts others to fit. An existing session that exceeds the
-/// limit is closed.
+/// The maximum total number of partitions in all sessions. To make room for a new session, the cache evicts other sessions. If an
+/// existing session grows and pushes the total above the limit, that session is closed.
 pub const PARTITIONS_MAX: usize = 1_000_000;
 /// The maximum length of a topic name. Longer names are invalid and are not cached.
 const TOPIC_NAME_BYTES_MAX: usize = 249;
@@ -116,9 +120,9 @@ enum Kind {
 pub struct Outcome {
     /// Size of the records.
     pub records_bytes: usize,
-    /// The high watermark, -1 with an error.
+    /// The high watermark, or -1 if the read failed.
     pub high_watermark: Offset,
-    /// The log start offset, -1 with an error.
+    /// The log start offset, or -1 if the read failed.
     pub log_start_offset: Offset,
     /// The partition's error.
     pub error: ErrorCode,
@@ -245,7 +249,7 @@ impl Sessions {
     /// id of a new session.
     ///
     /// # Panics
-    /// If there is not one outcome for each partition.
+    /// If `outcomes` and `fetch.partitions` have different lengths.
     pub fn finish(
         &mut self,
         now: Timestamp,

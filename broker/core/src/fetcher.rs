@@ -1,15 +1,15 @@
 //! A replica fetcher, which copies many partitions from one leader into this broker's logs with a single request.
 //!
-//! The caller sends the request from [`Fetcher::next_fetch`] and passes the response to [`Fetcher::on_response`]. It applies each
-//! [`Step`] to the partition's log and reports the new log position to [`Fetcher::on_position`]. Only one request is in flight at
-//! a time. Partitions may be added or removed meanwhile, so a partition's response is used only if the request still matches the
-//! partition's current offset and epoch.
+//! The caller sends the request from [`Fetcher::next_fetch`] and passes the response to [`Fetcher::on_response`]. The caller then
+//! applies each returned [`Step`] to the partition's log and reports the new log position to [`Fetcher::on_position`]. Only one
+//! request is in flight at a time. Partitions may be added or removed meanwhile, so a partition's response is used only if the
+//! request still matches the partition's current offset and epoch.
 //!
 //! | partition state | trigger | next |
 //! |---|---|---|
 //! | - | [`Fetcher::follow`] | fetching from the log end offset |
 //! | fetching | records | append, then fetching from the new log end offset |
-//! | fetching | a diverging epoch (KIP-595) | [`truncation`], or an empty log if it diverges below the leader's start; then fetching |
+//! | fetching | a diverging epoch (KIP-595) | [`truncation`] (to an empty log if the logs share no records), then fetching |
 //! | fetching | OFFSET_OUT_OF_RANGE | resetting, which requests the leader's log start and end offsets |
 //! | resetting | [`Fetcher::on_leader_offsets`] | truncate or restart with an empty log, then fetching |
 //! | fetching, resetting | FENCED_LEADER_EPOCH for the current epoch | failed |
@@ -18,9 +18,9 @@
 //! | any | [`Fetcher::follow`] with another epoch | fetching |
 //! | any | [`Fetcher::unfollow`] | removed |
 //!
-//! Every record in the log has a leader epoch, so truncation is exact from the first fetch (KIP-101, 279, 320). A log that has
-//! records without epochs is truncated to its high watermark before fetching starts. Source: `AbstractFetcherThread` and
-//! `RemoteLeaderEndPoint` of Apache Kafka.
+//! Normally every record has a leader epoch, so the first fetch already shows exactly where to truncate (KIP-101, 279, 320). If a
+//! log has records without epochs, it is truncated to its high watermark before fetching starts. Source: `AbstractFetcherThread`
+//! and `RemoteLeaderEndPoint` of Apache Kafka.
 
 use std::collections::BTreeMap;
 
@@ -366,7 +366,8 @@ impl Fetcher {
         due.map(|(key, followed)| (*key, followed.topic.clone(), followed.leader_epoch)).collect()
     }
 
-    /// Handles the leader's log start and end offsets. A partition that needs no step is fetched again after a backoff.
+    /// Handles the leader's log start and end offsets, which were requested after OFFSET_OUT_OF_RANGE. If the local log already
+    /// ends in that range, returns `None`, and the partition is fetched again after a backoff.
     pub fn on_leader_offsets(
         &mut self,
         now: Timestamp,
@@ -380,7 +381,8 @@ impl Fetcher {
         }
         let ends = match ends {
             Ok(ends) => ends,
-            // The offset was back in range when the other end of the log was requested.
+            // The lookup of the leader's offsets itself failed with OFFSET_OUT_OF_RANGE. Assume that the fetch offset is back in
+            // range, and fetch again.
             Err(ErrorCode::OffsetOutOfRange) => {
                 followed.state = FetchState::Fetching;
                 return None;

@@ -28,9 +28,9 @@ pub fn key(name: &str) -> Option<&'static Key> {
     BY_NAME.get(name).copied()
 }
 
-/// Splits a per-listener name such as `listener.name.external.max.connections` into the listener, the rest of the name, and the
-/// key. Connection limits and all security keys can be set per listener. SASL keys may also have a mechanism prefix:
-/// `listener.name.external.plain.sasl.jaas.config`.
+/// Splits a per-listener name such as `listener.name.external.max.connections` into the listener (`external`) and the rest of the
+/// name (`max.connections`), and also returns the definition of that key. Connection limits and all security keys can be set per
+/// listener. SASL keys may also have a mechanism prefix: `listener.name.external.plain.sasl.jaas.config`.
 pub fn listener_key(name: &str) -> Option<(&str, &str, &'static Key)> {
     let (listener, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
     let limits =

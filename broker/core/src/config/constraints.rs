@@ -1,5 +1,5 @@
-//! Constraints that involve several broker keys. They are checked at startup for the configuration file, by the controller for
-//! dynamic updates, and by a broker for its stored dynamic values.
+//! Constraints that involve several broker keys. They are checked in three places: a node checks its configuration file at
+//! startup, the controller checks each dynamic update, and a broker checks its stored dynamic values.
 //!
 //! Source: `KafkaConfig.validateValues`, `GroupCoordinatorConfig`, `ShareGroupConfig` and `DynamicLogConfig` of Apache
 //! Kafka 4.3.1.
@@ -150,7 +150,7 @@ fn queued_requests(properties: &Properties) -> Option<Conflict> {
     let (queued, largest) = (&server::QUEUED_MAX_REQUEST_BYTES, &server::SOCKET_REQUEST_MAX_BYTES);
     let (bytes, min) = (properties.long(queued), properties.long(largest));
     (1..min).contains(&bytes).then(|| {
-        let reason = format!("Value must be at least {min}, the value of {}, or -1", largest.name);
+        let reason = format!("Value must be at least {min} (the value of {}), or -1", largest.name);
         conflict_for(properties, &[queued, largest], &reason)
     })
 }
@@ -210,7 +210,8 @@ fn advertised(properties: &Properties) -> Option<Conflict> {
     Some(conflict_for(properties, &[key], &format!("The listener {twice} is listed twice")))
 }
 
-/// Checks that two listeners share a port only if one has an IPv4 address and the other an IPv6 address. Port 0 never conflicts.
+/// Checks that each listener has its own port. As an exception, an IPv4 listener and an IPv6 listener may share a port. Port 0
+/// never conflicts.
 fn ports(properties: &Properties) -> Option<Conflict> {
     let key = &server::LISTENERS;
     let mut known: Vec<(&str, &str)> = Vec::new();
@@ -237,7 +238,8 @@ fn ports(properties: &Properties) -> Option<Conflict> {
     None
 }
 
-/// Checks that every listener has a security protocol. Without an explicit map, controller listeners use PLAINTEXT.
+/// Checks that every listener has a security protocol. If `listener.security.protocol.map` is not set, controller listeners use
+/// PLAINTEXT.
 fn protocols(properties: &Properties) -> Option<Conflict> {
     let (map, names) = (&server::LISTENER_SECURITY_PROTOCOL_MAP, &quorum::CONTROLLER_LISTENER_NAMES);
     // A missing `controller.listener.names` is reported separately.
@@ -263,7 +265,7 @@ fn local_retention(properties: &Properties) -> Option<Conflict> {
         let value = properties.long(local);
         let is_part = limit < 0 || value == -2 || (0..=limit).contains(&value);
         (!is_part).then(|| {
-            let reason = format!("Value must be -2 or 0 to {limit}, because of {}", whole.name);
+            let reason = format!("Value must be -2, or from 0 to {limit}, because of {}", whole.name);
             conflict_for(properties, &[local, whole], &reason)
         })
     };

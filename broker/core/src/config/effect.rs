@@ -1,6 +1,7 @@
 //! The support status of each key in this version, for the reference page and for configuration descriptions.
 //!
-//! `tests/reference` checks the lists against the source code: a key is supported if code outside the registry reads it.
+//! `tests/reference` compares the lists in this file with the source code. A key counts as supported if it is read by code
+//! outside the registry of keys.
 
 use super::{Key, broker, group, topic};
 
@@ -13,7 +14,7 @@ pub enum Effect {
     Unimplemented,
     /// The value is stored and displayed, but the part of Apache Kafka that it tunes does not exist in Milena.
     Unneeded,
-    /// A non-default value fails startup, because ignoring it would be worse.
+    /// The feature is not implemented, and its setting must not be ignored silently. Startup fails on a non-default value.
     Rejected,
 }
 
@@ -46,7 +47,8 @@ pub fn for_broker_key(key: &Key) -> Effect {
     }
 }
 
-/// Returns true if a broker key is the default, minimum or maximum of a consumer group or share group key.
+/// Returns true if the broker key provides the default, minimum or maximum for a per-group key. Only the keys of consumer groups
+/// and share groups count.
 pub fn is_group_default_or_bound(key: &Key) -> bool {
     let Some((kind @ ("consumer" | "share"), rest)) =
         key.name.strip_prefix("group.").and_then(|it| it.split_once('.'))
@@ -80,7 +82,8 @@ const UNIMPLEMENTED_TOPIC_KEYS: &[&str] = &[
     "remote.log.delete.on.disable",
 ];
 
-/// Supported broker keys, in addition to those that provide the default of a topic key.
+/// Supported broker keys. A broker key that provides the default of a topic key is not listed: it has the status of the topic
+/// key.
 const SUPPORTED: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",
@@ -304,10 +307,11 @@ const UNNEEDED: &[&str] = &[
     "transaction.state.log.load.buffer.size",
 ];
 
-/// Prefixes of the keys for Kerberos and for OAuth login between nodes. A listener that uses these mechanisms is rejected.
+/// Prefixes of the keys for two unimplemented mechanisms: Kerberos, and OAuth login between nodes. A listener that uses one of
+/// these mechanisms is rejected.
 const MECHANISM_PREFIXES: &[&str] = &["sasl.kerberos.", "sasl.login.", "sasl.oauthbearer."];
 
-/// Broker keys that fail startup, in addition to the unsupported security keys.
+/// Broker keys for which a non-default value makes startup fail. Unsupported security keys do so too, but are not listed here.
 const REJECTED: &[&str] = &[
     "alter.config.policy.class.name",
     "client.quota.callback.class",

@@ -113,8 +113,8 @@ impl Layers<'_> {
         set.chain(defaults.filter(ConfigEntry::is_listed)).collect()
     }
 
-    /// Returns the per-listener keys that are set, by full name. Each has its effective value first, then the values that it
-    /// overrides, then the values of the key without the listener prefix.
+    /// Returns the per-listener keys that are set, by full name. The list of each key has this order: the effective value, the
+    /// overridden per-listener values, and the broker-wide values of the same key.
     pub fn listener_entries(&self) -> BTreeMap<ByteString, (&'static Key, Vec<ConfigEntry>)> {
         let mut all: BTreeMap<ByteString, (&'static Key, Vec<ConfigEntry>)> = BTreeMap::new();
         let mut add = |name: ByteString, value: &str, source| {
@@ -205,7 +205,7 @@ pub enum CompressionType {
     Producer,
     /// Not compressed.
     Uncompressed,
-    /// gzip at this level, -1 the default.
+    /// gzip at this level. -1 selects the default level.
     Gzip(i32),
     /// snappy.
     Snappy,
@@ -215,7 +215,8 @@ pub enum CompressionType {
     Zstd(i32),
 }
 
-/// The resolved, typed configuration of a topic. Field names include the unit. -1 means unlimited where it does in Kafka.
+/// The resolved, typed configuration of a topic. Field names include the unit. If -1 means unlimited for a key in Kafka, it has
+/// the same meaning here.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "each field is the topic key of the same name")]
 pub struct TopicConfig {
@@ -233,7 +234,7 @@ pub struct TopicConfig {
     pub max_message_bytes: i32,
     pub message_timestamp_after_max_ms: i64,
     pub message_timestamp_before_max_ms: i64,
-    /// `message.timestamp.type=LogAppendTime`.
+    /// Whether `message.timestamp.type` is `LogAppendTime`.
     pub log_append_time: bool,
     pub min_cleanable_dirty_ratio: f64,
     pub min_compaction_lag_ms: i64,

@@ -48,7 +48,7 @@ fn join_surrogates(text: String) -> String {
             rest = &escape[12..];
             continue;
         }
-        // Skip the next character too, because an escaped backslash does not start an escape.
+        // Copy the backslash together with the next character, so that the second backslash of `\\` does not start an escape.
         let length = 1 + escape[1..].chars().next().map_or(0, char::len_utf8);
         joined.push_str(&escape[..length]);
         rest = &escape[length..];

@@ -1,4 +1,4 @@
-//! All group keys. The default of a key comes from the broker key with the prefix `group.`, if that key exists.
+//! All group keys. The default of a group key `<name>` comes from the broker key `group.<name>`, if that broker key exists.
 //!
 //! Source: `GroupConfig` of Apache Kafka 4.3.1.
 
@@ -24,8 +24,8 @@ impl<'a> GroupConfig<'a> {
         values.find(|value| key.parse(value).is_ok()).unwrap_or_default().trim().to_owned()
     }
 
-    /// Returns the effective integer value. A value set on the group is clamped to the broker's bounds, which may have changed
-    /// since it was set.
+    /// Returns the effective integer value. A value that is set on the group is clamped to the broker's minimum and maximum,
+    /// because these bounds may have changed after the value was validated.
     pub(crate) fn int(&self, key: &'static Key) -> i32 {
         let mut value: i64 = self.text(key).parse().unwrap_or_default();
         if self.0.own.is_some_and(|own| own.contains_key(key.name)) {

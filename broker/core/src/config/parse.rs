@@ -198,7 +198,7 @@ fn offset_reset(key: &Key, text: &str) -> Result<(), ConfigError> {
     Err(invalid(key, text, reason))
 }
 
-/// Reads `PnDTnHnMn.nS` with at least one number and no sign.
+/// Parses an ISO 8601 duration (`PnDTnHnMn.nS`) into milliseconds. The text must have at least one number and no sign.
 pub(crate) fn duration_ms(text: &str) -> Option<i64> {
     let rest = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
     let (days, time) = rest.split_once('T').unwrap_or((rest, ""));

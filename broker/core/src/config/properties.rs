@@ -30,8 +30,8 @@ pub struct EffectiveProperties {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Properties {
     values: BTreeMap<&'static str, String>,
-    /// Per-listener values. The map key is the lowercase listener name and the rest of the key name, such as `ssl.client.auth` or
-    /// `plain.sasl.jaas.config`.
+    /// Per-listener values. The map key is a pair: the lowercase listener name, and the config name without the listener prefix,
+    /// such as `ssl.client.auth` or `plain.sasl.jaas.config`.
     per_listener: BTreeMap<(String, String), String>,
 }
 
@@ -62,8 +62,8 @@ impl Properties {
         EffectiveProperties { properties, ignored }
     }
 
-    /// Applies one layer of dynamic values. An older version may have accepted values that this version rejects. Such values are
-    /// skipped, so that they neither fail startup nor change the broker's behaviour.
+    /// Applies either the cluster-wide or the per-broker dynamic values. An older Milena version may have stored values that this
+    /// version rejects. Such values are added to `ignored` instead, so that the broker starts and behaves as if they were unset.
     fn with_layer(
         &self,
         values: Option<&Values>,

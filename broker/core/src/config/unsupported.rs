@@ -7,7 +7,7 @@ use super::broker;
 use super::effect::{self, Effect};
 use super::{ConfigError, Key, Properties};
 
-/// Keys that name Java classes, each with the Apache Kafka classes that Milena has an equivalent for.
+/// Keys whose value is a Java class name, each with its accepted values: the Kafka classes whose behaviour is built into Milena.
 const CLASSES: [(&str, &[&str]); 4] = [
     // Selects the replica that a consumer reads from: the leader, or a replica in the consumer's rack.
     (
@@ -17,7 +17,7 @@ const CLASSES: [(&str, &[&str]); 4] = [
             "org.apache.kafka.common.replica.RackAwareReplicaSelector",
         ],
     ),
-    // The handlers that validate and fetch access tokens. The `secured` package holds their names in older Kafka versions.
+    // The handlers that validate and fetch access tokens. Older Kafka versions have these classes in the `secured` package.
     (
         "sasl.server.callback.handler.class",
         &[

@@ -17,7 +17,7 @@ use crate::acl::{CLUSTER, Kind};
 
 /// The code that matches any value in a filter.
 const ANY: i8 = 1;
-/// The pattern type that selects all patterns that apply to a resource name.
+/// The `MATCH` pattern type of a filter. It selects every literal, wildcard or prefixed ACL that applies to the resource name.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;

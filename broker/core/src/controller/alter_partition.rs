@@ -1,4 +1,4 @@
-//! AlterPartition: a partition leader changes its ISR or reports that it has recovered.
+//! AlterPartition: a partition leader changes its ISR, or reports that it has recovered after an unclean election.
 //!
 //! | error | cause |
 //! |---|---|

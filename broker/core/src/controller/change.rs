@@ -4,8 +4,8 @@
 //! record:
 //!
 //! 1. A reassignment completes if all new replicas are in the ISR. The replicas marked for removal are then dropped.
-//! 2. If ELR is enabled (KIP-966) and the ISR falls below `min.insync.replicas`, replicas that leave the ISR join the ELR. If the
-//!    ISR has at least that size, the ELR is cleared.
+//! 2. If ELR is enabled (KIP-966), the ELR is updated. While the ISR is smaller than `min.insync.replicas`, replicas that leave
+//!    the ISR join the ELR. Otherwise the ELR is cleared.
 //! 3. A leader is elected if the current leader cannot remain, or if the preferred leader is requested.
 //! 4. The leader epoch increases when the leader changes or a replica is removed.
 //!
@@ -16,7 +16,7 @@
 //! | the first replica | it is in the ISR, or in the ELR if the ISR is empty |
 //! | the last known leader (unclean) | the ISR and the ELR are empty |
 //! | the first live replica (unclean) | unclean election is enabled or requested |
-//! | the first live broker, with an empty log | unclean election is enabled and all logs are lost, or an admin requests it |
+//! | the first live broker, with an empty log | an admin requests an unclean election; or it is enabled and all logs are lost |
 //!
 //! Except in the last row, the broker must be alive and the replica's directory must be online. After an unclean election the
 //! leader is the only ISR member and must recover.
@@ -176,7 +176,8 @@ impl<'a> Change<'a> {
         is_forced.then(forced).flatten().map_or(clean(NO_LEADER), unclean)
     }
 
-    /// Returns a live replica that has lost only some records. It is a better leader than a replica that has lost its whole log.
+    /// Returns a live replica that has lost only some records. Such a replica is a better leader than a replica with an empty
+    /// log.
     fn incomplete_leader(&self) -> Option<NodeId> {
         let is_incomplete = |node: &NodeId| self.before.directory(*node) == Some(INCOMPLETE);
         let mut incomplete = self.replicas.iter().copied().filter(is_incomplete);
@@ -207,8 +208,8 @@ impl<'a> Change<'a> {
         self.view.image.broker(node).is_some_and(|broker| broker.has_online(self.directory(node)))
     }
 
-    /// Returns the last known leader if the ISR and the ELR are empty, which means that no replica is known to have all committed
-    /// records.
+    /// Returns the last known leader, but only if both the ISR and the ELR are empty. In that state, no replica is known to have
+    /// all committed records.
     fn last_known_leader(&self) -> Option<NodeId> {
         let [last] = *self.before.last_known_elr.as_slice() else { return None };
         let no_clean_candidate = self.eligible.is_empty() && self.isr.is_empty();

@@ -1,13 +1,14 @@
 //! Decides when a broker that restarts with all its data is removed from the ISR.
 //!
-//! The broker stays in the ISR while no other in-sync replica is known to be alive. This is safe because no record was committed
-//! without the broker. After a full cluster shutdown, the ISR therefore does not depend on the order in which brokers restart.
+//! The broker stays in the ISR until another in-sync replica is known to be alive. This is safe because the broker, as an ISR
+//! member, has every committed record. With this rule, the ISR after a full cluster shutdown does not depend on the order in
+//! which brokers restart.
 //!
 //! If another in-sync replica is alive while the broker is still fenced, the controller removes the broker from the ISR. The
 //! broker must then catch up like any other follower.
 //!
-//! In Apache Kafka, a broker leaves the ISR whenever it registers. The last broker to register is then the only one that may
-//! lead, regardless of the state of its disk.
+//! In Apache Kafka, a broker leaves the ISR whenever it registers. After a full cluster shutdown, only the broker that registers
+//! last may then lead, regardless of the state of its disk.
 
 use milena_protocol::NodeId;
 use milena_protocol::messages::metadata_records::MetadataRecord;

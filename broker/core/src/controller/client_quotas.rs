@@ -1,7 +1,7 @@
 //! AlterClientQuotas. Each entity in a request is changed independently and atomically. Only changed values produce records.
 //!
-//! Source: `ClientQuotaControlManager` of Apache Kafka. Deliberate differences: an entity that appears twice in a request keeps
-//! its quotas (Kafka changes them and returns an error), and NaN is rejected.
+//! Source: `ClientQuotaControlManager` of Apache Kafka, with two deliberate differences. If an entity appears twice in a request,
+//! Milena returns an error and changes none of its quotas, while Kafka changes them despite the error. Milena also rejects NaN.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};

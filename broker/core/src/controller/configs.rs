@@ -168,8 +168,8 @@ impl Controller {
         }
     }
 
-    /// Rejects values that a broker would ignore. Only changed keys are checked, because brokers may have a different static
-    /// configuration than this node.
+    /// Rejects dynamic values that a broker would ignore as invalid. The check uses this node's static configuration, which may
+    /// differ from that of the brokers. It therefore covers only the keys that the request changes.
     fn check_effect<'a>(
         &self,
         resource: &ConfigResource,
@@ -184,7 +184,8 @@ impl Controller {
             let cluster_wide = self.image.config(&ConfigResource::new(ResourceType::Broker, ""));
             file.with_dynamic_values(cluster_wide, None).properties.with_dynamic_values(None, Some(values))
         };
-        // Other brokers have different log directories, so `cordoned.log.dirs` is checked only for this node.
+        // Check `cordoned.log.dirs` only if the request is for this node. The check compares the value with this node's
+        // `log.dirs`, and other brokers have different log directories.
         let is_own = *resource.name == *self.settings.node_id.to_string();
         let is_checked =
             |name: &str| touched.contains(name) && (is_own || name != log::CORDONED_LOG_DIRS.name);
@@ -360,7 +361,7 @@ fn check_changeable(name: &str, is_default: bool) -> Result<(), Rejection> {
         Update::PerBroker if is_listener_security_key(key) => invalid(format!(
             "These security configs can be dynamically updated only per-listener using the listener prefix: {name}"
         )),
-        // Rejecting the change is better than accepting a value that has no effect.
+        // A running broker would not apply the remaining per-broker keys, so reject the change instead of storing it.
         Update::PerBroker => invalid(format!("Changing {name} while a broker runs is not built yet")),
         Update::ClusterWide => Ok(()),
     }

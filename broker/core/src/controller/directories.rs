@@ -3,10 +3,10 @@
 //! - If the broker is not a replica of the partition, the error is NOT_LEADER_OR_FOLLOWER.
 //! - A replica in an offline directory leaves the ISR and loses its leadership.
 //! - A replica that is reported as [`LOST`] has no log, so it also leaves the eligible leader replicas.
-//! - An [`INCOMPLETE`] replica also leaves the ISR and the eligible leader replicas. Once the broker reports the real directory
-//!   again, the replica is treated as after an unclean shutdown.
-//! - A new log that replaces a lost one stays [`LOST`] until the replica is in sync, because other replicas have more records
-//!   until then. Apache Kafka allows such an empty replica to lead.
+//! - A replica that is reported as [`INCOMPLETE`] has lost some committed records. It leaves the ISR and the eligible leader
+//!   replicas. Once the broker reports the real directory again, the replica is treated as if it had shut down uncleanly.
+//! - When a broker replaces a lost log with a new, empty log, the replica stays marked as [`LOST`] until it is in sync. Until
+//!   then, other replicas have more records and are better leaders. Apache Kafka allows such an empty replica to lead.
 //!
 //! Source: KIP-858; `ReplicationControlManager` of Apache Kafka.
 

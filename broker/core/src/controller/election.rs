@@ -9,8 +9,8 @@
 //!
 //! A periodic run makes at most [`ELECTIONS_AT_ONCE_MAX`] changes. If it reaches that limit, the next run starts immediately.
 //!
-//! Source: KIP-460; `ReplicationControlManager` of Apache Kafka, which checks every partition that is not led by its preferred
-//! replica, regardless of `leader.imbalance.per.broker.percentage`.
+//! Source: KIP-460; `ReplicationControlManager` of Apache Kafka. That class ignores `leader.imbalance.per.broker.percentage` and
+//! checks every partition that is not led by its preferred replica.
 
 use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_protocol::messages::metadata_records::{MetadataRecord, PartitionChangeRecord};
@@ -43,7 +43,7 @@ impl ElectionSchedule {
 enum ElectionType {
     Preferred,
     Unclean,
-    /// Also allows a broker that has lost its log.
+    /// Like `Unclean`, but may also elect a broker that has lost its log.
     UncleanAllowEmpty,
 }
 
@@ -192,7 +192,7 @@ impl Controller {
     }
 }
 
-/// Returns the time of the next run, which is `now` if this run reached its limit.
+/// Returns the time of the next periodic election run. That is `now` if `records` has reached [`ELECTIONS_AT_ONCE_MAX`].
 fn next_round(now: Timestamp, interval_ms: i64, records: &[MetadataRecord]) -> Timestamp {
     if records.len() >= ELECTIONS_AT_ONCE_MAX { now } else { later(now, interval_ms) }
 }

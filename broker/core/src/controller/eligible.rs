@@ -1,7 +1,9 @@
 //! Updates eligible leader replicas (ELR) when `min.insync.replicas` or the ELR feature level changes.
 //!
-//! As in Apache Kafka, a change of `min.insync.replicas` clears the ELR, because a smaller ISR may commit records that the ELR
-//! members lack. A partition with an empty ISR keeps its ELR: it commits nothing, and only its ELR members can lead without data
+//! As in Apache Kafka, a change of `min.insync.replicas` clears the ELR. With a lower value, a small ISR can commit records
+//! again, and the ELR members would lack these records.
+//!
+//! A partition with an empty ISR keeps its ELR: the partition commits nothing, and only its ELR members can lead without data
 //! loss. Apache Kafka clears the ELR of such a partition too, so the partition stays leaderless even after its brokers return.
 
 use milena_protocol::messages::metadata_records::{
@@ -16,7 +18,7 @@ use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{PartitionImage, ResourceType};
 
 impl Controller {
-    /// Adds the records that clear the ELR if the decision changes `min.insync.replicas`.
+    /// If `records` change `min.insync.replicas`, appends the records that clear the ELR.
     pub(super) fn clear_eligible(&self, (mut records, reply): Decision) -> Decision {
         let cleared: Vec<ClearElrRecord> = records.iter().filter_map(clear_elr_record).collect();
         if self.view().has_elr() && !cleared.is_empty() {
@@ -35,7 +37,8 @@ impl Controller {
         (records, reply)
     }
 
-    /// Moves the ELR back into each empty ISR if `levels` disables the ELR feature. Without the feature, an ISR is never empty.
+    /// If `levels` disables the ELR feature, returns records that fill each empty ISR with the partition's ELR members. An ISR
+    /// may be empty only while the feature is enabled.
     pub(super) fn restore_isrs(&self, levels: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let ends = |record: &MetadataRecord| {
             matches!(record, MetadataRecord::FeatureLevelRecord(FeatureLevelRecord { name, feature_level: 0 })

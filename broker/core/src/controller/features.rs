@@ -1,11 +1,12 @@
 //! UpdateFeatures. A feature level changes only if this controller and every registered broker support it. If one update is
 //! rejected, the whole request fails.
 //!
-//! All other registered controllers must also support the level, and every voter must have registered. Features that are
-//! finalized but not implemented can be lowered to level 0.
+//! All other registered controllers must also support the level, and every voter must have registered. The cluster may have
+//! finalized a feature that Milena does not implement. Such a feature can be lowered to level 0.
 //!
-//! `metadata.version` has only one supported level, so a downgrade cannot lose metadata. `kraft.version` is stored in a control
-//! record of the quorum: the quorum replaces the controller's feature level record with its own records, which list the voters.
+//! `metadata.version` has only one supported level, so a downgrade cannot lose metadata. For `kraft.version`, the controller
+//! returns a feature level record as usual. The Raft layer replaces that record with control records, which store the level and
+//! list the voters.
 
 use std::collections::BTreeMap;
 
@@ -127,8 +128,8 @@ impl Controller {
         Ok(Some(level_record(name, level)))
     }
 
-    /// Returns true if `level` is higher than the current `kraft.version`. Rejects a downgrade, and a level that not all voters
-    /// support.
+    /// Returns true if `level` is higher than the current `kraft.version`. Fails if `level` is lower, or if some voter may not
+    /// support it.
     fn check_kraft_version(&self, level: i16) -> Result<bool, Rejection> {
         let reject = |message: String| Err(Rejection::new(ErrorCode::InvalidUpdateVersion, message));
         if level < self.settings.kraft_version {

@@ -10,8 +10,8 @@
 //! | controlled shutdown | leads no partitions, and all other brokers have replayed the leader changes | fenced, may stop |
 //! | any but fenced | no heartbeat for `broker.session.timeout.ms`, or the process is known to have exited | fenced |
 //!
-//! A heartbeat also lists offline and cordoned log directories. A broker epoch that differs from the registration fails with
-//! STALE_BROKER_EPOCH.
+//! A heartbeat also lists offline and cordoned log directories. It fails with STALE_BROKER_EPOCH if its broker epoch differs from
+//! the registered epoch.
 //!
 //! Source: KIP-631, KIP-841, KIP-858, KIP-1066; `BrokerHeartbeatManager` and `ReplicationControlManager` of Apache Kafka.
 

@@ -1,8 +1,9 @@
 //! Limits the rate at which a client creates and deletes partitions (`controller_mutation_rate`, KIP-599).
 //!
-//! A request that has a [`Client`] is charged to the quota one topic at a time. Once the quota is exceeded, the remaining topics
-//! of a strict request fail with THROTTLING_QUOTA_EXCEEDED, while a non-strict request is still executed. Both get a throttle
-//! time. Only the active controller tracks usage, so a new controller starts from zero.
+//! A request that has a [`Client`] is charged to the quota one topic at a time. Once the quota is exceeded, the result depends on
+//! [`Client::is_strict`], which is true for newer request versions. If it is true, the remaining topics fail with
+//! THROTTLING_QUOTA_EXCEEDED. Otherwise they are still processed. In both cases the response has a throttle time. Only the active
+//! controller tracks usage, so a new controller starts from zero.
 //!
 //! Source: `ControllerMutationQuotaManager` of Apache Kafka.
 

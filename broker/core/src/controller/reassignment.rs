@@ -7,10 +7,10 @@
 //! | it is cancelled | the original replicas are restored; the `adding` replicas leave the ISR |
 //!
 //! A reassignment that adds no replicas, such as a reordering, completes with its first record. If the ISR has none of the
-//! original replicas, a cancellation would lose records, so it requires `unclean.leader.election.enable`.
+//! original replicas, a cancellation would lose records. Such a cancellation requires `unclean.leader.election.enable`.
 //!
-//! A reassignment may replace one that is in progress. Unlike in Apache Kafka, the old one is replaced completely: a replica that
-//! was being removed stays if the new target includes it.
+//! A new reassignment may start while another is in progress. Unlike in Apache Kafka, the earlier reassignment is replaced
+//! completely: a replica that was being removed stays if the new replica list includes it.
 //!
 //! Source: KIP-455, KIP-860; `ReplicationControlManager` and `PartitionReassignmentRevert` of Apache Kafka.
 

@@ -1,18 +1,20 @@
 //! Registers brokers and controllers, and unregisters brokers.
 //!
-//! - A broker registers with a new incarnation id. Its broker epoch is the offset of its record. It starts fenced.
+//! - Each run of a broker process (an incarnation) registers with a new incarnation id. The broker epoch is the offset of the
+//!   registration record. The broker starts fenced.
 //! - Registering the same incarnation again updates the registration and keeps the epoch.
-//! - While the previous incarnation has a session, registration fails with DUPLICATE_BROKER_REGISTRATION, unless that incarnation
-//!   has certainly exited. The exit is certain in two cases:
+//! - While the previous incarnation has a session, registration fails with DUPLICATE_BROKER_REGISTRATION. There are two
+//!   exceptions, in which the previous incarnation has certainly exited:
 //!   - The new incarnation runs in this controller's process.
-//!   - The new incarnation holds a directory of the previous one (only one process can lock a directory), and reports the broker
-//!     epoch that is stored there. The directory id alone is no proof, because it may be derived from the node id.
+//!   - The new incarnation has locked a log directory of the previous incarnation, and only one process can hold that lock. As
+//!     proof, it must report both the directory id and the broker epoch that is stored in the directory. The id alone is not
+//!     enough, because it may be derived from the node id.
 //! - A new incarnation leaves all ISRs. The exception is a clean shutdown: the broker then stays in a partition's ISR if no other
 //!   in-sync replica is known to be alive (see `clean_restart.rs`).
 //! - The shutdown counts as unclean if the new incarnation cannot report the previous broker epoch. The broker then also leaves
 //!   the eligible leader replicas (KIP-966).
-//! - If a replica's directory is missing from the new registration, its log is lost, and the broker is not eligible to lead that
-//!   partition. Apache Kafka misses this case after a clean shutdown.
+//! - If the new registration does not list a replica's directory, the replica's log is lost, and the broker is not eligible to
+//!   lead that partition. Apache Kafka does not detect this loss after a clean shutdown.
 //! - The broker must support the finalized level of every feature that Milena implements. Otherwise registration fails with
 //!   UNSUPPORTED_VERSION.
 //!

@@ -236,7 +236,7 @@ pub struct CredentialRemoval {
     pub mechanism: i8,
 }
 
-/// A topic that was created, or that would be created without `validate_only`.
+/// A topic that was created. With `validate_only`, the topic that the request would have created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CreatedTopic {
     /// The id of the new topic.
@@ -286,7 +286,7 @@ pub enum ControllerReply {
     PartitionsCreated(Vec<(ByteString, Result<(), Rejection>)>),
     /// Resource type, name, result.
     ConfigsAltered(Vec<(i8, ByteString, Result<(), Rejection>)>),
-    /// The first of [`PRODUCER_ID_BLOCK`] ids.
+    /// The first id of the allocated block, which has [`PRODUCER_ID_BLOCK`] ids.
     ProducerIds(Result<ProducerId, Rejection>),
     /// The epoch of the registration.
     Registration(Result<i64, Rejection>),

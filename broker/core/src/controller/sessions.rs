@@ -125,7 +125,8 @@ impl Sessions {
         self.brokers.get(&id).map_or(Offset(i64::MAX), |session| session.registered_at)
     }
 
-    /// Records that the broker's controlled shutdown began at offset `end`, unless it is already in progress.
+    /// Records the start of the broker's controlled shutdown. `end` is the offset of the last record that moves leadership away
+    /// from the broker. Does nothing if the shutdown is already in progress.
     pub(super) fn begin_shutdown(&mut self, id: NodeId, end: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.shutdown_offset.get_or_insert(end);

@@ -23,7 +23,7 @@ impl PartialEq for TopicNames {
 impl TopicNames {
     /// Creates a policy from a regular expression. Without a description, error messages show the pattern.
     pub fn new(pattern: &str, description: Option<&str>) -> Result<Self, regex::Error> {
-        // Compile the pattern alone first, so that an unbalanced parenthesis cannot close the enclosing group.
+        // Compile the pattern alone first. An invalid pattern such as `a)|(b` would become valid inside the `^(?:...)$` below.
         Regex::new(pattern)?;
         let regex = Regex::new(&format!("^(?:{pattern})$"))?;
         let description = description.filter(|description| !description.is_empty()).unwrap_or(pattern);

@@ -77,7 +77,7 @@ impl Controller {
     ) -> Result<(CreatedTopic, Vec<MetadataRecord>), Rejection> {
         let configs = check_configs(topic)?;
         let replicas = self.replicas_of(topic)?;
-        // Internal topics serve all clients, so the client that triggers their creation is not charged.
+        // Internal topics serve all clients, so creating them does not count against the mutation quota of any client.
         if !topic_name::is_internal(&topic.name) {
             self.mutations.charge(replicas.len())?;
         }
@@ -184,7 +184,7 @@ pub(super) fn repeated<'a>(names: impl Iterator<Item = &'a ByteString>) -> BTree
     names.filter(|name| !seen.insert(*name)).collect()
 }
 
-/// Maps normalized metric names to topic names. Two topics must not have the same normalized name.
+/// Maps a topic's name in metrics, where `.` becomes `_`, to its real name. Two topics must not have the same name in metrics.
 type TopicsByMetricName = BTreeMap<String, ByteString>;
 
 fn metric_name_entry(name: &ByteString) -> Option<(String, ByteString)> {

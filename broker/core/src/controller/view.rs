@@ -1,7 +1,8 @@
 //! A read-only view of the image and settings for partition decisions. It computes the changes that follow when brokers join,
 //! leave or lose directories.
 //!
-//! Each function returns the records of one step. A step that depends on an earlier one needs an image that includes its records.
+//! Each function returns records and does not apply them. If a call depends on the records of an earlier call, first replay those
+//! records into the image.
 //! Source: `ReplicationControlManager` of Apache Kafka.
 
 use milena_protocol::messages::metadata_records::{
@@ -135,7 +136,8 @@ impl<'a> View<'a> {
         change.transition = transition;
         change.election = policy.election();
         let leaver = match transition {
-            // The replica moves from the ISR to the ELR.
+            // Without this replica, the ISR is below `min.insync.replicas`. Removing it from the ISR therefore puts it in the
+            // ELR.
             BrokerTransition::Restarts(node) if self.has_elr() && partition.isr.len() <= policy.min_isr => {
                 Some(node)
             }

@@ -9,8 +9,7 @@ use super::{PARTITIONS_MAX, Session};
 /// The time after which a session can be evicted. If a session was unused for this long, any new session may evict it. If it was
 /// created this long ago but is still in use, a new session with more partitions may evict it.
 pub const EVICTION_MS: i64 = 120_000;
-/// A session that is unused for longer is removed even if the cache has room. Equals the default of
-/// `connections.max.idle.ms`.
+/// The idle time after which a session is removed, even if the cache has room. Equals the default of `connections.max.idle.ms`.
 const IDLE_MS_MAX: i64 = 600_000;
 
 /// The eviction order as `(is_follower, size, id)`: consumers before followers, and small sessions before large ones.

@@ -46,7 +46,7 @@ pub enum Reset {
     Restart(Offset),
 }
 
-/// Returns the action for a log that ends at `log_end` if the leader's log has the offset range `leader`.
+/// Returns the action for a follower whose log ends at `log_end`. `leader` is the offset range of the leader's log.
 pub fn reset(log_end: Offset, leader: Range<Offset>) -> Reset {
     if leader.end < log_end {
         Reset::Truncate(leader.end)

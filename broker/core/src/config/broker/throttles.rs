@@ -1,5 +1,5 @@
-//! Replication throttles, which can only be set dynamically (KIP-73). As in Apache Kafka, the reference page and configuration
-//! descriptions do not list them. `kafka-reassign-partitions.sh --throttle` sets them.
+//! Replication throttles, which can only be set dynamically (KIP-73), for example by `kafka-reassign-partitions.sh --throttle`.
+//! As in Apache Kafka, the reference page and configuration descriptions do not list these keys.
 //!
 //! Source: `QuotaConfig` of Apache Kafka 4.3.1.
 
