@@ -35,7 +35,7 @@ use crate::operator::{Operator, is_paused};
 use crate::queue::Requeue;
 use crate::report::{self, ReportError};
 
-/// The longest delay between reconciles of a multi-node cluster that does not match its spec yet.
+/// The longest delay between reconciles while a change to a multi-node cluster is in progress and has not failed.
 const REQUEUE_DELAY: Duration = Duration::from_secs(1);
 /// The shortest delay between reconciles of a cluster that does not match its spec yet.
 const REQUEUE_DELAY_MIN: Duration = Duration::from_millis(200);

@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::CloseSignal;
 
-/// Minimum number of bytes by which the response buffer grows. If the previous response was larger than this, the buffer grows by
-/// the size of that response. Responses on one connection have similar sizes, so most fit without reallocation.
+/// Limit on the first allocation for a response. If the previous response was larger, its size is the limit. Responses on one
+/// connection have similar sizes, so most fit without reallocation.
 const READ_CHUNK_BYTES: usize = 16 * 1024;
 
 /// A request to write.

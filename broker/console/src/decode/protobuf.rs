@@ -46,12 +46,14 @@ impl FileResolver for Resolver {
         check_name(longest_name_bytes(source)).map_err(protox::Error::new)?;
         self.copied_option_bytes.update(|bytes| bytes.saturating_add(copied_option_bytes(source)));
         if self.copied_option_bytes.get() > COPIED_OPTION_BYTES_MAX {
-            return Err(protox::Error::new("it has too many extension ranges with options"));
+            return Err(protox::Error::new("the schema has too many extension ranges with options"));
         }
         let mut file = FileDescriptorProto::from(File::from_source(name, source)?);
         self.public_imports.set(self.public_imports.get() + file.public_dependency.len());
         if self.public_imports.get() > PUBLIC_IMPORTS_MAX {
-            return Err(protox::Error::new(format!("it has more than {PUBLIC_IMPORTS_MAX} public imports")));
+            return Err(protox::Error::new(format!(
+                "the schema has more than {PUBLIC_IMPORTS_MAX} public imports"
+            )));
         }
         // Drop the source locations. Otherwise the compiler would search all of them for each error and each option.
         file.source_code_info = None;

@@ -1,6 +1,6 @@
 //! EndTxn: a producer commits or aborts its transaction.
 //!
-//! The table shows the result for each state and level of `transaction.version`. In a cell with two results, the first is for a
+//! The table shows the result for each state and transaction protocol version. In a cell with two results, the first is for a
 //! commit and the second is for an abort. "Invalid" is INVALID_TXN_STATE. "No-op" is success without a change. "An empty abort"
 //! aborts a transaction without partitions, which bumps the epoch.
 //!

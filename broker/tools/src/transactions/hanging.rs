@@ -66,7 +66,7 @@ pub(super) async fn find(options: &Options, cluster: &Cluster, out: &mut Out) ->
     table::print(titles, found.into_iter().map(row), out)
 }
 
-/// The partitions to search, and how long a transaction must be open before it can count as hanging.
+/// The partitions to search, and the time without a write after which an open transaction can count as hanging.
 struct Search<'a> {
     topic: Option<&'a str>,
     partition: Option<i32>,
@@ -75,7 +75,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Returns the transactions that are open for longer than the timeout.
+    /// Returns the open transactions whose last write is older than the timeout.
     async fn open(&self, cluster: &Cluster) -> Result<Vec<OpenTransaction>, ClientError> {
         let topics = match self.topic {
             Some(topic) => cluster.admin.describe_topics(&[topic.to_owned()]).await?,

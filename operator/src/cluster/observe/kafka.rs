@@ -5,9 +5,8 @@
 //! - Every partition has at least `min.insync.replicas` replicas in sync, and never fewer than one.
 //! - The caught-up voters are a majority of all voters.
 //!
-//! In three cases, stopping a broker always breaks a condition: a partition with one replica, a partition with two replicas that
-//! must both be in sync, and a quorum with one voter. In these cases the operator waits only until everything is in sync.
-//! Otherwise it could never stop the broker.
+//! Two cases are exempt, because the broker could otherwise never stop: a partition that has no more replicas than
+//! `min.insync.replicas`, and a quorum with one voter. The operator then waits only until everything is in sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 
