@@ -6,8 +6,8 @@
 //!
 //! - If the connection is refused twice in a row, the process has exited and the broker is fenced.
 //! - If the connection is accepted and closed soon after, the probe retries: an exiting process closes its sockets one by one.
-//! - Any other result (connection stays open, host unreachable, timeout) changes nothing. A slow or partitioned broker is fenced
-//!   only after `broker.session.timeout.ms`.
+//! - Any other result (connection stays open, host unreachable, timeout) is retried once, and then ends the probe. A slow or
+//!   partitioned broker is fenced only after `broker.session.timeout.ms`.
 //!
 //! The address of a proxy, such as a Kubernetes Service, does not show the state of the process. Brokers must not register such
 //! an address for their inter-broker listener. Only the inter-broker listener is probed, because other listeners may be reachable
@@ -40,12 +40,15 @@ const PROBES_MAX: usize = 32;
 const CONNECT_ATTEMPTS_MAX: usize = 10;
 /// Number of consecutive refused connections after which the process is considered dead.
 const REFUSED_THRESHOLD: usize = 2;
+/// Number of connections that stay open or have an unclear result after which a probe ends. One is not enough: if the listener
+/// closes during the TCP handshake, Linux can discard the connection without a reset, so that it seems to stay open.
+const INCONCLUSIVE_MAX: usize = 2;
 /// Pause between two connection attempts of one probe.
 const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for name resolution and connecting together.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A connection that stays open for this long shows that the process is alive.
+/// A connection that stays open for this long suggests that the process is alive.
 const ALIVE_AFTER: Duration = Duration::from_secs(1);
 
 /// Handle to the failure detector task.
@@ -162,11 +165,18 @@ enum ConnectOutcome {
 /// Returns true if the address refuses connections, which means that the process has exited.
 async fn is_gone(host: &str, port: u16) -> bool {
     let mut refused_count = 0;
+    let mut inconclusive_count = 0;
     for _ in 0..CONNECT_ATTEMPTS_MAX {
         match try_connect(host, port).await {
             ConnectOutcome::Refused => refused_count += 1,
             ConnectOutcome::Dropped => refused_count = 0,
-            ConnectOutcome::StayedOpen | ConnectOutcome::Unclear => return false,
+            ConnectOutcome::StayedOpen | ConnectOutcome::Unclear => {
+                refused_count = 0;
+                inconclusive_count += 1;
+            }
+        }
+        if inconclusive_count == INCONCLUSIVE_MAX {
+            return false;
         }
         if refused_count == REFUSED_THRESHOLD {
             return true;
@@ -268,6 +278,16 @@ mod tests {
         assert!(futures::poll!(&mut connecting).is_pending());
         drop(socket);
         assert_eq!(connecting.await.err(), Some(ConnectOutcome::Dropped));
+    }
+
+    #[tokio::test]
+    async fn a_half_open_connection_does_not_hide_that_the_process_has_exited() {
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let port = socket.local_addr().unwrap().port();
+        let gone = tokio::spawn(is_gone("127.0.0.1", port));
+        let _never_closed = socket.accept().await.unwrap();
+        drop(socket);
+        assert!(gone.await.unwrap());
     }
 
     #[tokio::test]
