@@ -40,7 +40,7 @@ const PROBES_MAX: usize = 32;
 const CONNECT_ATTEMPTS_MAX: usize = 10;
 /// Number of consecutive refused connections after which the process is considered dead.
 const REFUSED_THRESHOLD: usize = 2;
-/// Number of connections that stay open or have an unclear result after which a probe ends. One is not enough: if the listener
+/// A probe ends after this many inconclusive attempts (`StayedOpen` or `Unclear`). One is not enough: if the listener
 /// closes during the TCP handshake, Linux can discard the connection without a reset, so that it seems to stay open.
 const INCONCLUSIVE_MAX: usize = 2;
 /// Pause between two connection attempts of one probe.
@@ -48,8 +48,9 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for name resolution and connecting together.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A connection that stays open for this long suggests that the process is alive.
-const ALIVE_AFTER: Duration = Duration::from_secs(1);
+/// A connection that stays open for this long suggests that the process is alive. The next attempt must end within the second
+/// for which `replication::leader_liveness` delays Metadata responses.
+const ALIVE_AFTER: Duration = Duration::from_millis(500);
 
 /// Handle to the failure detector task.
 pub(crate) struct FailureDetector {
