@@ -193,6 +193,10 @@ fn one_log_that_cannot_be_opened_does_not_stop_the_start() {
     fs::remove_file(&dir).unwrap();
     fs::rename(&aside, &dir).unwrap();
     broker.restart().unwrap();
-    assert_eq!(produce(&broker, 1), Ok(1));
+    // The metadata may still mark the replica as offline. The broker does not wait for its new report before it starts.
+    let appended = eventually("the election of the replica", TIMEOUT, || {
+        Some(produce(&broker, 1)).filter(|result| *result != Err(ErrorCode::NotLeaderOrFollower))
+    });
+    assert_eq!(appended, Ok(1));
     assert_eq!(read(&broker), [0, 1]);
 }
