@@ -162,6 +162,8 @@ fn late_transaction_is_aborted() {
     let producer = eventually("a producer", TIMEOUT, || client.init(ID, 500).ok());
     let open = client.produce(NEW, producer, 0).unwrap();
     assert_eq!(client.aborted(), [open]);
+    // The coordinator completes the abort after the marker is visible. Until then, EndTxn returns CONCURRENT_TRANSACTIONS.
+    eventually("the end of the abort", TIMEOUT, || (client.state(ID).1 == "CompleteAbort").then_some(()));
     assert_eq!(client.end(5, producer, true), Err(ErrorCode::InvalidTxnState));
 }
 
