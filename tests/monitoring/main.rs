@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use milena_tests::{Process, TestCluster, eventually, paths};
+use milena_tests::{Process, SmallDisk, TestCluster, eventually, paths};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -133,8 +133,12 @@ const EXPORTER_QUERIES: [&str; 9] = [
 
 #[test]
 fn every_panel_has_data_and_the_lag_is_correct() {
-    let cluster =
-        TestCluster::start(3, &[("num.partitions", "3"), ("default.replication.factor", "3")]).unwrap();
+    // On the machine's own disk, other programs could make the alert about disk space fire.
+    let mount_point = TempDir::with_prefix("milena-monitoring-").unwrap();
+    let _disk = SmallDisk::mount(mount_point.path(), 1 << 30);
+    let log_dirs = format!("{}{{directory}}", mount_point.path().display());
+    let settings = [("num.partitions", "3"), ("default.replication.factor", "3"), ("log.dirs", &log_dirs)];
+    let cluster = TestCluster::start(3, &settings).unwrap();
     let prometheus = Prometheus::start(&cluster);
     let mut load = Load::start(cluster.bootstrap());
     for (title, query) in panels() {
