@@ -1,40 +1,41 @@
 //! Caches of Kubernetes objects, kept up to date by watches. Reconcilers read from these caches instead of the API server.
 
-use std::fmt::Debug;
+pub(crate) mod unreadable;
+mod watch;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::core::PartialObjectMeta;
+use kube::core::{DeserializeGuard, PartialObjectMeta};
 use kube::runtime::reflector::{ObjectRef, Store, store};
-use kube::runtime::watcher::{self, Event};
-use kube::runtime::{WatchStreamExt, watcher as watch};
+use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
-use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::watch::{Decoded, WatchStatus, WatchTask, Watched};
 use crate::crd::{KafkaCluster, KafkaTopic, KafkaUser};
 use crate::names::{CLUSTER_LABEL, ClusterKey, MANAGED_BY_LABEL, MANAGER};
 use crate::queue::Queue;
+use crate::report::OperatorEvents;
 
 /// The annotation in which `kubectl apply` stores a copy of the manifest.
 const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// How long the operator waits for the caches of KafkaUsers and Secrets. These caches may never fill, because an installation of
-/// version 0.1.0 lacks the CRD or the RBAC permissions that the watches need.
-const NEWER_KINDS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the operator retries failing watches before it starts to reconcile without them.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// All objects of one kind in the watched namespaces. Clones share the objects.
 #[derive(Debug, Clone)]
 pub(crate) struct Cache<K: Resource<DynamicType = ()> + Clone + 'static> {
     /// One store per watched namespace, or a single store for all namespaces.
     stores: Vec<Store<K>>,
+    watches: Vec<Arc<WatchStatus>>,
 }
 
 impl<K: Resource<DynamicType = ()> + Clone + 'static> Cache<K> {
@@ -45,6 +46,11 @@ impl<K: Resource<DynamicType = ()> + Clone + 'static> Cache<K> {
 
     pub(crate) fn filter(&self, predicate: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
         self.stores.iter().flat_map(|store| store.state_filter(&predicate)).collect()
+    }
+
+    /// Returns the reason why an existing object cannot be decoded.
+    fn decoding_error(&self, key: &ClusterKey) -> Option<String> {
+        self.watches.iter().find_map(|watch| watch.decoding_error(key))
     }
 }
 
@@ -76,6 +82,8 @@ pub(crate) struct Queues {
     pub(crate) topics: Queue,
     /// Each entry names a cluster. All users of that cluster are reconciled together.
     pub(crate) users: Queue,
+    /// Each entry names a resource that cannot be decoded.
+    pub(crate) unreadable: Queue,
 }
 
 /// Starts the watches.
@@ -84,24 +92,25 @@ pub(crate) struct Watches<'a> {
     /// An empty list means all namespaces.
     pub(crate) namespaces: Vec<String>,
     pub(crate) queues: Arc<Queues>,
+    pub(crate) events: OperatorEvents,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: &'a TaskTracker,
 }
 
 impl Watches<'_> {
-    /// Starts all watches and waits until each has completed its initial list.
-    pub(crate) async fn start(&self) -> anyhow::Result<Caches> {
-        let users = self.watch(false, |user: &KafkaUser, queues| queues.users.push(user.cluster()));
+    /// Starts all watches and waits until each has completed its initial list or keeps failing.
+    pub(crate) async fn start(&self) -> Caches {
+        let users = self.watch_custom(|user: &KafkaUser, queues| queues.users.push(user.cluster()));
         let caches = Caches {
             secrets: self.watch_secrets(users.clone()),
             users,
-            clusters: self.watch(false, |cluster: &KafkaCluster, queues| {
+            clusters: self.watch_custom(|cluster: &KafkaCluster, queues| {
                 let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
                 queues.clusters.push(key.clone());
                 queues.topics.push(key.clone());
                 queues.users.push(key);
             }),
-            topics: self.watch(false, |topic: &KafkaTopic, queues| queues.topics.push(topic.cluster())),
+            topics: self.watch_custom(|topic: &KafkaTopic, queues| queues.topics.push(topic.cluster())),
             stateful_sets: self.watch_owned::<StatefulSet>(),
             services: self.watch_owned::<Service>(),
             config_maps: self.watch_owned::<ConfigMap>(),
@@ -117,21 +126,12 @@ impl Watches<'_> {
             pods: self.watch_owned::<Pod>(),
             pvcs: self.watch_owned::<PersistentVolumeClaim>(),
         };
-        caches.wait().await?;
-        Ok(caches)
+        caches.wait().await;
+        caches
     }
 
     /// Watches the objects that belong to clusters. A label on each object names its cluster.
-    fn watch_owned<K>(&self) -> Cache<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + Debug
-            + DeserializeOwned
-            + Send
-            + Sync
-            + 'static,
-    {
+    fn watch_owned<K: Watched>(&self) -> Cache<K> {
         self.watch(true, |object: &K, queues| {
             if let Some(key) = owning_cluster(object) {
                 queues.clusters.push(key);
@@ -148,71 +148,51 @@ impl Watches<'_> {
         })
     }
 
-    fn watch<K>(&self, only_ours: bool, on_change: impl Fn(&K, &Queues) + Clone + Send + 'static) -> Cache<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + Debug
-            + DeserializeOwned
-            + Send
-            + Sync
-            + 'static,
-    {
-        let mut apis: Vec<_> = self
-            .namespaces
-            .iter()
-            .map(|namespace| Api::<K>::namespaced(self.client.clone(), namespace))
-            .collect();
-        if apis.is_empty() {
-            apis.push(Api::all(self.client.clone()));
-        }
-        let stores = apis.into_iter().map(|api| self.watch_one(api, only_ours, on_change.clone())).collect();
-        Cache { stores }
+    fn watch<K: Watched>(
+        &self,
+        only_ours: bool,
+        on_change: impl Fn(&K, &Queues) + Clone + Send + 'static,
+    ) -> Cache<K> {
+        let label_selector = only_ours.then(|| format!("{MANAGED_BY_LABEL}={MANAGER}"));
+        self.spawn(&watcher::Config { label_selector, ..watcher::Config::default() }, Ok, on_change)
     }
 
-    fn watch_one<K>(
+    /// Watches custom resources. A resource that was stored under another version of its CRD may be impossible to decode.
+    fn watch_custom<K: Watched>(&self, on_change: impl Fn(&K, &Queues) + Clone + Send + 'static) -> Cache<K> {
+        self.spawn(
+            &watcher::Config::default(),
+            |guard: DeserializeGuard<K>| guard.0.map_err(Box::new),
+            on_change,
+        )
+    }
+
+    fn spawn<W: Watched, K: Watched>(
         &self,
-        api: Api<K>,
-        only_ours: bool,
-        on_change: impl Fn(&K, &Queues) + Send + 'static,
-    ) -> Store<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + Debug
-            + DeserializeOwned
-            + Send
-            + Sync
-            + 'static,
-    {
-        let (reader, writer) = store();
-        let mut config = watcher::Config::default();
-        if only_ours {
-            config = config.labels(&format!("{MANAGED_BY_LABEL}={MANAGER}"));
+        config: &watcher::Config,
+        decode: fn(W) -> Decoded<K>,
+        on_change: impl Fn(&K, &Queues) + Clone + Send + 'static,
+    ) -> Cache<K> {
+        let mut cache = Cache { stores: Vec::new(), watches: Vec::new() };
+        for namespace in self.namespaces.iter().map(Some).chain(self.namespaces.is_empty().then_some(None)) {
+            let api = match namespace {
+                Some(namespace) => Api::namespaced(self.client.clone(), namespace),
+                None => Api::all(self.client.clone()),
+            };
+            let (reader, writer) = store();
+            let status = Arc::new(WatchStatus::new(K::kind(&()).into_owned(), namespace.cloned()));
+            cache.stores.push(reader);
+            cache.watches.push(status.clone());
+            let task = WatchTask {
+                writer,
+                status,
+                queues: self.queues.clone(),
+                events: self.events.clone(),
+                on_change: on_change.clone(),
+            };
+            let events = watcher(api, config.clone()).default_backoff().modify(strip_unused_metadata);
+            self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task.run(events, decode)));
         }
-        let events = watch(api, config).default_backoff().modify(strip_unused_metadata).reflect(writer);
-        let (queues, cached) = (self.queues.clone(), reader.clone());
-        let follow = async move {
-            tokio::pin!(events);
-            // Remember the objects from before a relist, to detect those that were deleted while the watch was down.
-            let mut before = Vec::new();
-            while let Some(event) = events.next().await {
-                match event {
-                    Ok(Event::Apply(object) | Event::Delete(object)) => on_change(&object, &queues),
-                    Ok(Event::Init) => before = cached.state(),
-                    Ok(Event::InitDone) => {
-                        before.drain(..).chain(cached.state()).for_each(|object| on_change(&object, &queues));
-                    }
-                    Ok(Event::InitApply(_)) => {}
-                    Err(error) => {
-                        tracing::warn!(kind = %K::kind(&()), %error, "watch failed; retrying")
-                    }
-                }
-            }
-        };
-        let stop = self.stop.clone();
-        self.tasks.spawn(async move { stop.run_until_cancelled_owned(follow).await });
-        reader
+        cache
     }
 }
 
@@ -236,34 +216,57 @@ fn strip_unused_metadata<K: Resource<DynamicType = ()>>(object: &mut K) {
 }
 
 impl Caches {
-    async fn wait(&self) -> anyhow::Result<()> {
-        futures::try_join!(
-            ready(&self.clusters),
-            ready(&self.topics),
-            ready(&self.stateful_sets),
-            ready(&self.services),
-            ready(&self.config_maps),
-            ready(&self.service_accounts),
-            ready(&self.network_policies),
-            ready(&self.disruption_budgets),
-            ready(&self.pods),
-            ready(&self.pvcs),
-        )?;
-        let newer =
-            async { futures::try_join!(ready(&self.users), ready(&self.secrets), ready(&self.certificates)) };
-        match tokio::time::timeout(NEWER_KINDS_TIMEOUT, newer).await {
-            Ok(result) => drop(result?),
-            Err(_) => {
-                tracing::warn!("cannot watch KafkaUsers or Secrets; continuing without them")
-            }
-        }
-        Ok(())
+    /// Returns the watches that every cluster needs.
+    fn cluster_watches(&self) -> impl Iterator<Item = &Arc<WatchStatus>> {
+        [
+            &self.clusters.watches,
+            &self.stateful_sets.watches,
+            &self.services.watches,
+            &self.config_maps.watches,
+            &self.service_accounts.watches,
+            &self.network_policies.watches,
+            &self.disruption_budgets.watches,
+            &self.pods.watches,
+            &self.pvcs.watches,
+        ]
+        .into_iter()
+        .flatten()
     }
-}
 
-async fn ready<K: Resource<DynamicType = ()> + Clone + 'static>(cache: &Cache<K>) -> anyhow::Result<()> {
-    for store in &cache.stores {
-        store.wait_until_ready().await?;
+    /// Returns the watches for which an installation of version 0.1.0 lacks the CRD or the RBAC permissions.
+    fn optional_watches(&self) -> impl Iterator<Item = &Arc<WatchStatus>> {
+        [&self.users.watches, &self.secrets.watches, &self.certificates.watches].into_iter().flatten()
     }
-    Ok(())
+
+    pub(crate) fn watches(&self) -> impl Iterator<Item = &Arc<WatchStatus>> {
+        self.cluster_watches().chain(&self.topics.watches).chain(self.optional_watches())
+    }
+
+    async fn wait(&self) {
+        let deadline = tokio::time::Instant::now() + START_TIMEOUT;
+        let is_skipped = |watch: &WatchStatus| watch.is_failing() && tokio::time::Instant::now() > deadline;
+        while !self.watches().all(|watch| watch.is_listed() || is_skipped(watch)) {
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+        }
+        if !self.optional_watches().all(|watch| watch.is_listed()) {
+            tracing::warn!("cannot watch KafkaUsers or Secrets; continuing without them");
+        }
+    }
+
+    /// Describes why the caches do not have the complete state of a cluster. While they do not, the cluster, its topics and its
+    /// users must not be reconciled.
+    pub(crate) fn cluster_problem(&self, key: &ClusterKey) -> Option<String> {
+        let is_unlisted = |watch: &&Arc<WatchStatus>| watch.covers(&key.namespace) && !watch.is_listed();
+        let is_listed = !self.clusters.watches.iter().any(|watch| is_unlisted(&watch));
+        let cluster = self.clusters.get(&key.namespace, &key.name);
+        if let Some(error) = self.clusters.decoding_error(key) {
+            return Some(format!("the operator cannot read KafkaCluster {key}: {error}"));
+        }
+        // Releasing the finalizers of a deleted cluster's topics and users needs no other objects.
+        if is_listed && cluster.is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some()) {
+            return None;
+        }
+        let watch = self.cluster_watches().find(is_unlisted)?;
+        Some(format!("the operator cannot list {} in the namespace {}", watch.kind, key.namespace))
+    }
 }

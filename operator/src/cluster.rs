@@ -105,6 +105,10 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::Never);
     }
+    if let Some(problem) = operator.caches.cluster_problem(key) {
+        report::health(operator, &*cluster, &Health::failing("WatchFailed", problem)).await?;
+        return Ok(Requeue::Backoff);
+    }
     if is_paused(&*cluster) {
         let mut status = cluster.status.clone().unwrap_or_default();
         status.conditions =

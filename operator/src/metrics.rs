@@ -1,5 +1,7 @@
 //! The operator's Prometheus metrics, served at `/metrics`.
 
+mod resources;
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -9,6 +11,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+
+use crate::operator::Operator;
 
 /// Returns a histogram with buckets from 1 ms to 16 s, in seconds.
 fn duration_histogram() -> Histogram {
@@ -51,6 +55,12 @@ impl Metrics {
     /// Counts a failed reconcile. `reason` is the name of an error variant, so the number of series is bounded.
     pub(crate) fn record_failure(&self, kind: &'static str, reason: &str) {
         self.failures.get_or_create(&vec![("kind", kind.to_owned()), ("reason", reason.to_owned())]).inc();
+    }
+
+    /// Adds the gauges that describe the watched resources.
+    pub(crate) fn export_resources(&self, operator: &Arc<Operator>) {
+        let collector = Box::new(resources::ResourceCollector(Arc::downgrade(operator)));
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner).register_collector(collector);
     }
 
     pub(crate) fn set_leader(&self, leading: bool) {

@@ -3,12 +3,13 @@
 use std::fmt::Debug;
 
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::core::object::HasStatus;
-use kube::runtime::events::{Event, EventType, Recorder};
-use kube::{Api, Resource, ResourceExt};
+use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use kube::{Api, Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -201,6 +202,35 @@ async fn publish<K>(operator: &Operator, resource: &K, kind: EventType, reason: 
 where
     K: Resource<DynamicType = ()>,
 {
+    // Use a new recorder each time. A shared recorder would merge Events that have the same reason, and keep only the text of the
+    // first Event.
+    let recorder = Recorder::new(operator.client.clone(), operator.reporter.clone());
+    record(&recorder, &resource.object_ref(&()), kind, reason, message).await;
+}
+
+/// Publishes Events about the operator's own pod.
+#[derive(Clone)]
+pub(crate) struct OperatorEvents {
+    pub(crate) client: Client,
+    pub(crate) reporter: Reporter,
+    pub(crate) namespace: String,
+}
+
+impl OperatorEvents {
+    pub(crate) async fn warn(&self, reason: &str, message: &str) {
+        let pod = ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("Pod".to_owned()),
+            namespace: Some(self.namespace.clone()),
+            name: self.reporter.instance.clone(),
+            ..ObjectReference::default()
+        };
+        let recorder = Recorder::new(self.client.clone(), self.reporter.clone());
+        record(&recorder, &pod, EventType::Warning, reason, message).await;
+    }
+}
+
+async fn record(recorder: &Recorder, object: &ObjectReference, kind: EventType, reason: &str, message: &str) {
     let event = Event {
         type_: kind,
         reason: reason.to_owned(),
@@ -208,10 +238,7 @@ where
         action: "Reconcile".to_owned(),
         secondary: None,
     };
-    // Use a new recorder each time. A shared recorder would merge Events that have the same reason, and keep only the text of the
-    // first Event.
-    let recorder = Recorder::new(operator.client.clone(), operator.reporter.clone());
-    if let Err(error) = recorder.publish(&event, &resource.object_ref(&())).await {
+    if let Err(error) = recorder.publish(&event, object).await {
         tracing::warn!(%error, "cannot publish Event");
     }
 }

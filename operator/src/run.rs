@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
-use crate::cache::{Queues, Watches};
+use crate::cache::{Queues, Watches, unreadable};
 use crate::cli::RunOptions;
 use crate::cluster::apply::ApplyTracker;
 use crate::cluster::apply::zone;
@@ -28,6 +28,7 @@ use crate::metrics::Metrics;
 use crate::names::{ClusterKey, MANAGER};
 use crate::operator::Operator;
 use crate::queue::Requeue;
+use crate::report::OperatorEvents;
 use crate::shutdown;
 use crate::{cluster, topic, user};
 
@@ -121,6 +122,8 @@ impl Process {
             return Ok(());
         };
         let operator = Arc::new(operator);
+        self.metrics.export_resources(&operator);
+        self.tasks.spawn(work_on_unreadable(operator.clone(), self.stop.clone()));
         for _ in 0..WORKERS {
             self.tasks.spawn(work_on_clusters(operator.clone(), self.stop.clone()));
             self.tasks.spawn(work_on_topics(operator.clone(), self.stop.clone()));
@@ -134,22 +137,27 @@ impl Process {
     /// Starts the watches, waits until the caches are filled, and returns the shared operator state.
     async fn operator(&self) -> anyhow::Result<Operator> {
         let queues = Arc::new(Queues::default());
+        let reporter =
+            Reporter { controller: MANAGER.to_owned(), instance: Some(self.options.identity.clone()) };
         let watches = Watches {
+            events: OperatorEvents {
+                client: self.client.clone(),
+                reporter: reporter.clone(),
+                namespace: self.options.namespace.clone(),
+            },
             client: self.watch_client.clone(),
             namespaces: self.options.scope.namespaces(),
             queues: queues.clone(),
             stop: self.stop.clone(),
             tasks: &self.tasks,
         };
-        let reporter =
-            Reporter { controller: MANAGER.to_owned(), instance: Some(self.options.identity.clone()) };
         let copies_zones = match self.options.copy_zones {
             Some(copies) => copies,
             None => zone::needs_copying(&self.client).await.context("cannot get the API server's version")?,
         };
         Ok(Operator {
             copies_zones,
-            caches: watches.start().await?,
+            caches: watches.start().await,
             queues,
             reporter,
             sessions: Sessions::new(self.options.broker_address_override.clone()),
@@ -190,7 +198,13 @@ async fn work_on_topics(operator: Arc<Operator>, stop: CancellationToken) {
     let queue = &operator.queues.topics;
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
         let started_at = Instant::now();
-        let result = topic::reconcile(&operator, &key).instrument(span("topic", &key)).await;
+        let result = match operator.caches.cluster_problem(&key) {
+            None => topic::reconcile(&operator, &key).instrument(span("topic", &key)).await,
+            Some(problem) => {
+                let topics = operator.caches.topics.filter(|topic| topic.cluster() == key);
+                unreadable::wait_for_cluster(&operator, topics, problem).await.map_err(Into::into)
+            }
+        };
         operator.metrics.record_reconcile("topic", started_at.elapsed());
         let requeue = result.unwrap_or_else(|error| failed(&operator, "topic", &key, error.reason(), &error));
         queue.done(&key, requeue);
@@ -201,9 +215,25 @@ async fn work_on_users(operator: Arc<Operator>, stop: CancellationToken) {
     let queue = &operator.queues.users;
     while let Some(key) = stop.run_until_cancelled(queue.next()).await {
         let started_at = Instant::now();
-        let result = user::reconcile(&operator, &key).instrument(span("user", &key)).await;
+        let result = match operator.caches.cluster_problem(&key) {
+            None => user::reconcile(&operator, &key).instrument(span("user", &key)).await,
+            Some(problem) => {
+                let users = operator.caches.users.filter(|user| user.cluster() == key);
+                unreadable::wait_for_cluster(&operator, users, problem).await.map_err(Into::into)
+            }
+        };
         operator.metrics.record_reconcile("user", started_at.elapsed());
         let requeue = result.unwrap_or_else(|error| failed(&operator, "user", &key, error.reason(), &error));
+        queue.done(&key, requeue);
+    }
+}
+
+async fn work_on_unreadable(operator: Arc<Operator>, stop: CancellationToken) {
+    let queue = &operator.queues.unreadable;
+    while let Some(key) = stop.run_until_cancelled(queue.next()).await {
+        let result = unreadable::report(&operator, &key).await;
+        let requeue =
+            result.unwrap_or_else(|error| failed(&operator, "unreadable", &key, "ReportFailed", &error));
         queue.done(&key, requeue);
     }
 }

@@ -1,0 +1,68 @@
+//! Reports resources that the operator cannot read, and the resources that depend on them.
+//!
+//! A resource that is missing from the cache for such a reason must not be mistaken for a deleted one.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+
+use super::{Cache, Watched};
+use crate::conditions::Health;
+use crate::names::{ClusterKey, MANAGER};
+use crate::operator::{Operator, run_all};
+use crate::queue::Requeue;
+use crate::report::{self, ReportError, Reporting};
+
+/// Writes the conditions of the unreadable resources that have this namespace and name.
+pub(crate) async fn report(operator: &Operator, key: &ClusterKey) -> Result<Requeue, kube::Error> {
+    let cluster = report_kind(operator, &operator.caches.clusters, key).await;
+    let topic = report_kind(operator, &operator.caches.topics, key).await;
+    let user = report_kind(operator, &operator.caches.users, key).await;
+    cluster.and(topic).and(user).map(|()| Requeue::Never)
+}
+
+async fn report_kind<K: Watched>(
+    operator: &Operator,
+    cache: &Cache<K>,
+    key: &ClusterKey,
+) -> Result<(), kube::Error> {
+    if cache.decoding_error(key).is_none() {
+        return Ok(());
+    }
+    let api: Api<DynamicObject> =
+        Api::namespaced_with(operator.client.clone(), &key.namespace, &ApiResource::erase::<K>(&()));
+    let Some(object) = api.get_opt(&key.name).await? else { return Ok(()) };
+    let Err(error) = serde_json::from_value::<K>(json!(object)) else { return Ok(()) };
+    let health = Health::rejected("Unreadable", format!("the operator cannot read this resource: {error}"));
+    // The other fields of the status stay, because they are needed once the resource is corrected.
+    let mut status = object.data["status"].clone();
+    let before: Vec<Condition> = serde_json::from_value(status["conditions"].clone()).unwrap_or_default();
+    let conditions = health.conditions(&before, object.metadata.generation, Timestamp::now());
+    if conditions == before {
+        return Ok(());
+    }
+    status["conditions"] = json!(conditions);
+    status["observedGeneration"] = json!(object.metadata.generation);
+    let patch = json!({
+        "apiVersion": K::api_version(&()),
+        "kind": K::kind(&()),
+        "metadata": {"name": key.name, "resourceVersion": object.resource_version()},
+        "status": status,
+    });
+    api.patch_status(&key.name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await?;
+    tracing::warn!(kind = %K::kind(&()), resource = %key, %error, "cannot read resource");
+    Ok(())
+}
+
+/// Reports that the topics or users of a cluster wait until the operator can read that cluster.
+pub(crate) async fn wait_for_cluster<K: Reporting>(
+    operator: &Operator,
+    resources: Vec<std::sync::Arc<K>>,
+    problem: String,
+) -> Result<Requeue, ReportError> {
+    let health = Health::progressing("ClusterUnreadable", problem);
+    run_all(resources.iter().map(|resource| report::wait(operator, &**resource, &health)).collect()).await?;
+    Ok(if resources.is_empty() { Requeue::Never } else { Requeue::Backoff })
+}
