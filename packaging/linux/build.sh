@@ -40,6 +40,7 @@ install -m 644 "$here/milena.service" "$root/usr/lib/systemd/system"
 install -m 644 "$here/server.properties" "$root/etc/milena"
 install -m 644 "$tree/sbom.cdx.json" "$here/../../README.md" "$here/../../CHANGELOG.md" "$root/usr/share/doc/milena"
 install -m 644 "$here/../../LICENSE" "$root/usr/share/doc/milena/copyright"
+install -m 755 "$here"/debian/{postinst,prerm,postrm} "$root/DEBIAN"
 echo /etc/milena/server.properties > "$root/DEBIAN/conffiles"
 cat > "$root/DEBIAN/control" << END
 Package: milena

@@ -56,6 +56,37 @@ export at="env -i PATH=/usr/bin $(command -v chroot) $work/root"
 command=$(sed -n 's/^ExecStart=//p' "$work/root/usr/lib/systemd/system/milena.service")
 unshare --net bash -euo pipefail -c "main_job $command"
 
+echo "packages: the maintainer scripts"
+dpkg-deb --control "$work"/packages/*.deb "$work/control"
+mkdir "$work/mocks"
+for mock in systemctl deb-systemd-invoke; do
+  printf '#!/bin/sh\nprintf "%%s;" "$*"\n' > "$work/mocks/$mock"
+  chmod +x "$work/mocks/$mock"
+done
+# Usage: expect_calls CALLS SCRIPT ARGUMENT... The PATH has only the mocks, so any other program, such as rm, fails the test.
+expect_calls() {
+  local calls
+  calls=$(env -i PATH="$work/mocks" "$work/control/$2" "${@:3}" 2>&1) || calls+=" and failed"
+  [ "$calls" = "$1" ] || { echo "${*:2} called '$calls' instead of '$1'" >&2; return 1; }
+}
+# Runs in a separate mount namespace, where /run shows first a machine without systemd and then one with it.
+maintainer_job() {
+  mount --no-mtab -t tmpfs tmpfs /run
+  expect_calls "" postinst configure 0.1.0
+  expect_calls "" prerm remove
+  expect_calls "" postrm remove
+  mkdir -p /run/systemd/system
+  expect_calls "daemon-reload;" postinst configure ""
+  expect_calls "" prerm upgrade 0.2.0
+  expect_calls "" postrm upgrade 0.2.0
+  expect_calls "daemon-reload;try-restart milena.service;" postinst configure 0.1.0
+  expect_calls "stop milena.service;disable milena.service;" prerm remove
+  expect_calls "daemon-reload;" postrm remove
+  expect_calls "" postrm purge
+}
+export -f expect_calls maintainer_job
+unshare --mount bash -euo pipefail -c maintainer_job
+
 echo "packages: the chart"
 helm package "$here/../../charts/milena" --destination "$work/packages" > /dev/null
 helm template installed "$work"/packages/milena-*.tgz > /dev/null
