@@ -249,3 +249,122 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: n, pod: p}
             exp_annotations: {summary: "The operator n/p fails to reconcile a cluster or topic; see its log for the reason"}
+  - name: MilenaBrokersMissing
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_cluster_brokers{cluster_namespace="n", cluster="c"}', values: '3x30'}
+      - {series: 'milena_operator_cluster_ready_brokers{cluster_namespace="n", cluster="c"}', values: '3x5 1x25'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MilenaBrokersMissing}
+      - eval_time: 22m
+        alertname: MilenaBrokersMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: n/c}
+            exp_annotations: {summary: "2 brokers of n/c are missing or not ready"}
+  - name: MilenaAllBrokersDown
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_cluster_ready_brokers{cluster_namespace="n", cluster="c"}', values: '3x5 0x10'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: MilenaAllBrokersDown}
+      - eval_time: 10m
+        alertname: MilenaAllBrokersDown
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: n/c}
+            exp_annotations: {summary: "No broker of n/c is ready or reachable"}
+  - name: MilenaAllBrokersDown
+    interval: 1m
+    input_series:
+      - {series: 'up{cluster="c", instance="a"}', values: '1x5 0x10'}
+      - {series: 'up{cluster="c", instance="b"}', values: '0x15'}
+      - {series: 'up{cluster="not-milena"}', values: '0x15'}
+      - {series: 'milena_build_info{cluster="c", instance="a"}', values: '1x5 stale'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: MilenaAllBrokersDown}
+      - eval_time: 10m
+        alertname: MilenaAllBrokersDown
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c}
+            exp_annotations: {summary: "No broker of c is ready or reachable"}
+  - name: MilenaOperatorMissing
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_leader{pod="a"}', values: '1x5 stale'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MilenaOperatorMissing}
+      - eval_time: 12m
+        alertname: MilenaOperatorMissing
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "No operator is active: changes are not applied and certificates are not renewed"}
+  - name: MilenaOperatorMissing
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_leader{pod="a"}', values: '1x5 0x10'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MilenaOperatorMissing}
+      - eval_time: 12m
+        alertname: MilenaOperatorMissing
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "No operator is active: changes are not applied and certificates are not renewed"}
+  - name: MilenaOperatorMissing
+    interval: 1m
+    input_series:
+      - {series: 'milena_build_info{cluster="without-operator"}', values: '1x20'}
+      - {series: 'milena_build_info{cluster="n/c", pod="a"}', values: '_x6 1x10'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MilenaOperatorMissing}
+      - eval_time: 12m
+        alertname: MilenaOperatorMissing
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "No operator is active: changes are not applied and certificates are not renewed"}
+  - name: MilenaClusterNotReady
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Ready", reason="Ready"}', values: '1x5 stale'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Ready", reason="Rolling"}', values: '_x6 0x9 stale'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Ready", reason="CatchingUp"}', values: '_x16 0x30'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="d", type="Ready", reason="ApprovalPending"}', values: '0x45'}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: MilenaClusterNotReady}
+      - eval_time: 37m
+        alertname: MilenaClusterNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: n/c}
+            exp_annotations: {summary: "n/c is not Ready; see its conditions for the reason"}
+  - name: MilenaClusterDegraded
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Degraded", reason="AsExpected"}', values: '0x5 stale'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Degraded", reason="CaLost"}', values: '_x6 1x30'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MilenaClusterDegraded}
+      - eval_time: 22m
+        alertname: MilenaClusterDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: n/c}
+            exp_annotations: {summary: "n/c is Degraded; see its conditions for the reason"}
+  - name: MilenaCertificateNotRenewed
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_certificate_expiry_timestamp_seconds{cluster_namespace="n", cluster="c", secret="c-ca"}', values: '1209900x30'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MilenaCertificateNotRenewed}
+      - eval_time: 22m
+        alertname: MilenaCertificateNotRenewed
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: n/c, secret: c-ca}
+            exp_annotations: {summary: "The certificate in the Secret c-ca of n/c is not renewed and has less than 14 days left"}
+  - name: MilenaOperatorWatchFails
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_watch_failing{kind="Pod", watched_namespace="a"}', values: '0x5 1x20'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: MilenaOperatorWatchFails}
+      - eval_time: 17m
+        alertname: MilenaOperatorWatchFails
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: Pod, watched_namespace: a}
+            exp_annotations: {summary: "The operator cannot watch Pod objects; see its log for the reason"}

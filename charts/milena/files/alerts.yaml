@@ -134,3 +134,66 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The operator {{ $labels.namespace }}/{{ $labels.pod }} fails to reconcile a cluster or topic; see its log for the reason"
+      # label_join gives the operator's series the same `cluster` label as those of the brokers: NAMESPACE/NAME.
+      - alert: MilenaBrokersMissing
+        expr: |-
+          max by (cluster) (label_join(
+            milena_operator_cluster_brokers - milena_operator_cluster_ready_brokers,
+            "cluster", "/", "cluster_namespace", "cluster")) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} brokers of {{ $labels.cluster }} are missing or not ready"
+      - alert: MilenaAllBrokersDown
+        expr: |-
+          max by (cluster) (label_join(
+            milena_operator_cluster_ready_brokers,
+            "cluster", "/", "cluster_namespace", "cluster")) == 0
+          or (max by (cluster) (up) == 0 and on (cluster) last_over_time(milena_build_info[1d]))
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "No broker of {{ $labels.cluster }} is ready or reachable"
+      # The second line keeps this alert from firing in installations without an operator.
+      - alert: MilenaOperatorMissing
+        expr: |-
+          absent(milena_operator_leader == 1)
+          and on () (last_over_time(milena_operator_leader[1d]) or milena_build_info{cluster=~".+/.+", pod!=""})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No operator is active: changes are not applied and certificates are not renewed"
+      - alert: MilenaClusterNotReady
+        expr: |-
+          max by (cluster) (label_join(
+            milena_operator_cluster_condition{type="Ready", reason!="ApprovalPending"},
+            "cluster", "/", "cluster_namespace", "cluster")) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} is not Ready; see its conditions for the reason"
+      - alert: MilenaClusterDegraded
+        expr: |-
+          max by (cluster) (label_join(
+            milena_operator_cluster_condition{type="Degraded"},
+            "cluster", "/", "cluster_namespace", "cluster")) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} is Degraded; see its conditions for the reason"
+      - alert: MilenaCertificateNotRenewed
+        expr: |-
+          max by (cluster, secret) (label_join(
+            milena_operator_certificate_expiry_timestamp_seconds,
+            "cluster", "/", "cluster_namespace", "cluster")) - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate in the Secret {{ $labels.secret }} of {{ $labels.cluster }} is not renewed and has less than 14 days left"
+      - alert: MilenaOperatorWatchFails
+        expr: |-
+          max by (kind, watched_namespace) (milena_operator_watch_failing) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The operator cannot watch {{ $labels.kind }} objects; see its log for the reason"
