@@ -202,7 +202,12 @@ test-packages: binaries ## the unpacked image and the installed packages serve a
 .PHONY: test-operator
 test-operator: kafka binaries ## the operator against a real API server
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
-	$(TEST) --test operator -- --test-threads=2
+	$(TEST) --test operator -- --test-threads=3 --skip disruptions:: --skip extremes::
+
+.PHONY: test-operator-long
+test-operator-long: binaries ## every change while the operator is killed, rejected or restored; every CRD field at its extremes
+	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
+	$(TEST) --test operator -- --test-threads=3 --nocapture disruptions:: extremes::
 
 .PHONY: e2e
 e2e: setup compile kubernetes quick-images ## broker and operator as pods of the real Kubernetes
@@ -342,7 +347,7 @@ ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 
 .PHONY: ci-full
 ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
-	$(MAKE) test-kafka test-ecosystem test-streams
+	$(MAKE) test-kafka test-ecosystem test-streams test-operator-long
 	$(MAKE) model CASES=100000 sim SEEDS=500
 
 .PHONY: advisories

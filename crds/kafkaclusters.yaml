@@ -47,6 +47,15 @@ spec:
           spec:
             description: A Kafka cluster of Milena brokers.
             properties:
+              allowedAdoptionNamespaces:
+                description: >-
+                  Other namespaces whose KafkaTopics may adopt a topic that already exists in
+                  Kafka. "*" means all. Such a KafkaTopic can change and delete any topic that no
+                  other KafkaTopic manages.
+                items:
+                  type: string
+                maxItems: 1000
+                type: array
               allowedNamespaces:
                 description: Other namespaces whose KafkaTopics may refer to this cluster. "*" means all.
                 items:
@@ -64,13 +73,28 @@ spec:
               approval:
                 default: Automatic
                 description: >-
-                  With Manual, the operator waits for approval before it restarts ready brokers
-                  or moves replicas. To approve status.plan, set the annotation
+                  With Manual, the operator waits for approval before it changes pods or
+                  listeners, or moves replicas. To approve status.plan, set the annotation
                   kafka.milena.dev/approved-plan to its id.
                 enum:
                 - Automatic
                 - Manual
                 type: string
+              auditLog:
+                description: Enables the audit log, which each node writes to its standard output.
+                properties:
+                  excludedUsers:
+                    description: >-
+                      Users whose requests are not logged. Write CN=alice for a certificate user, or
+                      alice for other users.
+                    items:
+                      maxLength: 500
+                      minLength: 1
+                      pattern: ^[^;]+$
+                      type: string
+                    maxItems: 100
+                    type: array
+                type: object
               authorization:
                 description: >-
                   Enables ACLs. If unset, all operations are allowed. Requires TLS between the
@@ -104,10 +128,25 @@ spec:
               clusterCa:
                 description: The CA that signs the certificates of nodes and users.
                 properties:
+                  caCertTemplate:
+                    description: Metadata only for the Secret NAME-ca-cert, which has no private key.
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Additional annotations.
+                        type: object
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Additional labels.
+                        type: object
+                    type: object
                   generation:
                     default: 0
                     description: Increase this number to replace the CA now.
                     format: uint32
+                    maximum: 4294967295.0
                     minimum: 0.0
                     type: integer
                   overlapDays:
@@ -125,6 +164,28 @@ spec:
                     maximum: 3650.0
                     minimum: 1.0
                     type: integer
+                  secretName:
+                    description: "Secret with your own CA: tls.crt and tls.key, or ca.crt and ca.key. By default, the operator generates a CA."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                  secretTemplate:
+                    description: >-
+                      Metadata for the Secrets of the CA and the nodes, including those with private
+                      keys.
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Additional annotations.
+                        type: object
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Additional labels.
+                        type: object
+                    type: object
                   validityDays:
                     default: 3650
                     description: Validity of a new CA, in days.
@@ -144,7 +205,8 @@ spec:
               console:
                 description: >-
                   The web console, at the Service NAME-console. Enabled by default, unless
-                  version 0.1.0 created the cluster or every listener requires client certificates.
+                  version 0.1.0 created the cluster or every listener requires client certificates or
+                  OAuth.
                 properties:
                   anonymousWrites:
                     default: false
@@ -283,7 +345,8 @@ spec:
                       size:
                         description: >-
                           Size of each volume, such as 100Gi. It can be raised while the brokers run if
-                          the storage class allows expansion.
+                          the storage class allows expansion. It can be lowered only while
+                          status.undersizedVolumes is set.
                         maxLength: 32
                         minLength: 1
                         type: string
@@ -308,8 +371,6 @@ spec:
                     - size
                     type: object
                     x-kubernetes-validations:
-                    - message: a volume can grow, but not shrink
-                      rule: "!isQuantity(self.size) || !isQuantity(oldSelf.size) || quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0"
                     - message: volumes is immutable
                       rule: self.volumes == oldSelf.volumes
                     - message: ephemeral is immutable
@@ -351,18 +412,79 @@ spec:
                     authentication:
                       description: How clients authenticate. No authentication if unset.
                       properties:
+                        jwksEndpointUri:
+                          description: URL of the identity provider's signing keys.
+                          maxLength: 2000
+                          pattern: ^https?://[!-#%-~]+$
+                          type: string
+                        tlsTrustedCertificates:
+                          description: >-
+                            The CA certificates that verify jwksEndpointUri, in one PEM file. Defaults to
+                            the public CAs.
+                          items:
+                            description: A PEM file in a Secret.
+                            properties:
+                              certificate:
+                                description: The key within the Secret.
+                                maxLength: 253
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              secretName:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - certificate
+                            - secretName
+                            type: object
+                          maxItems: 1
+                          type: array
                         type:
-                          description: "tls: a certificate signed by the cluster CA. scram-sha-512: a password."
+                          description: "tls: a certificate signed by the cluster CA. scram-sha-512: a password. oauth: a signed access token (JWT)."
                           enum:
                           - tls
                           - scram-sha-512
+                          - oauth
+                          type: string
+                        userNameClaim:
+                          description: The claim that holds the user name. Defaults to sub.
+                          maxLength: 500
+                          pattern: ^[!-#%-~]+$
+                          type: string
+                        validAudiences:
+                          description: >-
+                            Access tokens must name one of these audiences. If the list is empty, they must
+                            name no audience.
+                          items:
+                            maxLength: 500
+                            pattern: ^[^\s,$]+$
+                            type: string
+                          maxItems: 20
+                          type: array
+                        validIssuerUri:
+                          description: The issuer that access tokens must name.
+                          maxLength: 2000
+                          pattern: ^[!-#%-~]+$
                           type: string
                       required:
                       - type
                       type: object
+                      x-kubernetes-validations:
+                      - message: oauth needs validIssuerUri and jwksEndpointUri
+                        rule: self.type != 'oauth' || has(self.validIssuerUri) && has(self.jwksEndpointUri)
+                      - message: only the type oauth has further fields
+                        rule: >-
+                          self.type == 'oauth' || !(has(self.validIssuerUri) || has(self.jwksEndpointUri)
+                          || has(self.validAudiences) || has(self.userNameClaim) ||
+                          has(self.tlsTrustedCertificates))
                     certificate:
                       description: "An externally provided certificate: a cert-manager issuerRef, or a secretName with tls.crt, tls.key and ca.crt. If unset, the cluster CA signs one."
                       properties:
+                        commonName:
+                          maxLength: 64
+                          minLength: 1
+                          type: string
                         issuerRef:
                           properties:
                             group:
@@ -378,14 +500,56 @@ spec:
                           required:
                           - name
                           type: object
+                        privateKey:
+                          properties:
+                            algorithm:
+                              enum:
+                              - ECDSA
+                              - RSA
+                              type: string
+                            size:
+                              format: uint32
+                              maximum: 8192.0
+                              minimum: 256.0
+                              type: integer
+                          required:
+                          - algorithm
+                          type: object
                         secretName:
                           maxLength: 253
                           minLength: 1
                           type: string
+                        subject:
+                          properties:
+                            countries:
+                              items:
+                                type: string
+                              type: array
+                            localities:
+                              items:
+                                type: string
+                              type: array
+                            organizationalUnits:
+                              items:
+                                type: string
+                              type: array
+                            organizations:
+                              items:
+                                type: string
+                              type: array
+                            provinces:
+                              items:
+                                type: string
+                              type: array
+                          type: object
                       type: object
                       x-kubernetes-validations:
                       - message: set either secretName or issuerRef
                         rule: has(self.secretName) != has(self.issuerRef)
+                      - message: commonName, subject and privateKey need an issuerRef
+                        rule: >-
+                          has(self.issuerRef) || !(has(self.commonName) || has(self.subject) ||
+                          has(self.privateKey))
                     gateway:
                       description: The Gateway of a TLSRoute.
                       properties:
@@ -438,6 +602,54 @@ spec:
                             Annotations of the Services. In their values, {host} is replaced by the
                             broker's host.
                           type: object
+                        bootstrap:
+                          description: Adds one Service for all brokers, which clients use as their bootstrap server.
+                          properties:
+                            annotations:
+                              additionalProperties:
+                                type: string
+                              description: Annotations in addition to those of the brokers' Services.
+                              type: object
+                            host:
+                              description: >-
+                                The host name that clients use. Required for a TLSRoute. Defaults to the
+                                address of the load balancer or nodes.
+                              maxLength: 253
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            nodePort:
+                              description: A fixed node port. Kubernetes chooses one if unset.
+                              format: int32
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                          type: object
+                        brokers:
+                          description: Fixed node ports. Kubernetes chooses the ports of brokers that are not listed.
+                          items:
+                            description: The external Service of one broker.
+                            properties:
+                              broker:
+                                description: The broker id.
+                                format: int32
+                                maximum: 999.0
+                                minimum: 0.0
+                                type: integer
+                              nodePort:
+                                description: The node port.
+                                format: int32
+                                maximum: 65535.0
+                                minimum: 1.0
+                                type: integer
+                            required:
+                            - broker
+                            - nodePort
+                            type: object
+                          maxItems: 1000
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - broker
+                          x-kubernetes-list-type: map
                         externalTrafficPolicy:
                           description: >-
                             Whether connections may pass through other nodes (Cluster), or keep the
@@ -461,6 +673,18 @@ spec:
                             rule: self.matches('^[-.a-z0-9]*([{]id[}][-.a-z0-9]*)?$')
                         loadBalancerClass:
                           description: The load balancer implementation. Defaults to the Kubernetes default.
+                          type: string
+                        preferredNodePortAddressType:
+                          description: >-
+                            The address of its Kubernetes node that a broker advertises on a NodePort
+                            listener. Defaults to the node's primary IP address, which is private in most clouds.
+                          enum:
+                          - ExternalDNS
+                          - ExternalIP
+                          - InternalDNS
+                          - InternalIP
+                          - Hostname
+                          - null
                           type: string
                         sourceRanges:
                           description: >-
@@ -513,6 +737,16 @@ spec:
                 x-kubernetes-validations:
                 - message: two listeners cannot share a port
                   rule: self.all(a, self.exists_one(b, a.port == b.port))
+              maintenanceTimeWindows:
+                description: >-
+                  Times at which the operator may restart brokers although the spec has not
+                  changed, such as after its own upgrade. Each is a cron expression with seconds, in
+                  UTC, such as "* * 0-1 ? * SUN". Empty means any time.
+                items:
+                  maxLength: 200
+                  type: string
+                maxItems: 20
+                type: array
               moveRate:
                 description: >-
                   Limit on each broker's reassignment traffic in bytes per second, such as 50Mi.
@@ -1250,7 +1484,8 @@ spec:
                   size:
                     description: >-
                       Size of each volume, such as 100Gi. It can be raised while the brokers run if
-                      the storage class allows expansion.
+                      the storage class allows expansion. It can be lowered only while
+                      status.undersizedVolumes is set.
                     maxLength: 32
                     minLength: 1
                     type: string
@@ -1275,8 +1510,6 @@ spec:
                 - size
                 type: object
                 x-kubernetes-validations:
-                - message: a volume can grow, but not shrink
-                  rule: "!isQuantity(self.size) || !isQuantity(oldSelf.size) || quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0"
                 - message: volumes is immutable
                   rule: self.volumes == oldSelf.volumes
                 - message: ephemeral is immutable
@@ -1437,6 +1670,12 @@ spec:
                 description: Number of ready brokers.
                 format: int32
                 type: integer
+              undersizedVolumes:
+                description: >-
+                  Number of volumes that are missing, unbound or smaller than the size in the
+                  spec. Absent if there are none.
+                format: int32
+                type: integer
             type: object
         required:
         - spec
@@ -1447,6 +1686,10 @@ spec:
           rule: >-
             self.metadata.name.size() <= 40 &&
             self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
+        - message: a volume can grow, but not shrink
+          rule: "!(true && isQuantity(self.spec.storage.size) && isQuantity(oldSelf.spec.storage.size) && quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size))) || has(oldSelf.status) && has(oldSelf.status.undersizedVolumes)"
+        - message: a volume can grow, but not shrink
+          rule: "!(has(self.spec.controllers) && has(oldSelf.spec.controllers) && isQuantity(self.spec.controllers.storage.size) && isQuantity(oldSelf.spec.controllers.storage.size) && quantity(self.spec.controllers.storage.size).isLessThan(quantity(oldSelf.spec.controllers.storage.size))) || has(oldSelf.status) && has(oldSelf.status.undersizedVolumes)"
     served: true
     storage: true
     subresources:

@@ -8,7 +8,9 @@
 //! Sources: RFC 5280, and Strimzi's `Ca` class for the behaviour that users expect.
 
 mod certificate;
+mod import;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
@@ -46,11 +48,13 @@ impl From<rcgen::Error> for CaError {
 }
 
 /// A CA certificate and its private key.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Ca {
     certificate: String,
     fingerprint: String,
-    issuer: Issuer<'static, KeyPair>,
+    /// The certificate of an imported CA, followed by those of its issuers. Empty for a generated CA.
+    chain: String,
+    issuer: Arc<Issuer<'static, KeyPair>>,
     not_after: Timestamp,
 }
 
@@ -76,7 +80,13 @@ impl Ca {
         let key = KeyPair::generate()?;
         let certificate = params.self_signed(&key)?.pem();
         let fingerprint = parse_certificate(&certificate)?.fingerprint;
-        Ok(Self { certificate, fingerprint, issuer: Issuer::new(params, key), not_after })
+        Ok(Self {
+            certificate,
+            fingerprint,
+            chain: String::new(),
+            issuer: Arc::new(Issuer::new(params, key)),
+            not_after,
+        })
     }
 
     /// Loads a CA from the output of [`Self::certificate`] and [`Self::key`].
@@ -91,7 +101,8 @@ impl Ca {
         Ok(Self {
             certificate: certificate.to_owned(),
             fingerprint: parsed.fingerprint,
-            issuer,
+            chain: String::new(),
+            issuer: Arc::new(issuer),
             not_after: parsed.not_after,
         })
     }
@@ -99,6 +110,20 @@ impl Ca {
     /// Returns the CA certificate in PEM, which verifies the certificates that this CA signs.
     pub(crate) fn certificate(&self) -> &str {
         &self.certificate
+    }
+
+    /// Returns the certificate of an imported CA and those of its issuers, in PEM. A generated CA has an empty chain.
+    pub(crate) fn chain(&self) -> &str {
+        &self.chain
+    }
+
+    /// Sets the chain, unless it belongs to another CA.
+    pub(crate) fn with_chain(self, chain: &str) -> Self {
+        if chain.starts_with(&self.certificate) { Self { chain: chain.to_owned(), ..self } } else { self }
+    }
+
+    pub(crate) fn is_imported(&self) -> bool {
+        !self.chain.is_empty()
     }
 
     /// Returns the fingerprint of the CA certificate, in the form that broker metrics report.
@@ -114,7 +139,7 @@ impl Ca {
         set_ca_extensions(&mut params);
         params.not_after = date_time_ymd(1970, 1, 1) + since_1970(self.not_after.min(next.not_after));
         params.use_authority_key_identifier_extension = true;
-        Ok(params.signed_by(next.issuer.key(), &self.issuer)?.pem())
+        Ok(params.signed_by(next.issuer.key(), self.issuer.as_ref())?.pem())
     }
 
     /// Returns the private key in PEM.
@@ -166,7 +191,7 @@ impl Ca {
         params.extended_key_usages = uses.to_vec();
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
-        let certificate = params.signed_by(&key, &self.issuer)?.pem();
+        let certificate = params.signed_by(&key, self.issuer.as_ref())?.pem();
         Ok(IssuedCertificate { certificate, key: key.serialize_pem(), not_after })
     }
 }

@@ -208,7 +208,9 @@ fn strip_unused_metadata<K: Resource<DynamicType = ()>>(object: &mut K) {
     metadata.managed_fields = None;
     if K::metadata_api() {
         metadata.annotations = None;
-        metadata.labels = None;
+        // The labels identify the Secret of a user after a restore has removed its owner reference.
+        let is_user = |component: &String| component == "user";
+        metadata.labels.take_if(|labels| !labels.get(crate::names::COMPONENT_LABEL).is_some_and(is_user));
     }
     if let Some(annotations) = &mut metadata.annotations {
         annotations.remove(LAST_APPLIED_ANNOTATION);

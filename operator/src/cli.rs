@@ -27,6 +27,14 @@ pub(crate) enum Command {
     },
     /// Fail if there are topics whose deletion needs a running operator, and list them.
     UninstallCheck(Scope),
+    /// Run uninstall-check, scale the operator's Deployment to zero, and remove the operator's finalizers.
+    PrepareUninstall {
+        /// Do not run uninstall-check.
+        #[arg(long)]
+        skip_check: bool,
+        #[command(flatten)]
+        options: Box<RunOptions>,
+    },
 }
 
 /// The namespaces that the operator watches.

@@ -26,6 +26,7 @@ use self::plan::roll;
 use self::plan::roll::Roll;
 pub(crate) use self::plan::roll::is_ready;
 use self::plan::scale_up::ScalingPlan;
+use self::plan::target::Target;
 use self::resources::Manifest;
 use self::validate::{ValidatedCluster, ValidationError};
 use crate::conditions::{self, Health};
@@ -120,12 +121,20 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     if observed.stateful_sets.is_empty() {
         observed.read_pvcs(&operator.client, key).await.map_err(Box::new)?;
     }
-    observed.read_uncached(&operator.client, key, &cluster).await.map_err(Box::new)?;
     let layout = observed.layout(&cluster.spec.listeners);
     let validated = validate::validate(&cluster, uid, &operator.options.broker_image, layout);
     let outcome = match validated.and_then(|validated| check_adoption(validated, &observed)) {
         Err(error) => reconcile_invalid(operator, &error, &cluster, uid, &observed).await,
-        Ok(validated) => reconcile::reconcile_valid(operator, &cluster, validated, &observed).await,
+        Ok(validated) => {
+            let target = Target::choose(&cluster, validated, &operator.options.broker_image, &observed);
+            let may_have_unused = target.is_new || has_failed_write(&cluster);
+            observed
+                .read_optional_kinds(&operator.client, &target.cluster, may_have_unused)
+                .await
+                .map_err(Box::new)?;
+            observed.read_node_addresses(&operator.client, &target.cluster).await;
+            reconcile::reconcile_valid(operator, &cluster, target, &observed).await
+        }
     };
     let requeue = outcome.requeue;
     let health = outcome.health.clone();
@@ -134,6 +143,15 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     report::status(operator, &*cluster, status, Some(&health)).await?;
     report::offer(operator, &cluster, offer).await;
     Ok(requeue)
+}
+
+/// Returns true if a write of the previous reconcile may have failed.
+fn has_failed_write(cluster: &KafkaCluster) -> bool {
+    let ready = cluster.status.as_ref().and_then(|status| conditions::find(&status.conditions, "Ready"));
+    ready.is_none_or(|ready| {
+        ready.observed_generation != cluster.metadata.generation
+            || ["ApplyFailed", "DeleteFailed", "ObjectConflict"].contains(&ready.reason.as_str())
+    })
 }
 
 /// Returns the UID of the cluster. Owner references and the Kafka cluster id are derived from it.
@@ -153,6 +171,12 @@ fn check_adoption(
 ) -> Result<ValidatedCluster, ValidationError> {
     if observed.nodes() == 0 {
         validate::check_adoption(&cluster, |role| observed.volumes(role))?;
+        let is_omitted =
+            |((role, _), volume): &&(observe::Node, i32)| *volume >= cluster.storage_of(*role).volumes;
+        if let Some(((role, _), volume)) = observed.pvcs.keys().rfind(is_omitted) {
+            let wants = cluster.storage_of(*role).volumes;
+            return Err(ValidationError::EarlierVolumeCount { role: *role, has: volume + 1, wants });
+        }
     }
     Ok(cluster)
 }
@@ -233,6 +257,7 @@ fn build_status(
         leaving: if outcome.scaling.is_some() { outcome.leaving } else { before.leaving },
         plan: outcome.plan,
         certificates: outcome.certificates.unwrap_or(before.certificates),
+        undersized_volumes: status::volumes::undersized(&cluster.spec, observed),
         brokers: count.existing,
         ready_brokers: count.ready,
     }

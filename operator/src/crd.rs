@@ -15,13 +15,15 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::{CustomResourceExt, ResourceExt};
 
 pub(crate) use cluster::{
-    Approval, ClusterStatus, Controllers, KafkaCluster, KafkaClusterSpec, Leaving, ListenerStatus,
+    Approval, AuditLog, ClusterStatus, Controllers, KafkaCluster, KafkaClusterSpec, Leaving, ListenerStatus,
     NetworkAccess, Plan, PodTemplate, Storage, TopicNames,
 };
 pub(crate) use console::Console;
-pub(crate) use listener::{Gateway, Listener, ListenerType};
+pub(crate) use listener::{Gateway, Listener, ListenerType, NodeAddressType};
 pub(crate) use schema::ConfigValue;
-pub(crate) use security::{AuthenticationType, CertificateStatus, ClusterCa, IssuerRef};
+pub(crate) use security::{
+    AuthenticationType, CertificateStatus, ClusterCa, KeyAlgorithm, ListenerCertificate,
+};
 pub(crate) use topic::{DeletionPolicy, KafkaTopic, TopicStatus};
 pub(crate) use user::{
     Acl, AclOperation, AclPatternType, AclResource, AclResourceType, AclType, KafkaUser, ManagedEntries,
@@ -36,9 +38,9 @@ pub(crate) const GROUP: &str = "kafka.milena.dev";
 pub(crate) const PAUSED: &str = "kafka.milena.dev/paused";
 /// Annotation with the id of the approved plan of a cluster.
 pub(crate) const APPROVED_PLAN: &str = "kafka.milena.dev/approved-plan";
-/// Maximum size of one CRD as YAML, because `kubectl apply` copies it into an annotation.
+/// Maximum size of one CRD as YAML. `kubectl apply` copies it into an annotation, and Kubernetes limits annotations to 256 KiB.
 #[cfg(test)]
-const CRD_BYTES_MAX: usize = 65_000;
+const CRD_BYTES_MAX: usize = 100_000;
 
 impl KafkaCluster {
     /// Returns the larger of the desired and the current broker count. The current count matters because brokers that are being

@@ -5,21 +5,22 @@
 //!
 //! | group | resources | verbs | purpose |
 //! |---|---|---|---|
-//! | kafka.milena.dev | kafkaclusters, kafkatopics, kafkausers | list, watch | |
+//! | kafka.milena.dev | kafkaclusters, kafkatopics, kafkausers | get, list, watch | `get` reads the status of a resource that cannot be decoded |
 //! | kafka.milena.dev | kafkatopics, kafkausers | patch | the finalizer |
 //! | kafka.milena.dev | kafkaclusters/status, kafkatopics/status, kafkausers/status | patch | |
 //! | kafka.milena.dev | kafkaclusters/finalizers | update | owner references that block the owner's deletion |
 //! | apps, core, networking.k8s.io, policy | the objects of a cluster | get, list, watch, create, patch, delete | `get` checks the owner before the first apply; `delete` removes unused objects |
-//! | core | pods | list, watch, patch | setting the zone label, refreshing changed addresses |
-//! | core | persistentvolumeclaims | list, watch, patch, delete | expanding volumes, removing nodes, changing the storage class |
+//! | core | pods | list, watch, create, patch, delete | setting the zone label, refreshing changed addresses, testing a new storage class |
+//! | core | persistentvolumeclaims | get, list, watch, create, patch, delete | expanding volumes, removing nodes, testing and changing the storage class |
 //! | core | pods/eviction | create | |
 //! | core | secrets | get, list, watch, create, patch, delete | certificates and user credentials; `get` reads the Secrets that listeners and users refer to |
 //! | cert-manager.io | certificates | get, list, create, patch, delete | listeners with an `issuerRef` |
 //! | gateway.networking.k8s.io | tlsroutes, httproutes | get, list, create, patch, delete | listeners and consoles with a `gateway` |
 //! | events.k8s.io | events | list, create, patch | `list` finds out why pods are not created |
 //!
-//! In its own namespace, the operator may create Leases (coordination.k8s.io), get and update the Lease of its release, and get
-//! its Deployment. Objects that a cluster owns are deleted with it; PVCs follow the StatefulSet's retention policy.
+//! It may get nodes. If it watches all namespaces, it may also get and patch PersistentVolumes. In its own namespace, it may create
+//! Events and Leases (coordination.k8s.io), get and update the Lease of its release, and get and scale its Deployment. Objects that
+//! a cluster owns are deleted with it; PVCs follow the StatefulSet's retention policy.
 
 mod ca;
 mod cache;
@@ -34,6 +35,7 @@ mod lease;
 mod metrics;
 mod names;
 mod operator;
+mod ownership;
 mod quantity;
 mod queue;
 mod replicas;
@@ -66,7 +68,17 @@ async fn main() -> anyhow::Result<()> {
         }
         Command::Crds { write: None } => print_crds(),
         Command::Crds { write: Some(dir) } => write_crds(&dir),
-        Command::UninstallCheck(scope) => uninstall::check(&scope).await,
+        Command::UninstallCheck(scope) => {
+            init_logging(LogFormat::Text);
+            uninstall::check(&scope).await
+        }
+        Command::PrepareUninstall { skip_check, options } => {
+            init_logging(options.log_format);
+            if !skip_check {
+                uninstall::check(&options.scope).await?;
+            }
+            uninstall::prepare(&options).await
+        }
     }
 }
 

@@ -28,6 +28,10 @@ pub(crate) const CONSOLE_PORT: i32 = 9645;
 pub(crate) const INITIAL_CONTROLLERS_ANNOTATION: &str = "kafka.milena.dev/initial-controllers";
 /// The zone label of a node. Since Kubernetes 1.35, pods have it too.
 pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// The pod label in which the StatefulSet controller stores the pod's name.
+pub(crate) const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+/// The pod label in which the StatefulSet controller stores the revision.
+pub(crate) const REVISION_LABEL: &str = "controller-revision-hash";
 /// Node id of the first dedicated controller. Broker ids start at 0.
 pub(crate) const FIRST_CONTROLLER_ID: i32 = 1000;
 
@@ -128,6 +132,11 @@ impl ClusterKey {
     /// Returns the name of the external Service for one listener of a broker.
     pub(crate) fn external_service(&self, id: impl fmt::Display, listener: &str) -> String {
         format!("{}-{listener}", self.broker(id))
+    }
+
+    /// Returns the name of the external Service for one listener of all brokers.
+    pub(crate) fn external_bootstrap_service(&self, listener: &str) -> String {
+        format!("{}-{listener}", self.bootstrap_service())
     }
 
     /// Returns the PVC name of one volume of a node.

@@ -15,10 +15,25 @@ pub(crate) fn bytes(text: &str) -> Option<f64> {
     let power = |suffixes: [&str; 7]| {
         suffixes.iter().position(|known| *known == suffix).and_then(|power| i32::try_from(power).ok())
     };
+    // The API server writes a fraction of a byte in thousandths, so `0.1Gi` becomes `107374182400m`.
+    if suffix == "m" {
+        return Some(number.parse::<f64>().ok()? / 1000.0);
+    }
     let factor = power(BINARY)
         .map(|power| 1024f64.powi(power))
         .or_else(|| power(DECIMAL).map(|power| 1000f64.powi(power)))?;
     Some(number.parse::<f64>().ok()? * factor)
+}
+
+/// Returns true if both are valid quantities, and `a` is smaller by at least one byte. The API server rounds and reformats
+/// quantities, so smaller differences are meaningless.
+pub(crate) fn is_less(a: &str, b: &str) -> bool {
+    bytes(a).zip(bytes(b)).is_some_and(|(a, b)| b - a >= 1f64.max(b * 4.0 * f64::EPSILON))
+}
+
+/// Returns true if neither quantity [`is_less`] than the other.
+pub(crate) fn is_same(a: &str, b: &str) -> bool {
+    !is_less(a, b) && !is_less(b, a)
 }
 
 /// Formats a number of bytes for display, such as `3.4 GiB`.
@@ -50,6 +65,7 @@ mod tests {
             ("2E9", 2e9),
             ("2e3", 2000.0),
             ("5G", 5e9),
+            ("1500m", 1.5),
         ] {
             assert_eq!(bytes(text), Some(expected), "{text}");
         }

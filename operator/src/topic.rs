@@ -4,12 +4,14 @@
 //! reconcile that finds no differences writes nothing.
 
 mod apply;
+mod claim;
+mod create;
 mod observe;
 mod plan;
 mod status;
 mod validate;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +21,8 @@ use milena_client::{Admin, ClientError};
 use thiserror::Error;
 
 use self::apply::Batch;
+use self::claim::Claim;
 use self::observe::Reassignments;
-use self::plan::ObservedTopic;
 use self::status::{Attempt, TopicOutcome};
 use self::validate::{Ownership, Rejection, ValidatedTopic};
 use crate::conditions::Health;
@@ -28,6 +30,7 @@ use crate::crd::{KafkaCluster, KafkaTopic};
 use crate::finalizer;
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused, run_all, run_concurrently};
+use crate::ownership::OwnershipStore;
 use crate::queue::Requeue;
 use crate::replicas::{MOVING_MAX, Spread};
 use crate::report::{self, ReportError};
@@ -62,18 +65,42 @@ struct Owner {
     resource: Arc<KafkaTopic>,
     name: String,
     desired: Result<ValidatedTopic, Rejection>,
+    /// The ownership entry of the topic, with the changes of this reconcile.
+    claim: Option<Claim>,
+    /// True if the resource may manage a topic that its namespace does not own yet.
+    may_adopt: bool,
+}
+
+/// The state of one reconcile.
+struct Reconciler<'a> {
+    operator: &'a Operator,
+    store: OwnershipStore,
+    owners: Vec<Owner>,
+    /// The topics that have an ownership entry but no resource.
+    unreferenced: Vec<String>,
+    /// The first failed write for a single resource. It is returned after all other resources are reconciled.
+    error: Option<TopicError>,
 }
 
 /// Reconciles all topics that refer to the cluster `key`.
 pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, TopicError> {
+    let store = OwnershipStore::open(operator, key, "topic").await;
     let topics = operator.caches.topics.filter(|topic| topic.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
-    let ownerships = validate::resolve_ownership(key, cluster.as_deref(), &topics);
-    let mut owners = Vec::new();
-    let mut others = Vec::new();
+    let ownerships =
+        validate::resolve_ownership(key, cluster.as_deref(), &topics, |topic| Claim::find(&store, topic));
+    let unreferenced = unreferenced(&store, &topics);
+    let (mut owners, mut others, mut paused) = (Vec::new(), Vec::new(), Vec::new());
     for (resource, ownership) in topics.into_iter().zip(ownerships) {
         match ownership {
-            Ownership::Owner(desired) => owners.push(Owner { name: resource.topic(), resource, desired }),
+            Ownership::Owner(_) if is_paused(&*resource) => paused.push(resource),
+            Ownership::Owner(desired) => owners.push(Owner {
+                name: resource.topic(),
+                claim: Claim::find(&store, &resource),
+                may_adopt: cluster.as_deref().is_some_and(|cluster| validate::may_adopt(cluster, &resource)),
+                resource,
+                desired,
+            }),
             Ownership::Orphan => others.push((resource, orphaned(key))),
             Ownership::Denied(rejection) => others.push((resource, rejected(&rejection))),
         }
@@ -81,21 +108,30 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let settle = |(resource, health): (Arc<KafkaTopic>, Health)| async move {
         without_topic(operator, &resource, health).await
     };
-    run_all(others.into_iter().map(settle).collect()).await?;
-    let (paused, owners): (Vec<_>, Vec<_>) =
-        owners.into_iter().partition(|owner| is_paused(&*owner.resource));
-    for owner in paused.iter().filter(|owner| !owner.is_terminating()) {
-        report::pause(operator, &*owner.resource).await?;
-    }
-    match cluster {
-        Some(cluster) if !owners.is_empty() => with_cluster(operator, key, &cluster, owners).await,
+    let others = run_all(others.into_iter().map(settle).collect()).await;
+    paused.retain(|topic| topic.metadata.deletion_timestamp.is_none());
+    let paused = run_all(paused.iter().map(|topic| report::pause(operator, &**topic)).collect()).await;
+    let error = others.and(paused.map_err(TopicError::from)).err();
+    let mut reconciler = Reconciler { operator, store, owners, unreferenced, error };
+    let requeue = match cluster {
+        Some(cluster) if !reconciler.owners.is_empty() => reconciler.run(key, &cluster).await?,
         // Keep the connection: the cluster reconciler also uses it for clusters with several nodes.
-        Some(cluster) if !cluster.is_single() => Ok(Requeue::Never),
+        Some(cluster) if !cluster.is_single() => Requeue::Never,
         _ => {
             operator.close_unused(key);
-            Ok(Requeue::Never)
+            Requeue::Never
         }
+    };
+    match reconciler.error {
+        Some(error) => Err(error),
+        None if reconciler.store.has_failed() => Ok(Requeue::Backoff),
+        None => Ok(requeue),
     }
+}
+
+fn unreferenced(store: &OwnershipStore, topics: &[Arc<KafkaTopic>]) -> Vec<String> {
+    let referenced: BTreeSet<_> = topics.iter().map(|topic| topic.topic()).collect();
+    store.names().into_iter().filter(|name| !referenced.contains(name)).collect()
 }
 
 fn orphaned(key: &ClusterKey) -> Health {
@@ -118,31 +154,103 @@ async fn without_topic(operator: &Operator, topic: &KafkaTopic, health: Health) 
     Ok(report::health(operator, topic, &health).await?)
 }
 
-async fn with_cluster(
-    operator: &Operator,
-    key: &ClusterKey,
-    cluster: &KafkaCluster,
-    owners: Vec<Owner>,
-) -> Result<Requeue, TopicError> {
-    let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
-    if !is_up && !operator.sessions.is_overridden() {
-        operator.sessions.close(key);
-        wait(
-            operator,
-            &owners,
-            "ClusterNotReady",
-            &format!("waiting until KafkaCluster {key} has a ready broker"),
-        )
-        .await?;
-        return Ok(Requeue::Never);
+impl Reconciler<'_> {
+    async fn run(&mut self, key: &ClusterKey, cluster: &KafkaCluster) -> Result<Requeue, TopicError> {
+        let operator = self.operator;
+        let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
+        if !is_up && !operator.sessions.is_overridden() {
+            operator.sessions.close(key);
+            let message = format!("waiting until KafkaCluster {key} has a ready broker");
+            wait(operator, &self.owners, "ClusterNotReady", &message).await?;
+            return Ok(Requeue::Never);
+        }
+        let admin = operator.admin(key, cluster.brokers());
+        match self.reconcile_in_kafka(&admin, cluster.is_single()).await {
+            Ok(requeue) => Ok(requeue),
+            Err(source) => {
+                admin.move_on().await;
+                let message = format!("KafkaCluster {key}: {source}");
+                wait(operator, &self.owners, "ClusterUnreachable", &message).await?;
+                Err(TopicError::ClusterUnreachable { cluster: key.clone(), source })
+            }
+        }
     }
-    let admin = operator.admin(key, cluster.brokers());
-    match reconcile_in_kafka(operator, &admin, owners, cluster.is_single()).await? {
-        Ok(requeue) => Ok(requeue),
-        Err((owners, source)) => {
-            admin.move_on().await;
-            wait(operator, &owners, "ClusterUnreachable", &format!("KafkaCluster {key}: {source}")).await?;
-            Err(TopicError::ClusterUnreachable { cluster: key.clone(), source })
+
+    /// Runs the part of the reconcile that uses the Kafka API.
+    async fn reconcile_in_kafka(&mut self, admin: &Admin, single: bool) -> Result<Requeue, ClientError> {
+        let operator = self.operator;
+        let mut names = self.unreferenced.clone();
+        names.extend(self.owners.iter().map(|owner| owner.name.clone()));
+        let configured: Vec<_> =
+            self.owners.iter().filter(|owner| owner.has_config()).map(|owner| owner.name.clone()).collect();
+        let (mut topics, mut reassignments) = observe_topics(admin, &names, &configured, single).await?;
+        self.check_claims(&topics);
+        self.prepare_owners().await;
+        let (mut batch, mut rejections) = plan_all(&self.owners, &topics, &reassignments);
+        let new = batch.take_new_topics();
+        let mut outcomes = create::create(operator, admin, &mut self.store, &mut self.owners, new).await?;
+        outcomes.extend(batch.run(admin).await?);
+        let touched: Vec<_> = outcomes.keys().cloned().collect();
+        if !touched.is_empty() {
+            let (newer, latest) = observe_topics(admin, &touched, &[], single).await?;
+            topics.extend(newer);
+            reassignments = latest;
+        }
+        let interval = operator.options.drift_interval;
+        let mut requeue =
+            Requeue::After(if reassignments.len() > 0 { interval.min(POLL_INTERVAL) } else { interval });
+        let mut assessed = Vec::with_capacity(self.owners.len());
+        for owner in &mut self.owners {
+            let attempt =
+                Attempt { outcome: outcomes.get(&owner.name), rejection: rejections.remove(&owner.name) };
+            let topic_outcome = status::assess(owner, topics.remove(&owner.name), attempt);
+            if topic_outcome.needs_retry() {
+                requeue = Requeue::Backoff;
+            }
+            topic_outcome.update_claim(owner);
+            if self.store.failure(&owner.name).is_none() {
+                self.store.set(&owner.name, owner.claim.as_ref());
+            }
+            assessed.push(topic_outcome);
+        }
+        self.store.save(operator).await;
+        let mut writes = Vec::with_capacity(assessed.len());
+        for (owner, mut topic_outcome) in self.owners.iter().zip(assessed) {
+            if let Some(health) = self.store.failure(&owner.name).filter(|_| !owner.is_terminating()) {
+                topic_outcome.health = health.clone();
+            }
+            writes.push(finish(operator, owner, topic_outcome));
+        }
+        let finished = run_all(writes).await;
+        self.error = self.error.take().or(finished.err());
+        Ok(requeue)
+    }
+
+    /// Compares the ownership entries with the topics in Kafka, and removes those that have neither a topic nor a resource.
+    fn check_claims(&mut self, topics: &observe::Topics) {
+        for owner in &mut self.owners {
+            if let Some(Ok(Some(existing))) = topics.get(&owner.name) {
+                owner.check_claim(existing);
+            }
+        }
+        for name in &self.unreferenced {
+            let Some(Ok(existing)) = topics.get(name) else { continue };
+            let id = self.store.get::<Claim>(name).and_then(|claim| claim.id);
+            if existing.as_ref().is_none_or(|existing| id.as_ref() != Some(&existing.id)) {
+                self.store.set::<Claim>(name, None);
+            }
+        }
+    }
+
+    /// Keeps only the owners that are prepared for changes in Kafka.
+    async fn prepare_owners(&mut self) {
+        let operator = self.operator;
+        let writes: Vec<_> = self.owners.drain(..).map(|owner| prepare(operator, owner)).collect();
+        for prepared in run_concurrently(writes).collect::<Vec<_>>().await {
+            match prepared {
+                Ok(owner) => self.owners.extend(owner),
+                Err(error) => self.error = self.error.take().or(Some(error)),
+            }
         }
     }
 }
@@ -155,54 +263,6 @@ async fn wait(
 ) -> Result<(), ReportError> {
     let health = Health::progressing(reason, message);
     run_all(owners.iter().map(|owner| report::wait(operator, &*owner.resource, &health)).collect()).await
-}
-
-/// Runs the part of the reconcile that uses the Kafka API. If Kafka does not respond, returns the owners with the error.
-async fn reconcile_in_kafka(
-    operator: &Operator,
-    admin: &Admin,
-    owners: Vec<Owner>,
-    single: bool,
-) -> Result<Result<Requeue, (Vec<Owner>, ClientError)>, TopicError> {
-    let names: Vec<_> = owners.iter().map(|owner| owner.name.clone()).collect();
-    let configured: Vec<_> =
-        owners.iter().filter(|owner| owner.has_config()).map(|owner| owner.name.clone()).collect();
-    let (observed, mut reassignments) = match observe_topics(admin, &names, &configured, single).await {
-        Ok(snapshot) => snapshot,
-        Err(error) => return Ok(Err((owners, error))),
-    };
-    let owners = prepare_owners(operator, owners).await?;
-    let (batch, mut rejections) = plan_all(&owners, &observed, &reassignments);
-    let outcomes = match batch.run(admin).await {
-        Ok(outcomes) => outcomes,
-        Err(error) => return Ok(Err((owners, error))),
-    };
-    let touched: Vec<_> = outcomes.keys().cloned().collect();
-    let mut topics = observed;
-    if !touched.is_empty() {
-        match observe_topics(admin, &touched, &[], single).await {
-            Ok((newer, latest)) => {
-                topics.extend(newer);
-                reassignments = latest;
-            }
-            Err(error) => return Ok(Err((owners, error))),
-        }
-    }
-    let interval = operator.options.drift_interval;
-    let mut requeue =
-        Requeue::After(if reassignments.len() > 0 { interval.min(POLL_INTERVAL) } else { interval });
-    let mut writes = Vec::new();
-    for owner in owners {
-        let attempt =
-            Attempt { outcome: outcomes.get(&owner.name), rejection: rejections.remove(&owner.name) };
-        let topic_outcome = status::assess(&owner, topics.remove(&owner.name), attempt);
-        if topic_outcome.needs_retry() {
-            requeue = Requeue::Backoff;
-        }
-        writes.push(finish(operator, owner, topic_outcome));
-    }
-    run_all(writes).await?;
-    Ok(Ok(requeue))
 }
 
 async fn observe_topics(
@@ -218,12 +278,16 @@ async fn observe_topics(
 
 impl Owner {
     fn has_config(&self) -> bool {
-        !self.resource.spec.config.is_empty() || !self.applied().is_empty()
+        !self.resource.spec.config.is_empty()
+            || !self.applied().is_empty()
+            || self.claim.as_ref().is_some_and(|claim| claim.creating.is_some())
     }
 
     /// Returns the config keys that the resource has set before.
-    fn applied(&self) -> &[String] {
-        self.resource.status.as_ref().map_or(&[], |status| &status.config_keys)
+    fn applied(&self) -> Vec<String> {
+        let reported = self.resource.status.iter().flat_map(|status| &status.config_keys);
+        let claim = self.claim.iter().filter(|claim| claim.is_for(&self.resource));
+        reported.chain(claim.flat_map(|claim| &claim.config_keys)).cloned().collect()
     }
 
     fn is_terminating(&self) -> bool {
@@ -234,33 +298,16 @@ impl Owner {
     fn must_delete_topic(&self) -> bool {
         self.is_terminating() && validate::deletes(&self.resource) && finalizer::is_set(&*self.resource)
     }
-
-    /// Returns true if the Kafka topic `existing` belongs to this resource. That is the case if the status records the topic's
-    /// id, or if the topic already matches the spec. So if the spec was rejected because it conflicts with a pre-existing topic,
-    /// that topic does not belong to the resource.
-    fn owns(&self, existing: &ObservedTopic) -> bool {
-        let is_recorded = self
-            .resource
-            .status
-            .as_ref()
-            .is_some_and(|status| status.topic_id.as_ref() == Some(&existing.id));
-        let plan = |desired| plan::plan(desired, Some(existing), self.applied(), None);
-        is_recorded || self.desired.as_ref().is_ok_and(|desired| plan(desired) == Ok(Vec::new()))
-    }
 }
 
-/// Prepares each resource so that its changes in Kafka can be undone later: sets the finalizer that deletes the topic, and
-/// records the config keys to reset. Runs before any change in Kafka. Returns the owners for which both steps are complete.
-async fn prepare_owners(operator: &Operator, owners: Vec<Owner>) -> Result<Vec<Owner>, TopicError> {
-    let set = |owner: Owner| async move {
-        let desired = validate::deletes(&owner.resource);
-        let is_settled = owner.is_terminating()
-            || (finalizer::set(operator, &*owner.resource, desired).await?
-                && record_config_keys(operator, &owner).await?);
-        Ok::<_, TopicError>(is_settled.then_some(owner))
-    };
-    let settled: Vec<_> = run_concurrently(owners.into_iter().map(set).collect()).collect().await;
-    settled.into_iter().filter_map(Result::transpose).collect()
+/// Prepares a resource so that its changes in Kafka can be undone later: sets the finalizer that deletes the topic, and records
+/// the config keys to reset. Runs before any change in Kafka. Returns the owner if both steps are complete.
+async fn prepare(operator: &Operator, owner: Owner) -> Result<Option<Owner>, TopicError> {
+    let desired = validate::deletes(&owner.resource);
+    let is_settled = owner.is_terminating()
+        || (finalizer::set(operator, &*owner.resource, desired).await?
+            && record_config_keys(operator, &owner).await?);
+    Ok(is_settled.then_some(owner))
 }
 
 /// Records in the status the config keys that the resource is about to set. Returns false if the status had to change; the
@@ -284,9 +331,10 @@ fn plan_all(
         let present = observed.get(&owner.name);
         if owner.is_terminating() {
             if owner.must_delete_topic()
-                && matches!(present, Some(Ok(Some(existing))) if owner.owns(existing))
+                && let Some(Ok(Some(existing))) = present
+                && owner.owns(existing)
             {
-                batch.delete(&owner.name);
+                batch.delete(&owner.name, &existing.id);
             }
             continue;
         }
@@ -294,7 +342,7 @@ fn plan_all(
         let planned = owner
             .desired
             .clone()
-            .and_then(|desired| plan::plan(&desired, present.as_ref(), owner.applied(), spread.as_mut()));
+            .and_then(|desired| plan::plan(&desired, present.as_ref(), &owner.applied(), spread.as_mut()));
         match planned {
             Ok(actions) => actions.into_iter().for_each(|action| batch.add(&owner.name, action)),
             Err(rejection) => drop(rejections.insert(owner.name.clone(), rejection)),
@@ -306,12 +354,12 @@ fn plan_all(
 
 /// Finishes the reconcile of one resource. If the resource is terminating, removes its finalizer once the topic is gone or is
 /// known to stay in Kafka. In all other cases, writes the status.
-async fn finish(operator: &Operator, owner: Owner, topic_outcome: TopicOutcome) -> Result<(), TopicError> {
+async fn finish(operator: &Operator, owner: &Owner, topic_outcome: TopicOutcome) -> Result<(), TopicError> {
     if owner.is_terminating() && topic_outcome.is_kept {
         report::topic_kept(operator, &owner.resource).await;
     }
     if owner.is_terminating()
-        && (!owner.must_delete_topic() || topic_outcome.is_kept || topic_outcome.is_gone(&owner))
+        && (!owner.must_delete_topic() || topic_outcome.is_kept || topic_outcome.is_gone(owner))
     {
         finalizer::set(operator, &*owner.resource, false).await?;
         return Ok(());

@@ -1,12 +1,12 @@
 //! Reconciles all users of one cluster together: observe, plan, record, apply, status.
 //!
-//! Before the operator writes to Kafka for a KafkaUser, it records the intended writes in that resource's status and stops. The
-//! status update triggers another reconcile, which performs the writes. The cached status therefore always lists everything that
-//! was written.
+//! Before the operator writes to Kafka for a KafkaUser, it records the intended writes in that resource's ownership entry. The
+//! entry therefore always lists everything that was written. The status shows a copy.
 
 mod acl;
 mod apply;
 mod certificate;
+mod claim;
 mod issuer;
 mod member;
 mod observe;
@@ -15,6 +15,7 @@ mod plan;
 mod rejection;
 mod secret;
 mod status;
+mod template;
 mod validate;
 
 use futures::StreamExt;
@@ -36,6 +37,7 @@ use crate::crd::{KafkaCluster, KafkaUser};
 use crate::finalizer;
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused, run_all, run_concurrently};
+use crate::ownership::OwnershipStore;
 use crate::queue::Requeue;
 use crate::report::{self, ReportError};
 
@@ -62,12 +64,14 @@ impl UserError {
 
 /// Reconciles all users that refer to the cluster `key`.
 pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, UserError> {
+    let mut store = OwnershipStore::open(operator, key, "user").await;
     let users = operator.caches.users.filter(|user| user.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
-    let ownerships = validate::resolve_ownership(key, cluster.as_deref(), &users);
+    let recorded: Vec<_> = users.iter().map(|user| claim::recorded(&store, user)).collect();
+    let ownerships = validate::resolve_ownership(key, cluster.as_deref(), &recorded);
     let (mut managed_users, mut others) = (Vec::new(), Vec::new());
-    for (resource, ownership) in users.into_iter().zip(ownerships) {
-        match ManagedUser::new(&resource, ownership) {
+    for ((resource, recorded), ownership) in users.into_iter().zip(recorded).zip(ownerships) {
+        match ManagedUser::new(&resource, &recorded, ownership) {
             Ok(managed_user) => managed_users.push(managed_user),
             Err(health) => others.push((resource, health)),
         }
@@ -80,13 +84,14 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let paused = run_all(paused.iter().map(|it| report::pause(operator, &*it.resource)).collect()).await;
     let requeue = match cluster {
         Some(cluster) if !managed_users.is_empty() => {
-            with_cluster(operator, key, &cluster, managed_users).await
+            with_cluster(operator, key, &cluster, &mut store, managed_users).await
         }
         _ => {
             operator.close_unused(key);
             Ok(Requeue::Never)
         }
     };
+    let requeue = requeue.map(|requeue| if store.has_failed() { Requeue::Backoff } else { requeue });
     others.and(paused.map_err(UserError::from)).and(requeue)
 }
 
@@ -106,6 +111,7 @@ async fn with_cluster(
     operator: &Operator,
     key: &ClusterKey,
     cluster: &KafkaCluster,
+    store: &mut OwnershipStore,
     managed_users: Vec<ManagedUser>,
 ) -> Result<Requeue, UserError> {
     let issuer = Issuer::from_cache(operator, key);
@@ -130,7 +136,7 @@ async fn with_cluster(
         return Ok(Requeue::Never);
     }
     let admin = operator.admin(key, cluster.brokers());
-    let requeue = reconcile_in_kafka(operator, &admin, &managed_users, &issuer).await;
+    let requeue = reconcile_in_kafka(operator, &admin, store, &managed_users, &issuer).await;
     if let Err(UserError::ClusterUnreachable(source)) = &requeue {
         admin.move_on().await;
         wait("ClusterUnreachable", format!("KafkaCluster {key}: {source}")).await?;
@@ -150,6 +156,7 @@ async fn ensure_certificate(operator: &Operator, managed_user: ManagedUser, issu
 async fn reconcile_in_kafka(
     operator: &Operator,
     admin: &Admin,
+    store: &mut OwnershipStore,
     managed_users: &[ManagedUser],
     issuer: &Issuer,
 ) -> Result<Requeue, UserError> {
@@ -159,7 +166,7 @@ async fn reconcile_in_kafka(
         .map(|managed_user| managed_user.plan(operator, observed.user(&managed_user.name), issuer));
     // A failure for one user must not block the others.
     let (mut recorded, mut outcome) = (Vec::new(), Ok(()));
-    for work in run_concurrently(planned.map(|work| record_intent(operator, work)).collect())
+    for work in run_concurrently(planned.map(|work| add_finalizer(operator, work)).collect())
         .collect::<Vec<_>>()
         .await
     {
@@ -168,6 +175,8 @@ async fn reconcile_in_kafka(
             Err(error) => outcome = outcome.and(Err(error)),
         }
     }
+    let reported = record_intent(operator, store, &mut recorded).await;
+    outcome = outcome.and(reported);
     let prepared =
         run_concurrently(recorded.into_iter().map(|work| prepare(operator, work, issuer)).collect());
     let prepared: Vec<(Work<'_>, _, _)> = prepared.collect().await;
@@ -176,13 +185,20 @@ async fn reconcile_in_kafka(
         batch.add(&work.member.name, &work.plan, change.clone());
     }
     let mut rejections = batch.run(admin).await?;
-    let finished =
-        prepared.into_iter().map(|(Work { member: managed_user, observed, plan, .. }, _, secret_state)| {
-            let kafka_error = rejections.remove(&principal(&managed_user.name));
-            finish(operator, managed_user, Attempt { plan, observed, secret: secret_state, kafka_error })
-        });
+    let mut attempts = Vec::new();
+    for (Work { member: managed_user, observed, plan, .. }, _, secret_state) in prepared {
+        let kafka_error = rejections.remove(&principal(&managed_user.name));
+        let attempt = Attempt { plan, observed, secret: secret_state, kafka_error };
+        claim::set(store, managed_user, attempt.written());
+        attempts.push((managed_user, attempt));
+    }
+    store.save(operator).await;
+    let mut finished = Vec::new();
+    for (managed_user, attempt) in attempts {
+        finished.push(finish(operator, store, managed_user, attempt));
+    }
     let mut requeue = Requeue::After(operator.options.drift_interval);
-    for succeeded in run_concurrently(finished.collect()).collect::<Vec<_>>().await {
+    for succeeded in run_concurrently(finished).collect::<Vec<_>>().await {
         match succeeded {
             Ok(true) => {}
             Ok(false) => requeue = Requeue::Backoff,
@@ -192,24 +208,34 @@ async fn reconcile_in_kafka(
     outcome.map(|()| requeue)
 }
 
-/// Adds the finalizer and records the intended writes in the status, so that they can be undone later. Returns `None` if the
-/// resource had to be updated; the update then triggers another reconcile.
-async fn record_intent<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, UserError> {
-    let (managed_user, intended) = (work.member, &work.plan.intended);
-    if managed_user.is_terminating() || intended.is_empty() {
-        return Ok(Some(work));
+/// Adds the finalizer if the plan writes to Kafka. Returns `None` if the cached resource is stale; the newer version then
+/// triggers another reconcile.
+async fn add_finalizer<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, UserError> {
+    let is_prepared = work.member.is_terminating()
+        || work.plan.intended.is_empty()
+        || finalizer::set(operator, &*work.member.resource, true).await?;
+    Ok(is_prepared.then_some(work))
+}
+
+/// Records the intended writes, so that they can be undone later. Removes the users for which this fails from `planned`.
+async fn record_intent(
+    operator: &Operator,
+    store: &mut OwnershipStore,
+    planned: &mut Vec<Work<'_>>,
+) -> Result<(), UserError> {
+    for work in planned.iter().filter(|work| work.plan.intended != work.member.written) {
+        claim::set(store, work.member, &work.plan.intended);
     }
-    if !finalizer::set(operator, &*managed_user.resource, true).await? {
-        return Ok(None);
+    store.save(operator).await;
+    let mut reports = Vec::new();
+    for work in std::mem::take(planned) {
+        let managed_user = work.member;
+        match store.failure(&claim::name(&managed_user.resource)) {
+            Some(health) => reports.push(report::health(operator, &*managed_user.resource, health)),
+            None => planned.push(work),
+        }
     }
-    if *intended == managed_user.written {
-        return Ok(Some(work));
-    }
-    let mut status = managed_user.resource.status.clone().unwrap_or_default();
-    status.written = intended.into();
-    status.principal = Some(principal(&managed_user.name));
-    report::status(operator, &*managed_user.resource, status, None).await?;
-    Ok(None)
+    Ok(run_all(reports).await?)
 }
 
 /// Creates, updates or deletes the user's Secret. Returns the work, the password change for Kafka, and the state of the Secret.
@@ -250,10 +276,15 @@ async fn hash_password(password: String) -> PasswordChange {
 /// deleted. In all other cases, writes the status. Returns false if the reconcile must be retried.
 async fn finish(
     operator: &Operator,
+    store: &OwnershipStore,
     managed_user: &ManagedUser,
     attempt: Attempt,
 ) -> Result<bool, UserError> {
     let user = &*managed_user.resource;
+    if let Some(health) = store.failure(&claim::name(user)) {
+        report::health(operator, user, health).await?;
+        return Ok(false);
+    }
     if managed_user.is_terminating() && attempt.kafka_error.is_none() {
         if let Some(left) = attempt.remaining_acls_message() {
             report::acls_kept(operator, user, &left).await;
@@ -265,6 +296,8 @@ async fn finish(
     let status = status::status(managed_user, &attempt, &health, Timestamp::now());
     let needs_finalizer = !status.written.is_empty();
     report::status(operator, user, status, Some(&health)).await?;
-    finalizer::set(operator, user, needs_finalizer).await?;
+    if !needs_finalizer {
+        finalizer::set(operator, user, false).await?;
+    }
     Ok(!matches!(health, Health::Failing { .. }))
 }

@@ -198,6 +198,22 @@ fn volumes_move_to_another_class_under_load() -> Result<()> {
         fixture.topic(TOPIC, 6)?;
         let kafka = fixture.kafka()?;
         under_load(&kafka, TOPIC, || {
+            let pvcs = [
+                "get",
+                "pvc",
+                "-l=app.kubernetes.io/component=broker",
+                "--output=jsonpath={.items[*].metadata['uid','deletionTimestamp']}",
+            ];
+            let before = fixture.namespace.kubectl(&pvcs)?;
+            fixture.apply_cluster_with(&format!(
+                "storage: {{size: 1Gi, storageClassName: spaer, volumes: 2}}, {SPEC}"
+            ))?;
+            eventually(LIMIT, "the misspelt class is reported", || {
+                let reason =
+                    fixture.namespace.field(CLUSTER, "{.status.conditions[?(@.type=='Degraded')].reason}")?;
+                Ok((reason == "ReplacementNotBound").then_some(()))
+            })?;
+            ensure!(fixture.namespace.kubectl(&pvcs)? == before, "a PVC was deleted");
             with_operator_killed("another storage class", Duration::from_secs(15), || {
                 let spec = format!("storage: {{size: 1Gi, storageClassName: spare, volumes: 2}}, {SPEC}");
                 fixture.apply_cluster_with(&spec)?;

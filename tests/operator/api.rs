@@ -35,6 +35,7 @@ pub(crate) fn resource(kind: &str) -> ApiResource {
         "Secret" => ("", "v1", "secrets"),
         "Service" => ("", "v1", "services"),
         "Pod" => ("", "v1", "pods"),
+        "ResourceQuota" => ("", "v1", "resourcequotas"),
         "LimitRange" => ("", "v1", "limitranges"),
         "ConfigMap" => ("", "v1", "configmaps"),
         "ServiceAccount" => ("", "v1", "serviceaccounts"),

@@ -284,6 +284,9 @@ async fn load_balancer_listener_creates_a_service_per_broker() -> Result<()> {
     let name = name.get("external-dns.alpha.kubernetes.io/hostname").cloned();
     assert_eq!(name.as_deref(), Some("broker-0.kafka.example.org"));
     fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "AddressesPending")).await;
+    let ingress = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
+    fixture.merge_status("Service", "demo-broker-0-outer", ingress).await?;
     let cluster = fixture.await_ready("KafkaCluster", "demo").await;
     let address = &cluster.data["status"]["listeners"][0]["bootstrapServers"];
     assert_eq!(address, "broker-0.kafka.example.org:9094");

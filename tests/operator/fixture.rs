@@ -75,6 +75,22 @@ impl Fixture {
         Ok(())
     }
 
+    /// Replaces the operators' cluster-wide permissions with permissions in `namespace`. Earlier calls stay in effect.
+    pub(crate) async fn grant_only_in(&self, namespace: &str) -> Result<()> {
+        let role =
+            json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": self.user()});
+        let user = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": self.user()}]);
+        self.apply_global("ClusterRoleBinding", &self.user(), json!({"roleRef": role})).await?;
+        self.apply_in(namespace, "RoleBinding", "operator", json!({"roleRef": role, "subjects": user}))
+            .await?;
+        Ok(())
+    }
+
+    /// Returns a client with the identity of this test's operators.
+    pub(crate) async fn operator_client(&self) -> Result<Client> {
+        self.plane.client(&self.user(), &[]).await
+    }
+
     /// Grants the permissions that the chart gives to an operator that watches all namespaces.
     async fn grant(&self) -> Result<()> {
         let user = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": self.user()}]);
@@ -124,7 +140,7 @@ impl Fixture {
         Ok(Process::start(self.operator_command(identity, address)?)?)
     }
 
-    fn operator_command(&self, identity: &str, address: Option<&str>) -> Result<Command> {
+    pub(crate) fn operator_command(&self, identity: &str, address: Option<&str>) -> Result<Command> {
         let drift_interval =
             std::env::var("MILENA_DRIFT_INTERVAL").unwrap_or_else(|_| DRIFT_INTERVAL.to_owned());
         let mut command = Command::new(paths::binary("milena-operator"));
@@ -160,6 +176,47 @@ impl Fixture {
 
     pub(crate) fn api(&self, namespace: &str, kind: &str) -> Api<DynamicObject> {
         Api::namespaced_with(self.client.clone(), namespace, &resource(kind))
+    }
+
+    pub(crate) fn global_api(&self, kind: &str) -> Api<DynamicObject> {
+        Api::all_with(self.client.clone(), &resource(kind))
+    }
+
+    /// Returns all objects of a kind in the first namespace.
+    pub(crate) async fn list(&self, kind: &str) -> Result<Vec<DynamicObject>> {
+        Ok(self.api(&self.namespace, kind).list(&Default::default()).await?.items)
+    }
+
+    /// Changes the status of an object with a merge patch, as its controller would.
+    pub(crate) async fn merge_status(&self, kind: &str, name: &str, status: Value) -> Result<()> {
+        let patch = Patch::Merge(json!({"status": status}));
+        self.api(&self.namespace, kind).patch_status(name, &PatchParams::default(), &patch).await?;
+        Ok(())
+    }
+
+    /// Waits until the field at the JSON pointer `path` has the expected value. A missing field is null.
+    pub(crate) async fn await_field(&self, kind: &str, name: &str, path: &str, expected: Value) {
+        until(&format!("{path} of {kind} {name} is {expected}"), || async {
+            let object = json!(self.get(kind, name).await?);
+            (*object.pointer(path).unwrap_or(&Value::Null) == expected).then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until another object has the name of `old`, and returns that object.
+    pub(crate) async fn await_replaced(&self, kind: &str, old: &DynamicObject) -> DynamicObject {
+        let name = old.metadata.name.as_deref().expect("a name");
+        let is_new = |it: &DynamicObject| it.metadata.uid != old.metadata.uid;
+        until(&format!("{kind} {name} is replaced"), || async { self.get(kind, name).await.filter(is_new) })
+            .await
+    }
+
+    /// Returns true if `old` still exists and is not being deleted.
+    pub(crate) async fn is_kept(&self, kind: &str, old: &DynamicObject) -> bool {
+        let now = self.get(kind, old.metadata.name.as_deref().expect("a name")).await;
+        now.is_some_and(|now| {
+            now.metadata.uid == old.metadata.uid && now.metadata.deletion_timestamp.is_none()
+        })
     }
 
     /// Returns the identity of the Lease holder.
@@ -375,6 +432,7 @@ fn lease_rules() -> Value {
     json!([
         {"apiGroups": group, "resources": ["leases"], "verbs": ["create"]},
         {"apiGroups": group, "resources": ["leases"], "resourceNames": ["milena-operator"], "verbs": ["get", "update"]},
+        {"apiGroups": ["events.k8s.io"], "resources": ["events"], "verbs": ["create"]},
         {"apiGroups": ["apps"], "resources": ["deployments"], "resourceNames": ["milena-operator"], "verbs": ["get"]},
     ])
 }

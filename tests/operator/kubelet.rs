@@ -8,6 +8,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -17,6 +18,7 @@ use kube::core::DynamicObject;
 use milena_tests::{Process, frame, paths};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::fixture::Fixture;
@@ -32,6 +34,7 @@ const VOLUME: &str = "/var/lib/milena";
 /// The simulated kubelet, which runs until it is dropped.
 pub(crate) struct Kubelet {
     network: Network,
+    node: Arc<Mutex<Node>>,
     task: JoinHandle<()>,
 }
 
@@ -63,6 +66,7 @@ struct Node {
     pods: kube::Api<DynamicObject>,
     secrets: kube::Api<DynamicObject>,
     config_maps: kube::Api<DynamicObject>,
+    pvcs: kube::Api<DynamicObject>,
     namespace: String,
     network: Network,
     dir: TempDir,
@@ -72,25 +76,33 @@ struct Node {
 impl Kubelet {
     pub(crate) fn start(fixture: &Fixture, network: Network) -> Result<Self> {
         let api = |kind| fixture.api(&fixture.namespace, kind);
-        let mut node = Node {
+        let node = Node {
             pods: api("Pod"),
             secrets: api("Secret"),
             config_maps: api("ConfigMap"),
+            pvcs: api("PersistentVolumeClaim"),
             namespace: fixture.namespace.clone(),
             network,
             dir: TempDir::with_prefix("milena-pods-")?,
             running: BTreeMap::new(),
         };
+        let node = Arc::new(Mutex::new(node));
+        let shared = node.clone();
         let task = tokio::spawn(async move {
             loop {
-                if let Err(error) = node.sync_pods().await {
+                if let Err(error) = shared.lock().await.sync_pods().await {
                     eprintln!("kubelet: {error:#}");
                 }
                 // This sleep only sets the sync interval; it does not wait for a condition.
                 tokio::time::sleep(PAUSE).await;
             }
         });
-        Ok(Self { network, task })
+        Ok(Self { network, node, task })
+    }
+
+    /// Returns the lines that the running pods have printed.
+    pub(crate) async fn output(&self) -> Vec<String> {
+        self.node.lock().await.running.values().flat_map(|pod| pod.process.lines()).collect()
     }
 
     /// Returns the address of a broker's listener.
@@ -107,7 +119,7 @@ impl Drop for Kubelet {
 
 impl Node {
     async fn sync_pods(&mut self) -> Result<()> {
-        let pods = self.pods.list(&ListParams::default()).await?.items;
+        let pods = self.pods.list(&ListParams::default().labels("apps.kubernetes.io/pod-index")).await?.items;
         for (name, pod) in &mut self.running {
             let exists = pods.iter().any(|it| it.name_any() == *name && it.uid().as_ref() == Some(&pod.uid));
             if !exists && !pod.is_stopping {
@@ -122,18 +134,34 @@ impl Node {
             self.mount(pod, &dir).await?;
             let address = self.network.address(id_of(pod)?);
             let Some(running) = self.running.get_mut(&name) else {
+                self.attach_volume(&name, &dir).await?;
                 let process = self.launch(pod, &dir)?;
                 let uid = pod.uid().context("a pod has a UID")?;
                 self.running.insert(name, Pod { uid, process, is_ready: false, is_stopping: false });
                 continue;
             };
-            let is_ready = !running.is_stopping && is_ready(&address);
+            // The process of the previous pod still has the address.
+            if running.is_stopping {
+                continue;
+            }
+            let is_ready = is_ready(&address);
             if is_ready != running.is_ready {
                 report(&self.pods, &name, &address, is_ready).await?;
                 running.is_ready = is_ready;
             }
         }
         Ok(())
+    }
+
+    /// Empties the pod's data directory if the pod has a new PVC.
+    async fn attach_volume(&self, pod: &str, dir: &Path) -> Result<()> {
+        let uid = self.pvcs.get(&format!("data-{pod}")).await?.uid().context("a PVC has a UID")?;
+        if fs::read_to_string(dir.join("pvc")).is_ok_and(|before| before != uid)
+            && dir.join("volume").exists()
+        {
+            fs::remove_dir_all(dir.join("volume"))?;
+        }
+        Ok(fs::write(dir.join("pvc"), uid)?)
     }
 
     /// Writes the current contents of the pod's Secret and ConfigMap volumes to files.

@@ -14,7 +14,7 @@ use crate::cluster::with;
 use crate::fixture::Fixture;
 
 /// Starts three brokers with the node ids that the operator uses and `min.insync.replicas=2`.
-fn three() -> Result<TestCluster> {
+pub(crate) fn three() -> Result<TestCluster> {
     start(&[(Role::Combined, Flavor::from_env()); 3])
 }
 
@@ -26,7 +26,7 @@ fn start(nodes: &[(Role, Flavor)]) -> Result<TestCluster> {
     Ok(cluster)
 }
 
-async fn pretend_all_ready(fixture: &Fixture) -> Result<()> {
+pub(crate) async fn pretend_all_ready(fixture: &Fixture) -> Result<()> {
     for id in 0..3 {
         fixture.pretend_ready(&format!("demo-broker-{id}")).await?;
     }
@@ -302,5 +302,42 @@ async fn broker_is_removed_after_its_replicas_have_moved() -> Result<()> {
     assert_eq!(registered, [0, 1, 2]);
     fixture.await_gone("PersistentVolumeClaim", "data-demo-broker-3").await;
     fixture.await_object("PersistentVolumeClaim", "data-demo-broker-2").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn dead_broker_is_removed_while_replicas_move_to_it_and_a_roll_is_pending() -> Result<()> {
+    let combined = (Role::Combined, Flavor::Milena);
+    let mut cluster = start(&[combined, combined, combined, (Role::Broker, Flavor::Milena)])?;
+    let address = cluster.node(0).bootstrap();
+    let kafka = Admin::new([address.clone()], Options::default());
+    let fixture = Fixture::new("dead").await?;
+    let _operator = fixture.operator_at(&address)?;
+    fixture.apply("KafkaCluster", "demo", with("brokers", json!(4))).await?;
+    pretend_all_ready(&fixture).await?;
+    cluster.kill(3);
+    until("broker 3 is fenced", || async {
+        kafka.describe_cluster().await.ok()?.brokers.into_iter().find(|it| it.id == NodeId(3) && it.fenced)
+    })
+    .await;
+    let name = "stuck".to_owned();
+    let topic = NewTopic {
+        name: name.clone(),
+        partitions: Some(100),
+        replication_factor: Some(1),
+        configs: BTreeMap::new(),
+    };
+    kafka.create_topics(&[topic], false).await?;
+    let moves = (0..100).map(|index| ((name.clone(), PartitionIndex(index)), vec![NodeId(3)]));
+    kafka.alter_reassignments(&moves.collect()).await?;
+    assert_eq!(kafka.list_reassignments().await?.len(), 100);
+
+    let before = BTreeMap::from([(0, uid(&fixture, 0).await), (1, uid(&fixture, 1).await)]);
+    let mut smaller = with("brokers", json!(3));
+    smaller["spec"]["config"] = json!({"num.partitions": 2});
+    fixture.apply("KafkaCluster", "demo", smaller).await?;
+    until("the roll starts", || replaced(&fixture, &before)).await;
+    assert_eq!(kafka.describe_cluster().await?.brokers.len(), 3);
+    assert!(kafka.list_reassignments().await?.is_empty());
     Ok(())
 }

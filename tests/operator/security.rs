@@ -19,12 +19,12 @@ use crate::kubelet::{Kubelet, Network, text};
 use crate::released;
 use crate::user::user;
 
-const BROKERS: usize = 3;
+pub(crate) const BROKERS: usize = 3;
 const TOPIC: &str = "orders";
-const PORT: u16 = 9093;
+pub(crate) const PORT: u16 = 9093;
 
 /// Returns a cluster that requires client certificates.
-fn secured(network: Network) -> Value {
+pub(crate) fn secured(network: Network) -> Value {
     let names: Vec<_> = (0..BROKERS).map(|id| network.address(id)).collect();
     json!({"spec": {
         "brokers": BROKERS,
@@ -37,13 +37,13 @@ fn secured(network: Network) -> Value {
 }
 
 /// Returns a client with a certificate for `user`, signed by the cluster CA.
-async fn client(fixture: &Fixture, user: &str, addresses: Vec<String>) -> Result<Admin> {
+pub(crate) async fn client(fixture: &Fixture, user: &str, addresses: Vec<String>) -> Result<Admin> {
     let security = Security { tls: Some(Tls::new(&settings(fixture, user).await?)?), login: None };
     Ok(Admin::new(addresses, Options { security, ..Options::default() }))
 }
 
 /// Returns the TLS settings of an application that mounts the Secrets of `user`.
-async fn settings(fixture: &Fixture, user: &str) -> Result<TlsSettings> {
+pub(crate) async fn settings(fixture: &Fixture, user: &str) -> Result<TlsSettings> {
     let ca = fixture.await_object("Secret", "demo-ca").await;
     let ca = TestCa::from_pem(&text(&ca, "ca.crt")?, &text(&ca, "ca.key")?)?;
     let issued = ca.issue(user, &[])?;
@@ -56,7 +56,7 @@ async fn settings(fixture: &Fixture, user: &str) -> Result<TlsSettings> {
     Ok(TlsSettings::read(&|key| Some(keys.iter().find(|(name, _)| *name == key)?.1.clone()))?)
 }
 
-async fn topic(fixture: &Fixture) -> Result<()> {
+pub(crate) async fn topic(fixture: &Fixture) -> Result<()> {
     let spec = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 3, "replicationFactor": 3}});
     fixture.apply("KafkaTopic", TOPIC, spec).await?;
     fixture.await_ready("KafkaTopic", TOPIC).await;
@@ -64,7 +64,7 @@ async fn topic(fixture: &Fixture) -> Result<()> {
 }
 
 /// Sends records continuously while `steps` run. Every record must be acknowledged.
-async fn under_load(client: Admin, steps: impl Future<Output = Result<()>>) -> Result<()> {
+pub(crate) async fn under_load(client: Admin, steps: impl Future<Output = Result<()>>) -> Result<()> {
     let (done, producer) =
         (AtomicBool::new(false), Producer::new(Arc::new(client), ProducerOptions::default()));
     let send = async {
@@ -90,7 +90,7 @@ async fn under_load(client: Admin, steps: impl Future<Output = Result<()>>) -> R
     tokio::try_join!(send, steps).map(drop)
 }
 
-async fn pods(fixture: &Fixture) -> BTreeMap<String, String> {
+pub(crate) async fn pods(fixture: &Fixture) -> BTreeMap<String, String> {
     let mut pods = BTreeMap::new();
     for id in 0..BROKERS {
         let pod = fixture.await_object("Pod", &format!("demo-broker-{id}")).await;
@@ -250,7 +250,7 @@ async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> 
     let _operator = fixture.operator(None)?;
     let mine = json!({"stringData": {"password": "mine"}});
     fixture.apply("Secret", "demo-ca-cert", mine).await?;
-    let spec = json!({"spec": {"brokers": 1, "storage": {"size": "1Gi"}}});
+    let spec = json!({"spec": {"brokers": 1, "storage": {"size": "1Gi"}, "deleteClaims": true}});
     let cluster = fixture.apply("KafkaCluster", "demo", spec).await?;
     let conflict = ("Degraded", "True", "ObjectConflict");
     let message = fixture.await_condition("KafkaCluster", "demo", conflict).await;
@@ -262,8 +262,8 @@ async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> 
 
     fixture.delete("Secret", "demo-ca-cert").await?;
     for name in ["demo-ca", "demo-ca-cert", "demo-broker"] {
-        let secret = fixture.await_object("Secret", name).await;
-        let owner = &secret.owner_references()[0];
+        let owner = || async { fixture.get("Secret", name).await?.owner_references().first().cloned() };
+        let owner = until(&format!("{name} has an owner"), owner).await;
         assert_eq!((&owner.uid, owner.controller), (&cluster.uid().unwrap(), Some(true)), "{name}");
     }
     let ca = fixture.await_object("Secret", "demo-ca").await;
@@ -304,7 +304,7 @@ async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> 
 }
 
 /// Installs a minimal CRD for a third-party kind.
-async fn define(fixture: &Fixture, kind: &str) -> Result<()> {
+pub(crate) async fn define(fixture: &Fixture, kind: &str) -> Result<()> {
     let resource = resource(kind);
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let version =

@@ -24,15 +24,15 @@ fn topic_with(partitions: i32, field: &str, value: Value) -> Value {
 }
 
 /// Returns an admin client that accesses the broker directly, without the operator.
-fn kafka(broker: &TestBroker) -> Admin {
+pub(crate) fn kafka(broker: &TestBroker) -> Admin {
     Admin::new([broker.bootstrap()], Options::default()).with_address_override(Some(broker.bootstrap()))
 }
 
-async fn describe(kafka: &Admin, name: &str) -> Option<TopicDescription> {
+pub(crate) async fn describe(kafka: &Admin, name: &str) -> Option<TopicDescription> {
     kafka.describe_topics(&[name.to_owned()]).await.expect("the broker responds").remove(name)?.ok()
 }
 
-async fn create(kafka: &Admin, name: &str, partitions: i32) -> Result<()> {
+pub(crate) async fn create(kafka: &Admin, name: &str, partitions: i32) -> Result<()> {
     let new = NewTopic {
         name: name.to_owned(),
         partitions: Some(partitions),
@@ -51,7 +51,7 @@ async fn config(kafka: &Admin, topic: &str, key: &str) -> Option<String> {
 }
 
 /// Waits for a config value. Kafka's brokers show a change only shortly after they have responded.
-async fn await_config(kafka: &Admin, topic: &str, key: &str, value: &str) {
+pub(crate) async fn await_config(kafka: &Admin, topic: &str, key: &str, value: &str) {
     until(&format!("{key} of {topic} is {value}"), || async {
         (config(kafka, topic, key).await.as_deref() == Some(value)).then_some(())
     })

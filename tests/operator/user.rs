@@ -25,8 +25,8 @@ const AUTHORIZER: (&str, &str) =
 const ADMINISTRATORS: (&str, &str) = ("super.users", "User:ANONYMOUS");
 
 /// A broker with a second listener on which users authenticate. The first listener is only for administrators.
-struct SecuredBroker {
-    broker: TestBroker,
+pub(crate) struct SecuredBroker {
+    pub(crate) broker: TestBroker,
     address: String,
     /// The broker's key files, which it rereads periodically.
     _files: Option<TempDir>,
@@ -34,7 +34,7 @@ struct SecuredBroker {
 
 impl SecuredBroker {
     /// Starts a broker on which users authenticate with a password.
-    fn start() -> Result<Self> {
+    pub(crate) fn start() -> Result<Self> {
         Self::start_with("SASL_PLAINTEXT", &[AUTHORIZER, ADMINISTRATORS])
     }
 
@@ -66,7 +66,7 @@ impl SecuredBroker {
     }
 
     /// Returns a client that is configured from a Secret, as a Java client would be.
-    fn client(&self, secret: &Value) -> Result<Admin> {
+    pub(crate) fn client(&self, secret: &Value) -> Result<Admin> {
         let jaas_config = text(secret, "sasl.jaas.config").context("the Secret has a JAAS configuration")?;
         let key = |name: &str| match name {
             "security.protocol" => Some("SASL_PLAINTEXT".to_owned()),

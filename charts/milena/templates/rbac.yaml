@@ -42,10 +42,10 @@
   verbs: [get, list, create, patch, delete]
 - apiGroups: [""]
   resources: [persistentvolumeclaims]   # patch: to expand; delete: for removed nodes and storage class changes
-  verbs: [list, watch, patch, delete]
+  verbs: [get, list, watch, create, patch, delete]   # get, create: to test that a new storage class can bind a volume
 - apiGroups: [""]
   resources: [pods]   # to label them with their zone, if Kubernetes does not
-  verbs: [list, watch, patch]
+  verbs: [list, watch, create, patch, delete]   # create, delete: to test that a new storage class can bind a volume
 - apiGroups: [""]
   resources: [pods/eviction]
   verbs: [create]
@@ -65,6 +65,12 @@ metadata:
     {{- include "milena.labels" . | nindent 4 }}
 rules:
   {{- include "milena.rules" . | nindent 2 }}
+  - apiGroups: [""]
+    resources: [persistentvolumes]   # to reserve a volume of a new storage class for its broker
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [nodes]   # for their addresses and, before Kubernetes 1.35, their zones
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -94,46 +100,23 @@ rules:
   - apiGroups: [kafka.milena.dev]
     resources: [kafkatopics, kafkausers]
     verbs: [list, watch, patch]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: {{ .Release.Namespace }}-{{ $name }}-finalizers
-  labels:
-    {{- include "milena.labels" . | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: ClusterRole
-  name: {{ .Release.Namespace }}-{{ $name }}-finalizers
-subjects:
-  - kind: ServiceAccount
-    name: {{ include "milena.serviceAccountName" . }}
-    namespace: {{ .Release.Namespace }}
-{{- end }}
-{{- if semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version }}
----
-# Before Kubernetes 1.35 pods do not carry the zone of their node.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: {{ .Release.Namespace }}-{{ $name }}-zones
-  labels:
-    {{- include "milena.labels" . | nindent 4 }}
-rules:
+  - apiGroups: [kafka.milena.dev]
+    resources: [kafkaclusters]   # to confirm that their cluster is deleted
+    verbs: [list, watch]
   - apiGroups: [""]
-    resources: [nodes]
+    resources: [nodes]   # for their addresses and, before Kubernetes 1.35, their zones
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: {{ .Release.Namespace }}-{{ $name }}-zones
+  name: {{ .Release.Namespace }}-{{ $name }}-finalizers
   labels:
     {{- include "milena.labels" . | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: {{ .Release.Namespace }}-{{ $name }}-zones
+  name: {{ .Release.Namespace }}-{{ $name }}-finalizers
 subjects:
   - kind: ServiceAccount
     name: {{ include "milena.serviceAccountName" . }}
@@ -179,6 +162,9 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
+  - apiGroups: [events.k8s.io]
+    resources: [events]   # to report watches that fail
+    verbs: [create]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [{{ $name }}]
@@ -187,6 +173,10 @@ rules:
     resources: [deployments]   # to check whether the operator is deleted or scaled to zero
     resourceNames: [{{ $name }}]
     verbs: [get]
+  - apiGroups: [apps]
+    resources: [deployments/scale]   # to stop the operator before an uninstall
+    resourceNames: [{{ $name }}]
+    verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

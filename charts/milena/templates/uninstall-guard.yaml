@@ -1,8 +1,7 @@
 {{- /*
-A pre-delete hook. A topic with deletionPolicy Delete has a finalizer that only the operator removes, so its deletion would
-hang without the operator. This Job fails the uninstall while such topics exist, and lists them.
+A pre-delete hook. It stops the operator and removes its finalizers while the permissions for that still exist. With
+uninstallGuard.enabled, it first fails the uninstall if topics with deletionPolicy Delete exist, and lists them.
 */}}
-{{- if .Values.uninstallGuard.enabled }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -17,7 +16,7 @@ metadata:
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
-  activeDeadlineSeconds: 60
+  activeDeadlineSeconds: 240
   template:
     metadata:
       labels:
@@ -39,12 +38,20 @@ spec:
           image: {{ include "milena.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/usr/bin/milena-operator]
-          args: [uninstall-check]
+          args: [prepare-uninstall{{ if not .Values.uninstallGuard.enabled }}, --skip-check{{ end }}]
           env:
             - name: MILENA_NAMESPACE
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            - name: MILENA_LEASE
+              value: {{ include "milena.operatorName" . }}
+            - name: MILENA_DEPLOYMENT
+              value: {{ include "milena.operatorName" . }}
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
             - name: MILENA_WATCH_NAMESPACES
               value: {{ join "," .Values.watchNamespaces | quote }}
           terminationMessagePolicy: FallbackToLogsOnError
@@ -60,4 +67,3 @@ spec:
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-{{- end }}

@@ -15,7 +15,13 @@ use super::Ca;
 pub(crate) struct Certificate {
     pub(crate) not_before: Timestamp,
     pub(crate) not_after: Timestamp,
+    /// Empty if the subject has none.
     pub(super) common_name: String,
+    /// DER-encoded, like `issuer`.
+    pub(super) subject: Vec<u8>,
+    pub(super) issuer: Vec<u8>,
+    /// True if the basic constraints and the key usage allow signing certificates.
+    pub(super) is_ca: bool,
     /// The fingerprint, in the form that broker metrics report.
     pub(crate) fingerprint: String,
     /// The subject alternative names: DNS names and IP addresses.
@@ -24,7 +30,7 @@ pub(crate) struct Certificate {
     public_key: Vec<u8>,
     /// The subject key identifier. This field and `authority_key_id` are each empty if the certificate lacks that X.509
     /// extension.
-    key_id: Vec<u8>,
+    pub(super) key_id: Vec<u8>,
     authority_key_id: Vec<u8>,
 }
 
@@ -50,10 +56,15 @@ impl Certificate {
                 _ => {}
             }
         }
+        let common_name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
+        let may_sign = certificate.key_usage().ok()?.is_none_or(|usage| usage.value.key_cert_sign());
         Some(Self {
             not_before: at(certificate.validity().not_before)?,
             not_after: at(certificate.validity().not_after)?,
-            common_name: certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned(),
+            common_name: common_name.unwrap_or_default().to_owned(),
+            subject: certificate.subject().as_raw().to_vec(),
+            issuer: certificate.issuer().as_raw().to_vec(),
+            is_ca: certificate.is_ca() && may_sign,
             fingerprint,
             names: names.iter().filter_map(name).collect(),
             public_key: certificate.public_key().raw.to_vec(),
@@ -67,10 +78,13 @@ impl Certificate {
         KeyPair::from_pem(key.trim()).is_ok_and(|key| key.subject_public_key_info() == self.public_key)
     }
 
-    /// Returns true if `ca` signed this certificate, judging by the key identifiers.
+    /// Returns true if `ca` signed this certificate, judging by the key identifiers and the issuer name.
     pub(crate) fn is_signed_by(&self, ca: &Ca) -> bool {
-        Self::read(ca.certificate())
-            .is_some_and(|parsed| !parsed.key_id.is_empty() && parsed.key_id == self.authority_key_id)
+        Self::read(ca.certificate()).is_some_and(|parsed| {
+            !parsed.key_id.is_empty()
+                && parsed.key_id == self.authority_key_id
+                && parsed.subject == self.issuer
+        })
     }
 }
 

@@ -3,7 +3,9 @@
 pub(crate) mod addresses;
 pub(crate) mod admin;
 pub(crate) mod evict;
-pub(crate) mod prune;
+pub(crate) mod manifests;
+mod objects;
+mod prune;
 pub(crate) mod pvcs;
 pub(crate) mod volumes;
 pub(crate) mod zone;
@@ -17,6 +19,7 @@ use kube::{Api, Client};
 use serde_json::{Map, Value};
 use thiserror::Error;
 
+pub(crate) use self::objects::Objects;
 use super::resources::{CLUSTER_KIND, Kind, Manifest};
 use crate::ca::CaError;
 use crate::names::{ClusterKey, MANAGER};
@@ -33,9 +36,15 @@ pub(crate) enum ApplyError {
     AuthorityUnusable { name: String, source: CaError },
     #[error("cannot apply {kind:?} {name}: {}", error_message(source))]
     ApplyFailed { kind: Kind, name: String, source: Box<kube::Error> },
+    #[error("cannot delete {kind:?} {name}: {}", error_message(source))]
+    DeleteFailed { kind: Kind, name: String, source: Box<kube::Error> },
 }
 
 impl ApplyError {
+    pub(crate) fn failed(kind: Kind, name: &str, source: kube::Error) -> Self {
+        Self::ApplyFailed { kind, name: name.to_owned(), source: Box::new(source) }
+    }
+
     /// Returns true if the apply failed because the namespace, and with it the cluster, is being deleted.
     pub(crate) fn is_namespace_terminating(&self) -> bool {
         let Self::ApplyFailed { source, .. } = self else { return false };
@@ -50,6 +59,7 @@ impl ApplyError {
             Self::EarlierCluster { .. } => "EarlierCluster",
             Self::AuthorityUnusable { .. } => "AuthorityUnusable",
             Self::ApplyFailed { .. } => "ApplyFailed",
+            Self::DeleteFailed { .. } => "DeleteFailed",
         }
     }
 }
@@ -158,11 +168,7 @@ pub(crate) async fn apply(
     }
     let api: Api<DynamicObject> =
         Api::namespaced_with(client.clone(), &key.namespace, &manifest.kind.resource());
-    let failed = |source| ApplyError::ApplyFailed {
-        kind: manifest.kind,
-        name: manifest.name.clone(),
-        source: Box::new(source),
-    };
+    let failed = |source| ApplyError::failed(manifest.kind, &manifest.name, source);
     match cached {
         Some(cached) => check_owner(manifest, cached)?,
         // An object without the operator's label is not in the cache, so query the API server. Applying the manifest without this

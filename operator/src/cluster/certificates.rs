@@ -3,6 +3,7 @@
 //! A generated key cannot be recreated. The Secrets are therefore read from the API server before any write, and each write is
 //! conditional on the resource version that was read. A Secret that the cluster does not own is never modified.
 
+mod metadata;
 pub(crate) mod names;
 pub(crate) mod plan;
 pub(crate) mod provided;
@@ -18,12 +19,13 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
-use super::apply::{self, ApplyError};
+use super::apply::ApplyError;
 use super::observe::ObservedCluster;
-use super::resources::{self, Kind, hash_of};
-use crate::names::{ClusterKey, MANAGER, Role};
+use super::resources::{Kind, hash_of};
+use crate::names::{ClusterKey, MANAGER};
 use crate::operator::Operator;
 use crate::report::error_message;
+use metadata::Owner;
 use plan::{CA_CERTIFICATE, CERTIFICATE, CertificatePlan, DesiredCerts, Files, Secrets};
 
 /// Pod annotation with a hash of the certificates that the pod should have.
@@ -31,11 +33,11 @@ const CERTIFICATES_HASH_ANNOTATION: &str = "kafka.milena.dev/certificates";
 /// Name of the pod volume that holds the certificate of the pod's role.
 pub(crate) const VOLUME: &str = "certificates";
 
-/// Creates or updates the certificate Secrets of the cluster whose UID is `uid`.
-pub(super) async fn ensure_secrets(
+/// Creates or updates the certificate Secrets of a cluster.
+async fn ensure_secrets(
     operator: &Operator,
     desired: &DesiredCerts<'_>,
-    uid: &str,
+    owner: &Owner<'_>,
     observed: &ObservedCluster,
 ) -> Result<CertificatePlan, ApplyError> {
     let now = Timestamp::now();
@@ -54,7 +56,7 @@ pub(super) async fn ensure_secrets(
         return Ok(certificate_plan);
     }
     let api: Api<Secret> = Api::namespaced(operator.client.clone(), &desired.key.namespace);
-    let present = read(&api, desired.key, uid, certificate_plan.secrets.keys()).await?;
+    let present = read(&api, owner, certificate_plan.secrets.keys()).await?;
     let contents = present.iter().map(|(name, secret)| (name.clone(), files(secret))).collect();
     let certificate_plan = plan::plan(desired, &contents, reports.as_ref(), now).map_err(unusable)?;
     // Write the CA Secret first, because a certificate is useless without the CA that signed it.
@@ -62,7 +64,7 @@ pub(super) async fn ensure_secrets(
     order.sort_by_key(|(secret, _)| **secret != name);
     for (name, desired_files) in order.into_iter().filter(|(name, files)| contents.get(*name) != Some(files))
     {
-        write(&api, desired.key, uid, name, desired_files, present.get(name)).await?;
+        write(&api, owner, name, desired_files, present.get(name)).await?;
     }
     Ok(certificate_plan)
 }
@@ -87,14 +89,13 @@ pub(crate) fn files(secret: &Secret) -> Files {
 /// Reads the existing Secrets from the API server. Fails if the cluster does not own one of them.
 async fn read(
     api: &Api<Secret>,
-    key: &ClusterKey,
-    uid: &str,
+    owner: &Owner<'_>,
     names: impl Iterator<Item = &String>,
 ) -> Result<BTreeMap<String, Secret>, ApplyError> {
     let mut present = BTreeMap::new();
     for name in names {
         let Some(secret) = api.get_opt(name).await.map_err(|source| failed(name, source))? else { continue };
-        apply::check_secret(key, uid, name, secret.owner_references())?;
+        owner.check(&secret)?;
         present.insert(name.clone(), secret);
     }
     Ok(present)
@@ -106,9 +107,8 @@ fn failed(name: &str, source: kube::Error) -> ApplyError {
 
 async fn write(
     api: &Api<Secret>,
-    key: &ClusterKey,
-    uid: &str,
-    name: &String,
+    owner: &Owner<'_>,
+    name: &str,
     files: &Files,
     present: Option<&Secret>,
 ) -> Result<(), ApplyError> {
@@ -128,17 +128,15 @@ async fn write(
             api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await
         }
         None => {
-            let role = if *name == key.pods(Role::Controller) { Role::Controller } else { Role::Broker };
             let kind = if files.contains_key(CERTIFICATE) { "kubernetes.io/tls" } else { "Opaque" };
-            let metadata = resources::metadata(key, uid, role, name);
-            let secret = json!({"metadata": metadata, "type": kind, "data": data(files)});
-            let secret = serde_json::from_value(secret).unwrap_or_default();
+            let secret =
+                Secret { type_: Some(kind.to_owned()), data: Some(data(files)), ..owner.new_secret(name) };
             let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
             api.create(&params, &secret).await
         }
     };
     written.map_err(|source| failed(name, source))?;
-    tracing::info!(cluster = %key, name, "wrote certificates");
+    tracing::info!(cluster = %owner.key, name, "wrote certificates");
     Ok(())
 }
 

@@ -4,31 +4,29 @@ pub(crate) mod kafka;
 pub(crate) mod log_dirs;
 pub(crate) mod pod_events;
 pub(crate) mod service_probe;
+mod uncached;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::api::{DynamicObject, ListParams};
-use kube::{Api, Client, Resource, ResourceExt};
+use k8s_openapi::api::core::v1::{NodeAddress, PersistentVolumeClaim, Pod, PodSpec};
+use kube::{Resource, ResourceExt};
 use milena_protocol::TopicId;
 use serde::Serialize;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::observe::kafka::ClusterView;
 use super::plan::nodes::CurrentNodes;
 use super::plan::roll::is_ready;
-use super::resources::{Kind, PvcTemplate, config};
+use super::resources::{CONTAINER, Kind, PvcTemplate, config, replacement};
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
 use super::validate::{VOLUMES_MAX, ValidatedCluster};
 use crate::cache::{Cache, Caches};
 use crate::crd::{ClusterStatus, KafkaCluster, KafkaClusterSpec, Listener};
-use crate::names::{
-    CLUSTER_ID_ANNOTATION, CLUSTER_LABEL, ClusterKey, INITIAL_CONTROLLERS_ANNOTATION, MANAGED_BY_LABEL,
-    MANAGER, Role,
-};
+use crate::names::{CLUSTER_ID_ANNOTATION, CLUSTER_LABEL, ClusterKey, INITIAL_CONTROLLERS_ANNOTATION, Role};
 
 /// Maximum number of pods per role that are looked up.
 const PODS_MAX: i32 = 1000;
@@ -46,6 +44,11 @@ pub(crate) struct ObservedCluster {
     pub(crate) pods: BTreeMap<(Role, i32), Arc<Pod>>,
     /// By node and volume index. Includes PVCs left by an earlier cluster with the same name.
     pub(crate) pvcs: BTreeMap<(Node, i32), Arc<PersistentVolumeClaim>>,
+    /// The PVCs that request volumes of a new storage class, and the pods that make them bind.
+    pub(crate) replacement_pvcs: Vec<Arc<PersistentVolumeClaim>>,
+    pub(crate) replacement_pods: Vec<Arc<Pod>>,
+    /// The addresses of each broker's Kubernetes node, or the API server's error message.
+    pub(crate) node_addresses: BTreeMap<i32, Result<Vec<NodeAddress>, String>>,
 }
 
 /// Looks up the objects of a cluster, both for the nodes in `spec` and for any additional nodes that still exist.
@@ -57,12 +60,17 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
     let pvcs = caches.pvcs.filter(is_ours).into_iter();
     observed.pvcs = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, pvc))).collect();
     observed.add(Kind::ServiceAccount, &caches.service_accounts, key, key.brokers());
-    observed.add(Kind::Service, &caches.services, key, key.bootstrap_service());
-    observed.add(Kind::Service, &caches.services, key, key.console());
+    observed.replacement_pvcs =
+        caches.pvcs.filter(|pvc| belongs_to(key, pvc) && replacement::is_replacement(pvc));
+    observed.replacement_pods =
+        caches.pods.filter(|pod| belongs_to(key, pod) && replacement::is_replacement(pod));
+    let services = caches.services.filter(|service| belongs_to(key, service));
+    observed
+        .objects
+        .extend(services.iter().map(|service| ((Kind::Service, service.name_any()), json!(**service))));
     let controllers = spec.controllers.as_ref().map_or(0, |controllers| controllers.replicas);
     for (role, desired) in [(Role::Broker, spec.brokers), (Role::Controller, controllers)] {
         let name = key.pods(role);
-        observed.add(Kind::Service, &caches.services, key, key.headless_service(role));
         observed.add(Kind::ConfigMap, &caches.config_maps, key, name.clone());
         observed.add(Kind::NetworkPolicy, &caches.network_policies, key, name.clone());
         observed.add(Kind::PodDisruptionBudget, &caches.disruption_budgets, key, name.clone());
@@ -72,19 +80,22 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
         // Also look up removed nodes: the pod of a removed node exists until it has stopped, and its PVC exists even longer.
         let count = desired.max(observed.replicas(role)).max(observed.volumes(role)).clamp(0, PODS_MAX);
         for id in role.first_id()..role.first_id() + count {
-            if role == Role::Broker {
-                observed.add(Kind::Service, &caches.services, key, key.broker(id));
-            }
-            observed.add(Kind::Service, &caches.services, key, key.quorum_service(role, id));
-            for listener in spec.listeners.iter().filter(|it| role == Role::Broker && it.is_external()) {
-                let service = key.external_service(id, &listener.name);
-                observed.add(Kind::Service, &caches.services, key, service);
-            }
             let pod = caches.pods.get(&key.namespace, &key.pod(role, id));
             observed.pods.extend(pod.map(|pod| ((role, id), pod)));
         }
     }
     observed
+}
+
+fn belongs_to(key: &ClusterKey, object: &impl Resource) -> bool {
+    object.meta().namespace.as_ref() == Some(&key.namespace)
+        && object.labels().get(CLUSTER_LABEL) == Some(&key.name)
+}
+
+/// Returns an environment variable of the broker container.
+pub(crate) fn variable(pod: &PodSpec, name: &str) -> Option<String> {
+    let container = pod.containers.iter().find(|container| container.name == CONTAINER)?;
+    container.env.iter().flatten().find(|variable| variable.name == name)?.value.clone()
 }
 
 /// Returns the storage size that a PVC requests.
@@ -120,50 +131,10 @@ impl ObservedCluster {
         }
     }
 
-    /// Reads the PVCs directly from the API server, because the cache may not yet have PVCs that were created together with the
-    /// KafkaCluster. A new cluster takes settings from existing PVCs, and those settings cannot be corrected later.
-    pub(crate) async fn read_pvcs(&mut self, client: &Client, key: &ClusterKey) -> Result<(), kube::Error> {
-        let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
-        let ours = ListParams::default().labels(&format!("{MANAGED_BY_LABEL}={MANAGER}"));
-        let pvcs = api.list(&ours).await?.items.into_iter();
-        self.pvcs = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, Arc::new(pvc)))).collect();
-        Ok(())
-    }
-
-    /// Reads the cert-manager Certificates and the Gateway routes. They are not cached, because their CRDs may not be installed.
-    pub(crate) async fn read_uncached(
-        &mut self,
-        client: &Client,
-        key: &ClusterKey,
-        cluster: &KafkaCluster,
-    ) -> Result<(), kube::Error> {
-        let listeners = &cluster.spec.listeners;
-        // After a spec change, list all three kinds, because objects that only the previous spec needed may still exist.
-        let observed_generation = cluster.status.as_ref().and_then(|status| status.observed_generation);
-        let is_new = observed_generation != cluster.metadata.generation;
-        let has_issuer = |listener: &Listener| {
-            listener.certificate.as_ref().is_some_and(|certificate| certificate.issuer_ref.is_some())
-        };
-        let kinds = [
-            (Kind::Certificate, is_new || listeners.iter().any(has_issuer)),
-            (Kind::TLSRoute, is_new || listeners.iter().any(|listener| listener.gateway.is_some())),
-            (Kind::HTTPRoute, is_new || cluster.spec.console.as_ref().is_some_and(|it| it.route.is_some())),
-        ];
-        let ours = ListParams::default().labels(&format!("{CLUSTER_LABEL}={}", key.name));
-        for (kind, _) in kinds.into_iter().filter(|(_, is_needed)| *is_needed) {
-            let api: Api<DynamicObject> =
-                Api::namespaced_with(client.clone(), &key.namespace, &kind.resource());
-            let found = match api.list(&ours).await {
-                // The CRD is not installed. The apply step reports that error.
-                Err(kube::Error::Api(status)) if status.code == 404 => continue,
-                found => found?.items,
-            };
-            let found = found
-                .into_iter()
-                .filter_map(|object| Some(((kind, object.name_any()), serde_json::to_value(object).ok()?)));
-            self.objects.extend(found);
-        }
-        Ok(())
+    /// Returns a record that the operator stored in an annotation of the brokers' ConfigMap.
+    pub(crate) fn record<T: DeserializeOwned>(&self, key: &ClusterKey, annotation: &str) -> Option<T> {
+        let config_map = self.objects.get(&(Kind::ConfigMap, key.brokers()))?;
+        serde_json::from_str(config_map["metadata"]["annotations"][annotation].as_str()?).ok()
     }
 
     /// Returns the replica count of a role's StatefulSet. While the StatefulSet is being recreated, the count is derived from its
@@ -227,12 +198,13 @@ impl ObservedCluster {
     }
 
     /// Returns the Kafka cluster id. The id on the PVCs is preferred, so that a recreated cluster can adopt those PVCs. If the
-    /// PVCs have no id, the id in the status is used. If the status has none either, the id is derived from the resource's UID.
+    /// PVCs have no id, the id in the status or in the pods is used. The id of a new cluster is derived from the resource's UID.
     pub(crate) fn cluster_id(&self, cluster: &KafkaCluster, uid: &str) -> String {
         let before = || cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
         let annotated =
             self.read_annotation(Role::Broker, |annotations| annotations.get(CLUSTER_ID_ANNOTATION).cloned());
-        annotated.or_else(before).unwrap_or_else(|| kafka_uuid(uid))
+        let of_pods = || self.pods.values().find_map(|pod| variable(pod.spec.as_ref()?, "CLUSTER_ID"));
+        annotated.or_else(before).or_else(of_pods).unwrap_or_else(|| kafka_uuid(uid))
     }
 
     /// Returns the initial voters with which empty volumes are formatted. While a new metadata quorum is forming, this list must

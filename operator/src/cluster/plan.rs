@@ -3,9 +3,12 @@
 pub(crate) mod approval;
 pub(crate) mod external_access;
 pub(crate) mod nodes;
+pub(crate) mod pvcs;
 pub(crate) mod quorum;
 pub(crate) mod roll;
+pub(crate) mod routing;
 pub(crate) mod scale_down;
 pub(crate) mod scale_up;
+pub(crate) mod target;
 pub(crate) mod tls_migration;
 pub(crate) mod volume_migration;

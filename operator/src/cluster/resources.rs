@@ -3,6 +3,7 @@
 pub(crate) mod config;
 mod console;
 mod policies;
+pub(crate) mod replacement;
 mod security;
 mod services;
 mod stateful_set;
@@ -10,21 +11,24 @@ mod stateful_set;
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,
+};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
 
-pub(crate) use self::stateful_set::set;
+pub(crate) use self::stateful_set::{CONFIG_ANNOTATION, pod_template, set};
 use super::plan::external_access::Addresses;
+use super::plan::routing::Routing;
 use super::validate::ValidatedCluster;
 use crate::crd::{GROUP, ListenerStatus};
 use crate::names::{ClusterKey, Role};
 
 /// Annotation that holds a hash of the object's manifest. The operator compares only the fields that a manifest contains, so
 /// without the hash it would not notice that a field was removed from the manifest.
-const APPLIED_ANNOTATION: &str = "kafka.milena.dev/applied";
+pub(crate) const APPLIED_ANNOTATION: &str = "kafka.milena.dev/applied";
 
 /// How many brokers are listed as bootstrap servers of an external listener. Listing several lets clients connect while one is
 /// down.
@@ -34,7 +38,7 @@ pub(crate) const CLUSTER_KIND: &str = "KafkaCluster";
 /// Name of the broker container. Users may add other containers to the pod.
 pub(crate) const CONTAINER: &str = "broker";
 
-/// The kinds of objects that a cluster consists of, in the order in which they are applied.
+/// The kinds of objects that a cluster consists of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Kind {
     ServiceAccount,
@@ -51,6 +55,9 @@ pub(crate) enum Kind {
     TLSRoute,
     /// A Gateway API resource.
     HTTPRoute,
+    Pod,
+    PersistentVolumeClaim,
+    PersistentVolume,
 }
 
 impl Kind {
@@ -63,6 +70,9 @@ impl Kind {
             Self::PodDisruptionBudget => ApiResource::erase::<PodDisruptionBudget>(&()),
             Self::StatefulSet => ApiResource::erase::<StatefulSet>(&()),
             Self::Secret => ApiResource::erase::<Secret>(&()),
+            Self::Pod => ApiResource::erase::<Pod>(&()),
+            Self::PersistentVolumeClaim => ApiResource::erase::<PersistentVolumeClaim>(&()),
+            Self::PersistentVolume => ApiResource::erase::<PersistentVolume>(&()),
             Self::Certificate => {
                 ApiResource::from_gvk(&GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate"))
             }
@@ -95,6 +105,10 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) templates: &'a BTreeMap<Role, PvcTemplate>,
     /// The external addresses of the brokers.
     pub(crate) addresses: &'a Addresses,
+    /// The listeners that the existing pods serve.
+    pub(crate) routing: &'a Routing,
+    /// The operator's records, which are stored as annotations of the brokers' ConfigMap.
+    pub(crate) records: &'a BTreeMap<&'static str, String>,
     /// How many healthy pods of each role may be stopped now.
     pub(crate) budget: Budget,
     /// The broker that the console's Service routes to.
@@ -130,7 +144,7 @@ impl Budget {
     }
 }
 
-/// Builds all objects of the cluster, in the order in which they are applied.
+/// Builds all objects of the cluster.
 pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Vec<Manifest> {
     let key = &cluster.key;
     let account = json!({"automountServiceAccountToken": false});
@@ -138,14 +152,14 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Ve
     let mut pods = Vec::new();
     for role in Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0) {
         parts.push((Kind::Service, role, key.headless_service(role), services::headless(cluster, role)));
-        let policy = policies::network(cluster, role, context.operator_namespace);
+        let policy = policies::network(cluster, role, context);
         let budget = policies::disruption_budget(key, role, context.budget.for_role(role));
         pods.push((Kind::NetworkPolicy, role, key.pods(role), policy));
         pods.push((Kind::PodDisruptionBudget, role, key.pods(role), budget));
     }
     for role in cluster.roles() {
         let properties = config::server_properties(cluster, role);
-        let file = properties.clone() + &config::startup_properties(cluster, context.first_voters);
+        let file = properties + &config::startup_properties(cluster, context.first_voters);
         let mut data = json!({config::FILE: file});
         if role == Role::Broker && !context.addresses.is_empty() {
             data[config::ADDRESSES] = json!(context.addresses.file());
@@ -153,23 +167,14 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Ve
         if let Some(file) = security::client(cluster).filter(|_| role == Role::Broker) {
             data[security::CLIENT] = json!(file);
         }
-        parts.push((Kind::ConfigMap, role, key.pods(role), json!({"data": data})));
-        let set = stateful_set::stateful_set(cluster, role, context, &hash_of(&properties));
+        let annotations = Some(context.records).filter(|it| role == Role::Broker && !it.is_empty());
+        let config_map = json!({"data": data, "metadata": {"annotations": annotations}});
+        parts.push((Kind::ConfigMap, role, key.pods(role), config_map));
+        let set = stateful_set::stateful_set(cluster, role, context);
         pods.push((Kind::StatefulSet, role, key.pods(role), set));
     }
-    parts.push((Kind::Service, Role::Broker, key.bootstrap_service(), services::bootstrap(cluster)));
-    for id in cluster.ids(Role::Broker) {
-        parts.push((Kind::Service, Role::Broker, key.broker(id), services::broker(cluster, id)));
-    }
-    for listener in &cluster.listeners {
-        for id in cluster.ids(Role::Broker).filter(|_| listener.is_external()) {
-            let (service, name) =
-                (services::external(cluster, id, listener), key.external_service(id, &listener.name));
-            parts.push((Kind::Service, Role::Broker, name.clone(), service));
-            let route =
-                listener.gateway.as_ref().map(|gateway| services::route(cluster, id, listener, gateway));
-            parts.extend(route.map(|route| (Kind::TLSRoute, Role::Broker, name, route)));
-        }
+    for (kind, name, body) in services::for_clients(cluster, context.routing) {
+        parts.push((kind, Role::Broker, name, body));
     }
     for (name, body) in security::cert_manager_certificates(cluster, context.addresses) {
         parts.push((Kind::Certificate, Role::Broker, name, body));
@@ -181,9 +186,7 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Ve
         }
     }
     parts.extend(pods);
-    // The console's objects come last. Its HTTPRoute cannot be applied without the Gateway API, and that failure must not prevent
-    // the creation of the brokers.
-    for (kind, body) in console::objects(cluster, context.console_broker) {
+    for (kind, body) in console::objects(cluster, context) {
         parts.push((kind, Role::Broker, key.console(), body));
     }
     parts
@@ -203,7 +206,8 @@ pub(crate) fn bootstrap_servers(cluster: &ValidatedCluster, external: &Addresses
     let host = cluster.key.service_host(&cluster.key.bootstrap_service());
     let address = |listener: &crate::crd::Listener| {
         let addresses = external.for_listener(&listener.name);
-        let first: Vec<_> = addresses.iter().take(BOOTSTRAP_BROKERS).map(String::as_str).collect();
+        let bootstrap = external.bootstrap(&listener.name).unwrap_or_else(|| addresses.clone());
+        let first: Vec<_> = bootstrap.iter().take(BOOTSTRAP_BROKERS).map(String::as_str).collect();
         let bootstrap_servers =
             if listener.is_external() { first.join(",") } else { format!("{host}:{}", listener.port) };
         ListenerStatus { name: listener.name.clone(), bootstrap_servers, addresses }

@@ -1,6 +1,7 @@
 //! Computes the status of a cluster from its observed state. This module does no I/O.
 
 pub(crate) mod scale_down;
+pub(crate) mod volumes;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -9,12 +10,15 @@ use kube::ResourceExt;
 use milena_client::ClientError;
 use milena_protocol::NodeId;
 
+use super::apply::ApplyError;
 use super::certificates::reconcile::CertificatesOutcome;
 use super::observe::ObservedCluster;
 use super::observe::kafka::ClusterView;
+use super::plan::pvcs::PvcPlan;
 use super::plan::roll::{Roll, is_ready};
 use super::plan::scale_up::{Balance, ScalingPlan};
 use super::plan::volume_migration::VolumeMigration;
+use super::resources::Kind;
 use super::validate::ValidatedCluster;
 use crate::conditions::{self, Health};
 use crate::names::{Role, ZONE_LABEL};
@@ -29,6 +33,9 @@ const FAILURE_REASONS: [&str; 6] = [
     "ImagePullBackOff",
     "InvalidImageName",
 ];
+
+/// Maximum number of failed writes that a message lists.
+const FAILURES_MAX: usize = 3;
 
 /// The numbers of existing and ready brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -61,8 +68,13 @@ pub(super) struct StatusInputs<'a> {
     pub(super) migration: VolumeMigration,
     /// The message about a plan that is waiting for approval.
     pub(crate) pending_approval: Option<&'a str>,
-    /// External Services that have no address yet.
-    pub(crate) without_address: Vec<String>,
+    /// Describes the external Services that clients cannot reach yet.
+    pub(crate) pending_addresses: &'a [String],
+    /// The writes that the API server rejected.
+    pub(crate) failed_writes: &'a [ApplyError],
+    pub(crate) pvcs: &'a PvcPlan,
+    /// Number of pods that restart in the next maintenance window.
+    pub(crate) deferred_restarts: usize,
     pub(super) certificates: &'a CertificatesOutcome,
     /// The reason why a volume cannot be expanded to the size in the spec.
     pub(crate) expansion_error: Option<String>,
@@ -74,34 +86,55 @@ pub(super) fn assess(
     inputs: &StatusInputs<'_>,
 ) -> Health {
     let health = assess_brokers(cluster, observed, inputs);
-    if let (Health::Ready { .. } | Health::Progressing { .. }, Some(awaited)) =
-        (&health, inputs.pending_approval)
-    {
+    if let Some(awaited) = inputs.pending_approval.filter(|_| !health.is_failing()) {
         return Health::progressing("ApprovalPending", awaited);
     }
-    // If none of the checks below applies, this ready state is returned.
-    let (message, ready) = match health {
-        Health::Ready { ref message } | Health::ReadyWithWarning { ref message, .. } => {
-            (message.clone(), health)
-        }
+    let (mut message, racks) = match health {
+        Health::Ready { message } => (message, None),
+        Health::ReadyWithWarning { message, reason, warning } => (message, Some((reason, warning))),
         health => return health,
     };
-    if let Some(service) = inputs.without_address.first() {
-        let message = format!("Kubernetes has not assigned an address to the Service {service} yet");
-        return Health::progressing("AddressesPending", message);
+    if let Some(pending) = inputs.pending_addresses.first() {
+        return Health::progressing("AddressesPending", pending);
     }
-    match (&inputs.migration, &inputs.expansion_error) {
-        (VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message), _) => {
-            Health::progressing("ReplacingVolumes", message.clone())
+    let blocked = match &inputs.migration {
+        VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) => {
+            return volumes::replacing(message, inputs.pvcs, observed);
         }
-        (VolumeMigration::Blocked(concern), _) => {
-            Health::ReadyWithWarning { message, reason: "VolumesNotReplaced", warning: concern.clone() }
-        }
-        (_, Some(concern)) => {
-            Health::ReadyWithWarning { message, reason: "VolumesTooSmall", warning: concern.clone() }
-        }
-        _ => ready,
+        VolumeMigration::Blocked(reason) => Some(("VolumesNotReplaced", reason.clone())),
+        VolumeMigration::Done => None,
+    };
+    if inputs.deferred_restarts > 0 {
+        message += &format!("; {} pods restart in the next maintenance window", inputs.deferred_restarts);
     }
+    let too_small = inputs.expansion_error.clone().or_else(|| volumes::too_small(cluster, observed));
+    let warnings = [
+        blocked,
+        too_small.map(|it| ("VolumesTooSmall", it)),
+        inputs.certificates.warning.clone(),
+        rejected_route(observed).map(|it| ("RouteNotAccepted", it)),
+        racks,
+    ];
+    // A condition has one reason, but its message lists all warnings.
+    let (reasons, warnings): (Vec<_>, Vec<_>) = warnings.into_iter().flatten().unzip();
+    match reasons.first() {
+        Some(reason) => Health::ReadyWithWarning { message, reason, warning: warnings.join("; ") },
+        None => Health::Ready { message },
+    }
+}
+
+/// Describes a route that its Gateway has rejected.
+fn rejected_route(observed: &ObservedCluster) -> Option<String> {
+    let routes =
+        observed.objects.iter().filter(|((kind, _), _)| matches!(kind, Kind::TLSRoute | Kind::HTTPRoute));
+    let rejections = routes.filter_map(|((kind, name), route)| {
+        let parents = route["status"]["parents"].as_array()?.iter();
+        let mut conditions = parents.filter_map(|parent| parent["conditions"].as_array()).flatten();
+        let is_required = |it: &serde_json::Value| it["type"] == "Accepted" || it["type"] == "ResolvedRefs";
+        let failed = conditions.find(|it| is_required(it) && it["status"] == "False")?;
+        Some(format!("{kind:?} {name}: {}", failed["message"].as_str().unwrap_or_default()))
+    });
+    rejections.min()
 }
 
 fn assess_brokers(
@@ -109,8 +142,13 @@ fn assess_brokers(
     observed: &ObservedCluster,
     inputs: &StatusInputs<'_>,
 ) -> Health {
-    if let Some(failure) = &inputs.certificates.failure {
-        return Health::failing(failure.reason(), failure.to_string());
+    let failures = || inputs.failed_writes.iter().chain(&inputs.certificates.failure);
+    if let Some(first) = failures().next() {
+        let messages: Vec<_> = failures().take(FAILURES_MAX).map(ToString::to_string).collect();
+        return Health::failing(first.reason(), messages.join("; "));
+    }
+    if let Some(message) = &inputs.pvcs.lost_blocker {
+        return Health::failing("LostVolumeKept", message);
     }
     if let Some(missing) = &inputs.certificates.missing {
         return Health::progressing("CertificatesPending", missing.clone());
@@ -219,7 +257,7 @@ fn at_least(count: usize) -> String {
 }
 
 /// Returns the Kubernetes reason and message that explain why a pod cannot become ready.
-fn pod_failure(pod: &Pod) -> Option<(String, String)> {
+pub(super) fn pod_failure(pod: &Pod) -> Option<(String, String)> {
     if is_ready(pod) {
         return None;
     }
@@ -275,10 +313,8 @@ mod tests {
     }
 
     fn settled() -> StatusInputs<'static> {
-        static NONE: CertificatesOutcome =
-            CertificatesOutcome { status: None, requeue_after: None, missing: None, failure: None };
         StatusInputs {
-            certificates: &NONE,
+            certificates: Box::leak(Box::default()),
             roll: &Roll::Settled,
             view: None,
             scaling: None,
@@ -286,7 +322,10 @@ mod tests {
             pod_creation_error: None,
             migration: VolumeMigration::Done,
             expansion_error: None,
-            without_address: Vec::new(),
+            pending_addresses: &[],
+            failed_writes: &[],
+            pvcs: Box::leak(Box::default()),
+            deferred_restarts: 0,
             pending_approval: None,
         }
     }

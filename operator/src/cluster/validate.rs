@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
+use jiff_cron::Schedule;
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use kube::ResourceExt;
 use milena_core::config::{Properties, constraints, unsupported};
@@ -13,18 +14,22 @@ use thiserror::Error;
 use super::plan::tls_migration::Encryption;
 use super::validate::layout::Layout;
 use crate::crd::{
-    ClusterCa, Console, Controllers, KafkaCluster, Listener, NetworkAccess, PodTemplate, Storage, TopicNames,
+    AuditLog, ClusterCa, Console, Controllers, KafkaCluster, Listener, NetworkAccess, PodTemplate, Storage,
+    TopicNames,
 };
 use crate::names::{CLUSTER_LABEL, ClusterKey, FIRST_CONTROLLER_ID, Role};
 use crate::quantity;
 
 mod console;
 pub(crate) mod layout;
+mod listeners;
 mod security;
 
 /// Maximum number of brokers. Higher node ids are reserved for controllers.
 const BROKERS_MAX: i32 = FIRST_CONTROLLER_ID;
 const CONTROLLERS_MAX: i32 = 9;
+/// Maximum size or rate in bytes. Kubernetes caps quantities that do not fit into 64 bits.
+const BYTES_MAX: f64 = 1e18;
 /// Maximum number of volumes per node.
 pub(crate) const VOLUMES_MAX: i32 = 16;
 /// Number of brokers that are voters in a cluster without dedicated controllers. A cluster with fewer brokers than this has one
@@ -37,12 +42,6 @@ const REPLICATION_KEYS: [&str; 4] = [
     "share.coordinator.state.topic.replication.factor",
     "transaction.state.log.replication.factor",
 ];
-/// The listener that is used if the spec lists none.
-const DEFAULT_LISTENER: (&str, i32) = ("plain", 9092);
-const RESERVED_LISTENERS: [&str; 3] = ["controller", "replication", "http"];
-const SERVICE_NAME_MAX: usize = 63;
-/// The name suffix of the controllers' Services.
-const QUORUM: &str = "quorum";
 /// Broker config keys that the operator sets, because they must match the generated objects.
 const OWNED_KEYS: [&str; 17] = [
     "advertised.listeners",
@@ -105,6 +104,9 @@ pub(crate) struct ValidatedCluster {
     /// The super users. `None` if authorization is off.
     pub(crate) super_users: Option<Vec<String>>,
     pub(crate) ca: ClusterCa,
+    pub(crate) audit_log: Option<AuditLog>,
+    /// Empty if brokers may restart at any time.
+    pub(crate) maintenance_windows: Vec<Schedule>,
     /// The console settings, with the listener name filled in.
     pub(crate) console: Option<Console>,
     pub(crate) network_policy: NetworkAccess,
@@ -135,8 +137,9 @@ impl ValidatedCluster {
 
     /// Returns true if the nodes of a role have certificates from the cluster CA.
     pub(crate) fn has_certificates(&self, role: Role) -> bool {
-        let serves_tls = || self.listeners.iter().any(|listener| listener.tls);
-        self.encryption.has_certificates() || role == Role::Broker && serves_tls()
+        let uses_tls =
+            || self.listeners.iter().any(|listener| listener.tls || listener.trusted_certificate().is_some());
+        self.encryption.has_certificates() || role == Role::Broker && uses_tls()
     }
 
     /// Returns the storage settings of a role.
@@ -207,6 +210,8 @@ pub(crate) enum ValidationError {
         role.as_str()
     )]
     EarlierVolumes { cluster: String, role: Role, has: i32, wants: i32 },
+    #[error("an earlier cluster with this name left {has} volumes per {}, but the spec has {wants}", role.as_str())]
+    EarlierVolumeCount { role: Role, has: i32, wants: i32 },
     #[error("config: {key}: {wants} replicas need that many brokers, but the cluster has {brokers}")]
     NotEnoughBrokers { key: String, wants: i32, brokers: i32 },
     #[error("config: {} {} set by the operator", .keys.join(", "), if .keys.len() == 1 { "is" } else { "are" })]
@@ -223,11 +228,15 @@ pub(crate) enum ValidationError {
     InvalidTopicNames(String),
     #[error("podTemplate: env: {0} is reserved for the operator; use spec.config to set Kafka keys")]
     OperatorOwnedVariable(String),
+    #[error(
+        "maintenanceTimeWindows: {0:?} is not a cron expression with seconds, such as \"* * 0-1 ? * SUN\""
+    )]
+    InvalidMaintenanceWindow(String),
     #[error("moveRate: {0:?} is not a positive quantity")]
     InvalidMoveRate(String),
     #[error("storage: volumes: {0} is not between 1 and {VOLUMES_MAX}")]
     InvalidVolumes(i32),
-    #[error("storage: size {0:?} is not a positive quantity")]
+    #[error("storage: size {0:?} is not a positive quantity of at most 1E")]
     InvalidStorage(String),
 }
 
@@ -236,7 +245,7 @@ impl ValidationError {
         match self {
             Self::InvalidBrokers { .. } => "InvalidBrokers",
             Self::InvalidControllers(_) => "InvalidControllers",
-            Self::EarlierVolumes { .. } => "EarlierVolumes",
+            Self::EarlierVolumes { .. } | Self::EarlierVolumeCount { .. } => "EarlierVolumes",
             Self::NotEnoughBrokers { .. } => "NotEnoughBrokers",
             Self::OperatorOwnedKey { .. } => "OperatorOwnedKey",
             Self::InvalidConfig(_) => "InvalidConfig",
@@ -245,6 +254,7 @@ impl ValidationError {
             Self::InvalidConsole(_) => "InvalidConsole",
             Self::InvalidTopicNames(_) => "InvalidTopicNames",
             Self::OperatorOwnedVariable(_) => "OperatorOwnedVariable",
+            Self::InvalidMaintenanceWindow(_) => "InvalidMaintenanceWindow",
             Self::InvalidMoveRate(_) => "InvalidMoveRate",
             Self::InvalidVolumes(_) => "InvalidStorage",
             Self::InvalidStorage(_) => "InvalidStorage",
@@ -272,14 +282,9 @@ pub(crate) fn validate(
     }
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     for listener in spec.listeners.iter().filter(|listener| listener.is_external()) {
-        let service = key.external_service(spec.brokers - 1, &listener.name);
-        if service.len() > SERVICE_NAME_MAX {
-            let message =
-                format!("{service} is too long for a Service: give {} a shorter name", listener.name);
-            return Err(ValidationError::InvalidListener(message));
-        }
+        listeners::check_services(&key, spec.brokers, listener)?;
     }
-    let listeners = listeners(&spec.listeners, layout)?;
+    let listeners = listeners::listeners(&spec.listeners, layout)?;
     Ok(ValidatedCluster {
         key,
         uid: uid.to_owned(),
@@ -301,6 +306,12 @@ pub(crate) fn validate(
         encryption: security::encryption(spec, layout)?,
         super_users: security::super_users(spec)?,
         ca: spec.cluster_ca.clone(),
+        audit_log: spec.audit_log.clone(),
+        maintenance_windows: spec
+            .maintenance_time_windows
+            .iter()
+            .map(|it| window(it))
+            .collect::<Result<_, _>>()?,
         network_policy: spec.network_policy.clone(),
         config: config(cluster)?,
         topic_names: topic_names(spec.topic_names.as_ref())?,
@@ -334,8 +345,12 @@ pub(crate) fn check_adoption(
     Ok(())
 }
 
+fn window(text: &str) -> Result<Schedule, ValidationError> {
+    text.parse().map_err(|_| ValidationError::InvalidMaintenanceWindow(text.to_owned()))
+}
+
 fn move_rate(text: &str) -> Result<i64, ValidationError> {
-    let bytes = quantity::bytes(text).filter(|bytes| (1.0..=1e18).contains(bytes));
+    let bytes = quantity::bytes(text).filter(|bytes| (1.0..=BYTES_MAX).contains(bytes));
     // Fractions of a byte are rounded down.
     bytes.map(|bytes| bytes as i64).ok_or_else(|| ValidationError::InvalidMoveRate(text.to_owned()))
 }
@@ -344,43 +359,10 @@ fn check_storage(storage: &Storage) -> Result<(), ValidationError> {
     if !(1..=VOLUMES_MAX).contains(&storage.volumes) {
         return Err(ValidationError::InvalidVolumes(storage.volumes));
     }
-    if quantity::bytes(&storage.size).is_some_and(|bytes| bytes > 0.0) {
+    if quantity::bytes(&storage.size).is_some_and(|bytes| (1.0..=BYTES_MAX).contains(&bytes)) {
         return Ok(());
     }
     Err(ValidationError::InvalidStorage(storage.size.clone()))
-}
-
-fn listeners(listeners: &[Listener], layout: Layout) -> Result<Vec<Listener>, ValidationError> {
-    let reject = |text: String| Err(ValidationError::InvalidListener(text));
-    for (index, listener) in listeners.iter().enumerate() {
-        if RESERVED_LISTENERS.contains(&listener.name.as_str()) {
-            return reject(format!("{} is reserved for the operator", listener.name));
-        }
-        if layout.reserved_ports().contains(&listener.port) {
-            return reject(format!(
-                "port {} of {} is reserved for the operator",
-                listener.port, listener.name
-            ));
-        }
-        if listener.is_external() && listener.name == QUORUM {
-            return reject(format!("{QUORUM} is reserved for the names of the operator's Services"));
-        }
-        security::check_listener(listener)?;
-        let earlier = &listeners[..index];
-        if let Some(other) =
-            earlier.iter().find(|other| other.port == listener.port || other.name == listener.name)
-        {
-            return reject(format!(
-                "{} and {} must have different names and ports",
-                other.name, listener.name
-            ));
-        }
-    }
-    if listeners.is_empty() {
-        let (name, port) = DEFAULT_LISTENER;
-        return Ok(vec![Listener { name: name.to_owned(), port, ..Listener::default() }]);
-    }
-    Ok(listeners.to_vec())
 }
 
 /// Validates the topic name pattern. Brokers must be able to parse it, and it must fit on one line of their config file.

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
     TopologySpreadConstraint, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use kube::core::Rule;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,9 @@ use super::security::{Authorization, CertificateStatus, ClusterCa};
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].reason", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
-        .message("the name of a KafkaCluster becomes part of Service names: at most 40 lower-case letters, digits and '-', beginning with a letter, ending with a letter or a digit")
+        .message("the name of a KafkaCluster becomes part of Service names: at most 40 lower-case letters, digits and '-', beginning with a letter, ending with a letter or a digit"),
+    validation = no_shrinking("true", "spec.storage"),
+    validation = no_shrinking("has(self.spec.controllers) && has(oldSelf.spec.controllers)", "spec.controllers.storage")
 )]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct KafkaClusterSpec {
@@ -78,6 +81,9 @@ pub(crate) struct KafkaClusterSpec {
     /// Enables ACLs. If unset, all operations are allowed. Requires TLS between the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorization: Option<Authorization>,
+    /// Enables the audit log, which each node writes to its standard output.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) audit_log: Option<AuditLog>,
     /// Whether the nodes use TLS with each other. Defaults to true, except in clusters created by version 0.1.0 that have no
     /// authorization. Changing it restarts the brokers three times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -86,7 +92,7 @@ pub(crate) struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "ClusterCa::is_default")]
     pub(crate) cluster_ca: ClusterCa,
     /// The web console, at the Service NAME-console. Enabled by default, unless version 0.1.0 created the cluster or every
-    /// listener requires client certificates.
+    /// listener requires client certificates or OAuth.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) console: Option<Console>,
     /// Settings of the pods' NetworkPolicy.
@@ -106,10 +112,15 @@ pub(crate) struct KafkaClusterSpec {
     /// Additions to the broker pods.
     #[serde(default, skip_serializing_if = "PodTemplate::is_empty")]
     pub(crate) pod_template: PodTemplate,
-    /// With Manual, the operator waits for approval before it restarts ready brokers or moves replicas. To approve status.plan,
-    /// set the annotation kafka.milena.dev/approved-plan to its id.
+    /// With Manual, the operator waits for approval before it changes pods or listeners, or moves replicas. To approve
+    /// status.plan, set the annotation kafka.milena.dev/approved-plan to its id.
     #[serde(default)]
     pub(crate) approval: Approval,
+    /// Times at which the operator may restart brokers although the spec has not changed, such as after its own upgrade. Each is
+    /// a cron expression with seconds, in UTC, such as "* * 0-1 ? * SUN". Empty means any time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 20), inner(length(max = 200)))]
+    pub(crate) maintenance_time_windows: Vec<String>,
     /// Whether the PVCs, and the records on them, are deleted with this resource.
     #[serde(default)]
     pub(crate) delete_claims: bool,
@@ -117,6 +128,11 @@ pub(crate) struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1000))]
     pub(crate) allowed_namespaces: Vec<String>,
+    /// Other namespaces whose KafkaTopics may adopt a topic that already exists in Kafka. "*" means all. Such a KafkaTopic can
+    /// change and delete any topic that no other KafkaTopic manages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1000))]
+    pub(crate) allowed_adoption_namespaces: Vec<String>,
     /// Other namespaces whose KafkaUsers may refer to this cluster. "*" means all. Such a KafkaUser can grant itself any
     /// permission.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -124,17 +140,36 @@ pub(crate) struct KafkaClusterSpec {
     pub(crate) allowed_user_namespaces: Vec<String>,
 }
 
+/// Returns the rule that a storage size can be lowered only while some volume has not reached it. The rule applies if the CEL
+/// expression `guard` is true.
+fn no_shrinking(guard: &str, storage: &str) -> Rule {
+    let (new, old) = (format!("self.{storage}.size"), format!("oldSelf.{storage}.size"));
+    let is_lower =
+        format!("isQuantity({new}) && isQuantity({old}) && quantity({new}).isLessThan(quantity({old}))");
+    let is_unmet = "has(oldSelf.status) && has(oldSelf.status.undersizedVolumes)";
+    Rule::new(format!("!({guard} && {is_lower}) || {is_unmet}")).message("a volume can grow, but not shrink")
+}
+
+/// The audit log.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AuditLog {
+    /// Users whose requests are not logged. Write CN=alice for a certificate user, or alice for other users.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 100), inner(length(min = 1, max = 500), pattern("^[^;]+$")))]
+    pub(crate) excluded_users: Vec<String>,
+}
+
 /// Storage of a node.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("!isQuantity(self.size) || !isQuantity(oldSelf.size) || quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0")
-        .message("a volume can grow, but not shrink"),
     validation = Rule::new("self.volumes == oldSelf.volumes").message("volumes is immutable"),
     validation = Rule::new("self.ephemeral == oldSelf.ephemeral").message("ephemeral is immutable")
 )]
 pub(crate) struct Storage {
-    /// Size of each volume, such as 100Gi. It can be raised while the brokers run if the storage class allows expansion.
+    /// Size of each volume, such as 100Gi. It can be raised while the brokers run if the storage class allows expansion. It
+    /// can be lowered only while status.undersizedVolumes is set.
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("storage.size must be a positive quantity such as 100Gi"))]
@@ -315,6 +350,9 @@ pub(crate) struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<Option<Leaving>>")]
     pub(crate) leaving: Option<Leaving>,
+    /// Number of volumes that are missing, unbound or smaller than the size in the spec. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) undersized_volumes: Option<i32>,
     /// Number of existing brokers.
     #[serde(default)]
     pub(crate) brokers: i32,

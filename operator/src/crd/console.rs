@@ -35,7 +35,7 @@ pub(crate) struct Console {
     pub(crate) route: Option<ConsoleRoute>,
 }
 
-const HOST: &str = "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$";
+pub(super) const HOST: &str = "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$";
 
 /// An HTTPRoute from a Gateway to the console.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -6,8 +6,9 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::console::HOST;
 use super::schema::bare;
-use super::security::{Authentication, ListenerCertificate};
+use super::security::{Authentication, ListenerCertificate, TrustedCertificate};
 
 /// An address that clients connect to.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
@@ -65,6 +66,11 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
+    /// Returns the CA certificates of an OAuth listener's identity provider.
+    pub(crate) fn trusted_certificate(&self) -> Option<&TrustedCertificate> {
+        self.authentication.as_ref()?.tls_trusted_certificates.first()
+    }
+
     /// Returns true if clients outside Kubernetes can reach the listener.
     pub(crate) fn is_external(&self) -> bool {
         self.kind != ListenerType::ClusterIP
@@ -117,6 +123,57 @@ pub(crate) struct ExternalService {
     /// Whether connections may pass through other nodes (Cluster), or keep the client's address (Local).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) external_traffic_policy: Option<TrafficPolicy>,
+    /// Adds one Service for all brokers, which clients use as their bootstrap server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bootstrap: Option<BootstrapService>,
+    /// Fixed node ports. Kubernetes chooses the ports of brokers that are not listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1000))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["broker".into()]))]
+    pub(crate) brokers: Vec<BrokerService>,
+    /// The address of its Kubernetes node that a broker advertises on a NodePort listener. Defaults to the node's primary IP
+    /// address, which is private in most clouds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) preferred_node_port_address_type: Option<NodeAddressType>,
+}
+
+/// The external Service for all brokers.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BootstrapService {
+    /// The host name that clients use. Required for a TLSRoute. Defaults to the address of the load balancer or nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), pattern(HOST))]
+    pub(crate) host: Option<String>,
+    /// A fixed node port. Kubernetes chooses one if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub(crate) node_port: Option<i32>,
+    /// Annotations in addition to those of the brokers' Services.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) annotations: BTreeMap<String, String>,
+}
+
+/// The external Service of one broker.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BrokerService {
+    /// The broker id.
+    #[schemars(range(min = 0, max = 999))]
+    pub(crate) broker: i32,
+    /// The node port.
+    #[schemars(range(min = 1, max = 65535))]
+    pub(crate) node_port: i32,
+}
+
+/// The type of an address in the status of a Kubernetes node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) enum NodeAddressType {
+    ExternalDNS,
+    ExternalIP,
+    InternalDNS,
+    InternalIP,
+    Hostname,
 }
 
 /// How external traffic is routed.

@@ -80,7 +80,8 @@ fn strip_descriptions(value: &mut Value) {
 }
 
 /// Joins the lines of descriptions, because `kubectl explain` wraps text itself. Also removes `nullable`, because a null would
-/// pass `has()` and then break the CEL rules that read the field.
+/// pass `has()` and then break the CEL rules that read the field. Adds the bounds of 32-bit integers, because the API server
+/// ignores their `format`.
 pub(crate) fn tidy(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -89,6 +90,10 @@ pub(crate) fn tidy(value: &mut Value) {
             }
             if fields.get("nullable").is_some_and(Value::is_boolean) {
                 fields.remove("nullable");
+            }
+            if fields.get("format").is_some_and(|format| format == "int32") {
+                fields.entry("minimum").or_insert(i32::MIN.into());
+                fields.entry("maximum").or_insert(i32::MAX.into());
             }
             fields.values_mut().for_each(tidy);
         }

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::schema::{ConfigValue, bare};
 use crate::names::ClusterKey;
 
+/// The upper bound of 64-bit fields. The API server stores bounds as floating-point numbers, which are exact up to this value.
+pub(super) const INTEGER_MAX: i64 = (1 << 53) - 1;
+
 /// A topic of a Kafka cluster.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
@@ -104,6 +107,7 @@ pub(crate) enum DeletionPolicy {
 pub(crate) struct TopicStatus {
     /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = INTEGER_MAX))]
     pub(crate) observed_generation: Option<i64>,
     /// Ready, Progressing, Degraded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -121,12 +125,15 @@ pub(crate) struct TopicStatus {
     pub(crate) topic_id: Option<String>,
     /// Partitions that the topic has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 2_147_483_647))]
     pub(crate) partitions: Option<i32>,
     /// Replicas that each partition has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 2_147_483_647))]
     pub(crate) replication_factor: Option<i32>,
     /// Partitions whose replicas are moving.
     #[serde(default, skip_serializing_if = "is_zero")]
+    #[schemars(range(min = 0, max = 2_147_483_647))]
     pub(crate) partitions_moving: i32,
     /// The config keys that this resource has set. They are reset when they are removed from the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

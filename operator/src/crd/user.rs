@@ -1,12 +1,14 @@
 //! `KafkaUser`: the authentication, ACLs and quotas of a client.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::schema::bare;
-use super::topic::ClusterRef;
+use super::topic::{ClusterRef, INTEGER_MAX};
 
 /// A user of a Kafka cluster.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -44,6 +46,38 @@ pub(crate) struct KafkaUserSpec {
     /// The user's quotas on each broker. Only the listed quotas are set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) quotas: Option<Quotas>,
+    /// Additions to the objects that the operator generates for the user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) template: Option<UserTemplate>,
+}
+
+/// Additions to the objects of a user.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct UserTemplate {
+    /// Additions to the Secret with the user's credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) secret: Option<UserSecretTemplate>,
+}
+
+/// Additions to a user's Secret.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct UserSecretTemplate {
+    /// Labels and annotations of the Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) metadata: Option<UserSecretMetadata>,
+}
+
+/// Labels and annotations of a user's Secret.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct UserSecretMetadata {
+    /// Labels to add. The operator's own labels take precedence.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 256))]
+    pub(crate) labels: BTreeMap<String, String>,
+    /// Annotations to add.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 256))]
+    pub(crate) annotations: BTreeMap<String, String>,
 }
 
 /// How a user authenticates.
@@ -257,6 +291,7 @@ pub(crate) struct Quotas {
 pub(crate) struct UserStatus {
     /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = INTEGER_MAX))]
     pub(crate) observed_generation: Option<i64>,
     /// Ready, Progressing, Degraded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{ConfigChange, ConfigResource, NewTopic};
 use milena_client::{Admin, ClientError, Refused};
-use milena_protocol::ErrorCode;
+use milena_core::clamp;
+use milena_core::controller::RECORDS_PER_REQUEST_MAX;
+use milena_protocol::ids::from_base64;
+use milena_protocol::{ErrorCode, TopicId};
 
 use super::plan::Action;
 use crate::replicas::Assignments;
@@ -12,7 +15,8 @@ use crate::replicas::Assignments;
 /// The planned changes to the topics of a cluster, grouped by kind.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    delete: Vec<String>,
+    /// The names by id. Deleting by name could delete a topic that was created again after it was observed.
+    delete: BTreeMap<TopicId, String>,
     create: Vec<NewTopic>,
     add_partitions: BTreeMap<String, i32>,
     configure: Vec<(ConfigResource, BTreeMap<String, ConfigChange>)>,
@@ -34,8 +38,13 @@ impl Batch {
         }
     }
 
-    pub(super) fn delete(&mut self, topic: &str) {
-        self.delete.push(topic.to_owned());
+    pub(super) fn delete(&mut self, topic: &str, id: &str) {
+        self.delete.extend(from_base64(id).map(|id| (TopicId(id), topic.to_owned())));
+    }
+
+    /// Removes the topics to create. `run` does not create them, because their owners must be recorded first.
+    pub(super) fn take_new_topics(&mut self) -> Vec<NewTopic> {
+        std::mem::take(&mut self.create)
     }
 
     /// Drops the moves beyond `limit`. They are planned again when other moves have finished.
@@ -49,23 +58,16 @@ impl Batch {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcomes, ClientError> {
         let mut outcomes = Outcomes::new();
         if !self.delete.is_empty() {
-            merge(
-                &mut outcomes,
-                admin.delete_topics(&self.delete).await?,
-                Some(ErrorCode::UnknownTopicOrPartition),
-            );
+            let ids: Vec<_> = self.delete.keys().copied().collect();
+            let deleted = admin.delete_topics_by_id(&ids).await?.into_iter();
+            let deleted = deleted.filter_map(|(id, result)| Some((self.delete.get(&id)?.clone(), result)));
+            merge(&mut outcomes, deleted, Some(ErrorCode::UnknownTopicId));
         }
-        if !self.create.is_empty() {
-            // Another client may have created the topic in the meantime. The next reconcile then observes it.
-            let created = admin.create_topics(&self.create, false).await?.into_iter();
-            let created = created.map(|(name, id)| (name, id.map(|_| ())));
-            merge(&mut outcomes, created, Some(ErrorCode::TopicAlreadyExists));
+        for counts in split(Vec::from_iter(self.add_partitions), |(_, count)| clamp::count(*count)) {
+            merge(&mut outcomes, admin.create_partitions(&BTreeMap::from_iter(counts)).await?, None);
         }
-        if !self.add_partitions.is_empty() {
-            merge(&mut outcomes, admin.create_partitions(&self.add_partitions).await?, None);
-        }
-        if !self.configure.is_empty() {
-            let altered = admin.incremental_alter_configs(&self.configure, false).await?;
+        for changes in split(self.configure, |(_, changes)| changes.len()) {
+            let altered = admin.incremental_alter_configs(&changes, false).await?;
             merge(&mut outcomes, altered.into_iter().map(|(resource, result)| (resource.name, result)), None);
         }
         if !self.moves.is_empty() {
@@ -76,8 +78,26 @@ impl Batch {
     }
 }
 
+/// Splits `items` into requests within Kafka's limit of metadata records. Kafka rejects a larger request as a whole, so an item
+/// that exceeds the limit is sent alone.
+pub(super) fn split<T>(items: Vec<T>, records: fn(&T) -> usize) -> Vec<Vec<T>> {
+    let mut requests: Vec<Vec<T>> = Vec::new();
+    let mut total = 0;
+    for item in items {
+        total += records(&item);
+        match requests.last_mut() {
+            Some(request) if total <= RECORDS_PER_REQUEST_MAX => request.push(item),
+            _ => {
+                total = records(&item);
+                requests.push(vec![item]);
+            }
+        }
+    }
+    requests
+}
+
 /// Adds `results` to `outcomes`. The error code `harmless` means that the change is already in effect, and counts as success.
-fn merge(
+pub(super) fn merge(
     outcomes: &mut Outcomes,
     results: impl IntoIterator<Item = (String, Result<(), Refused>)>,
     harmless: Option<ErrorCode>,

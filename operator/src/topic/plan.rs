@@ -144,7 +144,7 @@ fn config_changes(
 
 /// Converts a value to the form in which Kafka returns it. For example, `compact, delete` becomes `compact,delete`, and the
 /// floating-point value `1` becomes `1.0`.
-fn normalise(key: &str, value: &str) -> String {
+pub(super) fn normalise(key: &str, value: &str) -> String {
     topic::key(key).map_or_else(|| value.to_owned(), |key| key.display_value(value))
 }
 

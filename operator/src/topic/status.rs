@@ -5,6 +5,7 @@ use milena_client::Refused;
 use milena_protocol::ErrorCode;
 
 use super::Owner;
+use super::claim::Claim;
 use super::plan::ObservedTopic;
 use super::validate::Rejection;
 use crate::conditions::Health;
@@ -32,6 +33,17 @@ impl TopicOutcome {
             Health::Failing { .. } => true,
             Health::Progressing { reason, .. } => *reason != MOVING,
             Health::Ready { .. } | Health::ReadyWithWarning { .. } | Health::Rejected { .. } => false,
+        }
+    }
+
+    /// Makes the resource the owner of a topic that matches its spec, or cancels a creation that will not be retried.
+    pub(super) fn update_claim(&self, owner: &mut Owner) {
+        if let Some(existing) = self.observed.as_ref().filter(|_| self.configured) {
+            owner.claim = Some(Claim::new(&owner.resource, Some(existing.id.clone())));
+        } else if matches!(self.health, Health::Rejected { .. })
+            || (owner.is_terminating() && self.is_gone(owner))
+        {
+            owner.cancel_creation();
         }
     }
 
@@ -74,6 +86,7 @@ pub(super) fn assess(
             Health::progressing(rejection.reason(), rejection.to_string())
         }
         (Some(rejection), _) => Health::rejected(rejection.reason(), rejection.to_string()),
+        (None, Some(Err(error))) if error.code == ErrorCode::TopicAlreadyExists => created_concurrently(),
         (None, Some(Err(error))) if error.code.retriable() => {
             Health::failing("ChangeFailed", error.to_string())
         }
@@ -88,12 +101,20 @@ pub(super) fn assess(
     TopicOutcome { health, observed, configured, is_kept }
 }
 
+/// The next reconcile observes the topic, and decides whether the resource may change it.
+fn created_concurrently() -> Health {
+    Health::progressing("Creating", "a topic with this name was created in the meantime")
+}
+
 fn progress(owner: &Owner, observed: Option<&ObservedTopic>) -> Health {
     let Some(existing) = observed else {
         return Health::progressing("Creating", "the topic is not visible yet");
     };
     if owner.is_terminating() {
         return Health::progressing("Deleting", "the topic is being deleted");
+    }
+    if !owner.may_change(existing) {
+        return created_concurrently();
     }
     let Ok(desired) = &owner.desired else { return ready(existing) };
     let has = existing.partition_count();
@@ -133,7 +154,8 @@ fn partitions(count: i32) -> String {
 /// keys. The keys are recorded before the request is sent, because Kafka may set them even if the reconcile then fails.
 pub(super) fn with_new_keys(owner: &Owner) -> Option<TopicStatus> {
     let desired = owner.desired.as_ref().ok()?;
-    let new: Vec<_> = desired.config.keys().filter(|key| !owner.applied().contains(key)).cloned().collect();
+    let applied = owner.applied();
+    let new: Vec<_> = desired.config.keys().filter(|key| !applied.contains(key)).cloned().collect();
     if new.is_empty() {
         return None;
     }
@@ -168,6 +190,7 @@ pub(super) fn status(topic: &KafkaTopic, topic_outcome: TopicOutcome, now: Times
 mod tests {
     use std::sync::Arc;
 
+    use milena_client::admin::NewTopic;
     use milena_protocol::NodeId;
     use serde_json::json;
 
@@ -181,7 +204,15 @@ mod tests {
         let status = json!({"configKeys": ["flush.ms"], "topicId": "old"});
         resource.status = serde_json::from_value(status).unwrap();
         let rejection = Rejection::InvalidConfig { key: "unused".to_owned() };
-        Owner { name: "orders".to_owned(), resource: Arc::new(resource), desired: Err(rejection) }
+        resource.metadata.namespace = Some("here".to_owned());
+        let claim = Some(Claim { config_keys: Vec::new(), ..Claim::new(&resource, Some("old".to_owned())) });
+        Owner {
+            name: "orders".to_owned(),
+            resource: Arc::new(resource),
+            desired: Err(rejection),
+            claim,
+            may_adopt: true,
+        }
     }
 
     fn desired_topic(partitions: i32, keys: &[&str]) -> ValidatedTopic {
@@ -255,7 +286,34 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_belongs_to_a_resource_that_it_has_satisfied() {
+    fn a_lost_race_to_create_the_topic_is_not_a_success() {
+        let (mut owner, outcome) = (owner(), kafka_error(ErrorCode::TopicAlreadyExists));
+        let topic_outcome =
+            assess(&owner, existing_topic(3), Attempt { outcome: Some(&outcome), rejection: None });
+        topic_outcome.update_claim(&mut owner);
+        assert!(topic_outcome.needs_retry());
+        assert_eq!(owner.claim.unwrap().id.as_deref(), Some("old"));
+    }
+
+    #[test]
+    fn an_interrupted_creation_claims_only_the_requested_topic() {
+        let new = NewTopic {
+            name: "orders".to_owned(),
+            partitions: Some(3),
+            replication_factor: None,
+            configs: [].into(),
+        };
+        for (partitions, expected) in [(3, true), (2, false)] {
+            let Some(Ok(Some(topic))) = existing_topic(partitions) else { unreachable!() };
+            let mut owner = Owner { may_adopt: false, ..owner() };
+            owner.claim = Some(Claim::for_creation(&owner.resource, &new));
+            owner.check_claim(&topic);
+            assert_eq!((owner.may_change(&topic), owner.owns(&topic)), (expected, expected));
+        }
+    }
+
+    #[test]
+    fn a_topic_belongs_to_a_resource_only_by_its_recorded_id() {
         let mut owner = owner();
         let mut belongs = |id: &str, partitions: i32, wants: ValidatedTopic| {
             let Some(Ok(Some(mut topic))) = existing_topic(partitions) else { unreachable!() };
@@ -268,7 +326,7 @@ mod tests {
             belongs("old", 12, desired_topic(3, &[])),
             "a recorded topic is owned even if it no longer matches"
         );
-        assert!(belongs("id", 3, desired_topic(3, &[])), "a matching topic is owned before it is recorded");
+        assert!(!belongs("id", 3, desired_topic(3, &[])), "a matching topic with another id is not owned");
         assert!(
             !belongs("id", 12, desired_topic(3, &[])),
             "a topic with too many partitions can never match"

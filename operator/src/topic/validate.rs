@@ -1,8 +1,9 @@
 //! Decides which resource owns each topic, and validates its spec. This module does no I/O.
 //!
-//! If two resources name the same topic, the older resource owns the topic. If the older resource is being deleted, the newer one
-//! takes over the topic with its records. Creation timestamps have a resolution of one second, so they can be equal. The owner is
-//! then the resource whose status already has a topic id, or else the first resource by namespace and name.
+//! If two resources name the same topic, the recorded owner is preferred, then a resource that may change the topic, then the
+//! older one. A resource that is being deleted leaves the topic and its records to any other resource. Creation timestamps have a
+//! resolution of one second, so they can be equal. The owner is then the resource whose status already has a topic id, or else
+//! the first resource by namespace and name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use kube::ResourceExt;
 use milena_protocol::STRING_BYTES_MAX;
 use thiserror::Error;
 
+use super::claim::Claim;
 use crate::crd::{DeletionPolicy, KafkaCluster, KafkaTopic};
 use crate::names::ClusterKey;
 
@@ -45,8 +47,12 @@ pub(crate) enum Rejection {
     InternalTopic(String),
     #[error("cluster {cluster} does not list the namespace {namespace} in allowedNamespaces")]
     NamespaceNotAllowed { cluster: ClusterKey, namespace: String },
-    #[error("topic {topic} belongs to KafkaTopic {owner}, which is older")]
+    #[error("topic {topic} belongs to KafkaTopic {owner}")]
     TopicClaimed { topic: String, owner: String },
+    #[error(
+        "topic {topic} already exists, and the cluster does not list the namespace {namespace} in allowedAdoptionNamespaces"
+    )]
+    TopicExists { topic: String, namespace: String },
     #[error("partitions can grow but never shrink: the topic has {has}, the spec asks for {wants}")]
     PartitionDecrease { has: i32, wants: i32 },
     #[error("replicationFactor: {wants} needs that many brokers, but the cluster has {brokers}")]
@@ -74,6 +80,7 @@ impl Rejection {
             Self::InternalTopic(_) => "InternalTopic",
             Self::NamespaceNotAllowed { .. } => "NamespaceNotAllowed",
             Self::TopicClaimed { .. } => "TopicClaimed",
+            Self::TopicExists { .. } => "TopicExists",
             Self::PartitionDecrease { .. } => "PartitionDecrease",
             Self::NotEnoughBrokers { .. } => "NotEnoughBrokers",
             Self::ReplicationFactorChange { .. } => "ReplicationFactorChange",
@@ -103,19 +110,21 @@ pub(crate) enum Ownership {
     Owner(Result<ValidatedTopic, Rejection>),
 }
 
-/// Returns the ownership of each of `topics`, which all refer to the cluster `key`.
-pub(crate) fn resolve_ownership(
+/// Returns the ownership of each of `topics`, which all refer to the cluster `key`. `claim` finds the ownership entry of a topic.
+pub(super) fn resolve_ownership(
     key: &ClusterKey,
     cluster: Option<&KafkaCluster>,
     topics: &[Arc<KafkaTopic>],
+    claim: impl Fn(&KafkaTopic) -> Option<Claim>,
 ) -> Vec<Ownership> {
     let Some(cluster) = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
         return topics.iter().map(|_| Ownership::Orphan).collect();
     };
+    let rank = |topic: &KafkaTopic| seniority(cluster, topic, claim(topic).as_ref());
     let mut owners: HashMap<String, &KafkaTopic> = HashMap::new();
     for topic in topics.iter().filter(|topic| may_own(key, cluster, topic).is_ok()) {
         let owner = owners.entry(topic.topic()).or_insert(topic);
-        if seniority(topic) < seniority(owner) {
+        if owner.metadata.uid != topic.metadata.uid && rank(topic) < rank(owner) {
             *owner = topic;
         }
     }
@@ -148,12 +157,21 @@ fn may_own(key: &ClusterKey, cluster: &KafkaCluster, topic: &KafkaTopic) -> Resu
     Ok(())
 }
 
-/// Returns the sort key for ownership: older resources come first, and terminating ones last.
-fn seniority(topic: &KafkaTopic) -> impl Ord + use<> {
+/// Returns true if the resource may manage an existing topic that its namespace does not own.
+pub(super) fn may_adopt(cluster: &KafkaCluster, topic: &KafkaTopic) -> bool {
+    let namespace = &topic.metadata.namespace;
+    let listed = |allowed: &String| Some(allowed) == namespace.as_ref() || allowed == "*";
+    *namespace == cluster.metadata.namespace || cluster.spec.allowed_adoption_namespaces.iter().any(listed)
+}
+
+/// Returns the sort key for ownership. The resource with the smallest key owns the topic.
+fn seniority(cluster: &KafkaCluster, topic: &KafkaTopic, claim: Option<&Claim>) -> impl Ord + use<> {
+    let is_recorded = claim.is_some_and(|claim| claim.is_for(topic));
+    let may_change = claim.is_none_or(|claim| claim.has_namespace_of(topic)) || may_adopt(cluster, topic);
     let is_terminating = topic.metadata.deletion_timestamp.is_some();
     let has_topic = topic.status.as_ref().is_some_and(|status| status.topic_id.is_some());
     let created = topic.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    (is_terminating, created, !has_topic, topic.namespace(), topic.name_any())
+    (is_terminating, !is_recorded, !may_change, created, !has_topic, topic.namespace(), topic.name_any())
 }
 
 fn already_owned(owner: &KafkaTopic) -> Rejection {

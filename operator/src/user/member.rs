@@ -40,9 +40,13 @@ pub(super) struct Work<'a> {
 
 impl ManagedUser {
     /// Prepares a resource for the reconcile. If the resource has nothing to write to Kafka and nothing to remove, returns `Err`
-    /// with the `Health` to report.
-    pub(super) fn new(resource: &Arc<KafkaUser>, ownership: Ownership) -> Result<Self, Health> {
-        let status = resource.status.clone().unwrap_or_default();
+    /// with the `Health` to report. `recorded` is the same resource with its ownership entry in the status.
+    pub(super) fn new(
+        resource: &Arc<KafkaUser>,
+        recorded: &KafkaUser,
+        ownership: Ownership,
+    ) -> Result<Self, Health> {
+        let status = recorded.status.clone().unwrap_or_default();
         let written = ManagedState::from(&status.written);
         let former = status.principal.as_deref().and_then(validate::name_of).filter(|_| !written.is_empty());
         let is_terminating = resource.metadata.deletion_timestamp.is_some();

@@ -1,5 +1,5 @@
 //! Manages the Secret with a user's credentials. The Secret has the same name as the KafkaUser. A Secret with another owner is
-//! never modified.
+//! never modified. A Secret that has the operator's labels and no owner was restored or orphaned, and is adopted.
 //!
 //! A user's Secret is built from source Secrets: the cluster's CA Secrets, and optionally a Secret with the password. The caches
 //! hold only the resource versions of users' Secrets, not their contents. The operator reads a user's Secret only if its version
@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::rejection::Rejection;
-use super::{certificate, password};
+use super::{certificate, password, template};
 use crate::conditions::Health;
 use crate::crd::KafkaUser;
-use crate::names::{CLUSTER_LABEL, COMPONENT_LABEL, MANAGER};
+use crate::names::MANAGER;
 use crate::operator::Operator;
 use crate::report::error_message;
 
@@ -63,7 +63,7 @@ pub(super) fn cached_version(operator: &Operator, user: &KafkaUser) -> Result<Op
     let namespace = user.namespace().unwrap_or_default();
     let Some(cached) = operator.caches.secrets.get(&namespace, &user.name_any()) else { return Ok(None) };
     check_owner(user, cached.meta())?;
-    Ok(cached.resource_version())
+    Ok(Some(template::version(user, cached.resource_version())))
 }
 
 pub(super) fn api(operator: &Operator, user: &KafkaUser) -> Api<Secret> {
@@ -83,7 +83,7 @@ pub(super) async fn read_own(api: &Api<Secret>, user: &KafkaUser) -> Result<Opti
     Ok(own)
 }
 
-/// Creates the Secret, or updates the keys that differ. Returns the Secret's resource version. Keeps any label, annotation or key
+/// Creates the Secret, or updates the keys and metadata that differ. Returns its version. Keeps any label, annotation or key
 /// that the operator does not manage.
 pub(super) async fn write(
     api: &Api<Secret>,
@@ -95,33 +95,24 @@ pub(super) async fn write(
     let metadata = match own {
         Some(own) => {
             let changes = changes(&own.data.unwrap_or_default(), &data);
-            if changes.is_empty() {
-                return Ok(own.metadata.resource_version.unwrap_or_default());
+            let mut metadata = template::changes(user, &own.metadata);
+            if changes.is_empty() && metadata.is_null() {
+                return Ok(template::version(user, own.metadata.resource_version));
             }
             // With the resource version, the API server rejects the patch if the Secret was changed concurrently.
-            let preconditions =
-                json!({"resourceVersion": own.metadata.resource_version, "uid": own.metadata.uid});
-            let patch = Patch::Merge(json!({"metadata": preconditions, "data": changes}));
+            metadata["resourceVersion"] = json!(own.metadata.resource_version);
+            metadata["uid"] = json!(own.metadata.uid);
+            let patch = Patch::Merge(json!({"metadata": metadata, "data": changes}));
             api.patch(&name, &PatchParams::default(), &patch).await.map_err(failed("change", &name))?.metadata
         }
         None => {
-            let secret = Secret { metadata: metadata(user), data: Some(data), ..Secret::default() };
+            let secret = Secret { metadata: template::metadata(user), data: Some(data), ..Secret::default() };
             let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
             api.create(&params, &secret).await.map_err(failed("create", &name))?.metadata
         }
     };
     tracing::info!(namespace = metadata.namespace, name, "wrote the Secret of a user");
-    Ok(metadata.resource_version.unwrap_or_default())
-}
-
-fn metadata(user: &KafkaUser) -> ObjectMeta {
-    let labels = [(CLUSTER_LABEL, user.spec.cluster_ref.name.as_str()), (COMPONENT_LABEL, "user")];
-    ObjectMeta {
-        name: user.metadata.name.clone(),
-        labels: Some(labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
-        owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),
-        ..ObjectMeta::default()
-    }
+    Ok(template::version(user, metadata.resource_version))
 }
 
 /// Returns a merge patch for the keys that differ from `desired`. A null value deletes a key.
@@ -164,7 +155,10 @@ enum Owner {
 fn owner(user: &KafkaUser, secret: &ObjectMeta) -> Owner {
     let owners = || secret.owner_references.iter().flatten();
     let has_same_name = |name: &str, kind: &str| name == user.name_any() && kind == KafkaUser::kind(&());
-    if owners().any(|owner| Some(&owner.uid) == user.metadata.uid.as_ref()) {
+    let label = |key: &str| secret.labels.as_ref().and_then(|labels| labels.get(key));
+    let is_orphan = owners().next().is_none()
+        && template::own_labels(user).iter().all(|(key, value)| label(key) == Some(value));
+    if is_orphan || owners().any(|owner| Some(&owner.uid) == user.metadata.uid.as_ref()) {
         Owner::User
     } else if owners().any(|owner| has_same_name(&owner.name, &owner.kind)) {
         Owner::EarlierUser
@@ -200,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_the_users_only_by_its_owner_reference() {
+    fn an_unlabelled_secret_is_the_users_only_by_its_owner_reference() {
         let user: KafkaUser = serde_json::from_value(json!({
             "apiVersion": "kafka.milena.dev/v1alpha1", "kind": "KafkaUser",
             "metadata": {"name": "alice", "uid": "2"}, "spec": {"clusterRef": {"name": "demo"}},

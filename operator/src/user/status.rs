@@ -26,7 +26,7 @@ pub(super) struct Attempt {
 
 impl Attempt {
     /// Returns the state to record as written. After an error, it includes everything that may have been written.
-    fn written(&self) -> &ManagedState {
+    pub(super) fn written(&self) -> &ManagedState {
         if self.kafka_error.is_none() { &self.plan.settled } else { &self.plan.intended }
     }
 

@@ -99,6 +99,20 @@ impl Admin {
         Ok(results.collect())
     }
 
+    /// Deletes topics by id. The broker must support version 6 of DeleteTopics; otherwise the result is empty.
+    pub async fn delete_topics_by_id(&self, ids: &[TopicId]) -> Result<PerItem<TopicId, ()>, ClientError> {
+        let request = DeleteTopicsRequest {
+            topics: ids.iter().map(|id| DeleteTopicState { name: None, topic_id: id.0 }).collect(),
+            topic_names: Vec::new(),
+            timeout_ms: change_timeout_ms(),
+        };
+        let response = self.connection().await?.send(&request).await?;
+        let results = response.responses.into_iter().map(|topic| {
+            (TopicId(topic.topic_id), Refused::check(topic.error_code, topic.error_message.as_ref()))
+        });
+        Ok(results.collect())
+    }
+
     /// Increases the partition count of each topic to the given total.
     pub async fn create_partitions(
         &self,

@@ -158,18 +158,26 @@ spec:
               observedGeneration:
                 description: The generation of the spec that this status describes.
                 format: int64
+                maximum: 9007199254740991.0
+                minimum: 0.0
                 type: integer
               partitions:
                 description: Partitions that the topic has.
                 format: int32
+                maximum: 2147483647.0
+                minimum: 0.0
                 type: integer
               partitionsMoving:
                 description: Partitions whose replicas are moving.
                 format: int32
+                maximum: 2147483647.0
+                minimum: 0.0
                 type: integer
               replicationFactor:
                 description: Replicas that each partition has.
                 format: int32
+                maximum: 2147483647.0
+                minimum: 0.0
                 type: integer
               topicId:
                 description: >-

@@ -227,6 +227,7 @@ spec:
                   consumerByteRate:
                     description: Bytes per second that the user may fetch.
                     format: int64
+                    maximum: 9007199254740991.0
                     minimum: 1.0
                     type: integer
                   controllerMutationRate:
@@ -239,6 +240,7 @@ spec:
                   producerByteRate:
                     description: Bytes per second that the user may produce.
                     format: int64
+                    maximum: 9007199254740991.0
                     minimum: 1.0
                     type: integer
                   requestPercentage:
@@ -250,6 +252,30 @@ spec:
                     x-kubernetes-validations:
                     - message: quotas.requestPercentage must be more than 0
                       rule: self > 0.0
+                type: object
+              template:
+                description: Additions to the objects that the operator generates for the user.
+                properties:
+                  secret:
+                    description: Additions to the Secret with the user's credentials.
+                    properties:
+                      metadata:
+                        description: Labels and annotations of the Secret.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Annotations to add.
+                            maxProperties: 256
+                            type: object
+                          labels:
+                            additionalProperties:
+                              type: string
+                            description: Labels to add. The operator's own labels take precedence.
+                            maxProperties: 256
+                            type: object
+                        type: object
+                    type: object
                 type: object
             required:
             - clusterRef
@@ -296,6 +322,8 @@ spec:
               observedGeneration:
                 description: The generation of the spec that this status describes.
                 format: int64
+                maximum: 9007199254740991.0
+                minimum: 0.0
                 type: integer
               principal:
                 description: The user's principal, as used in ACLs.

@@ -1,81 +1,61 @@
-//! Deletes objects that the spec no longer needs: the Services of a removed external listener or a removed broker, cert-manager
+//! Finds objects that the spec no longer needs: the Services of a removed external listener or a removed broker, cert-manager
 //! Certificates, and Gateway routes. Otherwise an unused load balancer would keep accepting clients. The objects of dedicated
-//! controllers are deleted too, once brokers have replaced those controllers as voters.
+//! controllers are unused too, once brokers have replaced those controllers as voters.
 
 use std::collections::HashSet;
 
-use k8s_openapi::api::core::v1::Service;
-use kube::api::{DeleteParams, DynamicObject, Preconditions};
-use kube::{Api, ResourceExt};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::{Kind, Manifest};
+use crate::cluster::plan::target::applied_listeners;
+use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
-use crate::operator::Operator;
-use crate::report::error_message;
 
-/// The kind, name and UID of an object to delete.
-type Leftover = (Kind, String, Option<String>);
-
-/// Deletes the objects that the cluster owns and that are not in `plan`. Failures are retried in the next reconcile.
-pub(crate) async fn remove(
-    operator: &Operator,
+/// Returns the objects that the cluster owns and that are not in `manifests`.
+pub(super) fn unused(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
-    plan: &[Manifest],
-) {
-    let desired: HashSet<_> = plan.iter().map(|it| (it.kind, it.name.as_str())).collect();
-    let is_unused = |service: &Service| {
-        let owners = service.owner_references().iter();
-        let is_own = owners.into_iter().any(|it| it.controller == Some(true) && it.uid == cluster.uid);
-        is_own
-            && service.metadata.deletion_timestamp.is_none()
-            && !desired.contains(&(Kind::Service, service.name_any().as_str()))
-    };
-    let services = operator.caches.services.filter(is_unused).into_iter();
-    let services = services.map(|service| (Kind::Service, service.name_any(), service.uid()));
-    let uncached = [Kind::Certificate, Kind::TLSRoute, Kind::HTTPRoute];
-    let uncached = observed
-        .objects
-        .keys()
-        .filter(|(kind, name)| uncached.contains(kind) && !desired.contains(&(*kind, name)));
-    let uncached = uncached.filter_map(|(kind, name)| deletable(cluster, observed, (*kind, name.clone())));
-    for (kind, name, uid) in services.chain(controller_leftovers(cluster, observed)).chain(uncached) {
-        let resource = kind.resource();
-        let api: Api<DynamicObject> =
-            Api::namespaced_with(operator.client.clone(), &cluster.key.namespace, &resource);
-        let preconditions = Preconditions { uid, ..Preconditions::default() };
-        let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        match api.delete(&name, &params).await {
-            Ok(_) => {
-                tracing::info!(cluster = %cluster.key, ?kind, name, "deleted unused object")
-            }
-            Err(error) => {
-                tracing::warn!(cluster = %cluster.key, ?kind, name, error = error_message(&error), "cannot delete unused object; will retry");
-            }
+    manifests: &[Manifest],
+) -> Vec<(Kind, ObjectMeta)> {
+    let desired: HashSet<_> = manifests.iter().map(|it| (it.kind, it.name.as_str())).collect();
+    let is_unused = |kind, name: &str| match kind {
+        Kind::Service | Kind::Certificate | Kind::TLSRoute | Kind::HTTPRoute => {
+            !desired.contains(&(kind, name))
         }
+        _ => name == cluster.key.pods(Role::Controller) && cluster.replicas(Role::Controller) == 0,
+    };
+    let unused = observed.objects.iter().filter(|((kind, name), _)| is_unused(*kind, name));
+    let unused = unused.filter_map(|((kind, _), object)| {
+        Some((*kind, serde_json::from_value(object["metadata"].clone()).ok()?))
+    });
+    unused.filter(|(_, metadata)| is_own(cluster, observed, metadata)).collect()
+}
+
+/// Returns true if the cluster owns the object, or if the operator created it and a restore has removed its owner reference.
+fn is_own(cluster: &ValidatedCluster, observed: &ObservedCluster, object: &ObjectMeta) -> bool {
+    match object.owner_references.as_deref().unwrap_or_default() {
+        [] => {
+            let is_applied =
+                object.annotations.as_ref().is_some_and(|it| it.contains_key(APPLIED_ANNOTATION));
+            is_applied && object.name.as_ref().is_some_and(|name| is_generated_name(cluster, observed, name))
+        }
+        owners => owners.iter().any(|owner| owner.controller == Some(true) && owner.uid == cluster.uid),
     }
 }
 
-/// If the cluster no longer has dedicated controllers, returns the objects that they left behind.
-fn controller_leftovers(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Vec<Leftover> {
-    if cluster.replicas(Role::Controller) > 0 {
-        return Vec::new();
-    }
-    let name = cluster.key.pods(Role::Controller);
-    let kinds = [Kind::StatefulSet, Kind::PodDisruptionBudget, Kind::NetworkPolicy, Kind::ConfigMap];
-    kinds.into_iter().filter_map(|kind| deletable(cluster, observed, (kind, name.clone()))).collect()
-}
-
-/// Returns an observed object if the cluster owns it and it is not already being deleted.
-fn deletable(
-    cluster: &ValidatedCluster,
-    observed: &ObservedCluster,
-    object: (Kind, String),
-) -> Option<Leftover> {
-    let metadata = &observed.objects.get(&object)?["metadata"];
-    let is_own = metadata["ownerReferences"].as_array()?.iter().any(|it| it["uid"] == cluster.uid.as_str());
-    let is_deletable = is_own && metadata["deletionTimestamp"].is_null();
-    is_deletable.then(|| (object.0, object.1, metadata["uid"].as_str().map(str::to_owned)))
+/// Returns true if the operator uses this name. A user's copy of a generated object has the same labels and annotations, but
+/// another name.
+fn is_generated_name(cluster: &ValidatedCluster, observed: &ObservedCluster, name: &str) -> bool {
+    let key = &cluster.key;
+    let applied = applied_listeners(key, observed);
+    let listeners = || cluster.listeners.iter().chain(&applied).map(|it| it.name.as_str());
+    let of_node = |role: Role| {
+        let rest = name.strip_prefix(&key.pod(role, "")).unwrap_or_default();
+        let (id, suffix) = rest.split_once('-').unwrap_or((rest, ""));
+        id.parse::<u16>().is_ok() && listeners().chain(["", "quorum"]).any(|it| it == suffix)
+    };
+    let shared = [key.console(), key.pods(Role::Controller), key.headless_service(Role::Controller)];
+    let of_listeners = listeners().flat_map(|it| [key.listener(it), key.external_bootstrap_service(it)]);
+    Role::ALL.into_iter().any(of_node) || of_listeners.chain(shared).any(|it| it == name)
 }

@@ -2,20 +2,20 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{DeleteParams, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use milena_protocol::NodeId;
 use serde_json::json;
 
-use super::ApplyError;
+use super::{ApplyError, Objects};
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::{ObservedCluster, requested_size};
+use crate::cluster::plan::pvcs::{capacity, in_use, phase};
 use crate::cluster::resources::Kind;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::KafkaCluster;
-use crate::names::{ClusterKey, INSTANCE_LABEL, Role};
-use crate::quantity;
-use crate::report::error_message;
+use crate::names::{INSTANCE_LABEL, Role};
+use crate::quantity::{is_less, is_same};
 
 /// Applies `deleteClaims: false` even though the spec is rejected, because the cluster may be deleted before the spec is
 /// corrected. `deleteClaims: true` is never applied from a rejected spec. The next valid spec sets the PVC retention policy
@@ -43,97 +43,70 @@ pub(crate) async fn retain_on_deletion(
     Ok(())
 }
 
-/// Updates the labels, annotations and sizes of the PVCs. Returns the reason if a volume cannot be expanded.
-pub(crate) async fn ensure(
-    client: &Client,
+/// Adds the spec's annotations directly to the PVCs, because a PVC template is immutable. Also removes Argo CD's application
+/// label, because Argo CD deletes a labelled PVC once no cluster owns it.
+pub(crate) async fn update_metadata(
+    objects: Objects<'_>,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
-) -> Option<String> {
-    remove_argo_cd_label(client, &cluster.key, observed).await;
-    annotate(client, cluster, observed).await;
-    expand(client, cluster, observed).await
-}
-
-/// Removes Argo CD's application label from the PVCs, because Argo CD deletes a labelled PVC once no cluster owns it. Failures
-/// are retried in the next reconcile.
-async fn remove_argo_cd_label(client: &Client, key: &ClusterKey, observed: &ObservedCluster) {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
-    let patch = json!({"metadata": {"labels": {INSTANCE_LABEL: null}}});
-    for pvc in observed.pvcs.values().filter(|pvc| pvc.labels().contains_key(INSTANCE_LABEL)) {
-        let name = pvc.name_any();
-        match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            Ok(_) => tracing::info!(cluster = %key, name, "removed the Argo CD label from PVC"),
-            Err(error) => {
-                tracing::warn!(cluster = %key, name, %error, "cannot remove the Argo CD label from PVC")
+) -> Result<(), ApplyError> {
+    let mut result = Ok(());
+    for (((role, _), _), pvc) in &observed.pvcs {
+        let desired = &cluster.storage_of(*role).annotations;
+        let is_annotated = desired.iter().all(|(name, value)| pvc.annotations().get(name) == Some(value));
+        for (is_needed, metadata) in [
+            (pvc.labels().contains_key(INSTANCE_LABEL), json!({"labels": {INSTANCE_LABEL: null}})),
+            (!is_annotated, json!({"annotations": desired})),
+        ] {
+            if is_needed {
+                let patch = json!({"metadata": metadata});
+                result =
+                    result.and(objects.merge(Kind::PersistentVolumeClaim, &pvc.name_any(), &patch).await);
             }
         }
     }
+    result
 }
 
-/// Adds the spec's annotations directly to the PVCs, because a PVC template is immutable. Failures are retried in the next
-/// reconcile.
-async fn annotate(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCluster) {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for (((role, _), _), pvc) in &observed.pvcs {
-        let desired = &cluster.storage_of(*role).annotations;
-        if desired.iter().all(|(name, value)| pvc.annotations().get(name) == Some(value)) {
-            continue;
-        }
-        let name = pvc.name_any();
-        let patch = json!({"metadata": {"annotations": desired}});
-        if let Err(error) = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            tracing::warn!(cluster = %cluster.key, name, error = error_message(&error), "cannot annotate PVC");
+/// Requests the size in the spec for the volumes that are smaller. Returns the first error.
+pub(crate) async fn resize(
+    objects: Objects<'_>,
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+) -> Result<(), ApplyError> {
+    let mut result = Ok(());
+    for ((role, _), pvc) in Vec::from_iter(in_use(cluster, observed)) {
+        let desired = &cluster.storage_of(role).size;
+        if needs_resize(pvc, desired) {
+            let patch = json!({"spec": {"resources": {"requests": {"storage": desired}}}});
+            result = result.and(objects.merge(Kind::PersistentVolumeClaim, &pvc.name_any(), &patch).await);
         }
     }
+    result
 }
 
-/// Expands the PVCs to the size in the spec. Larger PVCs are left unchanged. Returns the first error, if any.
-async fn expand(client: &Client, cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    let mut first_error = None;
-    for (((role, _), _), pvc) in &observed.pvcs {
-        let desired = &cluster.storage_of(*role).size;
-        if !is_smaller(pvc, desired) {
-            continue;
-        }
-        let name = pvc.name_any();
-        let patch = json!({"spec": {"resources": {"requests": {"storage": desired}}}});
-        match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            Ok(_) => tracing::info!(cluster = %cluster.key, name, size = desired, "expanding PVC"),
-            Err(error) => drop(first_error.get_or_insert(error_message(&error))),
-        }
-    }
-    first_error
-}
-
-/// Returns true if the PVC is bound and smaller than `desired`. Kubernetes cannot resize an unbound PVC.
-fn is_smaller(pvc: &PersistentVolumeClaim, desired: &str) -> bool {
-    let is_bound = pvc.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
-    let has = requested_size(pvc).and_then(quantity::bytes);
-    is_bound && has.zip(quantity::bytes(desired)).is_some_and(|(has, wants)| has < wants)
+/// Returns true if the volume is smaller than `desired` and its PVC requests another size. The request may also be larger:
+/// Kubernetes allows lowering the request of a failed expansion, to any size above the volume's.
+fn needs_resize(pvc: &PersistentVolumeClaim, desired: &str) -> bool {
+    let Some(requested) = requested_size(pvc).filter(|_| phase(pvc) == Some("Bound")) else { return false };
+    is_less(capacity(pvc).unwrap_or(requested), desired) && !is_same(requested, desired)
 }
 
 /// Deletes the PVCs of removed nodes. Broker PVCs are deleted only if the spec allows it. Controller PVCs are always deleted:
 /// they hold no user records, and a controller that is added later must never vote with their stale metadata log.
 pub(crate) async fn delete_unused(
-    client: &Client,
+    objects: Objects<'_>,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     view: &ClusterView,
-) {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
+) -> Result<(), ApplyError> {
     for (((role, id), _), pvc) in &observed.pvcs {
         let may_delete = *role == Role::Controller || cluster.delete_claims;
-        let is_deletable = may_delete && pvc.metadata.deletion_timestamp.is_none();
-        if !is_deletable || !is_removed(*role, *id, cluster, observed, view) {
-            continue;
-        }
-        let name = pvc.name_any();
-        match api.delete(&name, &DeleteParams::default()).await {
-            Ok(_) => tracing::info!(cluster = %cluster.key, name, "deleted the PVC of a removed node"),
-            Err(error) => tracing::warn!(cluster = %cluster.key, name, %error, "cannot delete PVC"),
+        if may_delete && is_removed(*role, *id, cluster, observed, view) {
+            objects.delete(Kind::PersistentVolumeClaim, &pvc.metadata).await?;
         }
     }
+    Ok(())
 }
 
 /// Returns true if the node is permanently removed and the cluster has no replicas on it.

@@ -1,75 +1,153 @@
-//! Executes a volume migration by replacing PVCs and recreating StatefulSets. A StatefulSet must be recreated because its PVC
-//! templates are immutable.
+//! Executes a [`PvcPlan`]: recreates StatefulSets, whose PVC templates are immutable, and replaces PVCs.
 
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
-use crate::cluster::observe::{Node, ObservedCluster};
-use crate::cluster::plan::volume_migration::{REPLACED_ANNOTATION, class_of, differs};
-use crate::cluster::validate::ValidatedCluster;
-use crate::report::error_message;
+use super::{ApplyError, Objects};
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::plan::pvcs::{OUTDATED_ANNOTATION, PvcPlan, Replacement, phase};
+use crate::cluster::plan::volume_migration::REPLACED_ANNOTATION;
+use crate::cluster::resources::Kind;
+use crate::cluster::resources::replacement::is_built_from;
 
-/// Sets `REPLACED_ANNOTATION` on the PVCs of a node, then deletes them. Kubernetes keeps the volumes until the pod has stopped.
-pub(crate) async fn replace_pvcs(
-    client: &Client,
-    cluster: &ValidatedCluster,
+const FORBIDDEN: u16 = 403;
+const PVC: Kind = Kind::PersistentVolumeClaim;
+
+/// Deletes StatefulSets and leaves their pods running. The next reconcile creates the StatefulSets again, which adopt the pods.
+pub(crate) async fn recreate_stateful_sets(
+    objects: Objects<'_>,
     observed: &ObservedCluster,
-    node: Node,
-) {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    for pvc in observed.pvcs_of(node).filter(|pvc| pvc.metadata.deletion_timestamp.is_none()) {
-        let name = pvc.name_any();
-        let patch = json!({"metadata": {"uid": pvc.uid(), "annotations": {REPLACED_ANNOTATION: "true"}}});
-        let preconditions = Preconditions { uid: pvc.uid(), ..Preconditions::default() };
-        let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        let result = match api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            Ok(_) => api.delete(&name, &params).await.map(drop),
-            Err(error) => Err(error),
-        };
-        match result {
-            Ok(()) => tracing::info!(cluster = %cluster.key, name, "deleted PVC to change its storage class"),
-            Err(error) => {
-                tracing::warn!(cluster = %cluster.key, name, error = error_message(&error), "cannot delete PVC; will retry");
-            }
-        }
+    plan: &PvcPlan,
+) -> Result<(), ApplyError> {
+    for pvc in &plan.outdated {
+        annotate(objects, pvc, OUTDATED_ANNOTATION).await?;
     }
+    for set in plan.recreate.iter().filter_map(|role| observed.stateful_sets.get(role)) {
+        let params =
+            DeleteParams::orphan().preconditions(Preconditions { uid: set.uid(), resource_version: None });
+        objects.delete_with(Kind::StatefulSet, &set.name_any(), &params).await?;
+    }
+    Ok(())
 }
 
-/// Deletes the StatefulSets whose PVC template has the wrong storage class, and leaves their pods running. The next reconcile
-/// recreates the StatefulSets, which adopt the pods. Returns true if any StatefulSet had the wrong storage class.
-pub(crate) async fn recreate_stateful_sets(
-    client: &Client,
-    cluster: &ValidatedCluster,
+/// Deletes PVCs that hold no needed data. Deleting the pod makes the StatefulSet create the PVC again.
+pub(crate) async fn discard(
+    objects: Objects<'_>,
     observed: &ObservedCluster,
-) -> bool {
-    let api: Api<StatefulSet> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    let mut any_outdated = false;
-    for (role, set) in
-        observed.stateful_sets.iter().filter(|(role, _)| cluster.roles().any(|it| it == **role))
-    {
-        let class = observed.claim_templates(*role).next().map(class_of);
-        if class.is_none_or(|class| !differs(cluster, *role, class)) {
-            continue;
-        }
-        any_outdated = true;
-        let name = set.name_any();
-        let preconditions = Preconditions { uid: set.uid(), ..Preconditions::default() };
-        let params = DeleteParams {
-            preconditions: Some(preconditions),
-            propagation_policy: Some(PropagationPolicy::Orphan),
-            ..DeleteParams::default()
-        };
-        match api.delete(&name, &params).await {
-            Ok(_) => {
-                tracing::info!(cluster = %cluster.key, name, "deleted StatefulSet to recreate it; its pods keep running")
-            }
-            Err(error) => {
-                tracing::warn!(cluster = %cluster.key, name, error = error_message(&error), "cannot delete StatefulSet to change its storage class")
-            }
+    plan: &PvcPlan,
+) -> Result<(), ApplyError> {
+    for (node, pvc) in &plan.discard {
+        // The resource version proves that the PVC has not been bound since it was observed.
+        let unchanged = Preconditions { uid: pvc.uid(), resource_version: pvc.resource_version() };
+        let is_deleted = objects
+            .delete_with(PVC, &pvc.name_any(), &DeleteParams::default().preconditions(unchanged))
+            .await?;
+        if let Some(pod) = observed.pods.get(node).filter(|_| is_deleted) {
+            objects.delete(Kind::Pod, &pod.metadata).await?;
         }
     }
-    any_outdated
+    Ok(())
+}
+
+/// Deletes the replacement PVCs and pods that do not belong to `replacement`. They never hold data.
+pub(crate) async fn delete_unused_replacements(
+    objects: Objects<'_>,
+    observed: &ObservedCluster,
+    replacement: Option<&Replacement>,
+) -> Result<(), ApplyError> {
+    let volumes = replacement.map_or(&[][..], |it| &it.volumes);
+    let mut is_outdated = false;
+    for pvc in &observed.replacement_pvcs {
+        if !volumes.iter().any(|it| is_built_from(&**pvc, &it.manifest)) {
+            objects.delete(PVC, &pvc.metadata).await?;
+            is_outdated = true;
+        }
+    }
+    for pod in &observed.replacement_pods {
+        if is_outdated || !replacement.is_some_and(|it| is_built_from(&**pod, &it.pod)) {
+            objects.delete(Kind::Pod, &pod.metadata).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates the PVCs of a replacement, and then its pod.
+pub(crate) async fn request(
+    objects: Objects<'_>,
+    observed: &ObservedCluster,
+    replacement: &Replacement,
+) -> Result<(), ApplyError> {
+    let existing = &observed.replacement_pvcs;
+    let mut has_pvcs = existing.len() == replacement.volumes.len();
+    for volume in &replacement.volumes {
+        let pvc = existing.iter().find(|pvc| pvc.name_any() == volume.manifest.name);
+        has_pvcs &= pvc.is_some_and(|pvc| is_built_from(&**pvc, &volume.manifest));
+        if pvc.is_none() {
+            objects.create(&volume.manifest).await?;
+        }
+    }
+    if has_pvcs && observed.replacement_pods.is_empty() {
+        objects.create(&replacement.pod).await?;
+    }
+    Ok(())
+}
+
+/// Reserves the bound replacement volumes for the node, and deletes its old PVCs. Kubernetes keeps the old volumes until the
+/// node's pod has stopped.
+pub(crate) async fn replace(objects: Objects<'_>, replacement: &Replacement) -> Result<(), ApplyError> {
+    for volume in &replacement.volumes {
+        let Some(new) = &volume.bound else { continue };
+        let name = new.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default();
+        let is_reserved = reserve(objects.client, name, new, &volume.old).await;
+        if !is_reserved.map_err(|source| ApplyError::failed(Kind::PersistentVolume, name, source))? {
+            // The next reconcile requests another volume.
+            return objects.delete(PVC, &new.metadata).await;
+        }
+        annotate(objects, &volume.old, REPLACED_ANNOTATION).await?;
+        objects.delete(PVC, &volume.old.metadata).await?;
+    }
+    Ok(())
+}
+
+/// Moves the claim on the volume `name` from `new` to the next PVC with the name of `old`. Returns false if `new` has lost the
+/// volume.
+async fn reserve(
+    client: &Client,
+    name: &str,
+    new: &PersistentVolumeClaim,
+    old: &PersistentVolumeClaim,
+) -> Result<bool, kube::Error> {
+    let api = Api::<PersistentVolume>::all(client.clone());
+    let volume = match api.get_opt(name).await {
+        // An operator that is limited to namespaces cannot access volumes. The bound volume then only proves that the storage
+        // class works, and the node gets another one.
+        Err(kube::Error::Api(status)) if status.code == FORBIDDEN => return Ok(phase(new) == Some("Bound")),
+        volume => volume?,
+    };
+    let Some(PersistentVolume { metadata, spec: Some(spec), .. }) = volume else { return Ok(false) };
+    let claim = spec.claim_ref.unwrap_or_default();
+    if claim.uid != new.metadata.uid {
+        return Ok(claim.uid.is_none()
+            && claim.namespace == old.metadata.namespace
+            && claim.name == old.metadata.name);
+    }
+    let patch = json!({
+        "metadata": {"resourceVersion": metadata.resource_version},
+        "spec": {"claimRef": {"name": old.name_any(), "uid": null, "resourceVersion": null}},
+    });
+    api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(|_| true)
+}
+
+async fn annotate(
+    objects: Objects<'_>,
+    pvc: &PersistentVolumeClaim,
+    annotation: &str,
+) -> Result<(), ApplyError> {
+    if pvc.annotations().contains_key(annotation) {
+        return Ok(());
+    }
+    let patch = json!({"metadata": {"uid": pvc.uid(), "annotations": {annotation: "true"}}});
+    objects.merge(PVC, &pvc.name_any(), &patch).await
 }

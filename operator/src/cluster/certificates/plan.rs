@@ -1,23 +1,16 @@
 //! Plans which certificates a cluster needs and when to replace them. This module uses no client or clock, but generates random
 //! keys.
 //!
-//! The progress of a CA rotation is stored in the Secrets. Each step waits until every pod has loaded the result of the previous
-//! step:
-//!
-//! | step | signing CA | trusted CAs |
-//! |---|---|---|
-//! | the new CA is added | old | both |
-//! | the new CA starts signing | new | both |
-//! | the old CA is removed | new | new |
-//!
-//! While both CAs are trusted, nodes also present the new CA cross-signed by the old one. Clients that trust only the old CA
-//! therefore keep working.
+//! [`bundle`] decides which CA signs and which CAs are trusted.
+
+mod bundle;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
+use self::bundle::CaBundle;
+pub(crate) use self::bundle::trusted;
 use super::reports::{self, Reports};
 use crate::ca::{Ca, CaError, Certificate};
 use crate::crd::ClusterCa;
@@ -27,28 +20,18 @@ use crate::names::{ClusterKey, Role};
 pub(crate) type Files = BTreeMap<String, String>;
 /// The Secrets of a cluster by their names.
 pub(crate) type Secrets = BTreeMap<String, Files>;
+/// The subject alternative names for each role. `None` keeps the current names.
+pub(crate) type Pools = BTreeMap<Role, Option<Vec<String>>>;
 
 pub(crate) const CERTIFICATE: &str = "tls.crt";
 pub(crate) const KEY: &str = "tls.key";
 pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
 pub(crate) const CA_KEY: &str = "ca.key";
-/// The next CA, which is already trusted but does not sign yet.
-const NEXT: &str = "next.crt";
-const NEXT_KEY: &str = "next.key";
-/// The previous CAs. `FORMER_UNTIL` holds the time until which they are trusted.
-const FORMER: &str = "former.crt";
-const FORMER_UNTIL: &str = "former-until";
-/// A chain of cross-signed CA certificates that starts with the current CA. Each CA is signed by the CA that it replaced.
-const CROSS_SIGNED: &str = "endorsed.crt";
-/// The CA generation in the spec when the newest CA was created.
-const GENERATION: &str = "generation";
 
 /// Validity of node certificates. They are renewed after two thirds of this time.
 const NODE_DAYS: u32 = 365;
-/// Maximum number of previous CAs that are trusted at the same time.
-const FORMER_MAX: usize = 8;
-/// Minimum time for which a previous CA stays trusted, so that users can get new certificates.
-const OVERLAP_MIN: SignedDuration = SignedDuration::from_secs(15);
+/// A node certificate of a lost CA is replaced this long before it expires, even during the overlap.
+const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_hours(1);
 const END: &str = "-----END CERTIFICATE-----\n";
 
 /// The certificates that a cluster needs.
@@ -56,8 +39,9 @@ const END: &str = "-----END CERTIFICATE-----\n";
 pub(crate) struct DesiredCerts<'a> {
     pub(crate) key: &'a ClusterKey,
     pub(crate) ca: &'a ClusterCa,
-    /// The subject alternative names for each role. `None` keeps the current names.
-    pub(crate) pools: BTreeMap<Role, Option<Vec<String>>>,
+    /// The CA from `clusterCa.secretName`. If that field is set, `None` keeps the current CA.
+    pub(crate) imported_ca: Option<&'a Ca>,
+    pub(crate) pools: Pools,
     /// CA certificates of externally provided certificates, which clients must trust. `None` keeps the current ones.
     pub(crate) provided_cas: Option<&'a str>,
     /// The listeners with externally provided certificates, by their name in the broker config.
@@ -74,6 +58,10 @@ pub(crate) struct CertificatePlan {
     pub(crate) waits_for: Option<String>,
     /// The time at which the next renewal or rotation step is due.
     pub(crate) next_at: Timestamp,
+    /// The time until which clients can load the next CA before it signs.
+    pub(crate) delayed_until: Option<Timestamp>,
+    /// The time until which nodes keep their certificates of a CA whose key is lost.
+    pub(crate) lost_ca_until: Option<Timestamp>,
 }
 
 /// Plans the Secrets. `reports` lists the certificates that the pods have loaded. If it is `None`, steps that depend on the pods
@@ -87,181 +75,48 @@ pub(crate) fn plan(
     let key = desired.key;
     let files = |name: &String| present.get(name).cloned().unwrap_or_default();
     let name = key.ca_secret();
-    let former = desired.pools.keys().filter_map(|role| present.get(&key.pods(*role))?.get(CA_CERTIFICATE));
     let mut ca_bundle = match present.get(&name) {
         Some(files) => CaBundle::read(files)?,
-        None => CaBundle::new(desired, former.max().cloned().unwrap_or_default(), now)?,
+        None => CaBundle::new(desired, now)?,
     };
+    let pools: Vec<_> = desired.pools.keys().filter_map(|role| present.get(&key.pods(*role))).collect();
+    let nodes: Vec<_> =
+        pools.iter().filter_map(|files| Certificate::read(file(files, CERTIFICATE))).collect();
+    let trusted_by_nodes = pools.first().map_or("", |files| file(files, CA_CERTIFICATE));
+    ca_bundle.recover(trusted_by_nodes, &nodes, desired.ca, now);
     let others = match desired.provided_cas {
         Some(others) => others.to_owned(),
-        None => provided_cas(&files(&key.trust_secret()), &ca_bundle.trusted()),
+        None => without(file(&files(&key.trust_secret()), CA_CERTIFICATE), &ca_bundle.trusted_by_clients()),
     };
-    let node_certificates = desired
-        .pools
-        .keys()
-        .filter_map(|role| Certificate::read(present.get(&key.pods(*role))?.get(CERTIFICATE)?));
-    let node_certificates: Vec<_> = node_certificates.collect();
-    let mut waits_for = ca_bundle.advance_rotation(desired, &node_certificates, reports, now)?;
+    let mut waits_for = ca_bundle.advance_rotation(desired, &nodes, reports, now)?;
     let mut secrets = Secrets::new();
     let mut expiries = BTreeMap::from([(name.clone(), ca_bundle.signing.not_after())]);
-    let due_at = ca_bundle.due_at(desired.ca);
-    let mut next_at = ca_bundle.former_until.map_or(due_at, |until| until.min(due_at));
+    let mut next_at = ca_bundle.next_step_at(desired.ca, now);
+    let mut lost_ca_until = None;
     for (role, names) in &desired.pools {
         let (name, former) = (key.pods(*role), files(&key.pods(*role)));
         let pool = pool(&ca_bundle, key, names.as_deref(), &former, reports, now)?;
         waits_for = waits_for.or(pool.waits_for);
-        next_at = next_at.min(pool.renewal_at);
+        next_at = next_at.min(pool.lost_ca_until.unwrap_or(pool.renewal_at));
+        lost_ca_until = lost_ca_until.or(pool.lost_ca_until);
         expiries.insert(name.clone(), pool.not_after);
         secrets.insert(name, pool.files);
     }
     secrets.insert(name, ca_bundle.files());
-    let trusted = ca_bundle.trusted() + &others;
+    let trusted = ca_bundle.trusted_by_clients() + &others;
     secrets.insert(key.trust_secret(), [(CA_CERTIFICATE.to_owned(), trusted)].into());
-    Ok(CertificatePlan { secrets, expiries, waits_for, next_at })
+    let delayed_until = ca_bundle.delayed_until(desired.ca, now);
+    Ok(CertificatePlan { secrets, expiries, waits_for, next_at, delayed_until, lost_ca_until })
 }
 
-/// Returns the certificates in the trust Secret that are not the cluster's own CAs.
-fn provided_cas(present: &Files, own: &str) -> String {
-    let present = present.get(CA_CERTIFICATE).map(String::as_str).unwrap_or_default();
-    present.split_inclusive(END).filter(|certificate| !own.contains(certificate)).collect()
+/// Returns the contents of a file, which are empty if it is missing.
+pub(super) fn file<'a>(files: &'a Files, name: &str) -> &'a str {
+    files.get(name).map(String::as_str).unwrap_or_default()
 }
 
-/// Returns all trusted CA certificates from the files of the CA Secret.
-pub(crate) fn trusted(files: &Files) -> String {
-    [CA_CERTIFICATE, NEXT, FORMER].iter().filter_map(|name| files.get(*name).map(String::as_str)).collect()
-}
-
-/// The contents of the CA Secret.
-#[derive(Debug)]
-struct CaBundle {
-    signing: Ca,
-    next: Option<Ca>,
-    /// The previous CA certificates, in PEM.
-    former: String,
-    former_until: Option<Timestamp>,
-    cross_signed: String,
-    generation: u32,
-}
-
-impl CaBundle {
-    /// Creates a new CA. If the CA Secret was lost, `former` holds the CAs that the nodes already trust.
-    fn new(desired: &DesiredCerts<'_>, former: String, now: Timestamp) -> Result<Self, CaError> {
-        let former_until = (!former.is_empty()).then(|| overlap_end(desired.ca, now));
-        Ok(Self {
-            signing: generate_ca(desired, now)?,
-            next: None,
-            former,
-            former_until,
-            cross_signed: String::new(),
-            generation: desired.ca.generation,
-        })
-    }
-
-    fn read(files: &Files) -> Result<Self, CaError> {
-        let text = |name: &str| files.get(name).map(String::as_str).unwrap_or_default();
-        let next = files.get(NEXT).map(|certificate| Ca::from_pem(certificate, text(NEXT_KEY)));
-        Ok(Self {
-            signing: Ca::from_pem(text(CA_CERTIFICATE), text(CA_KEY))?,
-            next: next.transpose()?,
-            former: text(FORMER).to_owned(),
-            former_until: parse_optional(files, FORMER_UNTIL)?,
-            cross_signed: text(CROSS_SIGNED).to_owned(),
-            generation: parse_optional(files, GENERATION)?.unwrap_or(0),
-        })
-    }
-
-    fn files(&self) -> Files {
-        let next = self.next.as_ref();
-        let files = [
-            (CA_CERTIFICATE, self.signing.certificate().to_owned()),
-            (CA_KEY, self.signing.key()),
-            (NEXT, next.map(|next| next.certificate().to_owned()).unwrap_or_default()),
-            (NEXT_KEY, next.map(Ca::key).unwrap_or_default()),
-            (FORMER, self.former.clone()),
-            (FORMER_UNTIL, self.former_until.map(|until| until.to_string()).unwrap_or_default()),
-            (CROSS_SIGNED, self.cross_signed.clone()),
-            (GENERATION, self.generation.to_string()),
-        ];
-        let files = files.into_iter().filter(|(_, contents)| !contents.is_empty());
-        files.map(|(name, contents)| (name.to_owned(), contents)).collect()
-    }
-
-    fn trusted(&self) -> String {
-        trusted(&self.files())
-    }
-
-    /// Takes the next step of a CA rotation if it is due and safe. Returns the condition that the rotation is waiting for.
-    /// `nodes` holds the current node certificates.
-    fn advance_rotation(
-        &mut self,
-        desired: &DesiredCerts<'_>,
-        nodes: &[Certificate],
-        reports: Option<&Reports>,
-        now: Timestamp,
-    ) -> Result<Option<String>, CaError> {
-        if let Some(next) = self.next.take() {
-            let fingerprint = next.fingerprint();
-            if let Some(pods) = reports::pending_pods(reports, |report| report.trusted.contains(&fingerprint))
-            {
-                self.next = Some(next);
-                return Ok(Some(format!("{pods} to trust the next CA")));
-            }
-            self.activate_next(next, desired.ca, now)?;
-        } else if self.former_until.is_some_and(|until| until <= now) {
-            let is_new = |fingerprint_in_use: &String| {
-                nodes
-                    .iter()
-                    .any(|node| node.fingerprint == *fingerprint_in_use && node.is_signed_by(&self.signing))
-            };
-            if let Some(pods) = reports::pending_pods(reports, |report| report.presented.iter().all(is_new)) {
-                return Ok(Some(format!("{pods} to present a certificate signed by the new CA")));
-            }
-            (self.former, self.former_until, self.cross_signed) = (String::new(), None, String::new());
-        }
-        if now < self.due_at(desired.ca) && desired.ca.generation <= self.generation {
-            return Ok(None);
-        }
-        self.next = Some(generate_ca(desired, now)?);
-        self.generation = desired.ca.generation.max(self.generation);
-        Ok(Some("all pods to trust the next CA".to_owned()))
-    }
-
-    fn activate_next(&mut self, next: Ca, policy: &ClusterCa, now: Timestamp) -> Result<(), CaError> {
-        let cross_signed = [self.signing.cross_sign(&next)?.as_str(), &self.cross_signed].concat();
-        self.cross_signed = cross_signed.split_inclusive(END).take(FORMER_MAX).collect();
-        let former = [self.signing.certificate(), &self.former].concat();
-        self.former = former.split_inclusive(END).take(FORMER_MAX).collect();
-        self.former_until = Some(overlap_end(policy, now));
-        self.signing = next;
-        Ok(())
-    }
-
-    /// Returns the time at which the CA must be renewed. A short-lived CA is kept for at least half of its validity.
-    fn due_at(&self, policy: &ClusterCa) -> Timestamp {
-        let end = self.signing.not_after();
-        let begin = Certificate::read(self.signing.certificate()).map_or(end, |parsed| parsed.not_before);
-        let early = SignedDuration::from_hours(24 * i64::from(policy.renewal_days));
-        end - early.min(begin.duration_until(end) / 2)
-    }
-}
-
-/// Parses a file of the CA Secret. Returns `None` if the file is missing or empty.
-fn parse_optional<T: FromStr>(files: &Files, name: &str) -> Result<Option<T>, CaError> {
-    let text = files.get(name).map(|text| text.trim()).filter(|text| !text.is_empty());
-    let invalid = |_| CaError::Unusable(format!("the entry {name} of its Secret has an invalid value"));
-    text.map(str::parse).transpose().map_err(invalid)
-}
-
-fn generate_ca(desired: &DesiredCerts<'_>, now: Timestamp) -> Result<Ca, CaError> {
-    // The timestamp gives each CA a distinct name.
-    let since = Timestamp::from_second(now.as_second()).unwrap_or(now);
-    Ca::new(&format!("{} {since}", desired.key.name), now, desired.ca.validity_days)
-}
-
-/// Returns the time until which a previous CA stays trusted.
-fn overlap_end(policy: &ClusterCa, now: Timestamp) -> Timestamp {
-    let days = policy.overlap_days.unwrap_or(policy.renewal_days);
-    now.saturating_add(SignedDuration::from_hours(24 * i64::from(days)).max(OVERLAP_MIN)).unwrap_or(now)
+/// Returns the certificates in `pem` that are not in `excluded`.
+fn without(pem: &str, excluded: &str) -> String {
+    pem.split_inclusive(END).filter(|certificate| !excluded.contains(certificate)).collect()
 }
 
 /// The planned certificate Secret for the nodes of one role.
@@ -270,6 +125,7 @@ struct Pool {
     not_after: Timestamp,
     renewal_at: Timestamp,
     waits_for: Option<String>,
+    lost_ca_until: Option<Timestamp>,
 }
 
 /// Plans the node certificate of a role: keeps the current one, or issues a new one if it is due. A node never presents a
@@ -283,45 +139,50 @@ fn pool(
     now: Timestamp,
 ) -> Result<Pool, CaError> {
     let signing = &ca_bundle.signing;
-    let file = |name: &str| present.get(name).map(String::as_str).unwrap_or_default();
-    let current = Certificate::read(file(CERTIFICATE))
-        .filter(|current| current.has_key(file(KEY)) && current.not_after > now);
-    let mut waits_for = None;
-    let is_kept = current.as_ref().is_some_and(|current| {
-        let is_named = names.is_none_or(|names| names.iter().all(|name| current.names.contains(name)));
-        let is_signed = current.is_signed_by(signing);
-        if is_named && is_signed && now < renewal_at(current) {
-            return true;
+    let (chain, private) = (file(present, CERTIFICATE), file(present, KEY));
+    let current = Certificate::read(chain).filter(|current| current.has_key(private));
+    let is_signed = current.as_ref().is_some_and(|current| current.is_signed_by(signing));
+    let (mut waits_for, mut lost_ca_until) = (None, None);
+    let is_kept = match &current {
+        Some(current) if is_signed => {
+            let is_named = names.is_none_or(|names| names.iter().all(|name| current.names.contains(name)));
+            is_named && now < renewal_at(current, signing)
         }
-        let fingerprint = signing.fingerprint();
-        let pods = reports::pending_pods(reports, |report| report.trusted.contains(&fingerprint))
-            .filter(|_| !is_signed);
-        waits_for = pods.map(|pods| format!("{pods} to trust the new CA"));
-        waits_for.is_some()
-    });
-    let (certificate, private) = match current.as_ref().filter(|_| is_kept) {
-        Some(_) => (first(file(CERTIFICATE)).to_owned(), file(KEY).to_owned()),
-        None => {
+        Some(current) if current.not_after > now => {
+            let until = ca_bundle.lost_ca_until().map(|until| until.min(current.not_after - EXPIRY_MARGIN));
+            lost_ca_until = until.filter(|until| now < *until);
+            let fingerprint = signing.fingerprint();
+            let pods = reports::pending_pods(reports, |report| report.trusted.contains(&fingerprint));
+            waits_for = pods.map(|pods| format!("{pods} to trust the new CA"));
+            waits_for.is_some() || lost_ca_until.is_some()
+        }
+        _ => false,
+    };
+    let (chain, private) = match (is_kept, is_signed) {
+        (true, true) => (first(chain).to_owned() + &ca_bundle.presented_chain(), private.to_owned()),
+        (true, false) => (chain.to_owned(), private.to_owned()),
+        (false, _) => {
             let names = names.or(current.as_ref().map(|current| &current.names[..])).unwrap_or_default();
             let issued = signing.issue_to_node(&key.name, names, now, NODE_DAYS)?;
-            (issued.certificate, issued.key)
+            (issued.certificate + &ca_bundle.presented_chain(), issued.key)
         }
     };
-    let parsed = Certificate::read(&certificate);
-    let files = [
-        (CERTIFICATE, certificate + &ca_bundle.cross_signed),
-        (KEY, private),
-        (CA_CERTIFICATE, ca_bundle.trusted()),
-    ];
+    let parsed = Certificate::read(&chain);
+    let files = [(CERTIFICATE, chain), (KEY, private), (CA_CERTIFICATE, ca_bundle.trusted())];
     Ok(Pool {
         files: files.map(|(name, contents)| (name.to_owned(), contents)).into(),
         not_after: parsed.as_ref().map_or(now, |parsed| parsed.not_after),
-        renewal_at: parsed.as_ref().map_or(now, renewal_at),
+        renewal_at: parsed.as_ref().map_or(now, |parsed| renewal_at(parsed, signing)),
         waits_for,
+        lost_ca_until,
     })
 }
 
-fn renewal_at(certificate: &Certificate) -> Timestamp {
+/// Returns the renewal time. A certificate that expires with its CA is not renewed, because a new one would expire then too.
+fn renewal_at(certificate: &Certificate, ca: &Ca) -> Timestamp {
+    if certificate.not_after >= ca.not_after() {
+        return Timestamp::MAX;
+    }
     certificate.not_after - certificate.not_before.duration_until(certificate.not_after) / 3
 }
 

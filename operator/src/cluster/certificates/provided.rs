@@ -1,16 +1,21 @@
 //! Externally provided listener certificates, from a cert-manager issuer or from a Secret that the user manages. The pods mount
-//! these Secrets directly, so renewing a certificate does not involve the operator.
+//! these Secrets directly, so renewing a certificate does not involve the operator. This module also reads the
+//! user's own cluster CA. It modifies none of these Secrets.
 
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use super::plan::{CA_CERTIFICATE, CERTIFICATE, KEY};
+use super::plan::{CA_CERTIFICATE, CA_KEY, CERTIFICATE, KEY, file};
+use crate::ca::{Ca, CaError};
 use crate::cluster::apply::ApplyError;
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::resources::{Kind, set};
 use crate::cluster::validate::ValidatedCluster;
-use crate::crd::{IssuerRef, Listener};
+use crate::crd::{KeyAlgorithm, Listener, ListenerCertificate};
 use crate::names::ClusterKey;
 
 /// The state of the externally provided certificate Secrets.
@@ -20,6 +25,11 @@ pub(crate) struct ProvidedCerts {
     pub(crate) ca_certificates: String,
     /// Describes a missing Secret or file that prevents the pods from starting.
     pub(crate) missing: Option<String>,
+    /// Describes a cert-manager Certificate that is not ready, or whose renewal failed.
+    pub(crate) not_ready: Option<String>,
+    /// The CA from `clusterCa.secretName`, or in `ca_error` the reason why it cannot be used.
+    pub(crate) ca: Option<Ca>,
+    pub(crate) ca_error: Option<String>,
 }
 
 /// Returns the name of a listener's certificate Secret, if the certificate is externally provided.
@@ -28,9 +38,12 @@ pub(crate) fn secret(key: &ClusterKey, listener: &Listener) -> Option<String> {
     Some(certificate.secret_name.clone().unwrap_or_else(|| format!("{}-tls", key.listener(&listener.name))))
 }
 
+/// Reads the provided Secrets. `node_names` are the names that the cluster CA must be able to sign.
 pub(crate) async fn observe(
     client: &Client,
     cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+    node_names: &[String],
 ) -> Result<ProvidedCerts, ApplyError> {
     let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.key.namespace);
     let mut others = ProvidedCerts::default();
@@ -46,20 +59,68 @@ pub(crate) async fn observe(
             others.ca_certificates.push('\n');
         }
     }
+    for listener in &cluster.listeners {
+        let Some(trusted) = listener.trusted_certificate() else { continue };
+        let (name, file) = (&trusted.secret_name, &trusted.certificate);
+        let secret = api.get_opt(name).await.map_err(|source| super::failed(name, source))?;
+        if !secret.and_then(|secret| secret.data).is_some_and(|data| data.contains_key(file)) {
+            others.missing.get_or_insert(format!("the Secret {name} has no {file} yet"));
+        }
+    }
+    let mut listeners = cluster.listeners.iter();
+    others.not_ready = listeners.find_map(|it| not_ready(observed, &cluster.key.listener(&it.name)));
+    if let (Some(missing), Some(not_ready)) = (&mut others.missing, &others.not_ready) {
+        *missing = format!("{missing}; {not_ready}");
+    }
+    if let Some(name) = &cluster.ca.secret_name {
+        let secret = api.get_opt(name).await.map_err(|source| super::failed(name, source))?;
+        match secret.map(|secret| import_ca(&secret, node_names)) {
+            Some(Ok(ca)) => others.ca = Some(ca),
+            Some(Err(error)) => others.ca_error = Some(format!("Secret {name}: {error}")),
+            None => {
+                others.ca_error = Some(format!("the Secret {name} in clusterCa.secretName does not exist"))
+            }
+        }
+    }
     Ok(others)
 }
 
+fn import_ca(secret: &Secret, node_names: &[String]) -> Result<Ca, CaError> {
+    let files = super::files(secret);
+    let join = |names: [&str; 2]| names.map(|name| file(&files, name)).join("\n");
+    Ca::import(&join([CERTIFICATE, CA_CERTIFICATE]), &join([CA_KEY, KEY]), node_names, Timestamp::now())
+}
+
+/// Describes the problem of the Certificate `name`. After a failed renewal `Issuing` is false, while `Ready` stays true until
+/// the certificate expires.
+fn not_ready(observed: &ObservedCluster, name: &str) -> Option<String> {
+    let certificate = observed.objects.get(&(Kind::Certificate, name.to_owned()))?;
+    let conditions = certificate["status"]["conditions"].as_array()?;
+    ["Issuing", "Ready"].into_iter().find_map(|kind| {
+        let condition = conditions.iter().find(|it| it["type"] == kind && it["status"] == "False")?;
+        let message = condition["message"].as_str().unwrap_or_default();
+        Some(format!("the Certificate {name} has {kind}=False: {message}"))
+    })
+}
+
 /// Builds the spec of a cert-manager Certificate.
-pub(crate) fn request(secret: &str, issuer: &IssuerRef, names: &[String]) -> Value {
+pub(crate) fn request(secret: &str, certificate: &ListenerCertificate, names: &[String]) -> Value {
     let (addresses, hosts): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
+    let key = certificate.private_key.unwrap_or_default();
+    let (size, usages) = match key.algorithm {
+        KeyAlgorithm::Ecdsa => (256, json!(["digital signature", "server auth"])),
+        KeyAlgorithm::Rsa => (2048, json!(["digital signature", "key encipherment", "server auth"])),
+    };
     let mut request = json!({"spec": {
         "secretName": secret,
-        "issuerRef": issuer,
-        "privateKey": {"algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always"},
-        "usages": ["digital signature", "server auth"],
+        "issuerRef": certificate.issuer_ref,
+        "privateKey": {"algorithm": key.algorithm, "size": key.size.unwrap_or(size), "rotationPolicy": "Always"},
+        "usages": usages,
     }});
+    set(&mut request["spec"], "commonName", json!(certificate.common_name));
+    set(&mut request["spec"], "subject", json!(certificate.subject));
     for (field, names) in [("dnsNames", hosts), ("ipAddresses", addresses)] {
-        crate::cluster::resources::set(&mut request["spec"], field, json!(names));
+        set(&mut request["spec"], field, json!(names));
     }
     request
 }

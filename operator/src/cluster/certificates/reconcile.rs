@@ -7,8 +7,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
+use super::metadata::{Owner, has_delete_policy};
 use super::names;
-use super::plan::{CertificatePlan, DesiredCerts};
+use super::plan::{CertificatePlan, DesiredCerts, Pools};
 use super::provided::{self, ProvidedCerts};
 use crate::cluster::apply::ApplyError;
 use crate::cluster::observe::ObservedCluster;
@@ -34,6 +35,8 @@ pub(crate) struct CertificatesOutcome {
     pub(crate) requeue_after: Option<Duration>,
     /// Describes a missing Secret or file that prevents the pods from starting with this spec.
     pub(crate) missing: Option<String>,
+    /// The reason and message of a problem with which the cluster is Ready but Degraded.
+    pub(crate) warning: Option<(&'static str, String)>,
     pub(crate) failure: Option<ApplyError>,
 }
 
@@ -45,39 +48,67 @@ pub(crate) async fn reconcile_certificates(
     observed: &ObservedCluster,
     addresses: &Addresses,
 ) -> CertificatesOutcome {
+    let deletes_volumes = cluster.delete_claims && has_delete_policy(observed);
+    let owner = Owner { key: &cluster.key, uid: &cluster.uid, ca: &cluster.ca, deletes_volumes };
+    let updated = owner.update_secrets(operator).await;
     let roles =
         Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0 && cluster.has_certificates(*role));
-    let pools = roles.map(|role| (role, Some(names::for_pool(cluster, role, addresses)))).collect();
-    let ProvidedCerts { ca_certificates, missing } = match provided::observe(&operator.client, cluster).await
-    {
+    let pools: Pools = roles.map(|role| (role, Some(names::for_pool(cluster, role, addresses)))).collect();
+    let outcome = if pools.is_empty() {
+        CertificatesOutcome { status: Some(Vec::new()), ..CertificatesOutcome::default() }
+    } else {
+        issue(operator, cluster, observed, &owner, pools).await
+    };
+    CertificatesOutcome { failure: outcome.failure.or(updated.err()), ..outcome }
+}
+
+async fn issue(
+    operator: &Operator,
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+    owner: &Owner<'_>,
+    pools: Pools,
+) -> CertificatesOutcome {
+    let key = &cluster.key;
+    let node_names: Vec<String> = pools.values().flatten().flatten().cloned().collect();
+    let others = match provided::observe(&operator.client, cluster, observed, &node_names).await {
         Ok(others) => others,
         Err(error) => return CertificatesOutcome { failure: Some(error), ..CertificatesOutcome::default() },
     };
-    let with_others = cluster.listeners.iter().filter(|it| provided::secret(&cluster.key, it).is_some());
+    if others.ca_error.is_some() && !owner.has_secret(operator, &key.ca_secret()) {
+        let requeue_after = Some(POLL_INTERVAL);
+        return CertificatesOutcome {
+            missing: others.ca_error,
+            requeue_after,
+            ..CertificatesOutcome::default()
+        };
+    }
+    let with_others = cluster.listeners.iter().filter(|it| provided::secret(key, it).is_some());
     let desired = DesiredCerts {
-        key: &cluster.key,
+        key,
         ca: &cluster.ca,
+        imported_ca: others.ca.as_ref(),
         pools,
-        provided_cas: Some(&ca_certificates),
+        provided_cas: Some(&others.ca_certificates),
         provided_listeners: with_others.map(|listener| listener_name(&listener.name)).collect(),
     };
-    if desired.pools.is_empty() {
-        return CertificatesOutcome { status: Some(Vec::new()), ..CertificatesOutcome::default() };
-    }
-    match super::ensure_secrets(operator, &desired, &cluster.uid, observed).await {
+    let missing = others.missing.clone();
+    match super::ensure_secrets(operator, &desired, owner, observed).await {
         Ok(certificate_plan) => {
             // Changes to an externally provided Secret trigger no reconcile, so poll for them.
-            let delay = match (&missing, desired.provided_listeners.is_empty()) {
+            let has_provided = !desired.provided_listeners.is_empty() || cluster.ca.secret_name.is_some();
+            let delay = match (&missing, has_provided) {
                 (Some(_), _) => POLL_INTERVAL,
-                (None, true) => requeue_delay(&certificate_plan),
-                (None, false) => requeue_delay(&certificate_plan).min(operator.options.drift_interval),
+                (None, false) => requeue_delay(&certificate_plan),
+                (None, true) => requeue_delay(&certificate_plan).min(operator.options.drift_interval),
             };
-            let status = Some(status(&cluster.key, &certificate_plan));
-            CertificatesOutcome { status, requeue_after: Some(delay), missing, failure: None }
+            let status = Some(status(key, &certificate_plan));
+            let warning = warning(key, &certificate_plan, &others);
+            CertificatesOutcome { status, requeue_after: Some(delay), missing, warning, failure: None }
         }
         Err(error) => {
-            let mut names = desired.pools.keys().map(|role| cluster.key.pods(*role));
-            let lacking = names.find(|name| !owns_secret(operator, &cluster.key, &cluster.uid, name));
+            let mut names = desired.pools.keys().map(|role| key.pods(*role));
+            let lacking = names.find(|name| !owner.has_secret(operator, name));
             let missing =
                 missing.or(lacking.map(|name| format!("the Secret {name} has not been created yet")));
             CertificatesOutcome { missing, failure: Some(error), ..CertificatesOutcome::default() }
@@ -85,13 +116,30 @@ pub(crate) async fn reconcile_certificates(
     }
 }
 
-/// Returns true if the cluster owns a Secret with this name.
-fn owns_secret(operator: &Operator, key: &ClusterKey, uid: &str, name: &str) -> bool {
-    let secret = operator.caches.certificates.get(&key.namespace, name);
-    secret.is_some_and(|secret| secret.owner_references().iter().any(|owner| owner.uid == uid))
+fn warning(
+    key: &ClusterKey,
+    certificate_plan: &CertificatePlan,
+    others: &ProvidedCerts,
+) -> Option<(&'static str, String)> {
+    let lost = certificate_plan.lost_ca_until.map(|until| {
+        format!(
+            "the Secret {} no longer has the CA of the nodes' certificates, so names cannot be added to them; \
+             restore it, or give clients the new ca.crt from {} before {until:.0}",
+            key.ca_secret(),
+            key.trust_secret(),
+        )
+    });
+    [
+        ("CaLost", lost),
+        ("CaNotImported", others.ca_error.clone()),
+        ("CertificateNotReady", others.not_ready.clone()),
+    ]
+    .into_iter()
+    .find_map(|(reason, message)| Some((reason, message?)))
 }
 
-/// Renews the existing certificates without applying changes from the spec. Returns the delay until the next check.
+/// Renews the existing certificates while the spec is rejected, and applies `deleteClaims: false` to the CA.
+/// Returns the delay until the next check.
 pub(crate) async fn renew_existing(
     operator: &Operator,
     cluster: &KafkaCluster,
@@ -99,19 +147,23 @@ pub(crate) async fn renew_existing(
     observed: &ObservedCluster,
 ) -> Result<Duration, ApplyError> {
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let pools = Role::ALL.into_iter().filter(|role| owns_secret(operator, &key, uid, &key.pods(*role)));
+    let deletes_volumes = cluster.spec.delete_claims && has_delete_policy(observed);
+    let owner = Owner { key: &key, uid, ca: &cluster.spec.cluster_ca, deletes_volumes };
+    let updated = owner.update_secrets(operator).await;
+    let pools = Role::ALL.into_iter().filter(|role| owner.has_secret(operator, &key.pods(*role)));
     let desired = DesiredCerts {
         key: &key,
         ca: &cluster.spec.cluster_ca,
+        imported_ca: None,
         pools: pools.map(|role| (role, None)).collect(),
         provided_cas: None,
         provided_listeners: Default::default(),
     };
     if desired.pools.is_empty() {
-        return Ok(REQUEUE_DELAY_MAX);
+        return updated.map(|()| REQUEUE_DELAY_MAX);
     }
-    let certificate_plan = super::ensure_secrets(operator, &desired, uid, observed).await?;
-    Ok(requeue_delay(&certificate_plan))
+    let certificate_plan = super::ensure_secrets(operator, &desired, &owner, observed).await?;
+    updated.map(|()| requeue_delay(&certificate_plan))
 }
 
 fn requeue_delay(certificate_plan: &CertificatePlan) -> Duration {
@@ -124,10 +176,13 @@ fn requeue_delay(certificate_plan: &CertificatePlan) -> Duration {
 
 fn status(key: &ClusterKey, certificate_plan: &CertificatePlan) -> Vec<CertificateStatus> {
     let ca_secret = key.ca_secret();
+    let delay =
+        certificate_plan.delayed_until.map(|until| format!("clients to trust the next CA, until {until:.0}"));
+    let waits_for = delay.or_else(|| certificate_plan.waits_for.clone());
     let status = |(name, expires): (&String, &Timestamp)| CertificateStatus {
         secret_name: name.clone(),
         expires: Time(*expires),
-        waits_for: certificate_plan.waits_for.clone().filter(|_| *name == ca_secret),
+        waits_for: waits_for.clone().filter(|_| *name == ca_secret),
     };
     certificate_plan.expiries.iter().map(status).collect()
 }

@@ -3,48 +3,68 @@
 //!
 //! With `approval: Manual`, the operator waits until an annotation contains the plan id. The id is derived from the desired
 //! state, so an approval covers all steps towards that state and nothing else. Repairs do not wait for approval: objects are
-//! still applied, pods that are not running are replaced, and a voter that lost its metadata log is added again.
+//! restored, pods that are not running are replaced, and a voter that lost its metadata log is added again.
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::nodes::CurrentNodes;
 use super::quorum::surplus_voters;
 use super::roll::{PodView, Roll};
 use super::scale_down;
 use super::scale_up::{Balance, ScalingPlan, Step};
+use super::target::Target;
 use super::volume_migration::VolumeMigration;
-use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::resources::hash_of;
+use crate::cluster::resources::{hash_of, pod_template};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{APPROVED_PLAN, Approval, KafkaCluster, Plan};
 use crate::names::Role;
 
 /// Returns a message if the plan is waiting for approval, or `None` if it may start.
-pub(crate) fn pending_approval(
-    cluster: &ValidatedCluster,
-    resource: &KafkaCluster,
-    observed: &ObservedCluster,
-) -> Option<String> {
-    let id = id(cluster, observed);
+pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaCluster) -> Option<String> {
+    let id = id(cluster);
     let approved = resource.metadata.annotations.as_ref().and_then(|all| all.get(APPROVED_PLAN));
     let waits = resource.spec.approval == Approval::Manual && approved != Some(&id);
     waits.then(|| format!("waiting for the annotation {APPROVED_PLAN}: {id}"))
 }
 
-/// Returns the plan id: a hash of the desired node counts, storage classes, rebalance setting and pod revisions.
-fn id(cluster: &ValidatedCluster, observed: &ObservedCluster) -> String {
-    let revision = |role: &Role| {
-        let set = observed.stateful_sets.get(role)?;
-        set.status.as_ref()?.update_revision.clone()
+/// Returns the plan id: a hash of everything that needs approval.
+fn id(cluster: &ValidatedCluster) -> String {
+    let templates: Vec<_> = pod_templates(cluster).into_values().collect();
+    hash_of(&json!([settings(cluster).map(|(_, value)| value), templates]).to_string())
+}
+
+/// Returns the pod templates that the roles have once the cluster matches its spec, without the cluster id.
+pub(super) fn pod_templates(cluster: &ValidatedCluster) -> BTreeMap<Role, Value> {
+    cluster.roles().map(|role| (role, pod_template(cluster, role, ""))).collect()
+}
+
+/// Returns the fields that need approval even if they restart no pod.
+fn settings(cluster: &ValidatedCluster) -> [(&'static str, Value); 9] {
+    let controllers = cluster.controllers.as_ref();
+    [
+        ("brokers", json!(cluster.brokers)),
+        ("controllers.replicas", json!(cluster.replicas(Role::Controller))),
+        ("storage.storageClassName", json!(cluster.storage.storage_class_name)),
+        ("controllers.storage.storageClassName", json!(controllers.map(|it| &it.storage.storage_class_name))),
+        ("rebalance", json!(cluster.rebalance)),
+        ("listeners", json!(cluster.listeners)),
+        ("authorization", json!(cluster.super_users)),
+        ("console", json!(cluster.console)),
+        ("networkPolicy", json!(cluster.network_policy)),
+    ]
+}
+
+/// Describes how the [`settings`] of two specs differ.
+pub(super) fn changes(old: &ValidatedCluster, new: &ValidatedCluster) -> Vec<String> {
+    let changed = settings(old).into_iter().zip(settings(new)).filter(|(old, new)| old != new);
+    let describe = |(_, (field, value))| match value {
+        Value::Array(_) | Value::Object(_) | Value::Null => format!("change {field}"),
+        value => format!("change {field} to {value}"),
     };
-    let classes = |role| &cluster.storage_of(role).storage_class_name;
-    let roles: BTreeMap<_, _> =
-        cluster.roles().map(|role| (role.as_str(), (revision(&role), classes(role)))).collect();
-    let controllers = cluster.controllers.as_ref().map(|controllers| controllers.replicas);
-    hash_of(&json!([cluster.brokers, controllers, cluster.rebalance, roles]).to_string())
+    changed.map(describe).collect()
 }
 
 /// Postpones the restart of ready pods while the plan is waiting for approval.
@@ -83,14 +103,22 @@ pub(crate) struct Progress<'a> {
 
 /// Lists the pending steps in order, or returns `None` if there are none.
 pub(crate) fn plan(
-    cluster: &ValidatedCluster,
-    observed: &ObservedCluster,
+    target: &Target,
     pods: &[PodView],
     current: CurrentNodes,
     Progress { view, scaling, migration }: Progress<'_>,
 ) -> Option<Plan> {
     let mut steps = Vec::new();
-    let outdated: Vec<_> = pods.iter().filter(|pod| pod.outdated).map(|pod| pod.name.as_str()).collect();
+    let cluster = target.desired();
+    let templates = target.proposed.as_ref().map(|new| [&target.cluster, new].map(pod_templates));
+    let will_change = |role| {
+        templates.as_ref().is_some_and(|[old, new]| new.contains_key(role) && old.get(role) != new.get(role))
+    };
+    let outdated: Vec<_> = pods
+        .iter()
+        .filter(|pod| pod.outdated || will_change(&pod.role))
+        .map(|pod| pod.name.as_str())
+        .collect();
     if !outdated.is_empty() {
         steps.push(format!("restart {}: the spec has changed", outdated.join(", ")));
     }
@@ -125,7 +153,8 @@ pub(crate) fn plan(
     if let VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) = migration {
         steps.push(message.clone());
     }
-    (!steps.is_empty()).then(|| Plan { id: id(cluster, observed), steps })
+    steps.extend(target.proposed.iter().flat_map(|new| changes(&target.cluster, new)));
+    (!steps.is_empty() || target.proposed.is_some()).then(|| Plan { id: id(cluster), steps })
 }
 
 fn quorum_steps(cluster: &ValidatedCluster, view: &ClusterView, current: CurrentNodes) -> Vec<String> {
@@ -157,7 +186,7 @@ mod tests {
 
     fn pending_approval_for(resource: &KafkaCluster) -> Option<String> {
         let cluster = validate(resource, "uid", "image", Layout::for_new_cluster(&[])).unwrap();
-        pending_approval(&cluster, resource, &ObservedCluster::default())
+        pending_approval(&cluster, resource)
     }
 
     #[test]

@@ -3,18 +3,22 @@
 //!
 //! The addresses are stored in a file next to the broker configuration. Brokers reload the file when it changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use k8s_openapi::api::core::v1::Pod;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::{NodeAddress, Pod};
+use serde_json::{Value, json};
 
+use super::routing::Backend;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::resources::Kind;
-use crate::cluster::resources::config::listener_name;
+use crate::cluster::resources::config::{ADDRESSES, listener_name};
 use crate::cluster::validate::ValidatedCluster;
-use crate::crd::{Listener, ListenerType};
+use crate::crd::{Listener, ListenerType, NodeAddressType};
 use crate::names::Role;
+
+/// The address types to try if a node lacks the preferred one. The order is Strimzi's.
+const ADDRESS_TYPES: [&str; 5] = ["ExternalDNS", "ExternalIP", "InternalDNS", "InternalIP", "Hostname"];
 
 /// An address that is advertised to external clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,33 +30,104 @@ pub(crate) struct Address {
     port: i64,
 }
 
-/// External addresses by broker id and listener name. `None` until Kubernetes has assigned the address.
+impl Address {
+    fn reachable_host(&self) -> Option<&str> {
+        self.host.as_deref().or(self.node.as_deref())
+    }
+
+    fn reachable(&self) -> Option<String> {
+        Some(join(self.reachable_host()?, self.port))
+    }
+}
+
+/// The addresses of the external listeners.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Addresses(BTreeMap<(i32, String), Option<Address>>);
+pub(crate) struct Addresses {
+    /// By broker id and listener name. `None` until Kubernetes has assigned the address.
+    brokers: BTreeMap<(i32, String), Option<Address>>,
+    /// The addresses of the bootstrap Services, by listener name.
+    bootstrap: BTreeMap<String, Vec<Address>>,
+    /// Describes each Service that clients cannot reach yet.
+    pub(crate) pending: Vec<String>,
+}
 
 impl Addresses {
     pub(crate) fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Self {
-        let mut addresses = BTreeMap::new();
+        let mut addresses = Self::default();
         for listener in cluster.listeners.iter().filter(|listener| listener.is_external()) {
+            let mut brokers = Vec::new();
             for id in cluster.ids(Role::Broker) {
-                let service = cluster.key.external_service(id, &listener.name);
-                let service = observed.objects.get(&(Kind::Service, service));
-                let node = observed.pods.get(&(Role::Broker, id)).and_then(|pod| node_of(pod));
-                let address = service.and_then(|service| address(listener, id, service, node));
-                addresses.insert((id, listener.name.clone()), address);
+                let address = addresses.read_service(cluster, observed, listener, Backend::Broker(id));
+                let address = address.and_then(|it| addresses.at_node(cluster, observed, listener, id, it));
+                brokers.extend(address.clone());
+                addresses.brokers.insert((id, listener.name.clone()), address);
+            }
+            if listener.service.bootstrap.is_some() {
+                let bootstrap = match addresses.read_service(cluster, observed, listener, Backend::All) {
+                    // A node port is open on every node.
+                    Some(Address { host: None, port, .. }) => {
+                        brokers.into_iter().map(|it| Address { port, ..it }).collect()
+                    }
+                    address => Vec::from_iter(address),
+                };
+                addresses.bootstrap.insert(listener.name.clone(), bootstrap);
             }
         }
-        Self(addresses)
+        addresses
+    }
+
+    fn read_service(
+        &mut self,
+        cluster: &ValidatedCluster,
+        observed: &ObservedCluster,
+        listener: &Listener,
+        backend: Backend,
+    ) -> Option<Address> {
+        let name = backend.external_service(&cluster.key, listener);
+        let service = observed.objects.get(&(Kind::Service, name.clone()));
+        let address = service.and_then(|service| address(listener, backend.host(listener), service));
+        // A host name from the spec leads nowhere until the load balancer exists.
+        let lacks_balancer =
+            listener.kind == ListenerType::LoadBalancer && service.and_then(ingress).is_none();
+        if address.is_none() || lacks_balancer {
+            self.pending.push(format!("Kubernetes has not assigned an address to the Service {name} yet"));
+        }
+        address
+    }
+
+    /// Completes an address that has no host with the address of the broker's Kubernetes node.
+    fn at_node(
+        &mut self,
+        cluster: &ValidatedCluster,
+        observed: &ObservedCluster,
+        listener: &Listener,
+        id: i32,
+        address: Address,
+    ) -> Option<Address> {
+        let preferred = listener.service.preferred_node_port_address_type.filter(|_| address.host.is_none());
+        let Some(preferred) = preferred else {
+            let node = observed.pods.get(&(Role::Broker, id)).and_then(|pod| node_of(pod));
+            return Some(Address { node, ..address });
+        };
+        let node = observed.node_addresses.get(&id);
+        let host = node.and_then(|node| choose(node.as_ref().ok()?, preferred)).or_else(|| {
+            let error =
+                node.and_then(|node| node.as_ref().err()).map_or(String::new(), |error| format!(": {error}"));
+            self.pending.push(format!("the address of the Kubernetes node of broker {id} is unknown{error}"));
+            // A restarting broker usually returns to the same node.
+            advertised_host(cluster, observed, listener, id)
+        })?;
+        Some(Address { host: Some(host), ..address })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.brokers.is_empty()
     }
 
     /// Returns the contents of the address file that brokers read.
     pub(crate) fn file(&self) -> String {
         let mut text = String::new();
-        for ((id, listener), address) in &self.0 {
+        for ((id, listener), address) in &self.brokers {
             let address = address.as_ref().map(|it| join(it.host.as_deref().unwrap_or_default(), it.port));
             let _ = writeln!(text, "{id}.{}={}", listener_name(listener), address.unwrap_or_default());
         }
@@ -62,7 +137,7 @@ impl Addresses {
     /// Returns the comma-separated external addresses of a broker.
     pub(crate) fn for_broker(&self, id: i32) -> String {
         let assigned = self
-            .0
+            .brokers
             .iter()
             .filter(|((broker, _), _)| *broker == id)
             .filter_map(|(_, address)| address.as_ref());
@@ -70,50 +145,64 @@ impl Addresses {
         advertised.collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the names of the Services that have no address yet.
-    pub(crate) fn missing(&self, cluster: &ValidatedCluster) -> Vec<String> {
-        let missing = self.0.iter().filter(|(_, address)| address.is_none());
-        missing.map(|((id, listener), _)| cluster.key.external_service(id, listener)).collect()
-    }
-
     /// Returns the host names and IP addresses, without ports, of one listener or of all listeners.
     pub(crate) fn hosts<'a>(&'a self, listener: Option<&'a str>) -> impl Iterator<Item = String> + 'a {
-        let of_listener = self.0.iter().filter(move |((_, name), _)| listener.is_none_or(|it| it == name));
-        of_listener.filter_map(|(_, address)| {
-            let address = address.as_ref()?;
-            address.host.clone().or_else(|| address.node.clone())
-        })
+        let brokers = self.brokers.iter().map(|((_, name), address)| (name, address.as_slice()));
+        let all = brokers.chain(self.bootstrap.iter().map(|(name, addresses)| (name, addresses.as_slice())));
+        let of_listener = all.filter(move |(name, _)| listener.is_none_or(|it| it == *name));
+        of_listener
+            .flat_map(|(_, addresses)| addresses)
+            .filter_map(|it| it.reachable_host().map(str::to_owned))
     }
 
     /// Returns the addresses of a listener, ordered by broker id.
     pub(crate) fn for_listener(&self, name: &str) -> Vec<String> {
-        let of_listener = self.0.iter().filter(|((_, listener), _)| listener == name);
-        let address = |address: &Address| {
-            Some(join(address.host.as_deref().or(address.node.as_deref())?, address.port))
-        };
-        of_listener.filter_map(|(_, assigned)| address(assigned.as_ref()?)).collect()
+        let of_listener = self.brokers.iter().filter(|((_, listener), _)| listener == name);
+        of_listener.filter_map(|(_, assigned)| assigned.as_ref()?.reachable()).collect()
+    }
+
+    /// Returns the addresses of a listener's bootstrap Service, or `None` if the listener has none.
+    pub(crate) fn bootstrap(&self, name: &str) -> Option<Vec<String>> {
+        let addresses: BTreeSet<_> =
+            self.bootstrap.get(name)?.iter().filter_map(Address::reachable).collect();
+        Some(addresses.into_iter().collect())
     }
 }
 
-fn address(listener: &Listener, id: i32, service: &Value, node: Option<String>) -> Option<Address> {
-    let configured_host = listener.service.host_of(id);
-    match listener.kind {
-        ListenerType::ClusterIP => None,
-        ListenerType::TLSRoute => {
-            let port = listener.gateway.as_ref()?.port.into();
-            Some(Address { host: Some(configured_host?), node: None, port })
-        }
-        ListenerType::NodePort => {
-            let port = service["spec"]["ports"][0]["nodePort"].as_i64()?;
-            Some(Address { host: configured_host, node, port })
-        }
-        ListenerType::LoadBalancer => {
-            let ingress = &service["status"]["loadBalancer"]["ingress"][0];
-            let ingress = ingress["hostname"].as_str().or(ingress["ip"].as_str());
-            let host = configured_host.or_else(|| ingress.map(str::to_owned))?;
-            Some(Address { host: Some(host), node: None, port: listener.port.into() })
-        }
-    }
+/// Returns the address of an external Service. `host` is the host name from the spec.
+fn address(listener: &Listener, host: Option<String>, service: &Value) -> Option<Address> {
+    let (host, port) = match listener.kind {
+        ListenerType::ClusterIP => return None,
+        ListenerType::TLSRoute => (Some(host?), listener.gateway.as_ref()?.port.into()),
+        ListenerType::NodePort => (host, service["spec"]["ports"][0]["nodePort"].as_i64()?),
+        ListenerType::LoadBalancer => (Some(host.or_else(|| ingress(service))?), listener.port.into()),
+    };
+    Some(Address { host, node: None, port })
+}
+
+fn ingress(service: &Value) -> Option<String> {
+    let ingress = &service["status"]["loadBalancer"]["ingress"][0];
+    ingress["hostname"].as_str().or(ingress["ip"].as_str()).map(str::to_owned)
+}
+
+fn choose(addresses: &[NodeAddress], preferred: NodeAddressType) -> Option<String> {
+    let preferred = json!(preferred);
+    let of_type = |kind: &str| addresses.iter().find(|it| it.type_ == kind && !it.address.is_empty());
+    preferred.as_str().into_iter().chain(ADDRESS_TYPES).find_map(of_type).map(|it| it.address.clone())
+}
+
+/// Returns the host of a broker in the existing address file.
+fn advertised_host(
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+    listener: &Listener,
+    id: i32,
+) -> Option<String> {
+    let file =
+        observed.objects.get(&(Kind::ConfigMap, cluster.key.brokers()))?["data"][ADDRESSES].as_str()?;
+    let key = format!("{id}.{}=", listener_name(&listener.name));
+    let (host, _) = file.lines().find_map(|line| line.strip_prefix(&key))?.rsplit_once(':')?;
+    Some(host.trim_matches(['[', ']']).to_owned()).filter(|host| !host.is_empty())
 }
 
 fn node_of(pod: &Pod) -> Option<String> {
@@ -126,8 +215,6 @@ fn join(host: &str, port: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::cluster::validate::layout::Layout;
     use crate::cluster::validate::validate;

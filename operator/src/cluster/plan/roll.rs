@@ -24,7 +24,7 @@ use super::volume_migration;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::resources::{Budget, CONTAINER};
-use crate::names::Role;
+use crate::names::{REVISION_LABEL, Role};
 
 /// The state of a rolling restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,9 +51,6 @@ pub(crate) struct PodView {
     pub(crate) stopping: bool,
 }
 
-/// The pod label in which the StatefulSet controller stores the revision.
-const REVISION_LABEL: &str = "controller-revision-hash";
-
 /// Returns the pods of a cluster. Returns `Err(Roll::Waiting)` if the StatefulSet controller has not observed the newest spec
 /// yet.
 pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
@@ -77,6 +74,16 @@ pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
         })
     };
     Ok(observed.pods.iter().filter_map(view).collect())
+}
+
+/// Treats the running pods as up to date, unless their volumes are being replaced. Returns how many of them were outdated.
+pub(crate) fn defer(pods: &mut [PodView], observed: &ObservedCluster) -> usize {
+    let mut count = 0;
+    for pod in pods.iter_mut().filter(|pod| pod.outdated && pod.running) {
+        pod.outdated = observed.pvcs_of((pod.role, pod.id.0)).any(|pvc| volume_migration::is_replaced(pvc));
+        count += usize::from(!pod.outdated);
+    }
+    count
 }
 
 fn newest_revision(set: &StatefulSet) -> Option<String> {
@@ -204,7 +211,7 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
 }
 
 /// Returns true if the broker container is running, regardless of sidecars. A ready pod always counts as running.
-fn is_running(pod: &Pod) -> bool {
+pub(crate) fn is_running(pod: &Pod) -> bool {
     let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
     let runs = statuses.is_some_and(|all| {
         let broker = all.iter().find(|container| container.name == CONTAINER);

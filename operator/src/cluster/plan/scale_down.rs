@@ -81,7 +81,7 @@ pub(crate) fn plan(
         let message = format!("lowering min.insync.replicas to {in_sync}");
         return Some(ScaleDown::InProgress { step: Some(Step::SetMinInSync(in_sync)), message });
     }
-    let (mut assignments, left) = moves(cluster, view, &leaving);
+    let (assignments, left) = moves(cluster, view, &leaving);
     let names = names(&leaving);
     let cordoned = |on: bool| {
         let disks = view.disks.iter().filter(|(id, disk)| leaving.contains(id) && disk.is_cordoned == on);
@@ -96,10 +96,7 @@ pub(crate) fn plan(
                 message,
             });
         }
-        let moving = view.partitions.iter().filter(|partition| partition.is_moving()).count();
-        while assignments.len() > MOVING_MAX.saturating_sub(moving) {
-            assignments.pop_last();
-        }
+        let assignments = limit_moves(assignments, view);
         let step = (!assignments.is_empty()).then_some(Step::Move(assignments));
         let size = view
             .required_and_free_bytes(&leaving)
@@ -127,6 +124,17 @@ pub(crate) fn plan(
         step,
         message: format!("brokers {names} have no replicas any more and are stopping"),
     })
+}
+
+/// Limits the number of running reassignments. An assignment that replaces a running one adds none. It must not wait, because the
+/// running one never finishes if its target broker is down.
+fn limit_moves(assignments: Assignments, view: &ClusterView) -> Assignments {
+    let moving: BTreeSet<_> =
+        view.partitions.iter().filter(|it| it.is_moving()).map(PartitionView::key).collect();
+    let (mut replacing, new): (Assignments, Assignments) =
+        assignments.into_iter().partition(|(partition, _)| moving.contains(partition));
+    replacing.extend(new.into_iter().take(MOVING_MAX.saturating_sub(moving.len())));
+    replacing
 }
 
 fn names(brokers: &BTreeSet<NodeId>) -> String {

@@ -131,8 +131,14 @@ pub(crate) fn plan(
             // A scale-down normally waits for the rolling restart. In a quorum of two voters neither voter may stop, so the
             // restart cannot finish. A scale-down that removes one of those voters therefore does not wait.
             let removes_voter = quorum::surplus_voters(cluster, view, current).next().is_some();
-            let order =
-                if view.voters.len() == 2 && removes_voter { RollOrder::Any } else { RollOrder::Last };
+            // The restart also waits for every registered broker, so a broker that is down must be removed first.
+            let leaving = scale_down::leaving(cluster, view, current);
+            let is_down = |id| view.brokers[id].fenced && !view.voters.contains_key(id);
+            let order = if view.voters.len() == 2 && removes_voter || leaving.iter().any(is_down) {
+                RollOrder::Any
+            } else {
+                RollOrder::Last
+            };
             return ScalingPlan { step, progress, blocker: None, balance: Balance::Even, order };
         }
     }

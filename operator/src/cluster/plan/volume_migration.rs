@@ -1,5 +1,6 @@
-//! Migrates volumes to another storage class, one node at a time. A node's PVCs are deleted while all other nodes are in sync.
-//! The node restarts with empty volumes and replicates its data from the others before the next node follows.
+//! Migrates volumes to another storage class, one node at a time. A node's PVCs are deleted once their replacements have bound,
+//! and while all other nodes are in sync. The node restarts with empty volumes and replicates its data from the others before the
+//! next node follows.
 
 use std::collections::BTreeSet;
 
@@ -94,12 +95,15 @@ pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Opt
 }
 
 /// Describes the data that would be lost with the volumes of `node`, if any.
-fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
+pub(super) fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
     if view.only_voter() == Some(node) {
         return Some(format!("node {node} is the only one with the cluster's metadata"));
     }
-    let is_only = |replicas: &[NodeId]| replicas == [node];
-    let partitions = view.partitions.iter().filter(|it| is_only(&it.isr) || is_only(&it.replicas));
+    // If a partition is offline, its ISR is empty, and any of its replicas may be the only one with all records.
+    let partitions = view
+        .partitions
+        .iter()
+        .filter(|it| it.replicas.contains(&node) && it.isr.iter().all(|id| *id == node));
     let topics: BTreeSet<_> = partitions.map(|partition| partition.topic.as_str()).collect();
     let named: Vec<_> = topics.iter().take(NAMED_MAX).copied().collect();
     let more = match topics.len().saturating_sub(NAMED_MAX) {

@@ -37,7 +37,7 @@ pub(crate) fn listener_name(name: &str) -> String {
     name.to_ascii_uppercase()
 }
 
-pub(super) fn server_properties(cluster: &ValidatedCluster, role: Role) -> String {
+pub(crate) fn server_properties(cluster: &ValidatedCluster, role: Role) -> String {
     let mut keys = defaults(cluster.sized_for);
     keys.extend(cluster.config.iter().map(|(key, value)| (key.clone(), value.clone())));
     keys.extend(managed_keys(cluster, role));
@@ -64,6 +64,12 @@ pub(super) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32
         quorum.join(","),
         voters.join(",")
     )
+}
+
+/// Reads the output of [`server_properties`] from a ConfigMap.
+pub(crate) fn stored_properties(config_map: &Value) -> Option<&str> {
+    let file = config_map["data"][FILE].as_str()?;
+    Some(file.rfind("controller.quorum.bootstrap.servers=").map_or(file, |end| &file[..end]))
 }
 
 /// Reads the initial voters from a ConfigMap.

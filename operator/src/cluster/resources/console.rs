@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::Kind;
 use super::services::pod_selector;
+use super::{BuildContext, Kind};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::{CONSOLE_PORT, Role};
 
@@ -31,12 +31,14 @@ pub(super) fn variables(cluster: &ValidatedCluster) -> Vec<Value> {
 }
 
 /// Builds the Service and the route. The Service selects one broker, because sessions and graphs are in that broker's memory.
-pub(super) fn objects(cluster: &ValidatedCluster, broker: i32) -> Vec<(Kind, Value)> {
+pub(super) fn objects(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Vec<(Kind, Value)> {
     let Some(console) = &cluster.console else { return Vec::new() };
+    let mut selector = pod_selector(cluster, Role::Broker, context.console_broker);
+    selector.extend(context.routing.console_selector(context.console_broker));
     let service = json!({"spec": {
         "type": "ClusterIP",
         "publishNotReadyAddresses": true,
-        "selector": pod_selector(cluster, Role::Broker, broker),
+        "selector": selector,
         "ports": [{"name": "http", "port": SERVICE_PORT, "targetPort": CONSOLE_PORT, "protocol": "TCP"}],
     }});
     let route = console.route.as_ref().map(|route| {

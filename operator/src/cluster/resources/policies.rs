@@ -2,14 +2,15 @@
 
 use serde_json::{Value, json};
 
+use super::BuildContext;
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::{COMPONENT_LABEL, CONSOLE_PORT, ClusterKey, HTTP_PORT, REPLICATION_PORT, Role};
 
 /// Builds the NetworkPolicy of a role. Client listeners and metrics are open to all sources. Internal listeners are open only to
 /// the cluster's pods and the operator. If the spec disables the policy, the object is still built, but allows all traffic.
-pub(super) fn network(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> Value {
+pub(super) fn network(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
     let ingress = match cluster.network_policy.enabled {
-        true => ingress(cluster, role, operator_namespace),
+        true => ingress(cluster, role, context),
         false => vec![json!({})],
     };
     json!({"spec": {
@@ -19,9 +20,15 @@ pub(super) fn network(cluster: &ValidatedCluster, role: Role, operator_namespace
     }})
 }
 
-fn ingress(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> Vec<Value> {
+fn ingress(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Vec<Value> {
     let mut open: Vec<_> = match role {
-        Role::Broker => cluster.listeners.iter().map(|listener| port(listener.port)).collect(),
+        Role::Broker => cluster
+            .listeners
+            .iter()
+            .map(|listener| listener.port)
+            .chain(context.routing.previous_ports())
+            .map(port)
+            .collect(),
         Role::Controller => Vec::new(),
     };
     open.push(port(HTTP_PORT));
@@ -37,7 +44,7 @@ fn ingress(cluster: &ValidatedCluster, role: Role, operator_namespace: &str) -> 
     ];
     if role == Role::Broker {
         let operator = json!({
-            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": operator_namespace}},
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": context.operator_namespace}},
             "podSelector": {"matchLabels": {COMPONENT_LABEL: "operator"}},
         });
         ingress.push(json!({"from": [operator], "ports": [port(REPLICATION_PORT)]}));

@@ -17,6 +17,7 @@ use crate::names::{MANAGER, Role};
 const CERTIFICATES_DIR: &str = "/etc/milena-certificates";
 /// The listeners that only nodes and the operator connect to.
 const INTERNAL_LISTENERS: [&str; 2] = ["REPLICATION", "CONTROLLER"];
+const OAUTH_LOGIN_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// Returns the value of `listener.security.protocol.map`.
@@ -29,7 +30,8 @@ pub(super) fn protocols(cluster: &ValidatedCluster) -> String {
 }
 
 fn protocol(listener: &Listener) -> &'static str {
-    let uses_sasl = authentication(listener) == Some(AuthenticationType::ScramSha512);
+    let uses_sasl =
+        matches!(authentication(listener), Some(AuthenticationType::ScramSha512 | AuthenticationType::OAuth));
     match (listener.tls, uses_sasl) {
         (false, false) => "PLAINTEXT",
         (true, false) => "SSL",
@@ -77,6 +79,9 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
             Some(AuthenticationType::ScramSha512) => {
                 set(format!("{prefix}.sasl.enabled.mechanisms"), "SCRAM-SHA-512");
             }
+            Some(AuthenticationType::OAuth) => {
+                oauth_keys(listener).iter().for_each(|(key, value)| set(format!("{prefix}.{key}"), value));
+            }
             None => {}
         }
         if provided::secret(&cluster.key, listener).is_some() {
@@ -93,6 +98,26 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
         set("super.users".to_owned(), &users.join(";"));
     }
     keys
+}
+
+/// Returns the config keys of an OAuth listener, without the listener's prefix.
+fn oauth_keys(listener: &Listener) -> Vec<(&'static str, String)> {
+    let Some(oauth) = &listener.authentication else { return Vec::new() };
+    let jaas = oauth.tls_trusted_certificates.first().map(|trusted| {
+        let path = format!("{CERTIFICATES_DIR}-oauth-{}/{}", listener.name, trusted.certificate);
+        format!(
+            "{OAUTH_LOGIN_MODULE} required ssl.truststore.type=\"PEM\" ssl.truststore.location=\"{path}\";"
+        )
+    });
+    let keys = [
+        ("sasl.enabled.mechanisms", Some("OAUTHBEARER".to_owned())),
+        ("sasl.oauthbearer.jwks.endpoint.url", oauth.jwks_endpoint_uri.clone()),
+        ("sasl.oauthbearer.expected.issuer", oauth.valid_issuer_uri.clone()),
+        ("sasl.oauthbearer.expected.audience", Some(oauth.valid_audiences.join(","))),
+        ("sasl.oauthbearer.sub.claim.name", oauth.user_name_claim.clone()),
+        ("oauthbearer.sasl.jaas.config", jaas),
+    ];
+    keys.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
 /// The ConfigMap key and file name of the client configuration in broker pods. That configuration uses the node's certificate, so
@@ -124,6 +149,11 @@ pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Val
         let secret = provided::secret(&cluster.key, listener);
         let name = format!("{VOLUME}-{}", listener.name);
         volumes.extend(secret.map(|secret| volume(&name, secret, &listener_certificate_dir(listener))));
+        if let Some(trusted) = listener.trusted_certificate() {
+            let [name, path] =
+                [VOLUME, CERTIFICATES_DIR].map(|prefix| format!("{prefix}-oauth-{}", listener.name));
+            volumes.push(volume(&name, trusted.secret_name.clone(), &path));
+        }
     }
     volumes
 }
@@ -134,11 +164,11 @@ pub(super) fn cert_manager_certificates(
     addresses: &Addresses,
 ) -> Vec<(String, Value)> {
     let request = |listener: &Listener| {
-        let issuer = listener.certificate.as_ref()?.issuer_ref.as_ref()?;
+        let certificate = listener.certificate.as_ref().filter(|it| it.issuer_ref.is_some())?;
         let secret = provided::secret(&cluster.key, listener)?;
         let names = names::for_listener(cluster, &listener.name, addresses);
         // The names are empty until the load balancers have their addresses.
-        let request = provided::request(&secret, issuer, &names);
+        let request = provided::request(&secret, certificate, &names);
         (!names.is_empty()).then(|| (cluster.key.listener(&listener.name), request))
     };
     cluster.listeners.iter().filter_map(request).collect()

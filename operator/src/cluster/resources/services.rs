@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::Kind;
 use super::stateful_set::set;
+use crate::cluster::plan::routing::{Backend, Routing};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Gateway, Listener, ListenerType};
-use crate::names::{REPLICATION_PORT, Role};
+use crate::names::{POD_NAME_LABEL, REPLICATION_PORT, Role};
 
 /// Builds the headless Service for peer discovery. It includes unready pods, because the quorum must form before any pod is
 /// ready.
@@ -24,24 +26,47 @@ pub(super) fn headless(cluster: &ValidatedCluster, role: Role) -> Value {
     }})
 }
 
-/// Builds the bootstrap Service, which routes each listener to any ready broker.
-pub(super) fn bootstrap(cluster: &ValidatedCluster) -> Value {
-    json!({"spec": {
-        "type": "ClusterIP",
-        "selector": cluster.key.selector(Role::Broker),
-        "ports": client_ports(cluster),
-    }})
-}
-
-/// Builds the Service that gives a broker a stable address. While the broker is not ready, clients get "connection refused"
+/// Builds the Services and routes of the client listeners, each with its kind and name.
+///
+/// Each broker has a Service that gives it a stable address. While the broker is not ready, clients get "connection refused"
 /// immediately. A connection to the address of a deleted pod would instead hang until the client's timeout, long after the broker
 /// is back.
-pub(super) fn broker(cluster: &ValidatedCluster, ordinal: i32) -> Value {
-    json!({"spec": {
-        "type": "ClusterIP",
-        "selector": pod_selector(cluster, Role::Broker, ordinal),
-        "ports": client_ports(cluster),
-    }})
+pub(super) fn for_clients(cluster: &ValidatedCluster, routing: &Routing) -> Vec<(Kind, String, Value)> {
+    let key = &cluster.key;
+    let brokers = || cluster.ids(Role::Broker).map(Backend::Broker);
+    let mut objects =
+        vec![(Kind::Service, key.bootstrap_service(), internal(cluster, routing, Backend::All))];
+    for id in cluster.ids(Role::Broker) {
+        objects.push((Kind::Service, key.broker(id), internal(cluster, routing, Backend::Broker(id))));
+    }
+    for listener in cluster.listeners.iter().filter(|listener| listener.is_external()) {
+        for backend in brokers().chain(listener.service.bootstrap.as_ref().map(|_| Backend::All)) {
+            let name = backend.external_service(key, listener);
+            objects.push((Kind::Service, name.clone(), external(cluster, routing, backend, listener)));
+            let route = listener.gateway.as_ref().map(|gateway| route(&name, backend, listener, gateway));
+            objects.extend(route.map(|route| (Kind::TLSRoute, name, route)));
+        }
+    }
+    objects
+}
+
+fn internal(cluster: &ValidatedCluster, routing: &Routing, backend: Backend) -> Value {
+    let targets = routing.internal(backend, &cluster.listeners);
+    let ports: Vec<_> = targets.ports.iter().map(|(name, number)| port(name, *number)).collect();
+    json!({"spec": {"type": "ClusterIP", "selector": selector(cluster, backend, targets.label), "ports": ports}})
+}
+
+fn selector(
+    cluster: &ValidatedCluster,
+    backend: Backend,
+    label: Option<(String, String)>,
+) -> BTreeMap<String, String> {
+    let mut selector = match backend {
+        Backend::Broker(id) => pod_selector(cluster, Role::Broker, id),
+        Backend::All => cluster.key.selector(Role::Broker),
+    };
+    selector.extend(label);
+    selector
 }
 
 /// Builds the Service that gives a controller a stable address. It includes an unready pod, because the quorum must form before
@@ -55,17 +80,28 @@ pub(super) fn quorum(cluster: &ValidatedCluster, role: Role, id: i32) -> Value {
     }})
 }
 
-/// Builds the Service through which external clients reach one listener of a broker.
-pub(super) fn external(cluster: &ValidatedCluster, id: i32, listener: &Listener) -> Value {
+/// Builds a Service through which external clients reach one listener.
+fn external(cluster: &ValidatedCluster, routing: &Routing, backend: Backend, listener: &Listener) -> Value {
     let options = &listener.service;
-    let host = options.host_of(id).unwrap_or_default();
-    let annotations = options.annotations.iter().map(|(key, value)| (key, value.replace("{host}", &host)));
+    let bootstrap = options.bootstrap.as_ref().filter(|_| backend == Backend::All);
+    let broker = options.brokers.iter().find(|it| backend == Backend::Broker(it.broker));
+    let host = backend.host(listener).unwrap_or_default();
+    let annotations = options.annotations.iter().chain(bootstrap.into_iter().flat_map(|it| &it.annotations));
+    let annotations = annotations.map(|(key, value)| (key, value.replace("{host}", &host)));
+    let targets = routing.external(backend, listener, &backend.external_service(&cluster.key, listener));
+    let mut port = port(&listener.name, listener.port);
+    set(&mut port, "targetPort", json!(targets.ports.first().map(|(_, number)| number)));
+    set(
+        &mut port,
+        "nodePort",
+        json!(broker.map(|it| it.node_port).or(bootstrap.and_then(|it| it.node_port))),
+    );
     let mut service = json!({
         "metadata": {"annotations": annotations.collect::<BTreeMap<_, _>>()},
         "spec": {
             "type": if listener.gateway.is_some() { ListenerType::ClusterIP } else { listener.kind },
-            "selector": pod_selector(cluster, Role::Broker, id),
-            "ports": [port(&listener.name, listener.port)],
+            "selector": selector(cluster, backend, targets.label),
+            "ports": [port],
         },
     });
     let spec = &mut service["spec"];
@@ -75,27 +111,22 @@ pub(super) fn external(cluster: &ValidatedCluster, id: i32, listener: &Listener)
     service
 }
 
-/// Builds the TLSRoute from a Gateway to one listener of a broker. It matches the host name that clients connect to.
-pub(super) fn route(cluster: &ValidatedCluster, id: i32, listener: &Listener, gateway: &Gateway) -> Value {
+/// Builds the TLSRoute from a Gateway to an external Service. It matches the host name that clients connect to.
+fn route(service: &str, backend: Backend, listener: &Listener, gateway: &Gateway) -> Value {
     let mut parent = json!({"name": gateway.name});
     set(&mut parent, "namespace", json!(gateway.namespace));
     set(&mut parent, "sectionName", json!(gateway.section_name));
-    let service = cluster.key.external_service(id, &listener.name);
     json!({"spec": {
         "parentRefs": [parent],
-        "hostnames": [listener.service.host_of(id)],
+        "hostnames": [backend.host(listener)],
         "rules": [{"backendRefs": [{"name": service, "port": listener.port}]}],
     }})
 }
 
 pub(super) fn pod_selector(cluster: &ValidatedCluster, role: Role, id: i32) -> BTreeMap<String, String> {
     let mut selector = cluster.key.selector(role);
-    selector.insert("statefulset.kubernetes.io/pod-name".to_owned(), cluster.key.pod(role, id));
+    selector.insert(POD_NAME_LABEL.to_owned(), cluster.key.pod(role, id));
     selector
-}
-
-fn client_ports(cluster: &ValidatedCluster) -> Vec<Value> {
-    cluster.listeners.iter().map(|listener| port(&listener.name, listener.port)).collect()
 }
 
 fn port(name: &str, number: i32) -> Value {

@@ -7,8 +7,8 @@
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::config::{FILE, listener_name, mount_path};
-use super::{BuildContext, CONTAINER, console, security};
+use super::config::{FILE, listener_name, mount_path, server_properties};
+use super::{BuildContext, CONTAINER, console, hash_of, security};
 use crate::cluster::plan::tls_migration::ENCRYPTION_ANNOTATION;
 use crate::cluster::validate::ValidatedCluster;
 use crate::cluster::validate::layout::CONTROLLER_PORT_ANNOTATION;
@@ -28,17 +28,12 @@ const LINGER_MS: u32 = 1000;
 /// Mount path of the configuration.
 pub(super) const CONFIG_DIR: &str = "/etc/milena";
 /// Pod annotation with a hash of the configuration, so that a configuration change creates a new revision.
-const CONFIG_ANNOTATION: &str = "kafka.milena.dev/config";
+pub(crate) const CONFIG_ANNOTATION: &str = "kafka.milena.dev/config";
 
 /// A reference to the variable that holds the pod's ordinal, which is the node id.
 const NODE_ID: &str = "$(KAFKA_NODE_ID)";
 
-pub(super) fn stateful_set(
-    cluster: &ValidatedCluster,
-    role: Role,
-    context: BuildContext<'_>,
-    config_hash: &str,
-) -> Value {
+pub(super) fn stateful_set(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
     let when_deleted = if cluster.delete_claims { "Delete" } else { "Retain" };
     let mut set = json!({"spec": {
         "replicas": cluster.replicas(role),
@@ -47,10 +42,7 @@ pub(super) fn stateful_set(
         "updateStrategy": {"type": "OnDelete"},
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": when_deleted, "whenScaled": "Retain"},
         "selector": {"matchLabels": cluster.key.selector(role)},
-        "template": {
-            "metadata": pod_metadata(cluster, role, config_hash),
-            "spec": pod(cluster, role, context),
-        },
+        "template": pod_template(cluster, role, context.cluster_id),
     }});
     let storage = cluster.storage_of(role);
     if storage.ephemeral {
@@ -66,6 +58,12 @@ pub(super) fn stateful_set(
     set
 }
 
+/// Builds the pod template of a role. Any change to it restarts the pods.
+pub(crate) fn pod_template(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
+    let config_hash = hash_of(&server_properties(cluster, role));
+    json!({"metadata": pod_metadata(cluster, role, &config_hash), "spec": pod(cluster, role, cluster_id)})
+}
+
 /// Merges the spec's labels and annotations with the operator's. The operator's values take precedence.
 fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Value {
     let mut labels = cluster.template.labels.clone();
@@ -78,7 +76,7 @@ fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Va
     json!({"labels": labels, "annotations": annotations})
 }
 
-fn pod(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
+fn pod(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
     let template = &cluster.template;
     let mut pod = json!({
         "serviceAccountName": cluster.key.brokers(),
@@ -86,7 +84,7 @@ fn pod(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Val
         "enableServiceLinks": false,
         "terminationGracePeriodSeconds": template.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS),
         "securityContext": security_context(cluster),
-        "containers": [container(cluster, role, context)],
+        "containers": [container(cluster, role, cluster_id)],
         "volumes": concat(volumes(cluster, role), &template.volumes),
     });
     set(&mut pod, "priorityClassName", json!(template.priority_class_name));
@@ -132,14 +130,14 @@ fn spread(cluster: &ValidatedCluster, role: Role) -> Value {
     }])
 }
 
-fn container(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
+fn container(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
     let mut container = json!({
         "name": CONTAINER,
         "image": cluster.image,
         "imagePullPolicy": "IfNotPresent",
         "command": ["/usr/bin/milena-broker"],
         "args": [format!("{CONFIG_DIR}/{FILE}")],
-        "env": environment(cluster, role, context),
+        "env": environment(cluster, role, cluster_id),
         "ports": ports(cluster, role),
         "livenessProbe": probe("/livez", 10, 6),
         "readinessProbe": probe("/readyz", 1, 1),
@@ -187,14 +185,14 @@ fn resources(cluster: &ValidatedCluster, role: Role) -> Value {
 }
 
 /// Returns the environment variables, which hold the per-pod settings. Kubernetes substitutes the ordinal into the addresses.
-fn environment(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
+fn environment(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
     let label = |name: &str| json!({"fieldRef": {"apiVersion": "v1", "fieldPath": format!("metadata.labels['{name}']")}});
     let value = |name: &str, value: String| json!({"name": name, "value": value});
     let mut variables = vec![
         json!({"name": "KAFKA_NODE_ID", "valueFrom": label("apps.kubernetes.io/pod-index")}),
         json!({"name": "POD_IP", "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": "status.podIP"}}}),
         value("KAFKA_ADVERTISED_LISTENERS", advertised(cluster, role).join(",")),
-        value("CLUSTER_ID", context.cluster_id.to_owned()),
+        value("CLUSTER_ID", cluster_id.to_owned()),
     ];
     if role == Role::Broker {
         variables.push(json!({"name": "KAFKA_BROKER_RACK", "valueFrom": label(ZONE_LABEL)}));
@@ -213,6 +211,13 @@ fn environment(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>
     }
     variables.push(value("MILENA_HTTP_LISTEN", format!("0.0.0.0:{HTTP_PORT}")));
     variables.push(value("MILENA_LOG_FORMAT", "json".to_owned()));
+    if let Some(audit_log) = &cluster.audit_log {
+        variables.push(value("MILENA_AUDIT_LOG", "stdout".to_owned()));
+        // Kubernetes expands `$(NAME)` in a value, unless the `$` is doubled.
+        let users: Vec<_> =
+            audit_log.excluded_users.iter().map(|user| format!("User:{}", user.replace('$', "$$"))).collect();
+        variables.extend((!users.is_empty()).then(|| value("MILENA_AUDIT_EXCLUDE", users.join(";"))));
+    }
     concat(variables, &cluster.template.env)
 }
 

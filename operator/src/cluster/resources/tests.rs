@@ -39,6 +39,8 @@ fn build_alone(cluster: &ValidatedCluster) -> Vec<Manifest> {
         addresses: &Addresses::new(cluster, &observed),
         budget: Budget { brokers: 1, controllers: 1 },
         console_broker: 0,
+        routing: &Routing::default(),
+        records: &BTreeMap::new(),
         operator_namespace: "milena-system",
     };
     build(cluster, context)
@@ -226,6 +228,8 @@ fn initial_voters_are_cleared_without_restarting_pods() {
         addresses: &Addresses::default(),
         budget: Budget { brokers: 0, controllers: 0 },
         console_broker: 0,
+        routing: &Routing::default(),
+        records: &BTreeMap::new(),
         operator_namespace: "milena-system",
     };
     let built = build(&grown, context);
@@ -379,6 +383,8 @@ fn pvc_template_keeps_its_size() {
         addresses: &Addresses::default(),
         budget: Budget { brokers: 1, controllers: 1 },
         console_broker: 0,
+        routing: &Routing::default(),
+        records: &BTreeMap::new(),
         operator_namespace: "milena-system",
     };
     let set = find(&build(&cluster, context), Kind::StatefulSet, "demo-broker");

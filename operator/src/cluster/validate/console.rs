@@ -27,7 +27,7 @@ fn choose_listener(console: Console, listeners: &[Listener]) -> Result<Console, 
     }
     let authentication = |listener: &Listener| listener.authentication.as_ref().map(|it| it.kind);
     let usable = listeners.iter().filter(|listener| {
-        authentication(listener) != Some(AuthenticationType::Tls)
+        matches!(authentication(listener), None | Some(AuthenticationType::ScramSha512))
             && console.listener.as_ref().is_none_or(|name| *name == listener.name)
     });
     match usable.min_by_key(|listener| (authentication(listener).is_none(), listener.is_external())) {

@@ -34,6 +34,15 @@ fn changed(topic: &KafkaTopic, change: impl FnOnce(&mut KafkaTopic)) -> Arc<Kafk
     Arc::new(topic)
 }
 
+/// Resolves the ownership of topics that have no ownership entries.
+fn resolve_ownership(
+    key: &ClusterKey,
+    cluster: Option<&KafkaCluster>,
+    topics: &[Arc<KafkaTopic>],
+) -> Vec<Ownership> {
+    super::resolve_ownership(key, cluster, topics, |_| None)
+}
+
 fn ownership_of(topic: &Arc<KafkaTopic>) -> Ownership {
     resolve_ownership(&key(), Some(&cluster()), std::slice::from_ref(topic)).remove(0)
 }

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use milena_client::security::TlsSettings;
 
 use super::super::reports::Report;
+use super::bundle::{FORMER_UNTIL, GENERATION};
 use super::*;
 
 const DAY: i64 = 86_400;
@@ -18,6 +19,7 @@ fn at(day: i64) -> Timestamp {
 struct Fixture {
     key: ClusterKey,
     policy: ClusterCa,
+    imported: Option<Ca>,
     names: Vec<String>,
     secrets: Secrets,
 }
@@ -27,6 +29,7 @@ impl Fixture {
         let mut fixture = Self {
             key: ClusterKey::new("ns", "demo"),
             policy: ClusterCa::default(),
+            imported: None,
             names: vec!["demo-broker-0.ns.svc".to_owned()],
             secrets: Secrets::new(),
         };
@@ -41,10 +44,24 @@ impl Fixture {
         certificate_plan.waits_for
     }
 
+    /// Reconciles until no step waits for the pods.
+    fn settle(&mut self, day: i64) {
+        assert!((0..5).any(|_| self.reconcile(day, Some(&reports([&self.loaded(); 2]))).is_none()));
+    }
+
+    /// Sets a new CA of the user that is valid for `days`, and returns it.
+    fn import(&mut self, days: u32) -> Ca {
+        let ca = Ca::new("company", at(0), days).unwrap();
+        self.imported = Some(Ca::import(ca.certificate(), &ca.key(), &self.names, at(0)).unwrap());
+        self.policy.secret_name = Some("company".to_owned());
+        ca
+    }
+
     fn plan(&self, day: i64, reports: Option<&Reports>) -> CertificatePlan {
         let desired = DesiredCerts {
             key: &self.key,
             ca: &self.policy,
+            imported_ca: self.imported.as_ref(),
             pools: [(Role::Broker, Some(self.names.clone()))].into(),
             provided_cas: Some("other"),
             provided_listeners: BTreeSet::new(),
@@ -172,7 +189,13 @@ fn ca_is_replaced_before_it_expires() {
     fixture.reconcile(3621, Some(&reports([&fixture.loaded(); 2])));
     assert_eq!(fixture.ca().not_after(), at(3621 + 3650));
 
-    fixture.policy = ClusterCa { validity_days: 10, renewal_days: 30, generation: 1, overlap_days: Some(0) };
+    fixture.policy = ClusterCa {
+        validity_days: 10,
+        renewal_days: 30,
+        generation: 1,
+        overlap_days: Some(0),
+        ..ClusterCa::default()
+    };
     while fixture.reconcile(3700, Some(&reports([&fixture.loaded(); 2]))).is_some() {}
     assert_eq!(fixture.ca().not_after(), at(3710));
     assert_eq!(
@@ -197,6 +220,12 @@ fn nodes_keep_their_certificates_until_all_trust_a_recreated_ca() {
         Some("b to trust the new CA")
     );
     assert_eq!(fixture.reconcile(1, Some(&reports([&both; 2]))), None);
+    fixture.settle(30);
+    assert_eq!(fixture.node(), node, "clients have the overlap to load the new CA");
+    assert_eq!(fixture.plan(30, None).lost_ca_until, Some(at(31)));
+    fixture.reconcile(31, Some(&reports([&both, &before])));
+    assert_eq!(fixture.node(), node, "one pod does not trust the new CA");
+    fixture.settle(31);
     assert!(fixture.node().is_signed_by(&fixture.ca()));
 }
 
@@ -208,6 +237,7 @@ fn unreadable_ca_is_not_silently_replaced() {
         let desired = DesiredCerts {
             key: &fixture.key,
             ca: &fixture.policy,
+            imported_ca: None,
             pools: BTreeMap::new(),
             provided_cas: None,
             provided_listeners: BTreeSet::new(),
@@ -215,4 +245,46 @@ fn unreadable_ca_is_not_silently_replaced() {
         let result = plan(&desired, &fixture.secrets, None, at(1));
         assert!(matches!(result, Err(CaError::Unusable(_))), "{file}");
     }
+}
+
+#[test]
+fn imported_ca_signs_after_clients_had_the_overlap_to_load_it() {
+    let mut fixture = Fixture::new();
+    let (node, ca) = (fixture.node(), fixture.import(1000));
+    for day in [0, 29] {
+        fixture.settle(day);
+        assert_eq!(fixture.node(), node);
+        assert!(fixture.file("demo-ca-cert", CA_CERTIFICATE).contains(ca.certificate()));
+    }
+    fixture.settle(30);
+    assert!(fixture.node().is_signed_by(&ca));
+    assert_eq!(fixture.loaded().trusted.len(), 2);
+    fixture.settle(60);
+    assert_eq!(fixture.loaded().trusted, [ca.fingerprint()].into());
+}
+
+#[test]
+fn reverting_the_spec_cancels_an_import() {
+    let mut fixture = Fixture::new();
+    let before = fixture.secrets.clone();
+    fixture.import(1000);
+    fixture.settle(0);
+    (fixture.imported, fixture.policy) = (None, ClusterCa::default());
+    fixture.settle(1);
+    assert_eq!(fixture.secrets, before);
+}
+
+#[test]
+fn expired_imported_ca_causes_no_writes_and_can_be_replaced() {
+    let mut fixture = Fixture::new();
+    fixture.secrets.clear();
+    fixture.import(10);
+    fixture.reconcile(0, None);
+    for day in [9, 11] {
+        assert_eq!(fixture.plan(day, None).secrets, fixture.secrets);
+    }
+    let next = fixture.import(1000);
+    fixture.reconcile(11, None);
+    fixture.reconcile(11, None);
+    assert!(fixture.node().is_signed_by(&next));
 }

@@ -1,0 +1,86 @@
+//! Applies all objects of a cluster. A rejected object holds back only the objects that depend on it.
+//!
+//! | object | waits for |
+//! |---|---|
+//! | a route | its Service |
+//! | the ConfigMaps | the certificates; and the existing Services, if the listeners change |
+//! | the StatefulSets | the ConfigMaps, the ServiceAccount, and the creation of the NetworkPolicies |
+
+use super::{ApplyError, Objects, apply, prune};
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::resources::{Kind, Manifest};
+use crate::cluster::validate::ValidatedCluster;
+use crate::operator::Operator;
+
+/// The conditions under which the pods may change.
+#[derive(Clone, Copy)]
+pub(crate) struct PodChange {
+    /// False if new pods would fail to start because a certificate is missing.
+    pub(crate) can_start: bool,
+    /// True if a Service that is out of date could lead to another listener afterwards.
+    pub(crate) changes_listeners: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct AppliedObjects {
+    /// True if a StatefulSet has just changed, or could not be updated. The planned restarts and scaling steps must then wait.
+    pub(crate) are_pods_pending: bool,
+    pub(crate) failures: Vec<ApplyError>,
+}
+
+/// Applies every object that differs from its manifest, and deletes the unused ones.
+pub(crate) async fn apply_all(
+    operator: &Operator,
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+    manifests: &[Manifest],
+    change: PodChange,
+) -> AppliedObjects {
+    let cached = |manifest: &Manifest| observed.objects.get(&(manifest.kind, manifest.name.clone()));
+    let apply =
+        |manifest| apply(&operator.client, &cluster.key, manifest, cached(manifest), &operator.apply_tracker);
+    let mut result = AppliedObjects::default();
+    let mut is_blocked = false;
+    let mut failed_services = Vec::new();
+    for manifest in manifests {
+        let is_route = matches!(manifest.kind, Kind::TLSRoute | Kind::HTTPRoute);
+        if matches!(manifest.kind, Kind::ConfigMap | Kind::StatefulSet)
+            || is_route && failed_services.contains(&&manifest.name)
+        {
+            continue;
+        }
+        let Err(error) = apply(manifest).await else { continue };
+        is_blocked |= match manifest.kind {
+            Kind::ServiceAccount | Kind::NetworkPolicy => cached(manifest).is_none(),
+            Kind::Service => change.changes_listeners && cached(manifest).is_some(),
+            _ => false,
+        };
+        failed_services.extend((manifest.kind == Kind::Service).then_some(&manifest.name));
+        let is_final = error.is_namespace_terminating();
+        result.failures.push(error);
+        if is_final {
+            return AppliedObjects { are_pods_pending: true, ..result };
+        }
+    }
+    let objects = Objects { client: &operator.client, namespace: &cluster.key.namespace };
+    for (kind, metadata) in prune::unused(cluster, observed, manifests) {
+        result.failures.extend(objects.delete(kind, &metadata).await.err());
+        // A load balancer can keep forwarding until its Service is gone.
+        is_blocked |= kind == Kind::Service && change.changes_listeners;
+    }
+    let of_kind = |kind| manifests.iter().filter(move |manifest| manifest.kind == kind && change.can_start);
+    for manifest in Vec::from_iter(of_kind(Kind::ConfigMap).chain(of_kind(Kind::StatefulSet))) {
+        if is_blocked {
+            break;
+        }
+        match apply(manifest).await {
+            Ok(is_written) => result.are_pods_pending |= is_written && manifest.kind == Kind::StatefulSet,
+            Err(error) => {
+                result.failures.push(error);
+                is_blocked = true;
+            }
+        }
+    }
+    result.are_pods_pending |= is_blocked;
+    result
+}

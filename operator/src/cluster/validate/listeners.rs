@@ -1,0 +1,79 @@
+//! Validates the client listeners of a spec. This module does no I/O.
+
+use super::layout::Layout;
+use super::{ValidationError, security};
+use crate::crd::{Listener, ListenerType};
+use crate::names::ClusterKey;
+
+/// The listener that is used if the spec lists none.
+const DEFAULT_LISTENER: (&str, i32) = ("plain", 9092);
+const RESERVED_LISTENERS: [&str; 3] = ["controller", "replication", "http"];
+const SERVICE_NAME_MAX: usize = 63;
+/// The name suffix of the controllers' Services.
+const QUORUM: &str = "quorum";
+
+pub(super) fn listeners(listeners: &[Listener], layout: Layout) -> Result<Vec<Listener>, ValidationError> {
+    let reject = |text: String| Err(ValidationError::InvalidListener(text));
+    for (index, listener) in listeners.iter().enumerate() {
+        if RESERVED_LISTENERS.contains(&listener.name.as_str()) {
+            return reject(format!("{} is reserved for the operator", listener.name));
+        }
+        if layout.reserved_ports().contains(&listener.port) {
+            return reject(format!(
+                "port {} of {} is reserved for the operator",
+                listener.port, listener.name
+            ));
+        }
+        if listener.is_external() && listener.name == QUORUM {
+            return reject(format!("{QUORUM} is reserved for the names of the operator's Services"));
+        }
+        security::check_listener(listener)?;
+        let earlier = &listeners[..index];
+        if let Some(other) =
+            earlier.iter().find(|other| other.port == listener.port || other.name == listener.name)
+        {
+            return reject(format!(
+                "{} and {} must have different names and ports",
+                other.name, listener.name
+            ));
+        }
+    }
+    if listeners.is_empty() {
+        let (name, port) = DEFAULT_LISTENER;
+        return Ok(vec![Listener { name: name.to_owned(), port, ..Listener::default() }]);
+    }
+    Ok(listeners.to_vec())
+}
+
+/// Checks the names and settings of an external listener's Services.
+pub(super) fn check_services(
+    key: &ClusterKey,
+    brokers: i32,
+    listener: &Listener,
+) -> Result<(), ValidationError> {
+    let reject = |text: String| Err(ValidationError::InvalidListener(text));
+    let (name, service) = (&listener.name, &listener.service);
+    let bootstrap = service.bootstrap.as_ref();
+    let names = [
+        Some(key.external_service(brokers - 1, name)),
+        bootstrap.map(|_| key.external_bootstrap_service(name)),
+    ];
+    if let Some(long) = names.iter().flatten().find(|it| it.len() > SERVICE_NAME_MAX) {
+        return reject(format!("{long} is too long for a Service: give {name} a shorter name"));
+    }
+    let has_node_ports = !service.brokers.is_empty() || bootstrap.is_some_and(|it| it.node_port.is_some());
+    match listener.kind {
+        ListenerType::TLSRoute if has_node_ports => {
+            reject(format!("{name} is a TLSRoute, so it has no node ports"))
+        }
+        ListenerType::TLSRoute if bootstrap.is_some_and(|it| it.host.is_none()) => {
+            reject(format!("{name} is a TLSRoute, so service.bootstrap needs a host"))
+        }
+        ListenerType::TLSRoute | ListenerType::LoadBalancer
+            if service.preferred_node_port_address_type.is_some() =>
+        {
+            reject(format!("{name} needs type NodePort for preferredNodePortAddressType"))
+        }
+        _ => Ok(()),
+    }
+}

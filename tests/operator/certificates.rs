@@ -1,0 +1,316 @@
+//! Tests the lifetime and metadata of a cluster's Secrets, CAs that the user provides, and cert-manager Certificates.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use kube::ResourceExt;
+use kube::core::DynamicObject;
+use milena_client::security::Tls;
+use milena_client::{Admin, Options, Security};
+use milena_tests::ca::TestCa;
+use serde_json::{Value, json};
+
+use crate::api::until;
+use crate::fixture::Fixture;
+use crate::kubelet::{Kubelet, Network, text};
+use crate::security::{BROKERS, PORT, client, define, pods, secured, settings, topic, under_load};
+
+const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
+const CA_SECRETS: [&str; 2] = ["demo-ca", "demo-ca-cert"];
+const SECRETS: [&str; 3] = ["demo-ca", "demo-ca-cert", "demo-broker"];
+
+/// Applies a cluster with one broker and the other fields of `spec`.
+async fn apply_single(fixture: &Fixture, name: &str, mut spec: Value) -> Result<DynamicObject> {
+    spec["brokers"] = json!(1);
+    spec["storage"] = json!({"size": "1Gi"});
+    Ok(fixture.apply("KafkaCluster", name, json!({"spec": spec})).await?)
+}
+
+async fn file(fixture: &Fixture, secret: &str, name: &str) -> Result<String> {
+    text(&fixture.await_object("Secret", secret).await, name)
+}
+
+async fn await_secrets(
+    fixture: &Fixture,
+    names: &[&str],
+    what: &str,
+    holds: impl Fn(&DynamicObject) -> bool,
+) {
+    for name in names {
+        let probe = || async { holds(&fixture.get("Secret", name).await?).then_some(()) };
+        until(&format!("{name} {what}"), probe).await;
+    }
+}
+
+fn is_owned(secret: &DynamicObject) -> bool {
+    !secret.owner_references().is_empty()
+}
+
+fn is_retained(secret: &DynamicObject) -> bool {
+    !is_owned(secret) && !secret.labels().contains_key(INSTANCE_LABEL)
+}
+
+/// Runs a shell script in `dir`.
+fn run(dir: &Path, script: &str) -> Result<()> {
+    let output = Command::new("sh").args(["-ec", script]).current_dir(dir).output()?;
+    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+#[tokio::test]
+async fn ca_lives_as_long_as_the_volumes() -> Result<()> {
+    let fixture = Fixture::new("ca-kept").await?;
+    let _operator = fixture.operator(None)?;
+    apply_single(&fixture, "demo", json!({})).await?;
+    let owners = fixture.await_object("StatefulSet", "demo-broker").await.metadata.owner_references;
+    let ca = file(&fixture, "demo-ca", "ca.crt").await?;
+    for name in CA_SECRETS {
+        assert!(is_retained(&fixture.await_object("Secret", name).await), "{name}");
+        // Earlier operators created the Secrets with this metadata.
+        let earlier = json!({"metadata": {"ownerReferences": owners, "labels": {INSTANCE_LABEL: "demo"}}});
+        fixture.merge("Secret", name, earlier).await?;
+    }
+    await_secrets(&fixture, &CA_SECRETS, "is retained", is_retained).await;
+    fixture.delete("KafkaCluster", "demo").await?;
+    fixture.await_gone("Secret", "demo-broker").await;
+    fixture.await_gone("StatefulSet", "demo-broker").await;
+
+    apply_single(&fixture, "demo", json!({"deleteClaims": true})).await?;
+    assert_eq!(file(&fixture, "demo-broker", "ca.crt").await?, ca);
+    await_secrets(&fixture, &CA_SECRETS, "is owned", is_owned).await;
+    fixture.delete("KafkaCluster", "demo").await?;
+    fixture.await_gone("Secret", "demo-ca").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn rejected_spec_can_retain_the_ca_but_cannot_delete_it() -> Result<()> {
+    let fixture = Fixture::new("ca-rejected").await?;
+    let _operator = fixture.operator(None)?;
+    apply_single(&fixture, "demo", json!({"deleteClaims": true})).await?;
+    await_secrets(&fixture, &CA_SECRETS, "is owned", is_owned).await;
+    for delete_claims in [false, true] {
+        let spec = json!({"deleteClaims": delete_claims, "config": {"node.id": 7}});
+        apply_single(&fixture, "demo", spec).await?;
+        fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "OperatorOwnedKey")).await;
+        await_secrets(&fixture, &CA_SECRETS, "is retained", is_retained).await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn secrets_without_owner_references_are_adopted() -> Result<()> {
+    let fixture = Fixture::new("ca-adopted").await?;
+    let _operator = fixture.operator(None)?;
+    apply_single(&fixture, "demo", json!({"deleteClaims": true})).await?;
+    await_secrets(&fixture, &SECRETS, "is owned", is_owned).await;
+    for name in SECRETS {
+        let before = fixture.merge("Secret", name, json!({"metadata": {"ownerReferences": null}})).await?;
+        await_secrets(&fixture, &[name], "is adopted", is_owned).await;
+        assert_eq!(fixture.await_object("Secret", name).await.data, before.data);
+    }
+
+    // This Secret has the name that the cluster needs, but the labels of another cluster.
+    let labels = fixture.await_object("Secret", "demo-broker").await.metadata.labels;
+    let foreign = fixture.apply("Secret", "other-broker", json!({"metadata": {"labels": labels}})).await?;
+    apply_single(&fixture, "other", json!({})).await?;
+    fixture.await_condition("KafkaCluster", "other", ("Degraded", "True", "ObjectConflict")).await;
+    assert_eq!(fixture.await_object("Secret", "other-broker").await.metadata, foreign.metadata);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_keep_working_when_the_ca_secret_is_deleted_and_restored() -> Result<()> {
+    let (fixture, network) = (Fixture::new("ca-lost").await?, Network::new());
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", secured(network)).await?;
+    let kubelet = Kubelet::start(&fixture, network)?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let addresses = vec![kubelet.broker(0, PORT)];
+    let earlier = client(&fixture, "root", addresses.clone()).await?;
+    let backup = fixture.await_object("Secret", "demo-ca").await;
+    let node = file(&fixture, "demo-broker", "tls.crt").await?;
+
+    fixture.delete("Secret", "demo-ca").await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "CaLost")).await;
+    let interim = file(&fixture, "demo-ca", "ca.crt").await?;
+    let later = client(&fixture, "root", addresses).await?;
+    until("the new CA is trusted", || async { later.list_topics().await.ok() }).await;
+    earlier.list_topics().await?;
+
+    fixture.merge("Secret", "demo-ca", json!({"data": backup.data["data"]})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "False", "AsExpected")).await;
+    let both = text(&backup, "ca.crt")? + &interim;
+    await_secrets(&fixture, &["demo-broker"], "has both CAs", |it| {
+        text(it, "ca.crt").is_ok_and(|it| it == both)
+    })
+    .await;
+    assert_eq!(file(&fixture, "demo-broker", "tls.crt").await?, node);
+    topic(&fixture).await
+}
+
+#[tokio::test]
+async fn intermediate_cas_with_common_key_formats_are_imported() -> Result<()> {
+    let (fixture, dir) = (Fixture::new("ca-formats").await?, tempfile::tempdir()?);
+    let _operator = fixture.operator(None)?;
+    let dir = dir.path();
+    let read = |name: &str| fs::read_to_string(dir.join(name));
+    run(dir, "openssl req -x509 -newkey rsa:2048 -nodes -keyout root.key -out root.crt -subj /CN=root")?;
+    for (name, generate) in [
+        ("pkcs1", "genrsa -traditional 2048"),
+        ("sec1", "ecparam -genkey -name secp384r1"),
+        ("pkcs8", "genpkey -algorithm RSA"),
+    ] {
+        run(dir, &format!("openssl {generate} > own.key"))?;
+        run(
+            dir,
+            "openssl req -x509 -key own.key -CA root.crt -CAkey root.key -out own.crt -subj /C=DE/O=Shop",
+        )?;
+        let (own, key, root) = (read("own.crt")?, read("own.key")?, read("root.crt")?);
+        let chain = format!("{own}{root}");
+        let files = match name {
+            "pkcs1" => json!({"tls.crt": own, "tls.key": key, "ca.crt": root}),
+            "sec1" => json!({"tls.crt": chain.trim(), "tls.key": key}),
+            _ => json!({"ca.crt": format!("{root}{own}").replace('\n', "\r\n"), "ca.key": key}),
+        };
+        let provided = fixture.apply("Secret", name, json!({"stringData": files})).await?;
+        apply_single(&fixture, name, json!({"clusterCa": {"secretName": name}})).await?;
+        let node = fixture.await_object("Secret", &format!("{name}-broker")).await;
+        assert_eq!(text(&node, "ca.crt")?, own, "nodes do not trust other certificates of the root CA");
+        assert_eq!(file(&fixture, &format!("{name}-ca-cert"), "ca.crt").await?, chain);
+        fs::write(dir.join("node.crt"), text(&node, "tls.crt")?)?;
+        run(dir, "openssl verify -purpose sslserver -CAfile root.crt -untrusted node.crt node.crt")?;
+        assert_eq!(fixture.await_object("Secret", name).await.metadata, provided.metadata);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn unusable_ca_is_reported_and_none_is_generated() -> Result<()> {
+    let (fixture, dir) = (Fixture::new("ca-unusable").await?, tempfile::tempdir()?);
+    let _operator = fixture.operator(None)?;
+    let read = |name: &str| fs::read_to_string(dir.path().join(name));
+    for (name, options, expected) in [
+        ("leaf", "-nodes -subj /CN=a -addext keyUsage=digitalSignature", "keyCertSign"),
+        ("encrypted", "-passout pass:secret -subj /CN=a", "its private key"),
+        ("repeated", "-nodes -subj /DC=org/DC=example/CN=a", "repeats an attribute"),
+        ("limited", "-nodes -subj /CN=a -addext 'nameConstraints=permitted;DNS:a.org'", "would not trust"),
+    ] {
+        run(dir.path(), &format!("openssl req -x509 -newkey rsa:2048 -keyout key -out crt {options}"))?;
+        let (certificate, key) = (read("crt")?, read("key")?);
+        fixture.apply("Secret", name, json!({"stringData": {"ca.crt": certificate, "ca.key": key}})).await?;
+        apply_single(&fixture, "demo", json!({"clusterCa": {"secretName": name}})).await?;
+        let message =
+            fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
+        assert!(message.contains(expected), "{message}");
+        assert!(fixture.get("Secret", "demo-ca").await.is_none());
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn imported_ca_is_replaced_under_load() -> Result<()> {
+    let (fixture, network) = (Fixture::new("ca-own").await?, Network::new());
+    let _operator = fixture.operator(None)?;
+    let secret = |ca: &TestCa| json!({"stringData": {"ca.crt": ca.certificate, "ca.key": ca.key()}});
+    let (first, second) = (TestCa::new("first")?, TestCa::new("second")?);
+    fixture.apply("Secret", "company", secret(&first)).await?;
+    let mut spec = secured(network);
+    spec["spec"]["clusterCa"] = json!({"secretName": "company", "overlapDays": 0});
+    fixture.apply("KafkaCluster", "demo", spec).await?;
+    let kubelet = Kubelet::start(&fixture, network)?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    topic(&fixture).await?;
+    let addresses: Vec<_> = (0..BROKERS).map(|id| kubelet.broker(id, PORT)).collect();
+    let tls = Tls::new(&settings(&fixture, "root").await?)?;
+    let security = Security { tls: Some(tls.clone()), login: None };
+    let before = pods(&fixture).await;
+    let steps = async {
+        fixture.delete("Secret", "company").await?;
+        fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "CaNotImported")).await;
+        assert_eq!(file(&fixture, "demo-ca-cert", "ca.crt").await?, first.certificate);
+        fixture.apply("Secret", "company", secret(&second)).await?;
+        until("only the second CA is trusted", || async {
+            tls.replace(&settings(&fixture, "root").await.ok()?).ok()?;
+            (file(&fixture, "demo-ca-cert", "ca.crt").await.ok()? == second.certificate).then_some(())
+        })
+        .await;
+        Ok(())
+    };
+    under_load(Admin::new(addresses.clone(), Options { security, ..Options::default() }), steps).await?;
+    client(&fixture, "root", addresses).await?.list_topics().await?;
+    assert_eq!(pods(&fixture).await, before, "no pod has restarted");
+    Ok(())
+}
+
+#[tokio::test]
+async fn secret_templates_are_applied_and_removed() -> Result<()> {
+    let fixture = Fixture::new("ca-labels").await?;
+    let _operator = fixture.operator(None)?;
+    let templates = json!({
+        "secretTemplate": {"labels": {"team": "shop", "kafka.milena.dev/cluster": "other"}},
+        "caCertTemplate": {"annotations": {"replicate": "true"}},
+    });
+    apply_single(&fixture, "demo", json!({"clusterCa": templates})).await?;
+    for name in SECRETS {
+        let secret = fixture.await_object("Secret", name).await;
+        assert_eq!(secret.labels()["team"], "shop");
+        assert_eq!(secret.labels()["kafka.milena.dev/cluster"], "demo");
+        assert_eq!(secret.annotations().contains_key("replicate"), name == "demo-ca-cert");
+        fixture.merge("Secret", name, json!({"metadata": {"labels": {"backup": "daily"}}})).await?;
+    }
+    apply_single(&fixture, "demo", json!({})).await?;
+    await_secrets(&fixture, &SECRETS, "loses only the entries of the templates", |it| {
+        it.annotations().is_empty() && !it.labels().contains_key("team") && it.labels().contains_key("backup")
+    })
+    .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn ca_numbers_that_do_not_fit_their_type_are_rejected() -> Result<()> {
+    let fixture = Fixture::new("ca-bounds").await?;
+    for field in ["generation", "validityDays", "renewalDays", "overlapDays"] {
+        for value in [-1, i64::from(u32::MAX) + 1] {
+            let applied = apply_single(&fixture, "demo", json!({"clusterCa": {field: value}})).await;
+            assert!(applied.is_err(), "{field}: {value}");
+        }
+    }
+    apply_single(&fixture, "demo", json!({"clusterCa": {"generation": u32::MAX}})).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn certificate_has_the_requested_subject_and_its_conditions_are_reported() -> Result<()> {
+    let fixture = Fixture::new("ca-vault").await?;
+    define(&fixture, "Certificate").await?;
+    let _operator = fixture.operator(None)?;
+    let certificate = json!({
+        "issuerRef": {"name": "vault"}, "commonName": "kafka.example.org",
+        "subject": {"organizations": ["Shop"]}, "privateKey": {"algorithm": "RSA"},
+    });
+    let listener = json!({"name": "outer", "port": 9094, "tls": true, "certificate": certificate});
+    apply_single(&fixture, "demo", json!({"listeners": [listener]})).await?;
+    let spec = fixture.await_object("Certificate", "demo-outer").await.data["spec"].clone();
+    assert_eq!(spec["commonName"], certificate["commonName"]);
+    assert_eq!(spec["subject"], certificate["subject"]);
+    assert_eq!(spec["privateKey"], json!({"algorithm": "RSA", "size": 2048, "rotationPolicy": "Always"}));
+
+    let status = |ready: &str| json!({"status": {"conditions": [{"type": "Ready", "status": ready, "message": "sealed"}]}});
+    fixture.merge("Certificate", "demo-outer", status("False")).await?;
+    until("the status has the message of the Certificate", || async {
+        let pending = ("Ready", "False", "CertificatesPending");
+        fixture.await_condition("KafkaCluster", "demo", pending).await.contains("sealed").then_some(())
+    })
+    .await;
+    fixture
+        .apply("Secret", "demo-outer-tls", json!({"stringData": {"tls.crt": "a", "tls.key": "b"}}))
+        .await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "CertificateNotReady")).await;
+    fixture.merge("Certificate", "demo-outer", status("True")).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "False", "AsExpected")).await;
+    Ok(())
+}

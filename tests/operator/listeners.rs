@@ -1,0 +1,195 @@
+//! Tests where Services lead while listeners change, and the settings of external and OAuth listeners.
+
+use anyhow::Result;
+use kube::ResourceExt;
+use kube::api::{Patch, PatchParams};
+use kube::core::DynamicObject;
+use milena_client::{Admin, Options, Security};
+use milena_tests::IdentityProvider;
+use milena_tests::identity::{AUDIENCE, CLIENT, ISSUER, SECRET};
+use serde_json::{Value, json};
+
+use crate::api::until;
+use crate::cluster::with;
+use crate::fixture::Fixture;
+use crate::kubelet::{Kubelet, Network};
+use crate::replicated::pretend_all_ready;
+
+pub(crate) fn selects(service: &DynamicObject, pod: &DynamicObject) -> bool {
+    let mut selector = service.data["spec"]["selector"].as_object().into_iter().flatten();
+    selector.all(|(label, value)| pod.labels().get(label).map(String::as_str) == value.as_str())
+}
+
+/// Returns the pods and ports that a Service leads to, as `BROKER:PORT`.
+async fn targets(fixture: &Fixture, service: &str) -> Result<Vec<String>> {
+    let service = fixture.await_object("Service", service).await;
+    let ports = service.data["spec"]["ports"].as_array().expect("ports");
+    let pods = fixture.list("Pod").await?.into_iter().filter(|pod| selects(&service, pod));
+    let ids = pods.map(|pod| pod.name_any().replace("demo-broker-", ""));
+    Ok(ids.flat_map(|id| ports.iter().map(move |port| format!("{id}:{}", port["targetPort"]))).collect())
+}
+
+async fn await_targets(fixture: &Fixture, service: &str, expected: &[&str]) {
+    let matches = || async { (targets(fixture, service).await.ok()? == expected).then_some(()) };
+    until(&format!("{service} leads to {expected:?}"), matches).await;
+}
+
+/// Changes the spec of three ready brokers. Kafka does not respond, so the roll does not proceed by itself.
+async fn change(fixture: &Fixture, from: Value, to: Value) -> Result<()> {
+    for (mut spec, reason) in [(from, "ClusterUnreachable"), (to, "Rolling")] {
+        (spec["brokers"], spec["storage"]) = (json!(3), json!({"size": "1Gi"}));
+        fixture.apply("KafkaCluster", "demo", json!({"spec": spec})).await?;
+        pretend_all_ready(fixture).await?;
+        fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", reason)).await;
+    }
+    Ok(())
+}
+
+async fn restart(fixture: &Fixture, id: i32) -> Result<()> {
+    let pod = fixture.await_object("Pod", &format!("demo-broker-{id}")).await;
+    fixture.delete("Pod", &pod.name_any()).await?;
+    fixture.pretend_ready(&fixture.await_replaced("Pod", &pod).await.name_any()).await
+}
+
+#[tokio::test]
+async fn services_lead_only_to_pods_that_require_the_declared_authentication() -> Result<()> {
+    let fixture = Fixture::new("order").await?;
+    let _operator = fixture.operator(None)?;
+    let secured = json!({"name": "plain", "port": 9092, "type": "NodePort", "authentication": {"type": "scram-sha-512"}});
+    change(&fixture, json!({}), json!({"listeners": [secured]})).await?;
+    for service in ["demo-broker-0-plain", "demo-broker-0", "demo-bootstrap", "demo-console"] {
+        assert_eq!(targets(&fixture, service).await?, [""; 0], "{service}");
+    }
+    restart(&fixture, 1).await?;
+    for service in ["demo-broker-1-plain", "demo-broker-1", "demo-bootstrap"] {
+        await_targets(&fixture, service, &["1:9092"]).await;
+    }
+    assert_eq!(targets(&fixture, "demo-broker-0-plain").await?, [""; 0]);
+    restart(&fixture, 0).await?;
+    restart(&fixture, 2).await?;
+    await_targets(&fixture, "demo-bootstrap", &["0:9092", "1:9092", "2:9092"]).await;
+    fixture
+        .await_field("Service", "demo-bootstrap", "/spec/selector/controller-revision-hash", Value::Null)
+        .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn listener_is_not_exposed_before_its_pod_enforces_acls() -> Result<()> {
+    let fixture = Fixture::new("exposed").await?;
+    let _operator = fixture.operator(None)?;
+    let listeners = json!([{"name": "plain", "port": 9092, "type": "NodePort"}]);
+    change(&fixture, json!({}), json!({"listeners": listeners, "authorization": {"type": "simple"}})).await?;
+    assert_eq!(targets(&fixture, "demo-broker-0-plain").await?, [""; 0]);
+    assert_eq!(targets(&fixture, "demo-broker-0").await?, ["0:9092"]);
+    restart(&fixture, 0).await?;
+    await_targets(&fixture, "demo-broker-0-plain", &["0:9092"]).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn previous_port_is_served_until_the_pod_restarts() -> Result<()> {
+    let fixture = Fixture::new("port").await?;
+    let _operator = fixture.operator(None)?;
+    change(&fixture, json!({}), json!({"listeners": [{"name": "plain", "port": 9095}]})).await?;
+    assert_eq!(targets(&fixture, "demo-bootstrap").await?, ["0:9092", "1:9092", "2:9092"]);
+    restart(&fixture, 1).await?;
+    await_targets(&fixture, "demo-broker-1", &["1:9095"]).await;
+    await_targets(&fixture, "demo-bootstrap", &["1:9095"]).await;
+    assert_eq!(targets(&fixture, "demo-broker-0").await?, ["0:9092"]);
+    let policy = fixture.await_object("NetworkPolicy", "demo-broker").await;
+    assert!(policy.data["spec"]["ingress"][0].to_string().contains("9092"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn node_ports_are_fixed_and_advertise_the_preferred_address() -> Result<()> {
+    let fixture = Fixture::new("fixed").await?;
+    let _operator = fixture.operator(None)?;
+    // Kubernetes allocates the lowest node ports only when all others are taken.
+    let service = json!({
+        "bootstrap": {"nodePort": 30001},
+        "brokers": [{"broker": 0, "nodePort": 30002}],
+        "preferredNodePortAddressType": "ExternalIP",
+    });
+    let listener = json!({"name": "outer", "port": 9094, "type": "NodePort", "service": service});
+    fixture.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;
+    fixture.await_object("Pod", "demo-broker-0").await;
+    fixture.bind("demo-broker-0", &fixture.namespace, "a").await?;
+    let addresses = json!([{"type": "InternalIP", "address": "10.0.0.7"}, {"type": "ExternalIP", "address": "192.0.2.7"}]);
+    let status = Patch::Merge(json!({"status": {"addresses": addresses}}));
+    fixture.global_api("Node").patch_status(&fixture.namespace, &PatchParams::default(), &status).await?;
+    fixture
+        .await_field("ConfigMap", "demo-broker", "/data/addresses", json!("0.OUTER=192.0.2.7:30002\n"))
+        .await;
+    fixture
+        .await_field("KafkaCluster", "demo", "/status/listeners/0/bootstrapServers", json!("192.0.2.7:30001"))
+        .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn bootstrap_load_balancer_is_awaited_and_reported() -> Result<()> {
+    let fixture = Fixture::new("balancer").await?;
+    let _operator = fixture.operator(None)?;
+    let listener =
+        json!({"name": "outer", "port": 9094, "type": "LoadBalancer", "service": {"bootstrap": {}}});
+    fixture.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    for service in ["demo-broker-0-outer", "demo-bootstrap-outer"] {
+        let pending = format!("Kubernetes has not assigned an address to the Service {service} yet");
+        fixture.await_field("KafkaCluster", "demo", "/status/conditions/0/message", json!(pending)).await;
+        assert_eq!(targets(&fixture, service).await?, ["0:9094"]);
+        let ingress = json!({"loadBalancer": {"ingress": [{"hostname": format!("{service}.example.org")}]}});
+        fixture.merge_status("Service", service, ingress).await?;
+    }
+    let cluster = fixture.await_ready("KafkaCluster", "demo").await;
+    assert_eq!(
+        cluster.data["status"]["listeners"][0]["bootstrapServers"],
+        "demo-bootstrap-outer.example.org:9094"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn oauth_listener_checks_tokens_and_the_audit_log_records_it() -> Result<()> {
+    let (fixture, provider) = (Fixture::new("oauth").await?, IdentityProvider::start()?);
+    let _operator = fixture.operator(None)?;
+    let listener = |port: u16, issuer: &str, audience: &str| {
+        let oauth = json!({"type": "oauth", "validIssuerUri": issuer, "jwksEndpointUri": provider.keys_url(), "validAudiences": [audience]});
+        json!({"name": format!("p{port}"), "port": port, "authentication": oauth})
+    };
+    let listeners = [
+        listener(9092, ISSUER, AUDIENCE),
+        listener(9094, "https://other.example", AUDIENCE),
+        listener(9095, ISSUER, "other"),
+    ];
+    let mut spec = with("listeners", json!(listeners));
+    spec["spec"]["auditLog"] = json!({"excludedUsers": ["prober"]});
+    fixture.apply("KafkaCluster", "demo", spec).await?;
+    let kubelet = Kubelet::start(&fixture, Network::new())?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let package = "org.apache.kafka.common.security.oauthbearer";
+    let key = |name: &str| match name {
+        "security.protocol" => Some("SASL_PLAINTEXT".to_owned()),
+        "sasl.mechanism" => Some("OAUTHBEARER".to_owned()),
+        "sasl.login.callback.handler.class" => Some(format!("{package}.OAuthBearerLoginCallbackHandler")),
+        "sasl.jaas.config" => Some(format!("{package}.OAuthBearerLoginModule required;")),
+        "sasl.oauthbearer.token.endpoint.url" => Some(provider.token_url()),
+        "sasl.oauthbearer.client.credentials.client.id" => Some(CLIENT.to_owned()),
+        "sasl.oauthbearer.client.credentials.client.secret" => Some(SECRET.to_owned()),
+        _ => None,
+    };
+    let options = Options { security: Security::read(&key)?, ..Options::default() };
+    Admin::new([kubelet.broker(0, 9092)], options.clone()).list_topics().await?;
+    for (port, options) in [(9092, Options::default()), (9094, options.clone()), (9095, options)] {
+        Admin::new([kubelet.broker(0, port)], options)
+            .list_topics()
+            .await
+            .expect_err("the client is rejected");
+    }
+    let is_login = |line: &String| line.contains(r#""event":"login""#) && line.contains("User:alice");
+    until("the audit log has the login", || async { kubelet.output().await.into_iter().find(is_login) })
+        .await;
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! Tests that no volume is deleted without proof, that mistakes in `storage` can be reverted, and that the status shows the real
+//! size of the volumes.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use kube::ResourceExt;
+use milena_client::admin::NewTopic;
+use milena_client::{Admin, Options};
+use serde_json::{Value, json};
+
+use crate::api::until;
+use crate::cluster::{small, with};
+use crate::fixture::Fixture;
+use crate::replicated::{pretend_all_ready, three};
+
+const PVC: &str = "PersistentVolumeClaim";
+const FIRST: &str = "data-demo-broker-0";
+const REQUEST: &str = "/spec/resources/requests/storage";
+
+async fn set_storage(fixture: &Fixture, storage: Value) -> Result<()> {
+    fixture.merge("KafkaCluster", "demo", json!({"spec": {"storage": storage}})).await?;
+    Ok(())
+}
+
+async fn start_three(fixture: &Fixture) -> Result<()> {
+    fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
+    for id in 0..3 {
+        fixture.pretend_bound(&format!("data-demo-broker-{id}")).await?;
+    }
+    pretend_all_ready(fixture).await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    Ok(())
+}
+
+async fn await_message(fixture: &Fixture, reason: &str, part: &str) {
+    until(part, || async {
+        fixture
+            .await_condition("KafkaCluster", "demo", ("Ready", "False", reason))
+            .await
+            .contains(part)
+            .then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn volume_is_deleted_only_after_its_replacement_is_bound() -> Result<()> {
+    let cluster = three()?;
+    let fixture = Fixture::new("typo").await?;
+    let _operator = fixture.operator_at(&cluster.node(0).bootstrap())?;
+    start_three(&fixture).await?;
+    let (pvc, next) = (fixture.await_object(PVC, FIRST).await, format!("{FIRST}-next"));
+    set_storage(&fixture, json!({"storageClassName": "locla"})).await?;
+    until("the operator requests a volume", || async {
+        assert!(fixture.is_kept(PVC, &pvc).await, "the old PVC is deleted");
+        fixture.get("Pod", "demo-broker-0-next").await
+    })
+    .await;
+    await_message(&fixture, "ReplacingVolumes", "is not bound, so the old volume stays").await;
+    set_storage(&fixture, json!({"storageClassName": null})).await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    fixture.await_gone(PVC, &next).await;
+    fixture.await_gone("Pod", "demo-broker-0-next").await;
+
+    set_storage(&fixture, json!({"storageClassName": "local", "size": "2Gi"})).await?;
+    fixture.await_field(PVC, &next, REQUEST, json!("2Gi")).await;
+    assert!(fixture.is_kept(PVC, &pvc).await);
+    fixture.merge(PVC, &next, json!({"spec": {"volumeName": "new"}})).await?;
+    fixture.pretend_bound(&next).await?;
+    until("the old PVC is deleted", || async { (!fixture.is_kept(PVC, &pvc).await).then_some(()) }).await;
+    let set = fixture.await_object("StatefulSet", "demo-broker").await;
+    let template = &set.data["spec"]["volumeClaimTemplates"][0];
+    assert_eq!(
+        (&template["spec"]["storageClassName"], template.pointer(REQUEST)),
+        (&json!("local"), Some(&json!("2Gi")))
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn pvc_that_never_bound_follows_the_corrected_manifest() -> Result<()> {
+    let fixture = Fixture::new("unbound").await?;
+    let _operator = fixture.operator(None)?;
+    fixture
+        .apply("KafkaCluster", "demo", with("storage", json!({"size": "1Ti", "storageClassName": "locla"})))
+        .await?;
+    fixture.await_field("KafkaCluster", "demo", "/status/undersizedVolumes", json!(1)).await;
+    for class in [json!("locla"), json!("local"), Value::Null] {
+        set_storage(&fixture, json!({"storageClassName": class})).await?;
+        fixture.await_field(PVC, FIRST, "/spec/storageClassName", class).await;
+    }
+    set_storage(&fixture, json!({"size": "1Gi"})).await?;
+    fixture.await_field(PVC, FIRST, REQUEST, json!("1Gi")).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn failed_expansion_is_reported_and_can_be_lowered() -> Result<()> {
+    let fixture = Fixture::new("expansion").await?;
+    let _operator = fixture.operator(None)?;
+    fixture
+        .apply_global(
+            "StorageClass",
+            "slow",
+            json!({"provisioner": "example.com/none", "allowVolumeExpansion": true}),
+        )
+        .await?;
+    fixture
+        .apply("KafkaCluster", "demo", with("storage", json!({"size": "1Gi", "storageClassName": "slow"})))
+        .await?;
+    fixture.pretend_bound(FIRST).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    for size in ["30Ti", "30Gi"] {
+        set_storage(&fixture, json!({"size": size})).await?;
+        fixture.await_field(PVC, FIRST, REQUEST, json!(size)).await;
+        let warning = json!(format!("the PVC {FIRST} has 1Gi of {size}"));
+        fixture.await_field("KafkaCluster", "demo", "/status/conditions/2/message", warning).await;
+        fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "VolumesTooSmall")).await;
+    }
+    fixture.merge_status(PVC, FIRST, json!({"capacity": {"storage": "30Gi"}})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "False", "AsExpected")).await;
+    set_storage(&fixture, json!({"size": "20Gi"})).await.expect_err("the volume has reached its size");
+
+    fixture.merge("KafkaCluster", "demo", json!({"spec": {"brokers": 2}})).await?;
+    assert_eq!(
+        fixture.await_object(PVC, "data-demo-broker-1").await.data.pointer(REQUEST),
+        Some(&json!("30Gi"))
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn lost_volume_is_replaced_only_if_other_brokers_have_its_data() -> Result<()> {
+    let mut cluster = three()?;
+    let kafka = Admin::new([cluster.node(0).bootstrap()], Options::default());
+    let fixture = Fixture::new("lost").await?;
+    let _operator = fixture.operator_at(&cluster.node(0).bootstrap())?;
+    start_three(&fixture).await?;
+    let topic = |name: &str, replicas| NewTopic {
+        name: name.to_owned(),
+        partitions: Some(3),
+        replication_factor: Some(replicas),
+        configs: BTreeMap::new(),
+    };
+    kafka.create_topics(&[topic("single", 1), topic("replicated", 3)], false).await?;
+    let lost = json!({"metadata": {"annotations": {"kafka.milena.dev/lost": "true"}}});
+    let pvc = fixture.merge(PVC, "data-demo-broker-2", lost).await?;
+    await_message(&fixture, "LostVolumeKept", "broker 2 is not fenced").await;
+    cluster.kill(2);
+    await_message(&fixture, "LostVolumeKept", "the only replica of single").await;
+    assert!(fixture.is_kept(PVC, &pvc).await);
+    kafka.delete_topics(&["single".to_owned()]).await?;
+    assert!(!fixture.await_replaced(PVC, &pvc).await.annotations().contains_key("kafka.milena.dev/lost"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn recreated_cluster_must_mount_all_volumes_of_a_broker() -> Result<()> {
+    let fixture = Fixture::new("omitted").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", with("storage", json!({"size": "1Gi", "volumes": 2}))).await?;
+    fixture.await_object("Pod", "demo-broker-0").await;
+    fixture.delete("KafkaCluster", "demo").await?;
+    fixture.await_gone("Pod", "demo-broker-0").await;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    await_message(&fixture, "EarlierVolumes", "left 2 volumes per broker").await;
+    Ok(())
+}
