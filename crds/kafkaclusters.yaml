@@ -830,6 +830,8 @@ spec:
                                   type: object
                                 weight:
                                   format: int32
+                                  maximum: 2147483647
+                                  minimum: -2147483648
                                   type: integer
                               required:
                               - preference
@@ -951,6 +953,8 @@ spec:
                                   type: object
                                 weight:
                                   format: int32
+                                  maximum: 2147483647
+                                  minimum: -2147483648
                                   type: integer
                               required:
                               - podAffinityTerm
@@ -1097,6 +1101,8 @@ spec:
                                   type: object
                                 weight:
                                   format: int32
+                                  maximum: 2147483647
+                                  minimum: -2147483648
                                   type: integer
                               required:
                               - podAffinityTerm
@@ -1387,9 +1393,13 @@ spec:
                           type: array
                         maxSkew:
                           format: int32
+                          maximum: 2147483647
+                          minimum: -2147483648
                           type: integer
                         minDomains:
                           format: int32
+                          maximum: 2147483647
+                          minimum: -2147483648
                           type: integer
                         nodeAffinityPolicy:
                           type: string
@@ -1545,6 +1555,8 @@ spec:
                 default: 0
                 description: Number of existing brokers.
                 format: int32
+                maximum: 2147483647
+                minimum: -2147483648
                 type: integer
               certificates:
                 description: The CA certificate and the node certificates.
@@ -1608,6 +1620,8 @@ spec:
                     type: integer
                   from:
                     format: int32
+                    maximum: 2147483647
+                    minimum: -2147483648
                     type: integer
                   partitions:
                     format: int64
@@ -1669,12 +1683,16 @@ spec:
                 default: 0
                 description: Number of ready brokers.
                 format: int32
+                maximum: 2147483647
+                minimum: -2147483648
                 type: integer
               undersizedVolumes:
                 description: >-
                   Number of volumes that are missing, unbound or smaller than the size in the
                   spec. Absent if there are none.
                 format: int32
+                maximum: 2147483647
+                minimum: -2147483648
                 type: integer
             type: object
         required:

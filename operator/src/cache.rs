@@ -258,7 +258,7 @@ impl Caches {
     /// Describes why the caches do not have the complete state of a cluster. While they do not, the cluster, its topics and its
     /// users must not be reconciled.
     pub(crate) fn cluster_problem(&self, key: &ClusterKey) -> Option<String> {
-        let is_unlisted = |watch: &&Arc<WatchStatus>| watch.covers(&key.namespace) && !watch.is_listed();
+        let is_unlisted = |watch: &&Arc<WatchStatus>| watch.covers(&key.namespace) && !watch.is_current();
         let is_listed = !self.clusters.watches.iter().any(|watch| is_unlisted(&watch));
         let cluster = self.clusters.get(&key.namespace, &key.name);
         if let Some(error) = self.clusters.decoding_error(key) {
@@ -269,6 +269,6 @@ impl Caches {
             return None;
         }
         let watch = self.cluster_watches().find(is_unlisted)?;
-        Some(format!("the operator cannot list {} in the namespace {}", watch.kind, key.namespace))
+        Some(format!("the operator cannot watch {} in the namespace {}", watch.kind, key.namespace))
     }
 }

@@ -55,6 +55,9 @@ async fn nothing_visible_changes_before_the_approval() -> Result<()> {
         fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "ApprovalPending")).await;
         assert_eq!(visible(&fixture).await?, before, "{field}");
     }
+    let config = fixture.await_object("ConfigMap", "demo-broker").await;
+    fixture.delete("ConfigMap", "demo-broker").await?;
+    assert_eq!(fixture.await_replaced("ConfigMap", &config).await.data, config.data);
     assert!(fixture.is_kept("Pod", &pod).await);
     let plan = fixture.await_object("KafkaCluster", "demo").await.data["status"]["plan"].clone();
     assert_eq!(plan["steps"], json!(["restart demo-broker-0: the spec has changed", "change listeners"]));
@@ -93,5 +96,20 @@ async fn only_restarts_that_the_user_did_not_request_wait_for_a_window() -> Resu
     }
     fixture.merge("KafkaCluster", "demo", json!({"spec": {"maintenanceTimeWindows": ["Sundays"]}})).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Stalled", "True", "InvalidMaintenanceWindow")).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn listener_change_during_an_operator_upgrade_waits_for_the_approval() -> Result<()> {
+    let fixture = Fixture::new("upgraded").await?;
+    let listeners = json!([{"name": "plain", "port": 9095}]);
+    let spec =
+        json!({"brokers": 3, "storage": {"size": "1Gi"}, "approval": "Manual", "listeners": listeners});
+    let cluster = fixture.apply("KafkaCluster", "demo", json!({"spec": spec})).await?;
+    crate::released::restore(&fixture, cluster.metadata.uid.as_deref().expect("a UID")).await?;
+    let before = visible(&fixture).await?;
+    let _operator = fixture.operator(None)?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "ApprovalPending")).await;
+    assert_eq!(visible(&fixture).await?, before);
     Ok(())
 }

@@ -195,8 +195,14 @@ fn is_settled(status: &Value) -> bool {
         && !is_rotating
 }
 
-/// Binds and expands PVCs. Also keeps a deleted PVC until its pod is gone, which Kubernetes does only for scheduled pods.
+/// Schedules the pods of replacement PVCs, and binds and expands PVCs.
+/// Also keeps a deleted PVC until its pod is gone, which Kubernetes does only for scheduled pods.
 async fn provision(fixture: &Fixture) -> Result<()> {
+    for pod in fixture.list("Pod").await? {
+        if pod.name_any().ends_with("-next") && pod.data["spec"]["nodeName"].is_null() {
+            fixture.bind(&pod.name_any(), &fixture.namespace, "a").await?;
+        }
+    }
     for pvc in fixture.list(PVC).await? {
         let (name, size) = (pvc.name_any(), &pvc.data["spec"]["resources"]["requests"]);
         if pvc.metadata.deletion_timestamp.is_some() {

@@ -1,6 +1,8 @@
 //! Sets each number and string in the specs of the three CRDs to its extremes. The API server must reject the value, or the
 //! operator must report on the resource and continue.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::{Result, ensure};
 use milena_tests::{TestBroker, paths};
 use serde_json::{Value, json};
@@ -89,13 +91,18 @@ async fn check(kind: &str, bases: &[(&str, Value)]) -> Result<()> {
         })
         .collect();
     let mut accepted = 0;
+    let (mut rejections, mut reached) = (BTreeMap::new(), BTreeSet::new());
     for (index, (path, spec)) in all.iter().enumerate() {
         let name = format!("r{index}");
         match fixture.apply(kind, &name, json!({"spec": spec})).await {
-            Err(kube::Error::Api(status)) if status.code == 422 => continue,
+            Err(kube::Error::Api(status)) if status.code == 422 => {
+                rejections.insert(path, status.message);
+                continue;
+            }
             result => drop(result?),
         }
         accepted += 1;
+        reached.insert(path);
         let reason = until(&format!("a condition for {path}"), || async {
             fixture.get(kind, &name).await?.data["status"]["conditions"][0]["reason"]
                 .as_str()
@@ -107,7 +114,11 @@ async fn check(kind: &str, bases: &[(&str, Value)]) -> Result<()> {
         fixture.await_gone(kind, &name).await;
     }
     eprintln!("{kind}: the API server accepted {accepted} of {} values", all.len());
-    ensure!(accepted > all.len() / 10, "the base specs are rejected");
+    // A field is untested if all of its values were rejected because of another field.
+    rejections.retain(|path, message| {
+        !reached.contains(path) && !path.rsplit('.').next().is_some_and(|it| message.contains(it))
+    });
+    ensure!(rejections.is_empty(), "{rejections:#?}");
     assert_eq!(operator.lines().iter().find(|line| line.contains("panicked")), None);
     Ok(())
 }

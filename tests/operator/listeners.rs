@@ -88,6 +88,53 @@ async fn listener_is_not_exposed_before_its_pod_enforces_acls() -> Result<()> {
 }
 
 #[tokio::test]
+async fn container_that_restarted_during_a_reverted_change_is_not_trusted() -> Result<()> {
+    let fixture = Fixture::new("reverted").await?;
+    let _operator = fixture.operator(None)?;
+    let secured = json!({"listeners": [{"name": "plain", "port": 9092, "type": "NodePort", "authentication": {"type": "scram-sha-512"}}]});
+    change(&fixture, secured.clone(), json!({})).await?;
+    let container = json!({"name": "broker", "image": "", "imageID": "", "restartCount": 1, "ready": true});
+    fixture.merge_status("Pod", "demo-broker-1", json!({"containerStatuses": [container]})).await?;
+    until("the operator has seen the restart", || async {
+        let config = fixture.get("ConfigMap", "demo-broker").await?;
+        config
+            .annotations()
+            .get("kafka.milena.dev/served-listeners")?
+            .contains(r#"otherConfigs":{""#)
+            .then_some(())
+    })
+    .await;
+    fixture.merge("KafkaCluster", "demo", json!({"spec": secured})).await?;
+    fixture
+        .await_field(
+            "KafkaCluster",
+            "demo",
+            "/status/plan/steps",
+            json!(["restart demo-broker-1: the spec has changed"]),
+        )
+        .await;
+    assert_eq!(targets(&fixture, "demo-broker-0-plain").await?, ["0:9092"]);
+    assert_eq!(targets(&fixture, "demo-broker-1-plain").await?, [""; 0]);
+    assert_eq!(targets(&fixture, "demo-bootstrap").await?, ["0:9092"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn service_is_closed_even_if_its_other_changes_are_rejected() -> Result<()> {
+    let fixture = Fixture::new("taken").await?;
+    let _operator = fixture.operator(None)?;
+    let open = json!({"name": "plain", "port": 9092, "type": "NodePort"});
+    let mut invalid = open.clone();
+    invalid["authentication"] = json!({"type": "scram-sha-512"});
+    invalid["service"] = json!({"brokers": [{"broker": 0, "nodePort": 80}]});
+    for (listener, expected) in [(&open, &["0:9092"][..]), (&invalid, &[]), (&open, &["0:9092"])] {
+        fixture.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;
+        await_targets(&fixture, "demo-broker-0-plain", expected).await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn previous_port_is_served_until_the_pod_restarts() -> Result<()> {
     let fixture = Fixture::new("port").await?;
     let _operator = fixture.operator(None)?;

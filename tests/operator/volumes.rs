@@ -57,7 +57,7 @@ async fn volume_is_deleted_only_after_its_replacement_is_bound() -> Result<()> {
         fixture.get("Pod", "demo-broker-0-next").await
     })
     .await;
-    await_message(&fixture, "ReplacingVolumes", "is not bound, so the old volume stays").await;
+    await_message(&fixture, "ReplacingVolumes", "is not usable yet, so the old volume stays").await;
     set_storage(&fixture, json!({"storageClassName": null})).await?;
     fixture.await_ready("KafkaCluster", "demo").await;
     fixture.await_gone(PVC, &next).await;
@@ -68,6 +68,12 @@ async fn volume_is_deleted_only_after_its_replacement_is_bound() -> Result<()> {
     assert!(fixture.is_kept(PVC, &pvc).await);
     fixture.merge(PVC, &next, json!({"spec": {"volumeName": "new"}})).await?;
     fixture.pretend_bound(&next).await?;
+    // A change of the spec shows that the operator has seen the bound PVC.
+    fixture.merge("KafkaCluster", "demo", json!({"spec": {"moveRate": "1Mi"}})).await?;
+    await_message(&fixture, "ReplacingVolumes", "is not usable yet").await;
+    assert!(fixture.is_kept(PVC, &pvc).await, "no pod has been scheduled with the new volume");
+    fixture.await_object("Pod", "demo-broker-0-next").await;
+    fixture.bind("demo-broker-0-next", &fixture.namespace, "a").await?;
     until("the old PVC is deleted", || async { (!fixture.is_kept(PVC, &pvc).await).then_some(()) }).await;
     let set = fixture.await_object("StatefulSet", "demo-broker").await;
     let template = &set.data["spec"]["volumeClaimTemplates"][0];
@@ -166,5 +172,51 @@ async fn recreated_cluster_must_mount_all_volumes_of_a_broker() -> Result<()> {
     fixture.await_gone("Pod", "demo-broker-0").await;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     await_message(&fixture, "EarlierVolumes", "left 2 volumes per broker").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn unbound_pvc_of_an_earlier_cluster_is_corrected_unless_it_is_being_restored() -> Result<()> {
+    let fixture = Fixture::new("restored").await?;
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Ti"}}});
+    let mut labels =
+        json!({"app.kubernetes.io/managed-by": "milena-operator", "kafka.milena.dev/cluster": "demo"});
+    fixture.apply(PVC, "data-demo-broker-1", json!({"metadata": {"labels": labels}, "spec": spec})).await?;
+    labels["velero.io/restore-name"] = json!("nightly");
+    let restored = fixture.apply(PVC, FIRST, json!({"metadata": {"labels": labels}, "spec": spec})).await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", with("brokers", json!(2))).await?;
+    fixture.await_field(PVC, "data-demo-broker-1", REQUEST, json!("1Gi")).await;
+    assert!(fixture.is_kept(PVC, &restored).await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn stateful_set_is_kept_if_its_successor_would_be_rejected() -> Result<()> {
+    let fixture = Fixture::new("successor").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let set = fixture.await_object("StatefulSet", "demo-broker").await;
+    let change =
+        json!({"brokers": 3, "storage": {"size": "2Gi"}, "podTemplate": {"labels": {"no label": ""}}});
+    fixture.merge("KafkaCluster", "demo", json!({"spec": change})).await?;
+    await_message(&fixture, "ApplyFailed", "no label").await;
+    assert!(fixture.is_kept("StatefulSet", &set).await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_broker_is_not_restarted_while_its_pvc_is_deleted() -> Result<()> {
+    let fixture = Fixture::new("deleted").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let pod = fixture.await_object("Pod", "demo-broker-0").await;
+    fixture.bind("demo-broker-0", &fixture.namespace, "a").await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.delete(PVC, FIRST).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "VolumeDeleted")).await;
+    fixture.apply("KafkaCluster", "demo", with("image", json!("broker:2"))).await?;
+    await_message(&fixture, "Rolling", "the only copy").await;
+    assert!(fixture.is_kept("Pod", &pod).await);
     Ok(())
 }

@@ -24,6 +24,9 @@ use crate::report::{OperatorEvents, error_message};
 /// A watch counts as failing for this long after an error. Its retries are less than a minute apart, and a retry that succeeds
 /// may yield no event.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(90);
+/// After this many forbidden attempts, the cached objects count as out of date. A starting API server can forbid a few.
+const FORBIDDEN_MAX: u32 = 5;
+const FORBIDDEN: u16 = 403;
 
 /// A kind of object that can be cached.
 pub(crate) trait Watched:
@@ -64,6 +67,8 @@ pub(crate) struct WatchStatus {
 struct State {
     is_listed: bool,
     failed_at: Option<Instant>,
+    /// Number of consecutive attempts that the API server has forbidden.
+    forbidden: u32,
     /// Decoding errors, by the namespace and name of the object.
     unreadable: BTreeMap<ClusterKey, String>,
 }
@@ -84,6 +89,11 @@ impl WatchStatus {
     /// Returns true once the first list is complete. Until then, an object that the cache lacks may still exist.
     pub(super) fn is_listed(&self) -> bool {
         self.state().is_listed
+    }
+
+    /// Returns true if the cache has the objects and still receives their changes.
+    pub(super) fn is_current(&self) -> bool {
+        self.is_listed() && !(self.is_failing() && self.state().forbidden >= FORBIDDEN_MAX)
     }
 
     pub(crate) fn is_failing(&self) -> bool {
@@ -171,7 +181,7 @@ impl<K: Watched, F: Fn(&K, &Queues)> WatchTask<K, F> {
         let before = self.writer.as_reader().state();
         let mut state = self.status.state();
         self.writer.apply_watcher_event(&Event::InitDone);
-        *state = State { is_listed: true, failed_at: None, unreadable };
+        *state = State { is_listed: true, unreadable, ..State::default() };
         state.unreadable.keys().for_each(|key| self.queues.unreadable.push(key.clone()));
         drop(state);
         for object in before.into_iter().chain(self.writer.as_reader().state()) {
@@ -188,7 +198,13 @@ async fn report_failure(status: &WatchStatus, events: &OperatorEvents, error: wa
         return;
     };
     let is_new = !status.is_failing();
-    status.state().failed_at = Some(Instant::now());
+    {
+        let mut state = status.state();
+        let is_forbidden = matches!(&error, kube::Error::Api(status) if status.code == FORBIDDEN);
+        state.forbidden =
+            if is_forbidden && !is_new { state.forbidden.saturating_add(1) } else { is_forbidden.into() };
+        state.failed_at = Some(Instant::now());
+    }
     // An Event can only be published if the API server responds.
     if is_new && matches!(error, kube::Error::Api(_)) {
         events

@@ -21,7 +21,8 @@ use uuid::Uuid;
 use super::observe::kafka::ClusterView;
 use super::plan::nodes::CurrentNodes;
 use super::plan::roll::is_ready;
-use super::resources::{CONTAINER, Kind, PvcTemplate, config, replacement};
+use super::resources::replacement::REPLACEMENT_LABEL;
+use super::resources::{CONTAINER, Kind, PvcTemplate, config};
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
 use super::validate::{VOLUMES_MAX, ValidatedCluster};
 use crate::cache::{Cache, Caches};
@@ -60,11 +61,9 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
     let pvcs = caches.pvcs.filter(is_ours).into_iter();
     observed.pvcs = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, pvc))).collect();
     observed.add(Kind::ServiceAccount, &caches.service_accounts, key, key.brokers());
-    observed.replacement_pvcs =
-        caches.pvcs.filter(|pvc| belongs_to(key, pvc) && replacement::is_replacement(pvc));
-    observed.replacement_pods =
-        caches.pods.filter(|pod| belongs_to(key, pod) && replacement::is_replacement(pod));
-    let services = caches.services.filter(|service| belongs_to(key, service));
+    observed.replacement_pvcs = caches.pvcs.filter(|pvc| has_label(key, pvc, REPLACEMENT_LABEL));
+    observed.replacement_pods = caches.pods.filter(|pod| has_label(key, pod, REPLACEMENT_LABEL));
+    let services = caches.services.filter(|service| has_label(key, service, CLUSTER_LABEL));
     observed
         .objects
         .extend(services.iter().map(|service| ((Kind::Service, service.name_any()), json!(**service))));
@@ -87,9 +86,9 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
     observed
 }
 
-fn belongs_to(key: &ClusterKey, object: &impl Resource) -> bool {
-    object.meta().namespace.as_ref() == Some(&key.namespace)
-        && object.labels().get(CLUSTER_LABEL) == Some(&key.name)
+/// Returns true if the object is in the cluster's namespace, and `label` has the cluster's name.
+fn has_label(key: &ClusterKey, object: &impl Resource, label: &str) -> bool {
+    object.meta().namespace.as_ref() == Some(&key.namespace) && object.labels().get(label) == Some(&key.name)
 }
 
 /// Returns an environment variable of the broker container.
@@ -131,10 +130,13 @@ impl ObservedCluster {
         }
     }
 
-    /// Returns a record that the operator stored in an annotation of the brokers' ConfigMap.
+    /// Returns a record that the operator stored in an annotation of the brokers' ConfigMap and StatefulSet.
     pub(crate) fn record<T: DeserializeOwned>(&self, key: &ClusterKey, annotation: &str) -> Option<T> {
-        let config_map = self.objects.get(&(Kind::ConfigMap, key.brokers()))?;
-        serde_json::from_str(config_map["metadata"]["annotations"][annotation].as_str()?).ok()
+        let read =
+            |kind| self.objects.get(&(kind, key.brokers()))?["metadata"]["annotations"][annotation].as_str();
+        [Kind::ConfigMap, Kind::StatefulSet]
+            .into_iter()
+            .find_map(|kind| serde_json::from_str(read(kind)?).ok())
     }
 
     /// Returns the replica count of a role's StatefulSet. While the StatefulSet is being recreated, the count is derived from its

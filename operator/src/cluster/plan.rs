@@ -9,6 +9,7 @@ pub(crate) mod roll;
 pub(crate) mod routing;
 pub(crate) mod scale_down;
 pub(crate) mod scale_up;
+pub(crate) mod served;
 pub(crate) mod target;
 pub(crate) mod tls_migration;
 pub(crate) mod volume_migration;

@@ -21,14 +21,15 @@ use super::plan::external_access::Addresses;
 use super::plan::nodes::{self, CurrentNodes};
 use super::plan::pvcs::{self as pvc_plan, PvcPlan};
 use super::plan::roll::{self, PodView, Roll};
-use super::plan::routing::{Routing, SERVED_ANNOTATION};
+use super::plan::routing::Routing;
 use super::plan::scale_up::{self, ScalingPlan};
+use super::plan::served::{SERVED_ANNOTATION, ServedRecord};
 use super::plan::target::{SPEC_ANNOTATION, Target};
 use super::plan::volume_migration::{self, VolumeMigration};
 use super::plan::{approval, tls_migration};
-use super::resources::{self, BuildContext};
+use super::resources::{self, BuildContext, Kind};
 use super::validate::ValidatedCluster;
-use super::{REQUEUE_DELAY, ReconcileOutcome};
+use super::{REQUEUE_DELAY, ReconcileOutcome, apply_one};
 use crate::conditions::Health;
 use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, Role};
@@ -130,7 +131,11 @@ pub(super) async fn reconcile_valid(
         Ok(applied) => reconciler.assess(applied, started_at).await,
         Err(interruption) => interruption.into_outcome(operator, &cluster.key),
     };
-    ReconcileOutcome { cluster_id: Some(cluster_id), validated: Some(target.cluster), ..outcome }
+    ReconcileOutcome {
+        cluster_id: Some(cluster_id),
+        validated: Some(target.cluster).filter(|_| !target.is_frozen),
+        ..outcome
+    }
 }
 
 /// Reads the state of a cluster from Kafka. Returns `None` if no broker is ready.
@@ -170,8 +175,16 @@ impl<'a> Reconciler<'a> {
             Ok(pods) => (pods, None),
             Err(applying) => (Vec::new(), Some(applying)),
         };
-        let deferred_restarts =
-            if target.defers_restarts(Timestamp::now()) { roll::defer(&mut pods, observed) } else { 0 };
+        let served = ServedRecord::observe(&cluster.key, observed);
+        for pod in &mut pods {
+            pod.outdated |= served.other_configs(&observed.pods[&(pod.role, pod.id.0)]).is_some();
+        }
+        // A changed listener is unavailable until the pods restart, so that restart is never deferred.
+        let deferred_restarts = if served.is_settled() && target.defers_restarts(Timestamp::now()) {
+            roll::defer(&mut pods, observed)
+        } else {
+            0
+        };
         let current = observed.present(&cluster.key, resource.status.as_ref());
         // A cluster that still has volumes of removed nodes does not count as a single node, because those volumes may need to be
         // cleaned up.
@@ -232,7 +245,16 @@ impl<'a> Reconciler<'a> {
             nodes::running(cluster, self.current, view.filter(|_| self.pending_approval().is_none()));
         let pods = Some(&*self.pods).filter(|_| self.applying.is_none());
         let encryption = tls_migration::desired_stage(cluster.encryption, observed, pods);
-        let running = ValidatedCluster { encryption, ..running };
+        let mut running = ValidatedCluster { encryption, ..running };
+        let pvcs = pvc_plan::plan(cluster, observed, view);
+        // New nodes wait for the new PVC template.
+        for role in &pvcs.recreate {
+            let count = match role {
+                Role::Broker => &mut running.brokers,
+                Role::Controller => &mut running.controller_nodes.dedicated,
+            };
+            *count = observed.replicas(*role).max(1).min(*count);
+        }
         let addresses = Addresses::new(&running, observed);
         Changes {
             running,
@@ -240,7 +262,7 @@ impl<'a> Reconciler<'a> {
             roll,
             scaling,
             migration: volume_migration::plan(cluster, observed, view),
-            pvcs: pvc_plan::plan(cluster, observed, view),
+            pvcs,
         }
     }
 
@@ -254,18 +276,19 @@ impl<'a> Reconciler<'a> {
             Vec::from_iter(pvcs::update_metadata(self.objects(), cluster, observed).await.err());
         let certificates = reconcile_certificates(operator, running, observed, addresses).await;
         let can_start = certificates.missing.is_none();
-        if can_start && !changes.pvcs.recreate.is_empty() {
-            match volumes::recreate_stateful_sets(self.objects(), observed, &changes.pvcs).await {
-                Ok(()) => return Err(Interruption::Recreating),
-                Err(error) => failures.push(error),
-            }
-        }
         let objects = self.apply_objects(&changes, can_start).await;
         failures.extend(objects.failures);
         // After a change to a StatefulSet the caches are out of date, so the steps below wait for the next reconcile.
         let changed = objects.are_pods_pending;
+        let may_replace_pods = !changed && can_start;
         addresses::refresh_pods(&operator.client, running, observed, addresses).await;
-        if !changed && can_start {
+        // The API server has accepted the rest of the StatefulSet, so it will also accept its successor.
+        if may_replace_pods && !changes.pvcs.recreate.is_empty() {
+            match volumes::recreate_stateful_sets(self.objects(), observed, &changes.pvcs).await {
+                Ok(()) => return Err(Interruption::Recreating),
+                Err(error) => failures.push(error),
+            }
+        } else if may_replace_pods {
             failures.extend(self.apply_volumes(&changes).await.err());
         }
         for failure in &failures {
@@ -276,7 +299,8 @@ impl<'a> Reconciler<'a> {
         let scaling = scaling.filter(|_| !changed);
         // Evict before executing the scaling step. That step can be slow, and an eviction after it could be based on outdated
         // state.
-        let (roll, requeue) = evict::continue_roll(operator, &cluster.key, observed, roll, changed).await?;
+        let (roll, requeue) =
+            evict::continue_roll(operator, &cluster.key, observed, roll, !may_replace_pods).await?;
         let step = scaling
             .as_ref()
             .and_then(|scaling| scaling.step_during(&roll))
@@ -344,6 +368,13 @@ impl<'a> Reconciler<'a> {
             operator_namespace: &operator.options.namespace,
         };
         let manifests = resources::build(&changes.running, context);
+        if self.target.is_frozen {
+            let mut failures = Vec::new();
+            for budget in manifests.iter().filter(|manifest| manifest.kind == Kind::PodDisruptionBudget) {
+                failures.extend(apply_one(operator, &self.cluster.key, observed, budget).await.err());
+            }
+            return AppliedObjects { are_pods_pending: true, failures };
+        }
         let change = PodChange { can_start, changes_listeners: routing.changes_listeners };
         manifests::apply_all(operator, &changes.running, observed, &manifests, change).await
     }

@@ -107,7 +107,8 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) addresses: &'a Addresses,
     /// The listeners that the existing pods serve.
     pub(crate) routing: &'a Routing,
-    /// The operator's records, which are stored as annotations of the brokers' ConfigMap.
+    /// The operator's records, which are stored as annotations of the brokers' ConfigMap and StatefulSet. Either
+    /// object can then be deleted.
     pub(crate) records: &'a BTreeMap<&'static str, String>,
     /// How many healthy pods of each role may be stopped now.
     pub(crate) budget: Budget,
@@ -170,7 +171,10 @@ pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Ve
         let annotations = Some(context.records).filter(|it| role == Role::Broker && !it.is_empty());
         let config_map = json!({"data": data, "metadata": {"annotations": annotations}});
         parts.push((Kind::ConfigMap, role, key.pods(role), config_map));
-        let set = stateful_set::stateful_set(cluster, role, context);
+        let mut set = stateful_set::stateful_set(cluster, role, context);
+        for (name, record) in annotations.into_iter().flatten() {
+            set["metadata"]["annotations"][name] = json!(record);
+        }
         pods.push((Kind::StatefulSet, role, key.pods(role), set));
     }
     for (kind, name, body) in services::for_clients(cluster, context.routing) {

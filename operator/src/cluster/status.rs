@@ -25,7 +25,7 @@ use crate::names::{Role, ZONE_LABEL};
 use crate::replicas::MOVING_MAX;
 
 /// Container waiting reasons that usually do not resolve by themselves.
-const FAILURE_REASONS: [&str; 6] = [
+pub(super) const FAILURE_REASONS: [&str; 6] = [
     "CrashLoopBackOff",
     "CreateContainerConfigError",
     "CreateContainerError",
@@ -109,6 +109,7 @@ pub(super) fn assess(
     }
     let too_small = inputs.expansion_error.clone().or_else(|| volumes::too_small(cluster, observed));
     let warnings = [
+        volumes::deleted(cluster, observed).map(|it| ("VolumeDeleted", it)),
         blocked,
         too_small.map(|it| ("VolumesTooSmall", it)),
         inputs.certificates.warning.clone(),
@@ -257,7 +258,7 @@ fn at_least(count: usize) -> String {
 }
 
 /// Returns the Kubernetes reason and message that explain why a pod cannot become ready.
-pub(super) fn pod_failure(pod: &Pod) -> Option<(String, String)> {
+fn pod_failure(pod: &Pod) -> Option<(String, String)> {
     if is_ready(pod) {
         return None;
     }

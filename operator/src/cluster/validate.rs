@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-use jiff_cron::Schedule;
+use jiff_cron::{Schedule, TimeUnitSpec as _};
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use kube::ResourceExt;
 use milena_core::config::{Properties, constraints, unsupported};
@@ -229,7 +229,7 @@ pub(crate) enum ValidationError {
     #[error("podTemplate: env: {0} is reserved for the operator; use spec.config to set Kafka keys")]
     OperatorOwnedVariable(String),
     #[error(
-        "maintenanceTimeWindows: {0:?} is not a cron expression with seconds, such as \"* * 0-1 ? * SUN\""
+        "maintenanceTimeWindows: {0:?} is not a cron expression with * as its seconds, such as \"* * 0-1 ? * SUN\""
     )]
     InvalidMaintenanceWindow(String),
     #[error("moveRate: {0:?} is not a positive quantity")]
@@ -346,7 +346,9 @@ pub(crate) fn check_adoption(
 }
 
 fn window(text: &str) -> Result<Schedule, ValidationError> {
-    text.parse().map_err(|_| ValidationError::InvalidMaintenanceWindow(text.to_owned()))
+    // The operator would miss a window of a few seconds.
+    let schedule = text.parse::<Schedule>().ok().filter(|it| it.seconds().is_all());
+    schedule.ok_or_else(|| ValidationError::InvalidMaintenanceWindow(text.to_owned()))
 }
 
 fn move_rate(text: &str) -> Result<i64, ValidationError> {

@@ -227,7 +227,6 @@ spec:
                   consumerByteRate:
                     description: Bytes per second that the user may fetch.
                     format: int64
-                    maximum: 9007199254740991.0
                     minimum: 1.0
                     type: integer
                   controllerMutationRate:
@@ -240,7 +239,6 @@ spec:
                   producerByteRate:
                     description: Bytes per second that the user may produce.
                     format: int64
-                    maximum: 9007199254740991.0
                     minimum: 1.0
                     type: integer
                   requestPercentage:

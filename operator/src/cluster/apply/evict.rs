@@ -35,16 +35,16 @@ pub(crate) struct EvictionError {
     source: Box<kube::Error>,
 }
 
-/// Evicts the next pods of the rolling restart. If `changed` is true, a StatefulSet has just changed and no pod is evicted. The
-/// watch event for that change triggers the next reconcile.
+/// Evicts the next pods of the rolling restart. If `must_wait` is true, no pod is evicted, because a StatefulSet has just
+/// changed or a new pod could not start.
 pub(crate) async fn continue_roll(
     operator: &Operator,
     key: &ClusterKey,
     observed: &ObservedCluster,
     roll: Roll,
-    changed: bool,
+    must_wait: bool,
 ) -> Result<(Roll, Requeue), EvictionError> {
-    if changed || observed.stateful_sets.is_empty() {
+    if must_wait || observed.stateful_sets.is_empty() {
         return Ok((roll::applying(), Requeue::Never));
     }
     let Roll::Stop { pods } = &roll else { return Ok((roll, Requeue::Never)) };

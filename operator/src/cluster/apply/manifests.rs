@@ -3,12 +3,15 @@
 //! | object | waits for |
 //! |---|---|
 //! | a route | its Service |
-//! | the ConfigMaps | the certificates; and the existing Services, if the listeners change |
+//! | the ConfigMaps | the certificates; and the existing Services and NetworkPolicies, if the listeners change |
 //! | the StatefulSets | the ConfigMaps, the ServiceAccount, and the creation of the NetworkPolicies |
+
+use serde_json::{Value, json};
 
 use super::{ApplyError, Objects, apply, prune};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::{Kind, Manifest};
+use crate::cluster::plan::routing::CLOSED_LABEL;
+use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::validate::ValidatedCluster;
 use crate::operator::Operator;
 
@@ -39,6 +42,7 @@ pub(crate) async fn apply_all(
     let cached = |manifest: &Manifest| observed.objects.get(&(manifest.kind, manifest.name.clone()));
     let apply =
         |manifest| apply(&operator.client, &cluster.key, manifest, cached(manifest), &operator.apply_tracker);
+    let objects = Objects { client: &operator.client, namespace: &cluster.key.namespace };
     let mut result = AppliedObjects::default();
     let mut is_blocked = false;
     let mut failed_services = Vec::new();
@@ -51,18 +55,22 @@ pub(crate) async fn apply_all(
         }
         let Err(error) = apply(manifest).await else { continue };
         is_blocked |= match manifest.kind {
-            Kind::ServiceAccount | Kind::NetworkPolicy => cached(manifest).is_none(),
+            Kind::ServiceAccount => cached(manifest).is_none(),
+            Kind::NetworkPolicy => change.changes_listeners || cached(manifest).is_none(),
             Kind::Service => change.changes_listeners && cached(manifest).is_some(),
             _ => false,
         };
         failed_services.extend((manifest.kind == Kind::Service).then_some(&manifest.name));
         let is_final = error.is_namespace_terminating();
+        let is_own = matches!(error, ApplyError::ApplyFailed { .. });
         result.failures.push(error);
+        if is_own && is_closed(&manifest.body) && cached(manifest).is_some_and(|it| !is_closed(it)) {
+            result.failures.extend(close(objects, manifest).await.err());
+        }
         if is_final {
             return AppliedObjects { are_pods_pending: true, ..result };
         }
     }
-    let objects = Objects { client: &operator.client, namespace: &cluster.key.namespace };
     for (kind, metadata) in prune::unused(cluster, observed, manifests) {
         result.failures.extend(objects.delete(kind, &metadata).await.err());
         // A load balancer can keep forwarding until its Service is gone.
@@ -83,4 +91,18 @@ pub(crate) async fn apply_all(
     }
     result.are_pods_pending |= is_blocked;
     result
+}
+
+fn is_closed(service: &Value) -> bool {
+    service["spec"]["selector"][CLOSED_LABEL].is_string()
+}
+
+/// Applies only the selector of a Service whose other changes were rejected. Without its hash, the Service differs from every
+/// manifest, so the next apply resets the selector.
+async fn close(objects: Objects<'_>, service: &Manifest) -> Result<(), ApplyError> {
+    let patch = json!({
+        "metadata": {"annotations": {APPLIED_ANNOTATION: null}},
+        "spec": {"selector": service.body["spec"]["selector"]},
+    });
+    objects.merge(Kind::Service, &service.name, &patch).await
 }

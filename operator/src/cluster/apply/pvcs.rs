@@ -11,6 +11,7 @@ use super::{ApplyError, Objects};
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::{ObservedCluster, requested_size};
 use crate::cluster::plan::pvcs::{capacity, in_use, phase};
+use crate::cluster::plan::volume_migration::{class_of, differs};
 use crate::cluster::resources::Kind;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::KafkaCluster;
@@ -77,7 +78,8 @@ pub(crate) async fn resize(
     let mut result = Ok(());
     for ((role, _), pvc) in Vec::from_iter(in_use(cluster, observed)) {
         let desired = &cluster.storage_of(role).size;
-        if needs_resize(pvc, desired) {
+        // An expansion cannot be reverted, and a volume of another class is replaced anyway.
+        if needs_resize(pvc, desired) && !differs(cluster, role, class_of(pvc)) {
             let patch = json!({"spec": {"resources": {"requests": {"storage": desired}}}});
             result = result.and(objects.merge(Kind::PersistentVolumeClaim, &pvc.name_any(), &patch).await);
         }

@@ -154,6 +154,7 @@ pub(crate) fn plan(
         steps.push(message.clone());
     }
     steps.extend(target.proposed.iter().flat_map(|new| changes(&target.cluster, new)));
+    steps.extend(target.is_frozen.then(|| "change listeners and restart all brokers".to_owned()));
     (!steps.is_empty() || target.proposed.is_some()).then(|| Plan { id: id(cluster), steps })
 }
 

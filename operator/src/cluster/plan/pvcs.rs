@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use milena_protocol::NodeId;
 
@@ -27,6 +27,8 @@ use crate::quantity;
 pub(crate) const OUTDATED_ANNOTATION: &str = "kafka.milena.dev/outdated";
 /// The user sets this annotation to `true` on a PVC whose volume is permanently gone.
 const LOST_ANNOTATION: &str = "kafka.milena.dev/lost";
+/// Velero sets this label. It restores files into a PVC that is unbound at first.
+const RESTORED_LABEL: &str = "velero.io/restore-name";
 
 pub(crate) type Pvc = Arc<PersistentVolumeClaim>;
 
@@ -55,7 +57,7 @@ pub(crate) struct Replacement {
 pub(crate) struct ReplacedVolume {
     pub(crate) old: Pvc,
     pub(crate) manifest: Manifest,
-    /// The new PVC, once it has a volume.
+    /// The new PVC, once it has a volume that the node can use.
     pub(crate) bound: Option<Pvc>,
 }
 
@@ -74,13 +76,20 @@ impl Replacement {
             let bound = new.filter(|pvc| matches!(phase(pvc), Some("Bound" | "Lost"))).cloned();
             ReplacedVolume { old: old.clone(), manifest, bound }
         };
-        let volumes: Vec<_> = observed.pvcs_of(node).filter(|pvc| is_old(node, pvc)).map(volume).collect();
+        let mut volumes: Vec<_> =
+            observed.pvcs_of(node).filter(|pvc| is_old(node, pvc)).map(volume).collect();
         let current = observed.pods.get(&node).map(|pod| &**pod);
         let pod = replacement::pod(cluster, node, current, volumes.iter().map(|it| &it.manifest));
+        // A class with `Immediate` binding can bind a volume where the node's pod cannot run.
+        let is_scheduled =
+            observed.replacement_pods.iter().any(|it| is_built_from(&**it, &pod) && host_of(it).is_some());
+        for volume in volumes.iter_mut().filter(|_| !is_scheduled) {
+            volume.bound.take_if(|pvc| phase(pvc) == Some("Bound"));
+        }
         Some(Self { node, volumes, pod })
     }
 
-    /// Returns the name of a new PVC that has no volume yet.
+    /// Returns the name of a new PVC that has no usable volume yet.
     pub(crate) fn unbound(&self) -> Option<&str> {
         self.volumes.iter().find(|it| it.bound.is_none()).map(|it| it.manifest.name.as_str())
     }
@@ -94,10 +103,9 @@ pub(crate) fn plan(
     let mut plan = PvcPlan { replacement: Replacement::new(cluster, observed), ..PvcPlan::default() };
     let bound = plan.replacement.as_ref().filter(|it| it.unbound().is_none()).map(|it| it.node.0);
     // A PVC that is being replaced has a reserved volume, which matches the current template.
-    if observed.pvcs.values().any(|pvc| is_replaced(pvc)) {
-        return plan;
-    }
-    let needs_template = |role: Role| bound == Some(role) || lacks_volume(cluster, observed, role);
+    let is_replacing = observed.pvcs.values().any(|pvc| is_replaced(pvc));
+    let needs_template =
+        |role: Role| !is_replacing && (bound == Some(role) || lacks_volume(cluster, observed, role));
     plan.recreate = cluster
         .roles()
         .filter(|role| has_old_template(cluster, observed, *role) && needs_template(*role))
@@ -107,9 +115,15 @@ pub(crate) fn plan(
         let is_marked =
             |annotation: &str| pvc.annotations().get(annotation).is_some_and(|value| value == "true");
         if is_unused(observed, node, pvc) {
-            if plan.recreate.contains(&node.0) {
-                plan.outdated.push(pvc.clone());
-            } else if is_marked(OUTDATED_ANNOTATION) || differs(cluster, node.0, class_of(pvc)) {
+            let storage = cluster.storage_of(node.0);
+            let has_size = requested_size(pvc).is_some_and(|size| quantity::is_same(size, &storage.size));
+            if has_old_template(cluster, observed, node.0) {
+                // If the spec names no class, only the old template shows that this PVC does not have the default class.
+                let mut classes = observed.claim_templates(node.0).map(class_of);
+                plan.outdated.extend(
+                    classes.any(|it| it != storage.storage_class_name.as_deref()).then(|| pvc.clone()),
+                );
+            } else if is_marked(OUTDATED_ANNOTATION) || !has_size || differs(cluster, node.0, class_of(pvc)) {
                 plan.discard.push((node, pvc.clone()));
             }
         } else if is_marked(LOST_ANNOTATION) {
@@ -154,7 +168,14 @@ fn is_unused(observed: &ObservedCluster, node: Node, pvc: &PersistentVolumeClaim
             && spec.data_source.is_none()
             && spec.data_source_ref.is_none()
     });
-    is_empty && phase(pvc) == Some("Pending") && !observed.pods.get(&node).is_some_and(|pod| is_running(pod))
+    is_empty
+        && !pvc.labels().contains_key(RESTORED_LABEL)
+        && phase(pvc) == Some("Pending")
+        && !observed.pods.get(&node).is_some_and(|pod| is_running(pod))
+}
+
+fn host_of(pod: &Pod) -> Option<&str> {
+    pod.spec.as_ref()?.node_name.as_deref()
 }
 
 fn lacks_volume(cluster: &ValidatedCluster, observed: &ObservedCluster, role: Role) -> bool {
@@ -176,7 +197,7 @@ pub(crate) fn has_old_template(cluster: &ValidatedCluster, observed: &ObservedCl
 
 /// Returns the reason why the node must not start with an empty volume.
 fn lost_blocker(observed: &ObservedCluster, view: Option<&ClusterView>, node: Node) -> Option<String> {
-    if let Some(host) = observed.pods.get(&node).and_then(|pod| pod.spec.as_ref()?.node_name.as_ref()) {
+    if let Some(host) = observed.pods.get(&node).and_then(|pod| host_of(pod)) {
         return Some(format!("its pod is still assigned to the Kubernetes node {host}"));
     }
     let Some(view) = view.filter(|view| view.leader.is_some()) else {

@@ -1,36 +1,31 @@
 //! Decides which pods and ports the client Services may lead to while listeners change. This module does no I/O.
 //!
-//! A pod serves the listeners of the configuration that it started with. An annotation of the brokers' ConfigMap records these
-//! listeners for each configuration that is still in use.
-//!
 //! | a pod of the Service | the Service |
 //! |---|---|
 //! | serves the listener as declared | leads to the declared port |
 //! | serves it with the declared security at its previous port | leads to that port |
 //! | has other security at the declared port | omits the port, or selects no pod if it has no other port |
-//! | does not enforce the declared ACLs yet, or has unknown listeners | is not newly opened to external clients |
+//! | does not enforce the declared ACLs or token rules yet, or has unknown listeners | is not newly opened to external clients |
 //!
 //! A bootstrap Service selects only the restarted pods as soon as one of them is ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::PodSpec;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::roll::is_ready;
+use super::served::{Served, ServedRecord};
 use crate::cluster::observe::{ObservedCluster, variable};
-use crate::cluster::resources::config::{server_properties, stored_properties};
-use crate::cluster::resources::{CONFIG_ANNOTATION, Kind, hash_of};
+use crate::cluster::resources::config::server_properties;
+use crate::cluster::resources::{CONFIG_ANNOTATION, Kind};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Listener;
-use crate::names::{ClusterKey, REVISION_LABEL, Role};
+use crate::names::{ClusterKey, POD_NAME_LABEL, REVISION_LABEL, Role};
 
-/// ConfigMap annotation with the [`Served`] of each configuration hash.
-pub(crate) const SERVED_ANNOTATION: &str = "kafka.milena.dev/served-listeners";
 /// A label that no pod has. A Service that selects it keeps its address, but has no endpoints.
-const CLOSED_LABEL: &str = "kafka.milena.dev/waiting-for-restart";
+pub(crate) const CLOSED_LABEL: &str = "kafka.milena.dev/waiting-for-restart";
 
 /// The brokers that a Service is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,74 +51,31 @@ impl Backend {
     }
 }
 
-/// The listeners of one broker configuration.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Served {
-    listeners: BTreeMap<String, Endpoint>,
-    authorizes: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Endpoint {
-    port: i32,
-    /// The security protocol and the way in which clients authenticate.
-    security: String,
-}
-
-impl Served {
-    /// Reads the client listeners from a `server.properties` that any version of the operator wrote.
-    fn parse(properties: &str) -> Self {
-        let keys: BTreeMap<_, _> = properties.lines().filter_map(|line| line.split_once('=')).collect();
-        let value = |key: &str| keys.get(key).copied().unwrap_or_default();
-        let protocols: BTreeMap<_, _> =
-            value("listener.security.protocol.map").split(',').filter_map(|it| it.split_once(':')).collect();
-        let listener = |text: &str| {
-            let (name, port) =
-                text.split_once("://:").filter(|(name, _)| !["REPLICATION", "CONTROLLER"].contains(name))?;
-            let (protocol, name) = (protocols.get(name)?, name.to_ascii_lowercase());
-            let authentication = ["ssl.client.auth", "sasl.enabled.mechanisms"]
-                .map(|key| value(&format!("listener.name.{name}.{key}")));
-            Some((
-                name,
-                Endpoint {
-                    port: port.parse().ok()?,
-                    security: format!("{protocol} {}", authentication.concat()),
-                },
-            ))
-        };
-        Self {
-            listeners: value("listeners").split(',').filter_map(listener).collect(),
-            authorizes: keys.contains_key("authorizer.class.name"),
-        }
-    }
-
-    fn security_at(&self, port: i32) -> Option<&str> {
-        self.listeners.values().find(|it| it.port == port).map(|it| it.security.as_str())
-    }
-
-    fn security_of(&self, listener: Option<&str>) -> Option<&str> {
-        Some(&self.listeners.get(listener?)?.security)
-    }
-}
-
 /// The pod of a broker, or the pod that its StatefulSet is about to create.
 #[derive(Debug)]
 struct Broker {
-    config_hash: String,
+    /// The hashes of the configurations that the pod may run, its own first.
+    configs: Vec<String>,
     console_listener: Option<String>,
-    /// The pod's revision, if the pod is ready.
-    ready_revision: Option<String>,
+    labels: BTreeMap<String, String>,
+    is_ready: bool,
 }
 
 impl Broker {
-    fn new(metadata: &ObjectMeta, spec: Option<&PodSpec>, is_ready: bool) -> Self {
-        let entry = |map: &Option<BTreeMap<String, String>>, key| map.as_ref()?.get::<str>(key).cloned();
+    fn new(metadata: &ObjectMeta, spec: Option<&PodSpec>) -> Self {
+        let hash = metadata.annotations.as_ref().and_then(|all| all.get(CONFIG_ANNOTATION));
         Self {
-            config_hash: entry(&metadata.annotations, CONFIG_ANNOTATION).unwrap_or_default(),
+            configs: vec![hash.cloned().unwrap_or_default()],
             console_listener: spec.and_then(|spec| variable(spec, "MILENA_CONSOLE_LISTENER")),
-            ready_revision: entry(&metadata.labels, REVISION_LABEL)
-                .filter(|_| is_ready && metadata.deletion_timestamp.is_none()),
+            labels: metadata.labels.clone().unwrap_or_default(),
+            is_ready: false,
         }
+    }
+
+    fn from_pod(pod: &Pod, served: &ServedRecord) -> Self {
+        let mut broker = Self::new(&pod.metadata, pod.spec.as_ref());
+        broker.configs.extend(served.other_configs(pod).into_iter().flatten().cloned());
+        Self { is_ready: is_ready(pod) && pod.metadata.deletion_timestamp.is_none(), ..broker }
     }
 }
 
@@ -151,8 +103,7 @@ fn closed() -> (String, String) {
 pub(crate) struct Routing {
     declared: Served,
     console_listener: Option<String>,
-    /// By configuration hash.
-    served: BTreeMap<String, Served>,
+    served: ServedRecord,
     brokers: BTreeMap<i32, Broker>,
     /// The existing Services that select pods.
     open_services: BTreeSet<String>,
@@ -164,28 +115,22 @@ impl Routing {
     pub(crate) fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Self {
         let template =
             observed.stateful_sets.get(&Role::Broker).and_then(|set| Some(&set.spec.as_ref()?.template));
+        let mut served = ServedRecord::observe(&cluster.key, observed);
         let broker = |id| match observed.pods.get(&(Role::Broker, id)) {
-            Some(pod) => Some((id, Broker::new(&pod.metadata, pod.spec.as_ref(), is_ready(pod)))),
-            None => Some((id, Broker::new(template?.metadata.as_ref()?, template?.spec.as_ref(), false))),
+            Some(pod) => Some((id, Broker::from_pod(pod, &served))),
+            None => Some((id, Broker::new(template?.metadata.as_ref()?, template?.spec.as_ref()))),
         };
         let ids = 0..cluster.brokers.max(observed.replicas(Role::Broker));
         let brokers: BTreeMap<_, _> = ids.filter_map(broker).collect();
-        let stored =
-            observed.objects.get(&(Kind::ConfigMap, cluster.key.brokers())).and_then(stored_properties);
-        let mut served: BTreeMap<String, Served> =
-            observed.record(&cluster.key, SERVED_ANNOTATION).unwrap_or_default();
-        served.extend(stored.map(|properties| (hash_of(properties), Served::parse(properties))));
-        served.retain(|hash, _| brokers.values().any(|broker| broker.config_hash == *hash));
         let properties = server_properties(cluster, Role::Broker);
-        let next = Served::parse(&properties);
-        served.insert(hash_of(&properties), next.clone());
+        served.update(&properties, &brokers.values().flat_map(|broker| &broker.configs).collect(), observed);
         let open_services = observed.objects.iter().filter(|((kind, _), service)| {
             *kind == Kind::Service && service["spec"]["selector"][CLOSED_LABEL].is_null()
         });
         Self {
-            changes_listeners: stored.is_some_and(|stored| Served::parse(stored) != next),
+            changes_listeners: served.is_changed_by(cluster),
             // During a migration to TLS between the nodes, only the last configuration enforces ACLs.
-            declared: Served { authorizes: cluster.super_users.is_some(), ..next },
+            declared: Served { authorizes: cluster.super_users.is_some(), ..Served::parse(&properties) },
             console_listener: cluster.console.as_ref().and_then(|console| console.listener.clone()),
             served,
             brokers,
@@ -193,7 +138,7 @@ impl Routing {
         }
     }
 
-    /// Returns the value of [`SERVED_ANNOTATION`].
+    /// Returns the [`ServedRecord`] to store.
     pub(crate) fn record(&self) -> String {
         json!(self.served).to_string()
     }
@@ -206,8 +151,14 @@ impl Routing {
         self.brokers.range(ids).map(|(_, broker)| broker)
     }
 
-    fn served_by(&self, broker: &Broker) -> Option<&Served> {
-        self.served.get(&broker.config_hash)
+    /// Returns the known configurations that a broker may run.
+    fn served_by<'a>(&'a self, broker: &'a Broker) -> impl Iterator<Item = &'a Served> {
+        broker.configs.iter().filter_map(|hash| self.served.configs.get(hash))
+    }
+
+    /// Returns true if each configuration that a broker may run is known and satisfies `predicate`.
+    fn certainly(&self, broker: &Broker, predicate: impl Fn(&Served) -> bool) -> bool {
+        broker.configs.iter().all(|hash| self.served.configs.get(hash).is_some_and(&predicate))
     }
 
     /// Returns the targets of a Service for clients inside Kubernetes.
@@ -215,14 +166,19 @@ impl Routing {
         let is_current = |served: &Served| {
             listeners.iter().all(|it| served.security_at(it.port) == self.declared.security_at(it.port))
         };
-        let served: Vec<_> = self.brokers(backend).filter_map(|broker| self.served_by(broker)).collect();
+        let served: Vec<_> = self.brokers(backend).flat_map(|broker| self.served_by(broker)).collect();
         if served.iter().copied().all(is_current) {
             return Targets::declared(listeners, None);
         }
-        let mut restarted =
-            self.brokers(backend).filter(|broker| self.served_by(broker).is_some_and(is_current));
-        if let Some(revision) = restarted.find_map(|broker| broker.ready_revision.clone()) {
-            return Targets::declared(listeners, Some((REVISION_LABEL.to_owned(), revision)));
+        let (current, old): (Vec<_>, Vec<_>) =
+            self.brokers(backend).partition(|broker| self.certainly(broker, is_current));
+        if let Some(ready) = current.iter().find(|broker| broker.is_ready) {
+            let shares_revision =
+                old.iter().any(|it| it.labels.get(REVISION_LABEL) == ready.labels.get(REVISION_LABEL));
+            let label = if shares_revision { POD_NAME_LABEL } else { REVISION_LABEL };
+            let label =
+                ready.labels.get(label).map_or_else(closed, |value| (label.to_owned(), value.clone()));
+            return Targets::declared(listeners, Some(label));
         }
         let ports: Vec<_> =
             listeners.iter().filter_map(|it| Some((it.name.clone(), self.safe_port(it, &served)?))).collect();
@@ -236,9 +192,14 @@ impl Routing {
     /// Returns the targets of the external Service `name`.
     pub(crate) fn external(&self, backend: Backend, listener: &Listener, name: &str) -> Targets {
         let listeners = std::slice::from_ref(listener);
-        let is_protected =
-            |broker| self.served_by(broker).is_some_and(|it| it.authorizes || !self.declared.authorizes);
-        if self.open_services.contains(name) || self.brokers(backend).all(is_protected) {
+        let tokens = |served: &Served| served.listeners.get(&listener.name).map(|it| it.tokens.clone());
+        let is_protected = |served: &Served| {
+            (served.authorizes || !self.declared.authorizes)
+                && (tokens(served).is_none() || tokens(served) == tokens(&self.declared))
+        };
+        if self.open_services.contains(name)
+            || self.brokers(backend).all(|it| self.certainly(it, is_protected))
+        {
             return self.internal(backend, listeners);
         }
         Targets::declared(listeners, Some(closed()))
@@ -247,8 +208,10 @@ impl Routing {
     /// Returns the label that closes the console's Service while the broker authenticates users differently than declared.
     pub(crate) fn console_selector(&self, id: i32) -> Option<(String, String)> {
         let broker = self.brokers.get(&id)?;
-        let security = self.served_by(broker)?.security_of(broker.console_listener.as_deref())?;
-        (Some(security) != self.declared.security_of(self.console_listener.as_deref())).then(closed)
+        let declared = self.declared.security_of(self.console_listener.as_deref());
+        let mut served =
+            self.served_by(broker).filter_map(|it| it.security_of(broker.console_listener.as_deref()));
+        served.any(|security| Some(security) != declared).then(closed)
     }
 
     /// Returns a port for `listener` at which none of the configurations has other security than declared.
@@ -271,6 +234,6 @@ impl Routing {
     pub(crate) fn previous_ports(&self) -> BTreeSet<i32> {
         let ports =
             |served| self.declared.listeners.keys().filter_map(move |name| self.previous_port(served, name));
-        self.served.values().flat_map(ports).collect()
+        self.served.configs.values().flat_map(ports).collect()
     }
 }

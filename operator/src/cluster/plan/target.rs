@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::approval;
+use super::served::ServedRecord;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::status::pod_failure;
+use crate::cluster::resources::hash_of;
+use crate::cluster::status::FAILURE_REASONS;
 use crate::cluster::validate::{ValidatedCluster, validate};
 use crate::conditions;
 use crate::crd::{KafkaCluster, KafkaClusterSpec, Listener, Storage};
@@ -25,8 +27,8 @@ pub(crate) const SPEC_ANNOTATION: &str = "kafka.milena.dev/applied-spec";
 struct AppliedSpec {
     spec: KafkaClusterSpec,
     default_image: String,
-    /// True from a change of the spec that affects the pods until the cluster is ready again.
-    restart_requested: bool,
+    /// A hash of the pod templates, if a change of the spec has led to them.
+    requested_pods: Option<String>,
 }
 
 impl AppliedSpec {
@@ -52,6 +54,9 @@ pub(crate) struct Target {
     pub(crate) pending_approval: Option<String>,
     /// True if this reconcile is the first one to apply `cluster`.
     pub(crate) is_new: bool,
+    /// True if changed listeners wait for approval, but the previous spec is unknown because an earlier operator applied it. The
+    /// objects must then stay as they are.
+    pub(crate) is_frozen: bool,
     applied: AppliedSpec,
 }
 
@@ -66,10 +71,17 @@ impl Target {
         let before: Option<AppliedSpec> = observed.record(&desired.key, SPEC_ANNOTATION);
         let unapproved = before.as_ref().filter(|_| pending_approval.is_some());
         let held = unapproved.and_then(|it| it.validate(&desired, &it.default_image));
-        match (held.filter(|held| must_wait(held, &desired, observed)), before) {
+        match (held.filter(|held| must_wait(held, &desired, resource)), before) {
             (Some(held), Some(applied)) => {
                 let cluster = with_immediate_changes(held, &desired);
-                Self { cluster, proposed: Some(desired), pending_approval, is_new: false, applied }
+                Self {
+                    cluster,
+                    proposed: Some(desired),
+                    pending_approval,
+                    is_new: false,
+                    is_frozen: false,
+                    applied,
+                }
             }
             (_, before) => {
                 // The lists of namespaces can be long, and do not affect the cluster's objects.
@@ -80,17 +92,24 @@ impl Target {
                     ..resource.spec.clone()
                 };
                 let is_new = before.as_ref().is_none_or(|before| before.spec != spec);
-                let restart_requested = before.is_some_and(|before| {
-                    let changes_pods = || {
-                        before.validate(&desired, default_image).is_none_or(|it| {
-                            approval::pod_templates(&it) != approval::pod_templates(&desired)
-                        })
-                    };
-                    before.restart_requested && !is_ready(resource) || is_new && changes_pods()
+                let is_frozen = before.is_none()
+                    && pending_approval.is_some()
+                    && ServedRecord::observe(&desired.key, observed).is_changed_by(&desired);
+                let pods = pods_hash(&desired);
+                let is_requested = before.is_some_and(|before| {
+                    before.requested_pods.as_ref() == Some(&pods)
+                        || is_new
+                            && before
+                                .validate(&desired, default_image)
+                                .is_none_or(|it| pods_hash(&it) != pods)
                 });
-                let applied =
-                    AppliedSpec { spec, default_image: default_image.to_owned(), restart_requested };
-                Self { cluster: desired, proposed: None, pending_approval, is_new, applied }
+                let applied = AppliedSpec {
+                    spec,
+                    default_image: default_image.to_owned(),
+                    requested_pods: is_requested.then_some(pods),
+                };
+                let proposed = is_frozen.then(|| desired.clone());
+                Self { cluster: desired, proposed, pending_approval, is_new, is_frozen, applied }
             }
         }
     }
@@ -109,22 +128,29 @@ impl Target {
     pub(crate) fn defers_restarts(&self, now: Timestamp) -> bool {
         let windows = &self.desired().maintenance_windows;
         let is_open = windows.is_empty() || windows.iter().any(|it| it.includes(now.to_zoned(TimeZone::UTC)));
-        !is_open && !self.applied.restart_requested
+        !is_open && self.applied.requested_pods.is_none()
     }
 }
 
-/// Returns true if `desired` must be approved before it replaces `held`. While a pod is failing, a change to only the pods counts
-/// as a repair. The pods that are ready still restart only after the approval.
-fn must_wait(held: &ValidatedCluster, desired: &ValidatedCluster, observed: &ObservedCluster) -> bool {
-    let is_failing = observed.pods.values().any(|pod| pod_failure(pod).is_some());
-    !approval::changes(held, desired).is_empty()
-        || !is_failing && approval::pod_templates(held) != approval::pod_templates(desired)
+fn pods_hash(cluster: &ValidatedCluster) -> String {
+    hash_of(&json!(Vec::from_iter(approval::pod_templates(cluster).values())).to_string())
+}
+
+/// Returns true if `desired` must be approved before it replaces `held`. A change to only the pods is a repair if the user makes
+/// it while a container fails to start. The pods that are ready still restart only after the approval.
+fn must_wait(held: &ValidatedCluster, desired: &ValidatedCluster, resource: &KafkaCluster) -> bool {
+    let ready = resource.status.as_ref().and_then(|status| conditions::find(&status.conditions, "Ready"));
+    let is_repair = ready.is_some_and(|it| {
+        FAILURE_REASONS.contains(&it.reason.as_str())
+            && it.observed_generation != resource.metadata.generation
+    });
+    !approval::changes(held, desired).is_empty() || !is_repair && pods_hash(held) != pods_hash(desired)
 }
 
 /// Adds the settings of `desired` that need no approval. A full disk, for example, cannot wait for one.
 fn with_immediate_changes(mut held: ValidatedCluster, desired: &ValidatedCluster) -> ValidatedCluster {
     let update = |held: &mut Storage, desired: &Storage| {
-        if !held.ephemeral {
+        if !held.ephemeral && held.storage_class_name == desired.storage_class_name {
             (held.size, held.annotations) = (desired.size.clone(), desired.annotations.clone());
         }
     };
@@ -138,9 +164,4 @@ fn with_immediate_changes(mut held: ValidatedCluster, desired: &ValidatedCluster
         move_rate: desired.move_rate,
         ..held
     }
-}
-
-fn is_ready(resource: &KafkaCluster) -> bool {
-    let ready = resource.status.as_ref().and_then(|status| conditions::find(&status.conditions, "Ready"));
-    ready.is_some_and(|it| it.status == "True" && it.observed_generation == resource.metadata.generation)
 }

@@ -8,11 +8,13 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use milena_protocol::NodeId;
 
+use super::pvcs::capacity;
 use super::roll::{Roll, rolling};
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::observe::{Node, ObservedCluster};
+use crate::cluster::observe::{Node, ObservedCluster, requested_size};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
+use crate::quantity::is_less;
 
 /// Annotation on a PVC that the operator is replacing. The operator may stop the pod that uses the PVC. The volume and its
 /// records are then deleted.
@@ -70,7 +72,7 @@ pub(crate) fn plan(
     };
     let ids: Vec<_> = old.iter().map(|(_, id)| id.to_string()).collect();
     let message = format!("nodes {} still need volumes of the new storage class", ids.join(", "));
-    if let Some(reason) = only_copies(view, NodeId(id)) {
+    if let Some(reason) = only_copies(view, NodeId(id)).or_else(|| shrinks(cluster, observed, (role, id))) {
         return VolumeMigration::Blocked(reason);
     }
     let blocker = view.sync_problem().or_else(|| view.stop_blocker(&BTreeSet::from([NodeId(id)])));
@@ -80,18 +82,33 @@ pub(crate) fn plan(
     }
 }
 
-/// Postpones the rolling restart if it would delete the only copy of some data. Stopping a pod deletes those of its volumes that
-/// are being replaced. The check in `plan` is not enough, because a topic may have been created or a replica lost since that
+/// Postpones the rolling restart if it would delete the only copy of some data. Stopping a pod deletes those of its volumes whose
+/// PVCs are deleted. The check in `plan` is not enough, because a topic may have been created or a replica lost since that
 /// check.
 pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Option<&ClusterView>) -> Roll {
     let Roll::Stop { pods } = &planned else { return planned };
     let is_stopped = |node: &Node| observed.pods.get(node).is_some_and(|pod| pods.contains(&pod.name_any()));
-    let replaced = observed.pvcs.iter().filter(|(_, pvc)| is_replaced(pvc)).map(|((node, _), _)| node);
+    let replaced = observed
+        .pvcs
+        .iter()
+        .filter(|(_, pvc)| pvc.metadata.deletion_timestamp.is_some())
+        .map(|((node, _), _)| node);
     let reason = replaced.filter(|node| is_stopped(node)).find_map(|(_, id)| match view {
         Some(view) => only_copies(view, NodeId(*id)),
         None => Some(format!("cannot check whether node {id} has the only copy of any data")),
     });
     reason.map_or(planned, rolling)
+}
+
+/// Describes a volume of the node whose data may not fit into its replacement.
+fn shrinks(cluster: &ValidatedCluster, observed: &ObservedCluster, node: Node) -> Option<String> {
+    let size = &cluster.storage_of(node.0).size;
+    // A volume can be larger than its request, and a failed expansion leaves a request that is larger than the volume.
+    let is_larger = |pvc: &PersistentVolumeClaim| {
+        [capacity(pvc), requested_size(pvc)].iter().all(|old| old.is_some_and(|old| is_less(size, old)))
+    };
+    let pvc = observed.pvcs_of(node).find(|pvc| is_larger(pvc))?;
+    Some(format!("the PVC {} is larger than the size {size} in the spec", pvc.name_any()))
 }
 
 /// Describes the data that would be lost with the volumes of `node`, if any.

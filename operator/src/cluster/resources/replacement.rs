@@ -10,16 +10,12 @@ use serde_json::{Value, json};
 use super::{APPLIED_ANNOTATION, Kind, Manifest, hash_of, manifest, pod_template, set};
 use crate::cluster::observe::Node;
 use crate::cluster::validate::ValidatedCluster;
-use crate::names::{COMPONENT_LABEL, POD_NAME_LABEL, Role, ZONE_LABEL};
+use crate::names::{MANAGED_BY_LABEL, MANAGER, POD_NAME_LABEL, Role, ZONE_LABEL};
 
-/// The component label of these objects. No Service or PodDisruptionBudget selects it.
-const COMPONENT: &str = "volume-replacement";
+/// Label with the cluster's name. The usual labels would make Services and the brokers' anti-affinity rules select the pod.
+pub(crate) const REPLACEMENT_LABEL: &str = "kafka.milena.dev/replacement-for";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
-
-pub(crate) fn is_replacement(object: &impl Resource) -> bool {
-    object.labels().get(COMPONENT_LABEL).is_some_and(|component| component == COMPONENT)
-}
 
 /// Returns true if `object` was created from `manifest` and is not being deleted.
 pub(crate) fn is_built_from(object: &impl Resource, manifest: &Manifest) -> bool {
@@ -104,7 +100,7 @@ fn build(cluster: &ValidatedCluster, kind: Kind, replaced: &str, spec: &Value) -
     let name = format!("{replaced}-next");
     let mut manifest = manifest(&cluster.key, &cluster.uid, kind, Role::Broker, name, json!({"spec": spec}));
     let metadata = &mut manifest.body["metadata"];
-    metadata["labels"][COMPONENT_LABEL] = json!(COMPONENT);
+    metadata["labels"] = json!({MANAGED_BY_LABEL: MANAGER, REPLACEMENT_LABEL: cluster.key.name});
     // The hash omits the owner, so that a restored cluster keeps a volume that has already bound.
     metadata["annotations"][APPLIED_ANNOTATION] = json!(hash_of(&spec.to_string()));
     manifest

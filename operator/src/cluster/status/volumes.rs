@@ -5,6 +5,7 @@ use kube::ResourceExt;
 use super::pod_failure;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::pvcs::{PvcPlan, capacity, in_use};
+use crate::cluster::plan::volume_migration::is_replaced;
 use crate::cluster::validate::ValidatedCluster;
 use crate::conditions::Health;
 use crate::crd::KafkaClusterSpec;
@@ -41,6 +42,13 @@ pub(super) fn too_small(cluster: &ValidatedCluster, observed: &ObservedCluster) 
     })
 }
 
+/// Describes a PVC that is being deleted although the operator is not replacing it.
+pub(super) fn deleted(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+    let (_, pvc) = in_use(cluster, observed)
+        .find(|(_, pvc)| pvc.metadata.deletion_timestamp.is_some() && !is_replaced(pvc))?;
+    Some(format!("the PVC {} is deleted; its node loses the volume at the next restart", pvc.name_any()))
+}
+
 /// Returns the state of a migration to another storage class. `message` describes its progress.
 pub(super) fn replacing(message: &str, plan: &PvcPlan, observed: &ObservedCluster) -> Health {
     let unbound = plan
@@ -49,7 +57,7 @@ pub(super) fn replacing(message: &str, plan: &PvcPlan, observed: &ObservedCluste
         .and_then(|it| it.unbound())
         .filter(|_| !observed.replacement_pvcs.is_empty());
     let Some(pvc) = unbound else { return Health::progressing("ReplacingVolumes", message) };
-    let message = format!("{message}: the PVC {pvc} is not bound, so the old volume stays");
+    let message = format!("{message}: the PVC {pvc} is not usable yet, so the old volume stays");
     match observed.replacement_pods.iter().find_map(|pod| pod_failure(pod)) {
         Some((_, failure)) => Health::failing("ReplacementNotBound", format!("{message}: {failure}")),
         None => Health::progressing("ReplacingVolumes", message),

@@ -61,9 +61,14 @@ pub(super) fn check_services(
     if let Some(long) = names.iter().flatten().find(|it| it.len() > SERVICE_NAME_MAX) {
         return reject(format!("{long} is too long for a Service: give {name} a shorter name"));
     }
-    let has_node_ports = !service.brokers.is_empty() || bootstrap.is_some_and(|it| it.node_port.is_some());
+    let mut ports: Vec<_> =
+        service.brokers.iter().map(|it| it.node_port).chain(bootstrap.and_then(|it| it.node_port)).collect();
+    ports.sort_unstable();
+    if let Some(pair) = ports.windows(2).find(|pair| pair[0] == pair[1]) {
+        return reject(format!("{name} has the node port {} twice", pair[0]));
+    }
     match listener.kind {
-        ListenerType::TLSRoute if has_node_ports => {
+        ListenerType::TLSRoute if !ports.is_empty() => {
             reject(format!("{name} is a TLSRoute, so it has no node ports"))
         }
         ListenerType::TLSRoute if bootstrap.is_some_and(|it| it.host.is_none()) => {
