@@ -68,6 +68,8 @@ lint: ## all linters, the repository rules, and the licences of the dependencies
 	hack/tool.sh actionlint
 	hack/tool.sh cargo-nextest --version
 	helm lint --strict --quiet charts/milena
+	helm template charts/milena --set monitoring.alerts.enabled=true | grep 'expr: absent(milena_operator_leader == 1)$$'
+	! helm template milena charts/milena --set uninstallGuard.enabled=false | grep '^kind: Job'
 	! helm template "$$(printf 'r%.0s' {1..53})" charts/milena | grep -E '^  name: .{64}'
 	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
 

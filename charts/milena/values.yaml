@@ -43,7 +43,7 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
-# Makes `helm uninstall` fail while topics exist that only the operator can delete.
+# Makes `helm uninstall` fail while topics exist that only the operator can delete, and otherwise removes the operator's finalizers.
 uninstallGuard:
   enabled: true
   resources:

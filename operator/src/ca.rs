@@ -309,6 +309,20 @@ mod tests {
     }
 
     #[test]
+    fn import_skips_expired_certificates_and_issuers_with_another_key() {
+        let now = Timestamp::now();
+        let [root, rekeyed, own] = ["root", "root", "own"].map(|name| Ca::new(name, now, 100).unwrap());
+        let expired = [("root", &root), ("own", &own)].map(|(name, ca)| {
+            let (mut params, _) = params(&[(DnType::CommonName, name)], Timestamp::UNIX_EPOCH, 1).unwrap();
+            set_ca_extensions(&mut params);
+            params.self_signed(ca.issuer.key()).unwrap().pem()
+        });
+        let chain = root.cross_sign(&own).unwrap() + root.certificate();
+        let all = format!("{}{}{chain}", expired.concat(), rekeyed.certificate());
+        assert_eq!(Ca::import(&all, &own.key(), &["a".to_owned()], now).unwrap().chain(), chain);
+    }
+
+    #[test]
     fn invalid_certificate_names_are_rejected() {
         let long = "a".repeat(65);
         let error = new_ca().issue_to_user(&long, at(1), 30).unwrap_err();

@@ -3,6 +3,7 @@
 pub(crate) mod unreadable;
 mod watch;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,16 @@ impl<K: Resource<DynamicType = ()> + Clone + 'static> Cache<K> {
 
     pub(crate) fn filter(&self, predicate: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
         self.stores.iter().flat_map(|store| store.state_filter(&predicate)).collect()
+    }
+
+    /// Returns the UIDs of the objects whose deletion this process has observed in the last minutes.
+    pub(crate) fn deleted_uids(&self) -> BTreeSet<String> {
+        self.watches.iter().flat_map(|watch| watch.deleted_uids()).collect()
+    }
+
+    /// Returns false if an object cannot be decoded, or a namespace cannot be listed.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.watches.iter().all(|watch| watch.is_current() && watch.unreadable_count() == 0)
     }
 
     /// Returns the reason why an existing object cannot be decoded.
@@ -111,7 +122,14 @@ impl Watches<'_> {
                 queues.users.push(key);
             }),
             topics: self.watch_custom(|topic: &KafkaTopic, queues| queues.topics.push(topic.cluster())),
-            stateful_sets: self.watch_owned::<StatefulSet>(),
+            stateful_sets: self.watch(true, |set: &StatefulSet, queues| {
+                if let Some(key) = owning_cluster(set) {
+                    queues.clusters.push(key.clone());
+                    // The ownership ConfigMaps follow the PVC retention policy.
+                    queues.topics.push(key.clone());
+                    queues.users.push(key);
+                }
+            }),
             services: self.watch_owned::<Service>(),
             config_maps: self.watch_owned::<ConfigMap>(),
             certificates: self.watch(true, |secret: &Secret, queues| {

@@ -29,9 +29,6 @@ pub(crate) enum Command {
     UninstallCheck(Scope),
     /// Run uninstall-check, scale the operator's Deployment to zero, and remove the operator's finalizers.
     PrepareUninstall {
-        /// Do not run uninstall-check.
-        #[arg(long)]
-        skip_check: bool,
         #[command(flatten)]
         options: Box<RunOptions>,
     },

@@ -193,7 +193,8 @@ async fn reconcile_invalid(
     let cluster_id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
     let retained = pvcs::retain_on_deletion(&operator.client, cluster, observed).await;
     let budgets = update_budgets(operator, cluster, uid, observed).await;
-    let renewal = certificates::reconcile::renew_existing(operator, cluster, uid, observed).await;
+    let (certificates, renewal) =
+        certificates::reconcile::renew_existing(operator, cluster, uid, observed).await;
     let requeue =
         retained.and(budgets).and_then(|requeue| Ok(requeue.within(renewal?))).unwrap_or_else(|error| {
             let (name, namespace) = (cluster.name_any(), cluster.namespace());
@@ -201,7 +202,7 @@ async fn reconcile_invalid(
             operator.metrics.record_failure("cluster", error.reason());
             Requeue::Backoff
         });
-    ReconcileOutcome { cluster_id, ..ReconcileOutcome::new(health, requeue) }
+    ReconcileOutcome { cluster_id, certificates, ..ReconcileOutcome::new(health, requeue) }
 }
 
 /// Updates the disruption budgets from the state of the cluster, without using the spec. Node drains need current budgets even

@@ -72,11 +72,9 @@ async fn main() -> anyhow::Result<()> {
             init_logging(LogFormat::Text);
             uninstall::check(&scope).await
         }
-        Command::PrepareUninstall { skip_check, options } => {
+        Command::PrepareUninstall { options } => {
             init_logging(options.log_format);
-            if !skip_check {
-                uninstall::check(&options.scope).await?;
-            }
+            uninstall::check(&options.scope).await?;
             uninstall::prepare(&options).await
         }
     }

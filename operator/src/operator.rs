@@ -42,7 +42,7 @@ impl Operator {
         let uses_tls = (0..brokers).filter_map(pod).any(|pod| Encryption::from_pod(&pod).connects_with_tls());
         let ca = || self.caches.certificates.get(&key.namespace, &key.ca_secret());
         let address = |id: i32| {
-            let pod = pod(id).filter(|pod| is_ready(pod))?;
+            let pod = pod(id).filter(|pod| is_ready(pod) && pod.metadata.deletion_timestamp.is_none())?;
             let ip = pod.status.as_ref()?.pod_ip.clone()?;
             Some(if ip.contains(':') {
                 format!("[{ip}]:{REPLICATION_PORT}")

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::{Patch, PatchParams, PostParams};
@@ -70,7 +71,10 @@ impl OwnershipStore {
     pub(crate) async fn open(operator: &Operator, key: &ClusterKey, kind: &str) -> Self {
         let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
         let owners = cluster.filter(|it| it.metadata.deletion_timestamp.is_none()).map(|cluster| {
-            let deletes_volumes = cluster.spec.delete_claims || cluster.spec.storage.ephemeral;
+            // The spec of a paused or rejected cluster has not reached the StatefulSet.
+            let brokers = operator.caches.stateful_sets.get(&key.namespace, &key.brokers());
+            let deletes_volumes = (cluster.spec.delete_claims || cluster.spec.storage.ephemeral)
+                && brokers.is_some_and(|set| set.spec.as_ref().is_some_and(leaves_no_volumes));
             Vec::from_iter(cluster.owner_ref(&()).filter(|_| deletes_volumes))
         });
         let shard = |index: usize| {
@@ -94,6 +98,12 @@ impl OwnershipStore {
         serde_json::from_str(self.shards[shard_index(name)].get(name)?).ok()
     }
 
+    /// Returns true if the ConfigMap for this entry exists.
+    pub(crate) fn has_shard(&self, name: &str) -> bool {
+        self.shards[shard_index(name)].stored.is_some()
+    }
+
+    /// Returns the keys of all entries. `get` and `set` accept a key in place of the name.
     pub(crate) fn names(&self) -> Vec<String> {
         let data = self.shards.iter().filter_map(|shard| shard.stored.as_ref()?.data.as_ref());
         data.flat_map(|data| data.keys().cloned()).collect()
@@ -208,9 +218,15 @@ impl WriteError {
     }
 }
 
+fn leaves_no_volumes(set: &StatefulSetSpec) -> bool {
+    let policy = set.persistent_volume_claim_retention_policy.as_ref();
+    policy.and_then(|policy| policy.when_deleted.as_deref()) == Some("Delete")
+        || set.volume_claim_templates.as_ref().is_none_or(Vec::is_empty)
+}
+
 /// Returns the ConfigMap of an entry. This function is part of the stored format.
 fn shard_index(name: &str) -> usize {
-    name.bytes().fold(0_usize, |hash, byte| (hash * 31 + usize::from(byte)) % 65_521) % SHARDS
+    data_key(name).bytes().fold(0_usize, |hash, byte| (hash * 31 + usize::from(byte)) % 65_521) % SHARDS
 }
 
 /// Returns `name` if it is a valid ConfigMap key. Otherwise returns its hash, padded to a length that no topic name has.
@@ -231,6 +247,7 @@ mod tests {
         assert_eq!((shard_index("orders"), data_key("orders").as_str()), (11, "orders"));
         for name in ["..orders".to_owned(), "a".repeat(300)] {
             assert_eq!(data_key(&name).len(), KEY_BYTES_MAX);
+            assert_eq!(shard_index(&data_key(&name)), shard_index(&name));
         }
     }
 }

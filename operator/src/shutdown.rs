@@ -115,7 +115,10 @@ async fn remove_finalizers<K: Finalized>(client: &Client, scope: &Scope) -> bool
     is_complete
 }
 
-async fn remove_finalizer<K: Finalized>(client: &Client, resource: DynamicObject) -> kube::Result<()> {
+pub(crate) async fn remove_finalizer<K: Finalized>(
+    client: &Client,
+    resource: DynamicObject,
+) -> kube::Result<()> {
     let others: Vec<_> = resource.finalizers().iter().filter(|name| *name != K::FINALIZER).collect();
     if others.len() == resource.finalizers().len() {
         return Ok(());

@@ -76,19 +76,26 @@ struct Reconciler<'a> {
     operator: &'a Operator,
     store: OwnershipStore,
     owners: Vec<Owner>,
-    /// The topics that have an ownership entry but no resource.
+    /// The topics that have a released ownership entry and no resource.
     unreferenced: Vec<String>,
+    /// False if some KafkaTopics cannot be listed or decoded.
+    is_complete: bool,
     /// The first failed write for a single resource. It is returned after all other resources are reconciled.
     error: Option<TopicError>,
 }
 
 /// Reconciles all topics that refer to the cluster `key`.
 pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, TopicError> {
-    let store = OwnershipStore::open(operator, key, "topic").await;
+    let mut store = OwnershipStore::open(operator, key, "topic").await;
+    // A watch can fail or recover while the resources are read.
+    let was_complete = operator.caches.topics.is_complete();
     let topics = operator.caches.topics.filter(|topic| topic.cluster() == *key);
+    let is_complete = was_complete && operator.caches.topics.is_complete();
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
     let ownerships =
         validate::resolve_ownership(key, cluster.as_deref(), &topics, |topic| Claim::find(&store, topic));
+    claim::refresh(&mut store, &topics, &ownerships, &operator.caches.topics.deleted_uids());
+    store.save(operator).await;
     let unreferenced = unreferenced(&store, &topics);
     let (mut owners, mut others, mut paused) = (Vec::new(), Vec::new(), Vec::new());
     for (resource, ownership) in topics.into_iter().zip(ownerships) {
@@ -112,7 +119,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     paused.retain(|topic| topic.metadata.deletion_timestamp.is_none());
     let paused = run_all(paused.iter().map(|topic| report::pause(operator, &**topic)).collect()).await;
     let error = others.and(paused.map_err(TopicError::from)).err();
-    let mut reconciler = Reconciler { operator, store, owners, unreferenced, error };
+    let mut reconciler = Reconciler { operator, store, owners, unreferenced, is_complete, error };
     let requeue = match cluster {
         Some(cluster) if !reconciler.owners.is_empty() => reconciler.run(key, &cluster).await?,
         // Keep the connection: the cluster reconciler also uses it for clusters with several nodes.
@@ -131,7 +138,10 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
 
 fn unreferenced(store: &OwnershipStore, topics: &[Arc<KafkaTopic>]) -> Vec<String> {
     let referenced: BTreeSet<_> = topics.iter().map(|topic| topic.topic()).collect();
-    store.names().into_iter().filter(|name| !referenced.contains(name)).collect()
+    let is_released = |name: &String| store.get::<Claim>(name).is_none_or(|claim| claim.uid.is_none());
+    // A longer key is the hash of a name, which Kafka cannot look up.
+    let names = store.names().into_iter().filter(|name| name.len() <= validate::NAME_BYTES_MAX);
+    names.filter(|name| !referenced.contains(name)).filter(is_released).collect()
 }
 
 fn orphaned(key: &ClusterKey) -> Health {
@@ -230,7 +240,7 @@ impl Reconciler<'_> {
     fn check_claims(&mut self, topics: &observe::Topics) {
         for owner in &mut self.owners {
             if let Some(Ok(Some(existing))) = topics.get(&owner.name) {
-                owner.check_claim(existing);
+                owner.check_claim(existing, self.is_complete);
             }
         }
         for name in &self.unreferenced {

@@ -67,15 +67,21 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let mut store = OwnershipStore::open(operator, key, "user").await;
     let users = operator.caches.users.filter(|user| user.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
-    let recorded: Vec<_> = users.iter().map(|user| claim::recorded(&store, user)).collect();
-    let ownerships = validate::resolve_ownership(key, cluster.as_deref(), &recorded);
+    let resolved = claim::resolve(&store, key, cluster.as_deref(), &users);
     let (mut managed_users, mut others) = (Vec::new(), Vec::new());
-    for ((resource, recorded), ownership) in users.into_iter().zip(recorded).zip(ownerships) {
-        match ManagedUser::new(&resource, &recorded, ownership) {
+    for (resource, resolved) in users.into_iter().zip(resolved) {
+        match resolved {
             Ok(managed_user) => managed_users.push(managed_user),
             Err(health) => others.push((resource, health)),
         }
     }
+    // Missing entries and new UIDs are recorded even if the resource is paused or Kafka is unreachable.
+    for managed_user in managed_users.iter().filter(|it| !it.is_terminating()) {
+        claim::set(&mut store, managed_user, &managed_user.written);
+    }
+    store.save(operator).await;
+    // The manual removal of an entry can end a denial, but triggers no reconcile.
+    let has_denied = cluster.is_some() && !others.is_empty();
     let is_skipped =
         |managed_user: &ManagedUser| is_paused(&*managed_user.resource) && !managed_user.is_terminating();
     let (paused, managed_users): (Vec<_>, Vec<_>) = managed_users.into_iter().partition(is_skipped);
@@ -88,7 +94,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         }
         _ => {
             operator.close_unused(key);
-            Ok(Requeue::Never)
+            Ok(if has_denied { Requeue::After(operator.options.drift_interval) } else { Requeue::Never })
         }
     };
     let requeue = requeue.map(|requeue| if store.has_failed() { Requeue::Backoff } else { requeue });

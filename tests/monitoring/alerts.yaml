@@ -252,8 +252,8 @@ tests:
   - name: MilenaBrokersMissing
     interval: 1m
     input_series:
-      - {series: 'milena_operator_cluster_brokers{cluster_namespace="n", cluster="c"}', values: '3x30'}
-      - {series: 'milena_operator_cluster_ready_brokers{cluster_namespace="n", cluster="c"}', values: '3x5 1x25'}
+      - {series: 'milena_operator_cluster_brokers{cluster_namespace="n", cluster_name="c"}', values: '3x30'}
+      - {series: 'milena_operator_cluster_ready_brokers{cluster_namespace="n", cluster_name="c"}', values: '3x5 1x25'}
     alert_rule_test:
       - {eval_time: 20m, alertname: MilenaBrokersMissing}
       - eval_time: 22m
@@ -264,7 +264,7 @@ tests:
   - name: MilenaAllBrokersDown
     interval: 1m
     input_series:
-      - {series: 'milena_operator_cluster_ready_brokers{cluster_namespace="n", cluster="c"}', values: '3x5 0x10'}
+      - {series: 'milena_operator_cluster_ready_brokers{cluster_namespace="n", cluster_name="c"}', values: '3x5 0x10'}
     alert_rule_test:
       - {eval_time: 8m, alertname: MilenaAllBrokersDown}
       - eval_time: 10m
@@ -323,10 +323,10 @@ tests:
   - name: MilenaClusterNotReady
     interval: 1m
     input_series:
-      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Ready", reason="Ready"}', values: '1x5 stale'}
-      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Ready", reason="Rolling"}', values: '_x6 0x9 stale'}
-      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Ready", reason="CatchingUp"}', values: '_x16 0x30'}
-      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="d", type="Ready", reason="ApprovalPending"}', values: '0x45'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster_name="c", type="Ready", reason="Ready"}', values: '1x5 stale'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster_name="c", type="Ready", reason="Rolling"}', values: '_x6 0x9 stale'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster_name="c", type="Ready", reason="CatchingUp"}', values: '_x16 0x30'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster_name="d", type="Ready", reason="ApprovalPending"}', values: '0x45'}
     alert_rule_test:
       - {eval_time: 35m, alertname: MilenaClusterNotReady}
       - eval_time: 37m
@@ -337,8 +337,8 @@ tests:
   - name: MilenaClusterDegraded
     interval: 1m
     input_series:
-      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Degraded", reason="AsExpected"}', values: '0x5 stale'}
-      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster="c", type="Degraded", reason="CaLost"}', values: '_x6 1x30'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster_name="c", type="Degraded", reason="AsExpected"}', values: '0x5 stale'}
+      - {series: 'milena_operator_cluster_condition{cluster_namespace="n", cluster_name="c", type="Degraded", reason="CaLost"}', values: '_x6 1x30'}
     alert_rule_test:
       - {eval_time: 20m, alertname: MilenaClusterDegraded}
       - eval_time: 22m
@@ -349,7 +349,7 @@ tests:
   - name: MilenaCertificateNotRenewed
     interval: 1m
     input_series:
-      - {series: 'milena_operator_certificate_expiry_timestamp_seconds{cluster_namespace="n", cluster="c", secret="c-ca"}', values: '1209900x30'}
+      - {series: 'milena_operator_certificate_expiry_timestamp_seconds{cluster_namespace="n", cluster_name="c", secret="c-ca"}', values: '1209900x30'}
     alert_rule_test:
       - {eval_time: 20m, alertname: MilenaCertificateNotRenewed}
       - eval_time: 22m
@@ -368,3 +368,27 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, kind: Pod, watched_namespace: a}
             exp_annotations: {summary: "The operator cannot watch Pod objects; see its log for the reason"}
+  - name: MilenaResourcesUnreadable
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_unreadable_resources{kind="KafkaCluster", watched_namespace="a"}', values: '0x5 2x20'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: MilenaResourcesUnreadable}
+      - eval_time: 17m
+        alertname: MilenaResourcesUnreadable
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: KafkaCluster, watched_namespace: a}
+            exp_annotations: {summary: "The operator cannot read 2 KafkaCluster objects and does not manage them"}
+  - name: MilenaResourcesNotReady
+    interval: 1m
+    input_series:
+      - {series: 'milena_operator_resource_conditions{cluster="target", cluster_namespace="n", cluster_name="c", kind="KafkaUser", type="Ready", status="False", reason="SecretFailed"}', values: '_x6 2x40'}
+      - {series: 'milena_operator_resource_conditions{cluster_namespace="n", cluster_name="c", kind="KafkaUser", type="Ready", status="True", reason="Ready"}', values: '5x45'}
+      - {series: 'milena_operator_resource_conditions{cluster_namespace="n", cluster_name="c", kind="KafkaTopic", type="Ready", status="False", reason="MovingReplicas"}', values: '1x45'}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: MilenaResourcesNotReady}
+      - eval_time: 37m
+        alertname: MilenaResourcesNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: n/c, kind: KafkaUser}
+            exp_annotations: {summary: "2 KafkaUser objects of n/c are not Ready; see their conditions for the reason"}

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 use milena_client::security::Tls;
@@ -14,8 +16,11 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::fixture::Fixture;
+use crate::isolation::await_metric;
 use crate::kubelet::{Kubelet, Network, text};
-use crate::security::{BROKERS, PORT, client, define, pods, secured, settings, topic, under_load};
+use crate::security::{
+    BROKERS, PORT, client, define, pods, secured, settings, settings_from, topic, under_load,
+};
 
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 const CA_SECRETS: [&str; 2] = ["demo-ca", "demo-ca-cert"];
@@ -50,6 +55,15 @@ fn is_owned(secret: &DynamicObject) -> bool {
 
 fn is_retained(secret: &DynamicObject) -> bool {
     !is_owned(secret) && !secret.labels().contains_key(INSTANCE_LABEL)
+}
+
+/// Sends a request to each broker on a new connection.
+async fn connect_to_each(addresses: &[String], tls: &Tls) -> Result<()> {
+    for address in addresses {
+        let security = Security { tls: Some(tls.clone()), login: None };
+        Admin::new([address.clone()], Options { security, ..Options::default() }).list_topics().await?;
+    }
+    Ok(())
 }
 
 /// Runs a shell script in `dir`.
@@ -218,7 +232,7 @@ async fn imported_ca_is_replaced_under_load() -> Result<()> {
     let (first, second) = (TestCa::new("first")?, TestCa::new("second")?);
     fixture.apply("Secret", "company", secret(&first)).await?;
     let mut spec = secured(network);
-    spec["spec"]["clusterCa"] = json!({"secretName": "company", "overlapDays": 0});
+    spec["spec"]["clusterCa"] = json!({"secretName": "company"});
     fixture.apply("KafkaCluster", "demo", spec).await?;
     let kubelet = Kubelet::start(&fixture, network)?;
     fixture.await_ready("KafkaCluster", "demo").await;
@@ -232,12 +246,22 @@ async fn imported_ca_is_replaced_under_load() -> Result<()> {
         fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "CaNotImported")).await;
         assert_eq!(file(&fixture, "demo-ca-cert", "ca.crt").await?, first.certificate);
         fixture.apply("Secret", "company", secret(&second)).await?;
-        until("only the second CA is trusted", || async {
-            tls.replace(&settings(&fixture, "root").await.ok()?).ok()?;
-            (file(&fixture, "demo-ca-cert", "ca.crt").await.ok()? == second.certificate).then_some(())
+        fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "CaChanging")).await;
+        connect_to_each(&addresses, &tls).await?;
+        let next = settings_from(&fixture, &second, "root").await?;
+        let next_tls = Tls::new(&next)?;
+        until("all brokers trust the second CA", || async {
+            connect_to_each(&addresses, &next_tls).await.ok()
         })
         .await;
-        Ok(())
+        tls.replace(&next)?;
+        fixture.merge("KafkaCluster", "demo", json!({"spec": {"clusterCa": {"overlapDays": 0}}})).await?;
+        until("only the second CA is trusted", || async {
+            let connected = connect_to_each(&addresses, &tls).await;
+            let is_done = file(&fixture, "demo-ca-cert", "ca.crt").await.ok()? == second.certificate;
+            (is_done || connected.is_err()).then_some(connected)
+        })
+        .await
     };
     under_load(Admin::new(addresses.clone(), Options { security, ..Options::default() }), steps).await?;
     client(&fixture, "root", addresses).await?.list_topics().await?;
@@ -312,5 +336,62 @@ async fn certificate_has_the_requested_subject_and_its_conditions_are_reported()
     fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "CertificateNotReady")).await;
     fixture.merge("Certificate", "demo-outer", status("True")).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Degraded", "False", "AsExpected")).await;
+
+    let conditions = json!([{"type": "Ready", "status": "True"}, {"type": "Issuing", "status": "False"}]);
+    fixture.merge("Certificate", "demo-outer", json!({"status": {"conditions": conditions}})).await?;
+    let message =
+        fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "CertificateNotReady")).await;
+    assert!(message.contains("Issuing=False"), "{message}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn expiry_times_are_updated_while_the_spec_is_rejected() -> Result<()> {
+    let fixture = Fixture::new("ca-expiry").await?;
+    let mut operator = fixture.operator(None)?;
+    apply_single(&fixture, "demo", json!({"clusterCa": {"validityDays": 100}})).await?;
+    let expiry = || async {
+        let cluster = fixture.get("KafkaCluster", "demo").await?;
+        let certificates = cluster.data["status"]["certificates"].as_array()?;
+        let ca = certificates.iter().find(|it| it["secretName"] == "demo-ca")?;
+        ca["expires"].as_str()?.parse::<Timestamp>().ok().map(Timestamp::as_second)
+    };
+    let before = until("the status has the CA", &expiry).await;
+    apply_single(&fixture, "demo", json!({"config": {"node.id": 7}})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "OperatorOwnedKey")).await;
+    fixture.delete("Secret", "demo-ca").await?;
+    let after =
+        until("the status has the new CA", || async { expiry().await.filter(|it| *it > before) }).await;
+    let labels = format!(r#"cluster_namespace="{}",cluster_name="demo",secret="demo-ca""#, fixture.namespace);
+    await_metric(&mut operator, &format!("certificate_expiry_timestamp_seconds{{{labels}}} {after}"), true)
+        .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn invalid_template_is_reported_and_the_secrets_are_created() -> Result<()> {
+    let fixture = Fixture::new("ca-bad-label").await?;
+    let _operator = fixture.operator(None)?;
+    let template = json!({"labels": {"team": "two words"}});
+    apply_single(&fixture, "demo", json!({"clusterCa": {"secretTemplate": template}})).await?;
+    await_secrets(&fixture, &SECRETS, "exists", |_| true).await;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn pods_do_not_change_while_a_provided_secret_cannot_be_read() -> Result<()> {
+    let fixture = Fixture::new("ca-unread").await?;
+    let _operator = fixture.operator(None)?;
+    apply_single(&fixture, "demo", json!({})).await?;
+    fixture.await_object("Pod", "demo-broker-0").await;
+    fixture.revoke(&["secrets"]).await?;
+    let secrets = kube::Api::<Secret>::namespaced(fixture.operator_client().await?, &fixture.namespace);
+    until("Secrets are forbidden", || async { secrets.get_opt("own-tls").await.err() }).await;
+    let listener =
+        json!({"name": "outer", "port": 9094, "tls": true, "certificate": {"secretName": "own-tls"}});
+    apply_single(&fixture, "demo", json!({"listeners": [listener]})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
+    assert!(!fixture.await_object("StatefulSet", "demo-broker").await.data.to_string().contains("own-tls"));
     Ok(())
 }

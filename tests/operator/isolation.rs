@@ -13,7 +13,7 @@ use crate::cluster::{small, with};
 use crate::fixture::Fixture;
 
 /// Waits until the operator's metrics have, or do not have, a line that starts with `series`.
-async fn await_metric(operator: &mut Process, series: &str, is_present: bool) {
+pub(crate) async fn await_metric(operator: &mut Process, series: &str, is_present: bool) {
     let line = operator.line_with("serving metrics", Duration::from_secs(60));
     let address = line.rsplit("address=").next().expect("an address");
     until(series, || async {
@@ -127,7 +127,7 @@ async fn conditions_are_metrics_until_the_resource_is_deleted() -> Result<()> {
     let fixture = Fixture::new("gauges").await?;
     let mut operator = fixture.operator(None)?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
-    let labels = format!(r#"cluster_namespace="{}",cluster="demo""#, fixture.namespace);
+    let labels = format!(r#"cluster_namespace="{}",cluster_name="demo""#, fixture.namespace);
     fixture
         .apply("KafkaTopic", "orders", json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}}))
         .await?;

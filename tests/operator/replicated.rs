@@ -341,3 +341,18 @@ async fn dead_broker_is_removed_while_replicas_move_to_it_and_a_roll_is_pending(
     assert!(kafka.list_reassignments().await?.is_empty());
     Ok(())
 }
+
+#[tokio::test]
+async fn request_to_a_silent_broker_has_a_short_time_limit() -> Result<()> {
+    // The broker forwards requests for the quorum to the controller, and holds them once the controller is gone.
+    let mut cluster = start(&[(Role::Controller, Flavor::Milena), (Role::Broker, Flavor::Milena)])?;
+    let fixture = Fixture::new("held").await?;
+    let _operator = fixture.operator_at(&cluster.node(1).bootstrap())?;
+    cluster.kill(0);
+    fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
+    pretend_all_ready(&fixture).await?;
+    let message =
+        fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "ClusterUnreachable")).await;
+    assert_eq!(message, "no response from the cluster within 3000 ms");
+    Ok(())
+}

@@ -1,14 +1,15 @@
 //! Tests of topics and users that are restored without status, UID and owner references.
 
 use anyhow::Result;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::{DynamicObject, ListParams, Patch, PatchParams};
 use milena_tests::TestBroker;
 use serde_json::json;
 
 use crate::api::until;
 use crate::fixture::Fixture;
-use crate::tenants::{EXISTS, READY, remove, set_status, shared_cluster, topic};
+use crate::tenants::{CLAIMED, EXISTS, READY, remove, set_status, shared_cluster, topic};
 use crate::topic::{await_config, create, describe, kafka};
 use crate::user::{SecuredBroker, may_create, user};
 
@@ -16,11 +17,17 @@ fn ownership_config_maps() -> ListParams {
     ListParams::default().labels("kafka.milena.dev/ownership=demo")
 }
 
-/// Replaces an object with a copy that has only its labels and its spec or data. No operator may be running.
-async fn restore(fixture: &Fixture, namespace: &str, kind: &str, name: &str) -> Result<()> {
+/// Deletes an object without its finalizers, and returns it. No operator may be running.
+async fn force_delete(fixture: &Fixture, namespace: &str, kind: &str, name: &str) -> Result<DynamicObject> {
     let patch = Patch::Merge(json!({"metadata": {"finalizers": null}}));
     let object = fixture.api(namespace, kind).patch(name, &PatchParams::default(), &patch).await?;
     remove(fixture, namespace, kind, name).await?;
+    Ok(object)
+}
+
+/// Replaces an object with a copy that has only its labels and its spec or data. No operator may be running.
+async fn restore(fixture: &Fixture, namespace: &str, kind: &str, name: &str) -> Result<()> {
+    let object = force_delete(fixture, namespace, kind, name).await?;
     let field = if object.data["spec"].is_null() { "data" } else { "spec" };
     let mut copy = json!({"metadata": {"labels": object.labels()}});
     copy[field] = object.data[field].clone();
@@ -84,7 +91,7 @@ async fn a_restored_topic_returns_to_its_namespace_only() -> Result<()> {
     let _operator = fixture.operator(Some(&broker))?;
     fixture.await_condition_in(&tenant, "KafkaTopic", "orders", READY).await;
     await_config(&kafka, "orders", "retention.ms", "604800000").await;
-    // A topic is not deleted while another allowed resource names it.
+    // Otherwise the other resource would create a new topic with this name.
     fixture.merge("KafkaCluster", "demo", json!({"spec": {"allowedNamespaces": [tenant]}})).await?;
     fixture
         .await_condition_in(&other, "KafkaTopic", "orders", ("Ready", "False", "NamespaceNotAllowed"))
@@ -127,6 +134,115 @@ async fn ownership_is_deleted_with_the_cluster_only_if_the_volumes_are() -> Resu
         until("the owner reference follows deleteClaims", || async {
             let object = api.list(&ownership_config_maps()).await.ok()?.items.pop()?;
             (object.owner_references().len() == usize::from(deletes)).then_some(())
+        })
+        .await;
+    }
+    let paused = json!({"annotations": {"kafka.milena.dev/paused": "true"}});
+    until("the StatefulSet retains its PVCs", || async {
+        let set = fixture.get("StatefulSet", "demo-broker").await?;
+        (set.data["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == "Retain").then_some(())
+    })
+    .await;
+    fixture
+        .merge("KafkaCluster", "demo", json!({"metadata": paused, "spec": {"deleteClaims": true}}))
+        .await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Progressing", "False", "Paused")).await;
+    fixture.apply("KafkaTopic", "later", topic(&fixture, 1)).await?;
+    fixture.await_ready("KafkaTopic", "later").await;
+    assert!(api.list(&ownership_config_maps()).await?.iter().all(|it| it.owner_references().is_empty()));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_duplicate_does_not_take_the_topic_of_a_resource_that_is_restored_later() -> Result<()> {
+    let broker = TestBroker::start()?;
+    let fixture = shared_cluster("late-topic").await?;
+    let mut operator = fixture.operator(Some(&broker))?;
+    let (kafka, tenant) = (kafka(&broker), fixture.other("a"));
+    for (name, policy) in [("deleted", "Delete"), ("retained", "Retain")] {
+        let mut manifest = topic(&fixture, 1);
+        manifest["spec"]["deletionPolicy"] = json!(policy);
+        manifest["spec"]["config"] = json!({"retention.ms": 60000});
+        fixture.apply_in(&tenant, "KafkaTopic", name, manifest).await?;
+        fixture.await_condition_in(&tenant, "KafkaTopic", name, READY).await;
+    }
+    operator.kill();
+    for name in ["deleted", "retained"] {
+        force_delete(&fixture, &tenant, "KafkaTopic", name).await?;
+        fixture.apply("KafkaTopic", name, topic(&fixture, 2)).await?;
+    }
+
+    let _operator = fixture.operator(Some(&broker))?;
+    for name in ["deleted", "retained"] {
+        fixture.await_condition("KafkaTopic", name, CLAIMED).await;
+    }
+    remove(&fixture, &fixture.namespace, "KafkaTopic", "deleted").await?;
+    assert_eq!(describe(&kafka, "deleted").await.map(|it| it.partitions.len()), Some(1));
+    fixture.apply_in(&tenant, "KafkaTopic", "retained", topic(&fixture, 1)).await?;
+    fixture.await_condition_in(&tenant, "KafkaTopic", "retained", READY).await;
+    await_config(&kafka, "retained", "retention.ms", "604800000").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn neither_a_duplicate_nor_a_denied_resource_changes_the_user_of_a_missing_one() -> Result<()> {
+    let broker = TestBroker::start()?;
+    let fixture = shared_cluster("late-user").await?;
+    let tenant = fixture.other("a");
+    let allowed = json!({"spec": {"allowedUserNamespaces": [tenant]}});
+    fixture.merge("KafkaCluster", "demo", allowed.clone()).await?;
+    let mut operator = fixture.operator(Some(&broker))?;
+    let mut manifest = user(json!([]));
+    manifest["spec"]["clusterRef"]["namespace"] = json!(fixture.namespace);
+    fixture.apply_in(&tenant, "KafkaUser", "alice", manifest.clone()).await?;
+    fixture.await_condition_in(&tenant, "KafkaUser", "alice", READY).await;
+    operator.kill();
+    force_delete(&fixture, &tenant, "KafkaUser", "alice").await?;
+    fixture.merge("KafkaCluster", "demo", json!({"spec": {"allowedUserNamespaces": []}})).await?;
+
+    let _operator = fixture.operator(Some(&broker))?;
+    for (namespace, reason) in [(&fixture.namespace, "UserClaimed"), (&tenant, "NamespaceNotAllowed")] {
+        fixture.apply_in(namespace, "KafkaUser", "alice", manifest.clone()).await?;
+        fixture.await_condition_in(namespace, "KafkaUser", "alice", ("Ready", "False", reason)).await;
+    }
+    assert!(!kafka(&broker).describe_passwords(&["alice".to_owned()]).await?.is_empty());
+    fixture.merge("KafkaCluster", "demo", allowed).await?;
+    fixture.await_condition_in(&tenant, "KafkaUser", "alice", READY).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn missing_config_maps_are_created_from_the_status_of_paused_resources() -> Result<()> {
+    let broker = TestBroker::start()?;
+    let fixture = shared_cluster("repair").await?;
+    // The user must be newer than a remaining ConfigMap. Timestamps have a resolution of one second.
+    let labels = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "milena-operator"}}});
+    fixture.apply("ConfigMap", "demo-user-owners-0", labels).await?;
+    let created = fixture.await_object("ConfigMap", "demo-user-owners-0").await.creation_timestamp();
+    let second = created.map(|time| time.0.as_second());
+    until("the next second begins", || async { (Some(Timestamp::now().as_second()) > second).then_some(()) })
+        .await;
+    // The entries of these two users are in different ConfigMaps, so at least one is not in the remaining one.
+    let status = |name: &str| json!({"principal": format!("User:{name}"), "written": {"password": true}});
+    for (kind, name, mut manifest, status) in [
+        ("KafkaTopic", "orders", topic(&fixture, 1), json!({"topicId": "id"})),
+        ("KafkaUser", "a", user(json!([])), status("a")),
+        ("KafkaUser", "c", user(json!([])), status("c")),
+    ] {
+        manifest["metadata"] = json!({"annotations": {"kafka.milena.dev/paused": "true"}});
+        fixture.apply(kind, name, manifest).await?;
+        fixture.merge_status(kind, name, status).await?;
+    }
+    let _operator = fixture.operator(Some(&broker))?;
+    let api = fixture.api(&fixture.namespace, "ConfigMap");
+    for part in ["topic-owners", "user-owners"] {
+        until(part, || async {
+            api.list(&ownership_config_maps())
+                .await
+                .ok()?
+                .items
+                .into_iter()
+                .find(|it| it.name_any().contains(part))
         })
         .await;
     }

@@ -46,6 +46,11 @@ pub(crate) async fn client(fixture: &Fixture, user: &str, addresses: Vec<String>
 pub(crate) async fn settings(fixture: &Fixture, user: &str) -> Result<TlsSettings> {
     let ca = fixture.await_object("Secret", "demo-ca").await;
     let ca = TestCa::from_pem(&text(&ca, "ca.crt")?, &text(&ca, "ca.key")?)?;
+    settings_from(fixture, &ca, user).await
+}
+
+/// Like [`settings`], with a certificate that `ca` signs.
+pub(crate) async fn settings_from(fixture: &Fixture, ca: &TestCa, user: &str) -> Result<TlsSettings> {
     let issued = ca.issue(user, &[])?;
     let trusted = text(&fixture.await_object("Secret", "demo-ca-cert").await, "ca.crt")?;
     let keys = [

@@ -1,7 +1,9 @@
 //! Tests of a cluster that several namespaces share: adoption of topics, isolation of failures, and uninstalling.
 
 use anyhow::Result;
-use kube::api::{DeleteParams, Patch, PatchParams};
+use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
+use kube::Api;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use milena_tests::TestBroker;
 use serde_json::{Value, json};
 
@@ -13,6 +15,7 @@ use crate::user::user;
 
 pub(crate) const READY: (&str, &str, &str) = ("Ready", "True", "Ready");
 pub(crate) const EXISTS: (&str, &str, &str) = ("Ready", "False", "TopicExists");
+pub(crate) const CLAIMED: (&str, &str, &str) = ("Ready", "False", "TopicClaimed");
 const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// Creates a fixture whose cluster `demo` allows topics from the namespaces `a` and `b`.
@@ -56,6 +59,21 @@ async fn grant(fixture: &Fixture, namespace: &str, resources: &[&str]) -> Result
         "subjects": [{"apiGroup": RBAC, "kind": "User", "name": format!("operator-{}", fixture.namespace)}],
     });
     fixture.apply_in(namespace, "RoleBinding", "extra", binding).await?;
+    await_access(fixture, namespace, resources[0], true).await
+}
+
+/// Waits until the API server applies a change of the operator's permissions. `grant` covers all API groups.
+async fn await_access(fixture: &Fixture, namespace: &str, resource: &str, is_allowed: bool) -> Result<()> {
+    let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
+    let review: SelfSubjectAccessReview = serde_json::from_value(json!({"spec": {"resourceAttributes": {
+        "namespace": namespace, "group": "kafka.milena.dev", "resource": resource, "subresource": subresource, "verb": "list",
+    }}}))?;
+    let api: Api<SelfSubjectAccessReview> = Api::all(fixture.operator_client().await?);
+    until("the permissions are in effect", || async {
+        let status = api.create(&PostParams::default(), &review).await.ok()?.status?;
+        (status.allowed == is_allowed).then_some(())
+    })
+    .await;
     Ok(())
 }
 
@@ -91,12 +109,24 @@ async fn a_tenant_neither_inherits_nor_blocks_the_topic_of_another() -> Result<(
     let fixture = shared_cluster("inherit").await?;
     let _operator = fixture.operator(Some(&broker))?;
     let (first, second) = (fixture.other("a"), fixture.other("b"));
-    for (tenant, expected) in [(&first, READY), (&second, ("Ready", "False", "TopicClaimed"))] {
+    for (tenant, expected) in [(&first, READY), (&second, CLAIMED)] {
         fixture.apply_in(tenant, "KafkaTopic", "orders", topic(&fixture, 1)).await?;
         fixture.await_condition_in(tenant, "KafkaTopic", "orders", expected).await;
     }
+    let kafka = kafka(&broker);
+    let id = until("the topic exists", || describe(&kafka, "orders")).await.id;
     remove(&fixture, &first, "KafkaTopic", "orders").await?;
-    fixture.await_condition_in(&second, "KafkaTopic", "orders", EXISTS).await;
+    fixture.await_condition_in(&second, "KafkaTopic", "orders", READY).await;
+    assert_ne!(until("the topic exists", || describe(&kafka, "orders")).await.id, id);
+
+    let mut retained = topic(&fixture, 1);
+    retained["spec"]["deletionPolicy"] = json!("Retain");
+    for (tenant, expected) in [(&second, READY), (&first, CLAIMED)] {
+        fixture.apply_in(tenant, "KafkaTopic", "orders", retained.clone()).await?;
+        fixture.await_condition_in(tenant, "KafkaTopic", "orders", expected).await;
+    }
+    remove(&fixture, &second, "KafkaTopic", "orders").await?;
+    fixture.await_condition_in(&first, "KafkaTopic", "orders", EXISTS).await;
     fixture.apply("KafkaTopic", "orders", topic(&fixture, 1)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
     Ok(())
@@ -192,6 +222,7 @@ async fn the_uninstall_hook_stops_the_operator_and_removes_its_finalizers() -> R
     let fixture = Fixture::with_others("hook", &["forbidden"]).await?;
     let (own, system) = (&fixture.namespace, fixture.operator_namespace());
     fixture.revoke(&["kafkatopics", "kafkausers"]).await?;
+    await_access(&fixture, own, "kafkatopics", false).await?;
     grant(&fixture, own, &["kafkatopics", "kafkausers"]).await?;
     grant(&fixture, &system, &["deployments/scale"]).await?;
     let labels = json!({"app": "operator"});
@@ -226,4 +257,15 @@ async fn the_uninstall_hook_stops_the_operator_and_removes_its_finalizers() -> R
         assert_eq!(finalizers.unwrap_or_default(), ["example.org/other"]);
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn an_unreadable_resource_can_be_deleted_without_its_cluster() -> Result<()> {
+    let fixture = Fixture::new("stranded").await?;
+    let mut manifest = user(json!([]));
+    manifest["metadata"] = json!({"finalizers": ["kafka.milena.dev/user"]});
+    fixture.apply("KafkaUser", "alice", manifest).await?;
+    fixture.merge_status("KafkaUser", "alice", json!({"written": {"acls": [{}]}})).await?;
+    let _operator = fixture.operator(None)?;
+    remove(&fixture, &fixture.namespace, "KafkaUser", "alice").await
 }

@@ -139,7 +139,7 @@ groups:
         expr: |-
           max by (cluster) (label_join(
             milena_operator_cluster_brokers - milena_operator_cluster_ready_brokers,
-            "cluster", "/", "cluster_namespace", "cluster")) > 0
+            "cluster", "/", "cluster_namespace", "cluster_name")) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -148,13 +148,13 @@ groups:
         expr: |-
           max by (cluster) (label_join(
             milena_operator_cluster_ready_brokers,
-            "cluster", "/", "cluster_namespace", "cluster")) == 0
+            "cluster", "/", "cluster_namespace", "cluster_name")) == 0
           or (max by (cluster) (up) == 0 and on (cluster) last_over_time(milena_build_info[1d]))
         for: 3m
         labels: {severity: critical}
         annotations:
           summary: "No broker of {{ $labels.cluster }} is ready or reachable"
-      # The second line keeps this alert from firing in installations without an operator.
+      # The second line keeps this alert from firing in installations without an operator. The chart removes it.
       - alert: MilenaOperatorMissing
         expr: |-
           absent(milena_operator_leader == 1)
@@ -167,7 +167,7 @@ groups:
         expr: |-
           max by (cluster) (label_join(
             milena_operator_cluster_condition{type="Ready", reason!="ApprovalPending"},
-            "cluster", "/", "cluster_namespace", "cluster")) == 0
+            "cluster", "/", "cluster_namespace", "cluster_name")) == 0
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -176,7 +176,7 @@ groups:
         expr: |-
           max by (cluster) (label_join(
             milena_operator_cluster_condition{type="Degraded"},
-            "cluster", "/", "cluster_namespace", "cluster")) == 1
+            "cluster", "/", "cluster_namespace", "cluster_name")) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -185,7 +185,7 @@ groups:
         expr: |-
           max by (cluster, secret) (label_join(
             milena_operator_certificate_expiry_timestamp_seconds,
-            "cluster", "/", "cluster_namespace", "cluster")) - time() < 14 * 86400
+            "cluster", "/", "cluster_namespace", "cluster_name")) - time() < 14 * 86400
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -197,3 +197,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The operator cannot watch {{ $labels.kind }} objects; see its log for the reason"
+      - alert: MilenaResourcesUnreadable
+        expr: max by (kind, watched_namespace) (milena_operator_unreadable_resources) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The operator cannot read {{ $value }} {{ $labels.kind }} objects and does not manage them"
+      - alert: MilenaResourcesNotReady
+        expr: |-
+          sum by (cluster, kind) (label_join(
+            milena_operator_resource_conditions{type="Ready", status="False", reason!="MovingReplicas"},
+            "cluster", "/", "cluster_namespace", "cluster_name")) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} {{ $labels.kind }} objects of {{ $labels.cluster }} are not Ready; see their conditions for the reason"

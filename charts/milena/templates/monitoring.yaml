@@ -73,7 +73,12 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- $.Files.Get "files/alerts.yaml" | fromYaml | toYaml | nindent 2 }}
+  {{- $alerts := $.Files.Get "files/alerts.yaml" | fromYaml }}
+  {{- /* This chart installs an operator, so the alert needs no evidence that one should exist. */}}
+  {{- range (first $alerts.groups).rules }}
+  {{- if eq .alert "MilenaOperatorMissing" }}{{ $_ := set . "expr" (splitList "\n" .expr | first) }}{{ end }}
+  {{- end }}
+  {{- toYaml $alerts | nindent 2 }}
 {{- end }}
 {{- if .dashboards.enabled }}
 {{- range $path, $bytes := $.Files.Glob "files/dashboards/*.json" }}

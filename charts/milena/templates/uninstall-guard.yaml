@@ -1,7 +1,8 @@
 {{- /*
-A pre-delete hook. It stops the operator and removes its finalizers while the permissions for that still exist. With
-uninstallGuard.enabled, it first fails the uninstall if topics with deletionPolicy Delete exist, and lists them.
+A pre-delete hook. It fails the uninstall if topics with deletionPolicy Delete exist, and lists them. Otherwise it stops the
+operator and removes its finalizers while the permissions for that still exist.
 */}}
+{{- if .Values.uninstallGuard.enabled }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -38,7 +39,7 @@ spec:
           image: {{ include "milena.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/usr/bin/milena-operator]
-          args: [prepare-uninstall{{ if not .Values.uninstallGuard.enabled }}, --skip-check{{ end }}]
+          args: [prepare-uninstall]
           env:
             - name: MILENA_NAMESPACE
               valueFrom:
@@ -67,3 +68,4 @@ spec:
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- end }}

@@ -78,6 +78,16 @@ impl Certificate {
         KeyPair::from_pem(key.trim()).is_ok_and(|key| key.subject_public_key_info() == self.public_key)
     }
 
+    pub(super) fn is_valid_at(&self, now: Timestamp) -> bool {
+        (self.not_before..self.not_after).contains(&now)
+    }
+
+    /// Returns true if `other` names this certificate as its issuer. Key identifiers are compared if both are present.
+    pub(super) fn is_issuer_of(&self, other: &Self) -> bool {
+        let (own, named) = (&self.key_id, &other.authority_key_id);
+        self.subject == other.issuer && (own.is_empty() || named.is_empty() || own == named)
+    }
+
     /// Returns true if `ca` signed this certificate, judging by the key identifiers and the issuer name.
     pub(crate) fn is_signed_by(&self, ca: &Ca) -> bool {
         Self::read(ca.certificate()).is_some_and(|parsed| {

@@ -23,14 +23,17 @@ impl Ca {
         let key = private_key(key)
             .ok_or_else(|| unusable("its private key is missing, encrypted or of an unsupported type"))?;
         let mut others = split(certificates);
+        // A renewed certificate can have the same key as an expired one.
+        others.sort_by_key(|(_, parsed)| !parsed.is_valid_at(now));
         let own = others.iter().position(|(_, parsed)| parsed.has_key(&key));
         let (mut chain, mut last) =
             others.remove(own.ok_or_else(|| unusable("no certificate matches the private key"))?);
         check_certificate(&last, now)?;
         let ca = Self::from_pem(&chain, &key)?;
         ca.check_signing(names, now)?;
+        others.retain(|(_, parsed)| parsed.is_valid_at(now));
         while last.issuer != last.subject {
-            let Some(index) = others.iter().position(|(_, parsed)| parsed.subject == last.issuer) else {
+            let Some(index) = others.iter().position(|(_, parsed)| parsed.is_issuer_of(&last)) else {
                 break;
             };
             let (pem, issuer) = others.remove(index);
@@ -67,7 +70,7 @@ fn check_certificate(certificate: &Certificate, now: Timestamp) -> Result<(), Ca
         Err(unusable("it lacks CA:TRUE or the key usage keyCertSign"))
     } else if certificate.key_id.is_empty() {
         Err(unusable("it has no subject key identifier"))
-    } else if !(from..until).contains(&now) {
+    } else if !certificate.is_valid_at(now) {
         Err(CaError::Unusable(format!("it is valid only from {from} to {until}")))
     } else {
         Ok(())

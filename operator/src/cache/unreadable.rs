@@ -2,6 +2,8 @@
 //!
 //! A resource that is missing from the cache for such a reason must not be mistaken for a deleted one.
 
+use std::time::Duration;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
@@ -10,17 +12,52 @@ use serde_json::json;
 
 use super::{Cache, Watched};
 use crate::conditions::Health;
+use crate::finalizer::Finalized;
 use crate::names::{ClusterKey, MANAGER};
 use crate::operator::{Operator, run_all};
 use crate::queue::Requeue;
 use crate::report::{self, ReportError, Reporting};
+use crate::shutdown::remove_finalizer;
 
-/// Writes the conditions of the unreadable resources that have this namespace and name.
+/// Requeue delay while the deletion of an unreadable resource waits for the deletion of its cluster.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Writes the conditions of the unreadable resources that have this namespace and name, and releases their finalizers.
 pub(crate) async fn report(operator: &Operator, key: &ClusterKey) -> Result<Requeue, kube::Error> {
     let cluster = report_kind(operator, &operator.caches.clusters, key).await;
     let topic = report_kind(operator, &operator.caches.topics, key).await;
     let user = report_kind(operator, &operator.caches.users, key).await;
-    cluster.and(topic).and(user).map(|()| Requeue::Never)
+    let topic_waits = release(operator, &operator.caches.topics, key).await;
+    let user_waits = release(operator, &operator.caches.users, key).await;
+    cluster.and(topic).and(user)?;
+    Ok(if topic_waits? || user_waits? { Requeue::After(POLL_INTERVAL) } else { Requeue::Never })
+}
+
+/// Removes the finalizer of a terminating resource whose cluster is gone. Returns true if the deletion must wait.
+async fn release<K: Watched + Finalized>(
+    operator: &Operator,
+    cache: &Cache<K>,
+    key: &ClusterKey,
+) -> Result<bool, kube::Error> {
+    if cache.decoding_error(key).is_none() {
+        return Ok(false);
+    }
+    let object = untyped_api::<K>(operator, key).get_opt(&key.name).await?;
+    let Some(object) = object.filter(|it| it.metadata.deletion_timestamp.is_some()) else { return Ok(false) };
+    let reference = &object.data["spec"]["clusterRef"];
+    let namespace = reference["namespace"].as_str().unwrap_or(&key.namespace);
+    let cluster = ClusterKey::new(namespace, reference["name"].as_str().unwrap_or_default());
+    let has_problem = operator.caches.cluster_problem(&cluster).is_some();
+    let cached = operator.caches.clusters.get(&cluster.namespace, &cluster.name);
+    if has_problem || cached.is_some_and(|it| it.metadata.deletion_timestamp.is_none()) {
+        return Ok(true);
+    }
+    remove_finalizer::<K>(&operator.client, object).await?;
+    Ok(false)
+}
+
+fn untyped_api<K: Watched>(operator: &Operator, key: &ClusterKey) -> Api<DynamicObject> {
+    Api::namespaced_with(operator.client.clone(), &key.namespace, &ApiResource::erase::<K>(&()))
 }
 
 async fn report_kind<K: Watched>(
@@ -31,8 +68,7 @@ async fn report_kind<K: Watched>(
     if cache.decoding_error(key).is_none() {
         return Ok(());
     }
-    let api: Api<DynamicObject> =
-        Api::namespaced_with(operator.client.clone(), &key.namespace, &ApiResource::erase::<K>(&()));
+    let api = untyped_api::<K>(operator, key);
     let Some(object) = api.get_opt(&key.name).await? else { return Ok(()) };
     let Err(error) = serde_json::from_value::<K>(json!(object)) else { return Ok(()) };
     let health = Health::rejected("Unreadable", format!("the operator cannot read this resource: {error}"));

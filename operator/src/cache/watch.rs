@@ -3,18 +3,19 @@
 //! A watch records its own problems. A forbidden namespace or an object that cannot be decoded therefore does not affect other
 //! namespaces or objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
 use k8s_openapi::NamespaceResourceScope;
-use kube::Resource;
+use kube::core::ObjectMeta;
 use kube::core::error_boundary::InvalidObject;
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::watcher::{self, Event};
+use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
 use super::Queues;
@@ -27,6 +28,8 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(90);
 /// After this many forbidden attempts, the cached objects count as out of date. A starting API server can forbid a few.
 const FORBIDDEN_MAX: u32 = 5;
 const FORBIDDEN: u16 = 403;
+/// How long a watch remembers a deletion, so that a reconcile can record it.
+const DELETION_LIFETIME: Duration = Duration::from_secs(300);
 
 /// A kind of object that can be cached.
 pub(crate) trait Watched:
@@ -71,6 +74,20 @@ struct State {
     forbidden: u32,
     /// Decoding errors, by the namespace and name of the object.
     unreadable: BTreeMap<ClusterKey, String>,
+    /// The UIDs of recently deleted objects, oldest first.
+    deleted: VecDeque<(Instant, String)>,
+}
+
+impl State {
+    fn expire_deletions(&mut self) {
+        let expired = self.deleted.partition_point(|(at, _)| at.elapsed() > DELETION_LIFETIME);
+        self.deleted.drain(..expired);
+    }
+
+    fn record_deletion(&mut self, metadata: &ObjectMeta) {
+        self.expire_deletions();
+        self.deleted.extend(metadata.uid.clone().map(|uid| (Instant::now(), uid)));
+    }
 }
 
 impl WatchStatus {
@@ -104,6 +121,12 @@ impl WatchStatus {
         self.state().unreadable.get(key).cloned()
     }
 
+    pub(super) fn deleted_uids(&self) -> Vec<String> {
+        let mut state = self.state();
+        state.expire_deletions();
+        state.deleted.iter().map(|(_, uid)| uid.clone()).collect()
+    }
+
     pub(crate) fn unreadable_count(&self) -> usize {
         self.state().unreadable.len()
     }
@@ -130,7 +153,9 @@ impl<K: Watched, F: Fn(&K, &Queues)> WatchTask<K, F> {
             match event {
                 Ok(Event::Apply(object)) => self.update(decode(object)),
                 Ok(Event::Delete(object)) => {
-                    let key = key_of(&decode(object));
+                    let object = decode(object);
+                    let key = key_of(&object);
+                    self.status.state().record_deletion(metadata_of(&object));
                     self.status.state().unreadable.remove(&key);
                     self.remove(&key);
                 }
@@ -181,7 +206,17 @@ impl<K: Watched, F: Fn(&K, &Queues)> WatchTask<K, F> {
         let before = self.writer.as_reader().state();
         let mut state = self.status.state();
         self.writer.apply_watcher_event(&Event::InitDone);
-        *state = State { is_listed: true, unreadable, ..State::default() };
+        let deleted = std::mem::take(&mut state.deleted);
+        *state = State { is_listed: true, unreadable, deleted, ..State::default() };
+        for object in &before {
+            let key = ClusterKey::new(object.namespace().unwrap_or_default(), object.name_any());
+            let listed = self.writer.as_reader().get(&ObjectRef::new(&key.name).within(&key.namespace));
+            if listed.is_none_or(|listed| listed.uid() != object.uid())
+                && !state.unreadable.contains_key(&key)
+            {
+                state.record_deletion(object.meta());
+            }
+        }
         state.unreadable.keys().for_each(|key| self.queues.unreadable.push(key.clone()));
         drop(state);
         for object in before.into_iter().chain(self.writer.as_reader().state()) {
@@ -214,6 +249,10 @@ async fn report_failure(status: &WatchStatus, events: &OperatorEvents, error: wa
 }
 
 fn key_of<K: Resource>(object: &Decoded<K>) -> ClusterKey {
-    let metadata = object.as_ref().map_or_else(|invalid| &invalid.metadata, K::meta);
+    let metadata = metadata_of(object);
     ClusterKey::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
+}
+
+fn metadata_of<K: Resource>(object: &Decoded<K>) -> &ObjectMeta {
+    object.as_ref().map_or_else(|invalid| &invalid.metadata, K::meta)
 }

@@ -132,7 +132,16 @@ async fn write(
             let secret =
                 Secret { type_: Some(kind.to_owned()), data: Some(data(files)), ..owner.new_secret(name) };
             let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
-            api.create(&params, &secret).await
+            let mut with_templates = secret.clone();
+            owner.set_templates(&mut with_templates);
+            // An admission policy can require the templates, but an invalid one must not prevent the creation. The next
+            // update of the metadata reports it.
+            match api.create(&params, &with_templates).await {
+                Err(kube::Error::Api(status)) if status.code != 409 && with_templates != secret => {
+                    api.create(&params, &secret).await
+                }
+                created => created,
+            }
         }
     };
     written.map_err(|source| failed(name, source))?;

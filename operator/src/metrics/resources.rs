@@ -101,8 +101,8 @@ impl Gauges {
     }
 }
 
-/// Returns the labels of a cluster, followed by `more`. Prometheus uses the label `namespace` for the operator's pod.
+/// Returns the labels of a cluster, followed by `more`. Scrape configurations often set `namespace` and `cluster`.
 fn labels(key: &ClusterKey, more: &[(&'static str, &str)]) -> Labels {
-    let cluster = [("cluster_namespace", &*key.namespace), ("cluster", &*key.name)];
+    let cluster = [("cluster_namespace", &*key.namespace), ("cluster_name", &*key.name)];
     cluster.iter().chain(more).map(|(name, value)| (*name, (*value).to_owned())).collect()
 }

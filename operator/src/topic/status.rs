@@ -307,8 +307,19 @@ mod tests {
             let Some(Ok(Some(topic))) = existing_topic(partitions) else { unreachable!() };
             let mut owner = Owner { may_adopt: false, ..owner() };
             owner.claim = Some(Claim::for_creation(&owner.resource, &new));
-            owner.check_claim(&topic);
+            owner.check_claim(&topic, true);
             assert_eq!((owner.may_change(&topic), owner.owns(&topic)), (expected, expected));
+        }
+    }
+
+    #[test]
+    fn an_empty_entry_replaces_no_possible_owner() {
+        let Some(Ok(Some(topic))) = existing_topic(3) else { unreachable!() };
+        for (claim, is_complete) in [(owner().claim, true), (None, false)] {
+            let mut owner = Owner { may_adopt: false, claim: claim.clone(), ..owner() };
+            owner.check_claim(&topic, is_complete);
+            assert_eq!(owner.claim, claim);
+            assert_eq!(owner.desired.unwrap_err().reason(), "TopicExists");
         }
     }
 

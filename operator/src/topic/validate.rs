@@ -1,9 +1,9 @@
 //! Decides which resource owns each topic, and validates its spec. This module does no I/O.
 //!
 //! If two resources name the same topic, the recorded owner is preferred, then a resource that may change the topic, then the
-//! older one. A resource that is being deleted leaves the topic and its records to any other resource. Creation timestamps have a
-//! resolution of one second, so they can be equal. The owner is then the resource whose status already has a topic id, or else
-//! the first resource by namespace and name.
+//! older one. A resource that is being deleted leaves the topic and its records to another resource that may change the topic.
+//! Creation timestamps have a resolution of one second, so they can be equal. The owner is then the resource whose status already
+//! has a topic id, or else the first resource by namespace and name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use super::claim::Claim;
 use crate::crd::{DeletionPolicy, KafkaCluster, KafkaTopic};
 use crate::names::ClusterKey;
 
+pub(super) const NAME_BYTES_MAX: usize = 249;
 /// Kafka's internal topics.
 const INTERNAL_TOPICS: [&str; 4] =
     ["__cluster_metadata", "__consumer_offsets", "__share_group_state", "__transaction_state"];
@@ -146,7 +147,12 @@ fn may_own(key: &ClusterKey, cluster: &KafkaCluster, topic: &KafkaTopic) -> Resu
         return Err(Rejection::InternalTopic(name));
     }
     let legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-    if name.is_empty() || name.len() > 249 || name == "." || name == ".." || !name.chars().all(legal) {
+    if name.is_empty()
+        || name.len() > NAME_BYTES_MAX
+        || name == "."
+        || name == ".."
+        || !name.chars().all(legal)
+    {
         return Err(Rejection::InvalidName(name));
     }
     let namespace = topic.namespace().unwrap_or_default();
@@ -171,7 +177,7 @@ fn seniority(cluster: &KafkaCluster, topic: &KafkaTopic, claim: Option<&Claim>) 
     let is_terminating = topic.metadata.deletion_timestamp.is_some();
     let has_topic = topic.status.as_ref().is_some_and(|status| status.topic_id.is_some());
     let created = topic.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    (is_terminating, !is_recorded, !may_change, created, !has_topic, topic.namespace(), topic.name_any())
+    (!may_change, is_terminating, !is_recorded, created, !has_topic, topic.namespace(), topic.name_any())
 }
 
 fn already_owned(owner: &KafkaTopic) -> Rejection {

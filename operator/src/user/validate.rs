@@ -76,7 +76,7 @@ pub(super) fn resolve_ownership(
     users.iter().map(ownership).collect()
 }
 
-fn may_own(key: &ClusterKey, cluster: &KafkaCluster, user: &KafkaUser) -> Result<(), Rejection> {
+pub(super) fn may_own(key: &ClusterKey, cluster: &KafkaCluster, user: &KafkaUser) -> Result<(), Rejection> {
     let namespace = user.namespace().unwrap_or_default();
     let listed = |allowed: &String| *allowed == namespace || allowed == "*";
     if namespace != key.namespace && !cluster.spec.allowed_user_namespaces.iter().any(listed) {

@@ -62,12 +62,11 @@ impl Owner<'_> {
         secret.is_some_and(|secret| self.check(&secret).is_ok())
     }
 
-    /// Returns a Secret that has only its metadata.
+    /// Returns a Secret that has only its name and ownership.
     pub(super) fn new_secret(&self, name: &str) -> Secret {
         let metadata = ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() };
         let mut secret = Secret { metadata, ..Secret::default() };
         self.set_ownership(&mut secret);
-        self.set_templates(&mut secret);
         secret
     }
 
@@ -133,7 +132,7 @@ impl Owner<'_> {
         }
     }
 
-    fn set_templates(&self, secret: &mut Secret) {
+    pub(super) fn set_templates(&self, secret: &mut Secret) {
         let is_public = secret.name_any() == self.key.trust_secret();
         let (mut labels, mut annotations) = (Entries::new(), Entries::new());
         for template in

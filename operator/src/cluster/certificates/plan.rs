@@ -62,6 +62,10 @@ pub(crate) struct CertificatePlan {
     pub(crate) delayed_until: Option<Timestamp>,
     /// The time until which nodes keep their certificates of a CA whose key is lost.
     pub(crate) lost_ca_until: Option<Timestamp>,
+    /// A name that those certificates lack.
+    pub(crate) missing_name: Option<String>,
+    /// True during the overlap after the loss of a CA, even if the nodes could not keep their certificates.
+    pub(crate) is_ca_lost: bool,
 }
 
 /// Plans the Secrets. `reports` lists the certificates that the pods have loaded. If it is `None`, steps that depend on the pods
@@ -82,23 +86,30 @@ pub(crate) fn plan(
     let pools: Vec<_> = desired.pools.keys().filter_map(|role| present.get(&key.pods(*role))).collect();
     let nodes: Vec<_> =
         pools.iter().filter_map(|files| Certificate::read(file(files, CERTIFICATE))).collect();
-    let trusted_by_nodes = pools.first().map_or("", |files| file(files, CA_CERTIFICATE));
+    let published = present.get(&key.trust_secret()).map_or("", |files| file(files, CA_CERTIFICATE));
+    let trusted_by_nodes = match pools.first() {
+        Some(files) => file(files, CA_CERTIFICATE),
+        None if present.contains_key(&name) => "",
+        // The first certificate is the CA that was signing. The others can be CAs that nodes must not trust.
+        None => first(published),
+    };
     ca_bundle.recover(trusted_by_nodes, &nodes, desired.ca, now);
     let others = match desired.provided_cas {
         Some(others) => others.to_owned(),
-        None => without(file(&files(&key.trust_secret()), CA_CERTIFICATE), &ca_bundle.trusted_by_clients()),
+        None => without(published, &ca_bundle.trusted_by_clients()),
     };
     let mut waits_for = ca_bundle.advance_rotation(desired, &nodes, reports, now)?;
     let mut secrets = Secrets::new();
     let mut expiries = BTreeMap::from([(name.clone(), ca_bundle.signing.not_after())]);
     let mut next_at = ca_bundle.next_step_at(desired.ca, now);
-    let mut lost_ca_until = None;
+    let (mut lost_ca_until, mut missing_name) = (None, None);
     for (role, names) in &desired.pools {
         let (name, former) = (key.pods(*role), files(&key.pods(*role)));
         let pool = pool(&ca_bundle, key, names.as_deref(), &former, reports, now)?;
         waits_for = waits_for.or(pool.waits_for);
         next_at = next_at.min(pool.lost_ca_until.unwrap_or(pool.renewal_at));
         lost_ca_until = lost_ca_until.or(pool.lost_ca_until);
+        missing_name = missing_name.or(pool.missing_name);
         expiries.insert(name.clone(), pool.not_after);
         secrets.insert(name, pool.files);
     }
@@ -106,7 +117,17 @@ pub(crate) fn plan(
     let trusted = ca_bundle.trusted_by_clients() + &others;
     secrets.insert(key.trust_secret(), [(CA_CERTIFICATE.to_owned(), trusted)].into());
     let delayed_until = ca_bundle.delayed_until(desired.ca, now);
-    Ok(CertificatePlan { secrets, expiries, waits_for, next_at, delayed_until, lost_ca_until })
+    let is_ca_lost = ca_bundle.lost_ca_until().is_some_and(|until| now < until);
+    Ok(CertificatePlan {
+        secrets,
+        expiries,
+        waits_for,
+        next_at,
+        delayed_until,
+        lost_ca_until,
+        missing_name,
+        is_ca_lost,
+    })
 }
 
 /// Returns the contents of a file, which are empty if it is missing.
@@ -126,6 +147,7 @@ struct Pool {
     renewal_at: Timestamp,
     waits_for: Option<String>,
     lost_ca_until: Option<Timestamp>,
+    missing_name: Option<String>,
 }
 
 /// Plans the node certificate of a role: keeps the current one, or issues a new one if it is due. A node never presents a
@@ -143,11 +165,10 @@ fn pool(
     let current = Certificate::read(chain).filter(|current| current.has_key(private));
     let is_signed = current.as_ref().is_some_and(|current| current.is_signed_by(signing));
     let (mut waits_for, mut lost_ca_until) = (None, None);
+    let missing_name =
+        current.as_ref().and_then(|current| names?.iter().find(|name| !current.names.contains(name)));
     let is_kept = match &current {
-        Some(current) if is_signed => {
-            let is_named = names.is_none_or(|names| names.iter().all(|name| current.names.contains(name)));
-            is_named && now < renewal_at(current, signing)
-        }
+        Some(current) if is_signed => missing_name.is_none() && now < renewal_at(current, signing),
         Some(current) if current.not_after > now => {
             let until = ca_bundle.lost_ca_until().map(|until| until.min(current.not_after - EXPIRY_MARGIN));
             lost_ca_until = until.filter(|until| now < *until);
@@ -175,6 +196,7 @@ fn pool(
         renewal_at: parsed.as_ref().map_or(now, |parsed| renewal_at(parsed, signing)),
         waits_for,
         lost_ca_until,
+        missing_name: lost_ca_until.and(missing_name).cloned(),
     })
 }
 

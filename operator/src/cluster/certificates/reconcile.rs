@@ -73,7 +73,10 @@ async fn issue(
     let node_names: Vec<String> = pools.values().flatten().flatten().cloned().collect();
     let others = match provided::observe(&operator.client, cluster, observed, &node_names).await {
         Ok(others) => others,
-        Err(error) => return CertificatesOutcome { failure: Some(error), ..CertificatesOutcome::default() },
+        Err(error) => {
+            let missing = Some(error.to_string());
+            return CertificatesOutcome { missing, failure: Some(error), ..CertificatesOutcome::default() };
+        }
     };
     if others.ca_error.is_some() && !owner.has_secret(operator, &key.ca_secret()) {
         let requeue_after = Some(POLL_INTERVAL);
@@ -104,6 +107,7 @@ async fn issue(
             };
             let status = Some(status(key, &certificate_plan));
             let warning = warning(key, &certificate_plan, &others);
+            let missing = missing.or_else(|| missing_name(key, &certificate_plan));
             CertificatesOutcome { status, requeue_after: Some(delay), missing, warning, failure: None }
         }
         Err(error) => {
@@ -116,36 +120,56 @@ async fn issue(
     }
 }
 
+fn missing_name(key: &ClusterKey, certificate_plan: &CertificatePlan) -> Option<String> {
+    let (name, cause) = (certificate_plan.missing_name.as_ref()?, lost_ca(key, certificate_plan)?);
+    Some(format!("the nodes need a certificate for {name}, but {cause}"))
+}
+
+fn lost_ca(key: &ClusterKey, certificate_plan: &CertificatePlan) -> Option<String> {
+    let (secret, trusted) = (key.ca_secret(), key.trust_secret());
+    certificate_plan.is_ca_lost.then(|| match certificate_plan.lost_ca_until {
+        Some(until) => format!(
+            "the Secret {secret} no longer has the CA of the nodes' certificates, so names cannot be added to them; \
+             restore it, or give clients the new ca.crt from {trusted} before {until:.0}"
+        ),
+        None => format!(
+            "the Secret {secret} has lost its CA, and the nodes already use a new one; \
+             restore it, or give clients the new ca.crt from {trusted} now"
+        ),
+    })
+}
+
 fn warning(
     key: &ClusterKey,
     certificate_plan: &CertificatePlan,
     others: &ProvidedCerts,
 ) -> Option<(&'static str, String)> {
-    let lost = certificate_plan.lost_ca_until.map(|until| {
+    let changing = certificate_plan.delayed_until.map(|until| {
         format!(
-            "the Secret {} no longer has the CA of the nodes' certificates, so names cannot be added to them; \
-             restore it, or give clients the new ca.crt from {} before {until:.0}",
-            key.ca_secret(),
+            "the nodes switch to an unrelated CA at {until:.0}; \
+             give clients the new ca.crt from {} before then, or revert the change",
             key.trust_secret(),
         )
     });
-    [
-        ("CaLost", lost),
+    let warnings = [
+        ("CaLost", lost_ca(key, certificate_plan)),
+        ("CaChanging", changing),
         ("CaNotImported", others.ca_error.clone()),
         ("CertificateNotReady", others.not_ready.clone()),
-    ]
-    .into_iter()
-    .find_map(|(reason, message)| Some((reason, message?)))
+    ];
+    let (reasons, messages): (Vec<_>, Vec<_>) =
+        warnings.into_iter().filter_map(|(reason, message)| Some((reason, message?))).unzip();
+    Some((*reasons.first()?, messages.join("; ")))
 }
 
 /// Renews the existing certificates while the spec is rejected, and applies `deleteClaims: false` to the CA.
-/// Returns the delay until the next check.
+/// Returns their status, if they were checked, and the delay until the next check.
 pub(crate) async fn renew_existing(
     operator: &Operator,
     cluster: &KafkaCluster,
     uid: &str,
     observed: &ObservedCluster,
-) -> Result<Duration, ApplyError> {
+) -> (Option<Vec<CertificateStatus>>, Result<Duration, ApplyError>) {
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let deletes_volumes = cluster.spec.delete_claims && has_delete_policy(observed);
     let owner = Owner { key: &key, uid, ca: &cluster.spec.cluster_ca, deletes_volumes };
@@ -160,10 +184,12 @@ pub(crate) async fn renew_existing(
         provided_listeners: Default::default(),
     };
     if desired.pools.is_empty() {
-        return updated.map(|()| REQUEUE_DELAY_MAX);
+        return (None, updated.map(|()| REQUEUE_DELAY_MAX));
     }
-    let certificate_plan = super::ensure_secrets(operator, &desired, &owner, observed).await?;
-    updated.map(|()| requeue_delay(&certificate_plan))
+    match super::ensure_secrets(operator, &desired, &owner, observed).await {
+        Ok(plan) => (Some(status(&key, &plan)), updated.map(|()| requeue_delay(&plan))),
+        Err(error) => (None, Err(error)),
+    }
 }
 
 fn requeue_delay(certificate_plan: &CertificatePlan) -> Duration {

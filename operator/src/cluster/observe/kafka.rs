@@ -9,6 +9,7 @@
 //! `min.insync.replicas`, and a quorum with one voter. The operator then waits only until everything is in sync.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::log_dirs::Disk;
 use milena_client::admin::{
@@ -26,6 +27,8 @@ pub(crate) const THROTTLED_KEYS: [&str; 2] =
 pub(crate) const ALL_REPLICAS: &str = "*";
 /// A metadata replica counts as caught up if it was last caught up at most this long ago, by the leader's clock.
 const CAUGHT_UP_MS_MAX: i64 = 5_000;
+/// Time limit for a request with a small response.
+const SMALL_REQUEST_MS_MAX: u64 = 3_000;
 
 /// A snapshot of the cluster's Kafka state.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -211,15 +214,17 @@ impl ClusterView {
 
 /// Reads the quorum, brokers, partitions, reassignments and `min.insync.replicas` values from the cluster.
 pub(crate) async fn observe(admin: &Admin) -> Result<ClusterView, ClientError> {
-    let quorum = admin.describe_quorum().await?;
-    let cluster = admin.describe_cluster().await?;
-    let mut moving = admin.list_reassignments().await?;
+    // Connecting has its own time limit for each address.
+    admin.connection().await?;
+    let quorum = promptly(admin.describe_quorum()).await?;
+    let cluster = promptly(admin.describe_cluster()).await?;
+    let mut moving = promptly(admin.list_reassignments()).await?;
     let mut partitions = Vec::new();
     let mut resources = vec![ConfigResource::all_brokers()];
     let topics = admin.list_topics().await?;
     // List the reassignments again. A reassignment that started after the first listing would otherwise look like a permanently
     // higher replication factor.
-    moving.extend(admin.list_reassignments().await?);
+    moving.extend(promptly(admin.list_reassignments()).await?);
     for (name, topic) in topics {
         let topic = topic?;
         let view = |partition: &PartitionDescription| {
@@ -253,6 +258,14 @@ pub(crate) async fn observe(admin: &Admin) -> Result<ClusterView, ClientError> {
         disks: BTreeMap::new(),
         min_in_sync: cluster_wide,
     })
+}
+
+/// Limits the time of a small request. A broker holds a request for the controller for 30 seconds if it cannot reach that
+/// controller, and a deleted pod never responds. The operator asks another broker instead of waiting.
+async fn promptly<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    let timeout =
+        ClientError::Timeout { address: "the cluster".to_owned(), timeout_ms: SMALL_REQUEST_MS_MAX };
+    tokio::time::timeout(Duration::from_millis(SMALL_REQUEST_MS_MAX), request).await.unwrap_or(Err(timeout))
 }
 
 /// Sets each partition's `min.insync.replicas`. Drops the partitions of topics that were deleted after they were listed.

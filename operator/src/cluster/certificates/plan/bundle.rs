@@ -21,7 +21,7 @@ use std::str::FromStr;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use super::{CA_CERTIFICATE, CA_KEY, DesiredCerts, END, Files, first, without};
+use super::{CA_CERTIFICATE, CA_KEY, DesiredCerts, END, Files, file, first, without};
 use crate::ca::{Ca, CaError, Certificate};
 use crate::cluster::certificates::reports::{self, Reports};
 use crate::crd::ClusterCa;
@@ -42,7 +42,10 @@ const NEXT_CHAIN: &str = "next-chain.crt";
 const FORMER_CHAIN: &str = "former-chain.crt";
 /// The time at which the next CA was added. Present only if clients must load that CA before it signs.
 const NEXT_SINCE: &str = "next-since";
-/// Present while nodes have certificates of a previous CA whose key is lost.
+/// A generated CA that an imported CA has replaced. It is kept while it is trusted, so that the import can be reverted.
+const REPLACED: &str = "replaced.crt";
+const REPLACED_KEY: &str = "replaced.key";
+/// Present while clients may trust only a previous CA whose key is lost.
 const FORMER_LOST: &str = "former-lost";
 
 /// Maximum number of previous CAs that are trusted at the same time.
@@ -52,7 +55,8 @@ const OVERLAP_MIN: SignedDuration = SignedDuration::from_secs(15);
 
 /// Returns all trusted CA certificates from the files of the CA Secret.
 pub(crate) fn trusted(files: &Files) -> String {
-    [CA_CERTIFICATE, NEXT, FORMER].iter().filter_map(|name| files.get(*name).map(String::as_str)).collect()
+    let current = [file(files, CA_CERTIFICATE), file(files, NEXT)].concat();
+    format!("{current}{}", without(file(files, FORMER), &current))
 }
 
 /// The contents of the CA Secret.
@@ -66,6 +70,9 @@ pub(super) struct CaBundle {
     former_chain: String,
     former_until: Option<Timestamp>,
     is_former_lost: bool,
+    replaced: Option<Ca>,
+    /// True if the CA Secret does not exist.
+    is_new: bool,
     cross_signed: String,
     generation: u32,
 }
@@ -87,6 +94,8 @@ impl CaBundle {
             former_chain: String::new(),
             former_until: None,
             is_former_lost: false,
+            replaced: None,
+            is_new: true,
             cross_signed: String::new(),
             generation: desired.ca.generation,
         })
@@ -103,6 +112,8 @@ impl CaBundle {
             former_chain: text(FORMER_CHAIN).to_owned(),
             former_until: parse_optional(files, FORMER_UNTIL)?,
             is_former_lost: files.contains_key(FORMER_LOST),
+            replaced: Ca::from_pem(text(REPLACED), text(REPLACED_KEY)).ok(),
+            is_new: false,
             cross_signed: text(CROSS_SIGNED).to_owned(),
             generation: parse_optional(files, GENERATION)?.unwrap_or(0),
         })
@@ -118,6 +129,8 @@ impl CaBundle {
             (NEXT_KEY, next.map(Ca::key).unwrap_or_default()),
             (NEXT_CHAIN, next.map(Ca::chain).unwrap_or_default().to_owned()),
             (NEXT_SINCE, self.next_since.map(|since| since.to_string()).unwrap_or_default()),
+            (REPLACED, self.replaced.as_ref().map(Ca::certificate).unwrap_or_default().to_owned()),
+            (REPLACED_KEY, self.replaced.as_ref().map(Ca::key).unwrap_or_default()),
             (FORMER, self.former.clone()),
             (FORMER_CHAIN, self.former_chain.clone()),
             (FORMER_LOST, if self.is_former_lost { "true".to_owned() } else { String::new() }),
@@ -160,12 +173,15 @@ impl CaBundle {
     ) {
         let (trusted, end) = (self.trusted(), overlap_end(policy, now));
         let last_signing = first(trusted_by_nodes);
-        if !trusted.contains(last_signing) && Certificate::read(last_signing).is_some() {
-            let former =
-                [without(trusted_by_nodes, &trusted), without(&self.former, self.signing.certificate())];
-            (self.former, self.former_until, self.is_former_lost) = (former.concat(), Some(end), true);
+        let (is_replaced, dropped) = (!trusted.contains(last_signing), without(trusted_by_nodes, &trusted));
+        if (is_replaced || self.is_new) && Certificate::read(&dropped).is_some() {
+            let is_restored = !self.is_new && trusted_by_nodes.contains(self.signing.certificate());
+            let is_in_use = !nodes.is_empty() && nodes.iter().all(|node| node.is_signed_by(&self.signing));
+            self.is_former_lost = !is_restored && !is_in_use;
+            self.former = [dropped, without(&self.former, self.signing.certificate())].concat();
+            self.former_until = Some(end);
         }
-        if nodes.iter().all(|node| node.is_signed_by(&self.signing)) {
+        if self.former.contains(self.signing.certificate()) {
             self.is_former_lost = false;
         }
         if self.is_former_lost {
@@ -198,6 +214,7 @@ impl CaBundle {
                 self.next = Some(next);
                 return Ok(Some(format!("{pods} to trust the next CA")));
             }
+            self.is_former_lost &= !self.has_signed(&next, nodes);
             self.activate_next(next, desired.ca, now)?;
         } else if self.former_until.is_some_and(|until| until <= now) {
             let is_new = |fingerprint_in_use: &String| {
@@ -209,7 +226,7 @@ impl CaBundle {
                 return Ok(Some(format!("{pods} to present a certificate signed by the new CA")));
             }
             (self.former, self.former_until, self.cross_signed) = (String::new(), None, String::new());
-            (self.former_chain, self.is_former_lost) = (String::new(), false);
+            (self.former_chain, self.is_former_lost, self.replaced) = (String::new(), false, None);
         }
         if self.next.is_some() {
             return Ok(None);
@@ -221,7 +238,7 @@ impl CaBundle {
         Ok(Some("all pods to trust the next CA".to_owned()))
     }
 
-    /// Updates the chain of an imported CA, and discards a next CA that the spec no longer asks for.
+    /// Updates the chain of an imported CA, and discards the CAs that the spec no longer asks for.
     fn follow_spec(&mut self, desired: &DesiredCerts<'_>) {
         if let Some(imported) =
             desired.imported_ca.filter(|ca| ca.certificate() == self.signing.certificate())
@@ -235,6 +252,9 @@ impl CaBundle {
         if self.next.is_none() {
             self.next_since = None;
         }
+        if desired.ca.generation > self.generation {
+            self.replaced = None;
+        }
     }
 
     /// Returns the CA that must replace the signing CA, if any.
@@ -244,6 +264,11 @@ impl CaBundle {
                 .imported_ca
                 .filter(|ca| ca.certificate() != self.signing.certificate())
                 .cloned());
+        }
+        if let Some(replaced) =
+            self.replaced.as_ref().filter(|ca| self.signing.is_imported() && now < ca.not_after())
+        {
+            return Ok(Some(replaced.clone()));
         }
         let is_due = now >= self.due_at(desired.ca) || desired.ca.generation > self.generation;
         (is_due || self.signing.is_imported()).then(|| generate_ca(desired, now)).transpose()
@@ -257,8 +282,12 @@ impl CaBundle {
     fn clients_would_trust(&self, next: &Ca, nodes: &[Certificate]) -> bool {
         let has_same_issuer =
             next.chain().split_inclusive(END).any(|issuer| self.signing.chain().contains(issuer));
-        let has_same_key = nodes.iter().any(|node| node.is_signed_by(next));
-        self.can_cross_sign(next) || has_same_issuer || has_same_key
+        self.can_cross_sign(next) || has_same_issuer || self.has_signed(next, nodes)
+    }
+
+    /// Returns true if `ca` is a previous CA that is still trusted, or has the key that signed a node certificate.
+    fn has_signed(&self, ca: &Ca, nodes: &[Certificate]) -> bool {
+        self.former.contains(ca.certificate()) || nodes.iter().any(|node| node.is_signed_by(ca))
     }
 
     /// Returns the time before which the next CA must not sign, if it is in the future. The delay takes at most half of the
@@ -285,11 +314,16 @@ impl CaBundle {
             String::new()
         };
         self.cross_signed = cross_signed.split_inclusive(END).take(FORMER_MAX).collect();
-        let former = [self.signing.certificate(), &self.former].concat();
+        let former = [self.signing.certificate(), &without(&self.former, next.certificate())].concat();
         self.former = former.split_inclusive(END).take(FORMER_MAX).collect();
         self.former_until = Some(overlap_end(policy, now));
         self.former_chain = self.signing.chain().to_owned();
         self.next_since = None;
+        if !next.is_imported() {
+            self.replaced = None;
+        } else if !self.signing.is_imported() {
+            self.replaced = Some(self.signing.clone());
+        }
         self.signing = next;
         Ok(())
     }

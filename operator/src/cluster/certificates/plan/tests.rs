@@ -288,3 +288,62 @@ fn expired_imported_ca_causes_no_writes_and_can_be_replaced() {
     fixture.reconcile(11, None);
     assert!(fixture.node().is_signed_by(&next));
 }
+
+/// Returns a cluster in which an imported CA started signing on day 30, and the generated CA that it replaced.
+fn after_import() -> (Fixture, Ca) {
+    let mut fixture = Fixture::new();
+    let (old, new) = (fixture.ca(), fixture.import(1000));
+    fixture.settle(0);
+    fixture.settle(30);
+    assert!(fixture.node().is_signed_by(&new));
+    (fixture, old)
+}
+
+#[test]
+fn reverting_during_the_overlap_restores_the_previous_ca_at_once() {
+    let (mut fixture, generated) = after_import();
+    let (imported, name) = (fixture.imported.take().unwrap(), fixture.policy.secret_name.take());
+    fixture.settle(31);
+    assert!(fixture.node().is_signed_by(&generated));
+    (fixture.imported, fixture.policy.secret_name) = (Some(imported.clone()), name);
+    fixture.settle(31);
+    assert!(fixture.node().is_signed_by(&imported));
+    assert_eq!(fixture.file("demo-broker", CA_CERTIFICATE).split_inclusive(END).count(), 2);
+    fixture.settle(61);
+    assert!(fixture.secrets["demo-ca"].values().all(|contents| *contents != generated.key()));
+}
+
+#[test]
+fn deleting_the_ca_secret_does_not_end_the_overlap_of_an_import() {
+    let (mut fixture, _) = after_import();
+    let before = fixture.loaded();
+    fixture.secrets.remove("demo-ca");
+    fixture.settle(31);
+    assert_eq!(fixture.loaded(), before);
+    assert!(!fixture.plan(31, None).is_ca_lost);
+}
+
+#[test]
+fn ca_that_is_lost_with_the_node_certificates_is_reported_and_can_be_restored() {
+    let mut fixture = Fixture::new();
+    let (old, backup) = (fixture.ca(), fixture.secrets["demo-ca"].clone());
+    fixture.secrets.retain(|name, _| name == "demo-ca-cert");
+    fixture.settle(1);
+    let both = [fixture.ca().certificate(), old.certificate()].concat();
+    assert_eq!(fixture.file("demo-broker", CA_CERTIFICATE), both);
+    assert_eq!(fixture.file("demo-ca-cert", CA_CERTIFICATE), both + "other");
+    assert!(fixture.plan(2, None).is_ca_lost);
+    fixture.secrets.get_mut("demo-ca").unwrap().extend(backup);
+    fixture.settle(2);
+    assert!(fixture.node().is_signed_by(&old));
+    assert!(!fixture.plan(2, None).is_ca_lost);
+}
+
+#[test]
+fn name_that_a_lost_ca_cannot_sign_is_missing() {
+    let mut fixture = Fixture::new();
+    fixture.names.push("new".to_owned());
+    assert_eq!(fixture.plan(1, None).missing_name, None);
+    fixture.secrets.remove("demo-ca");
+    assert_eq!(fixture.plan(1, None).missing_name.as_deref(), Some("new"));
+}
