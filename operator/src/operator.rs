@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt, stream};
+use kube::api::{ApiResource, DynamicObject};
 use kube::runtime::events::Reporter;
-use kube::{Client, Resource, ResourceExt};
+use kube::{Api, Client, Resource, ResourceExt};
 use milena_client::Admin;
 
 use crate::cache::{Caches, Queues};
@@ -80,4 +81,16 @@ pub(crate) fn run_concurrently<F: Future>(writes: Vec<F>) -> impl Stream<Item = 
 /// Runs all futures to completion, so that one failing resource does not block the others. Then returns the first error.
 pub(crate) async fn run_all<E, F: Future<Output = Result<(), E>>>(writes: Vec<F>) -> Result<(), E> {
     run_concurrently(writes).fold(Ok(()), |first: Result<(), E>, next| async { first.and(next) }).await
+}
+
+/// Asks the API server whether a resource exists and is not being deleted. During `--cascade=orphan`, a cache can show an orphaned
+/// object before the deletion of its owner. Adopting that object again would delete it.
+pub(crate) async fn is_alive<K>(client: &Client, key: &ClusterKey, uid: &str) -> Result<bool, kube::Error>
+where
+    K: Resource<DynamicType = ()>,
+{
+    let api: Api<DynamicObject> =
+        Api::namespaced_with(client.clone(), &key.namespace, &ApiResource::erase::<K>(&()));
+    let metadata = api.get_opt(&key.name).await?.map(|resource| resource.metadata).unwrap_or_default();
+    Ok(metadata.uid.as_deref() == Some(uid) && metadata.deletion_timestamp.is_none())
 }

@@ -23,8 +23,9 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::conditions::Health;
+use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, MANAGED_BY_LABEL, MANAGER};
-use crate::operator::Operator;
+use crate::operator::{Operator, is_alive};
 use crate::report::error_message;
 
 /// Label with the cluster's name. The usual cluster label would trigger a reconcile of the cluster after each write.
@@ -46,6 +47,8 @@ enum WriteError {
     Request(Box<kube::Error>),
     #[error("the watch did not deliver the change in time")]
     NotCached,
+    #[error("the cluster is being deleted")]
+    ClusterDeleted,
 }
 
 /// The ownership entries of one cluster for one kind of resource, during one reconcile.
@@ -177,6 +180,13 @@ impl Shard {
         let api: Api<ConfigMap> = Api::namespaced(operator.client.clone(), &self.cluster.namespace);
         let data: Changes = changes.iter().map(|(name, text)| (data_key(name), text.clone())).collect();
         let before = self.stored.as_ref().and_then(|stored| stored.resource_version());
+        if let Some(owner) = self.owners.iter().flatten().next().filter(|_| self.has_wrong_owners()).cloned()
+        {
+            let is_alive = is_alive::<KafkaCluster>(&operator.client, &self.cluster, &owner.uid).await;
+            if !is_alive.map_err(|error| WriteError::Request(Box::new(error)))? {
+                return Err(WriteError::ClusterDeleted);
+            }
+        }
         let written = if before.is_some() {
             let mut patch = json!({"metadata": {"resourceVersion": before}, "data": data});
             if self.has_wrong_owners() {

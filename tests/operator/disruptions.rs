@@ -210,7 +210,8 @@ async fn provision(fixture: &Fixture) -> Result<()> {
                 fixture.merge(PVC, &name, json!({"metadata": {"finalizers": null}})).await?;
             }
         } else if pvc.data["status"]["capacity"] != *size {
-            let bound = json!({"metadata": {"finalizers": ["example.com/in-use"]}, "spec": {"volumeName": pvc.uid()}});
+            let annotations = json!({"volume.kubernetes.io/storage-provisioner": "example.com/none"});
+            let bound = json!({"metadata": {"finalizers": ["example.com/in-use"], "annotations": annotations}, "spec": {"volumeName": pvc.uid()}});
             fixture.merge(PVC, &name, bound).await?;
             fixture.merge_status(PVC, &name, json!({"phase": "Bound", "capacity": size})).await?;
         }

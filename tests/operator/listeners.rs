@@ -135,6 +135,45 @@ async fn service_is_closed_even_if_its_other_changes_are_rejected() -> Result<()
 }
 
 #[tokio::test]
+async fn access_is_not_widened_before_the_pod_enforces_acls() -> Result<()> {
+    let fixture = Fixture::new("widened").await?;
+    let _operator = fixture.operator(None)?;
+    let listeners = |kind| json!([{"name": "plain", "port": 9092, "type": kind}]);
+    let before = json!({"listeners": listeners("NodePort"), "console": {"anonymousWrites": true}});
+    change(
+        &fixture,
+        before,
+        json!({"listeners": listeners("LoadBalancer"), "authorization": {"type": "simple"}}),
+    )
+    .await?;
+    for service in ["demo-broker-0-plain", "demo-console"] {
+        assert_eq!(targets(&fixture, service).await?, [""; 0], "{service}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn unapproved_correction_does_not_reopen_a_closed_listener() -> Result<()> {
+    let fixture = Fixture::new("corrected").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", crate::cluster::small()).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    for (secret, approval, reason) in
+        [("tsl", "Automatic", "CertificatesPending"), ("tls", "Manual", "ApprovalPending")]
+    {
+        let listeners =
+            json!([{"name": "plain", "port": 9092, "tls": true, "certificate": {"secretName": secret}}]);
+        fixture
+            .merge("KafkaCluster", "demo", json!({"spec": {"listeners": listeners, "approval": approval}}))
+            .await?;
+        fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", reason)).await;
+        await_targets(&fixture, "demo-broker-0", &[]).await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn previous_port_is_served_until_the_pod_restarts() -> Result<()> {
     let fixture = Fixture::new("port").await?;
     let _operator = fixture.operator(None)?;

@@ -104,7 +104,7 @@ async fn a_tenant_changes_and_deletes_an_existing_topic_only_if_it_may_adopt() -
 }
 
 #[tokio::test]
-async fn a_tenant_neither_inherits_nor_blocks_the_topic_of_another() -> Result<()> {
+async fn a_topic_is_kept_for_another_tenant_but_not_inherited() -> Result<()> {
     let broker = TestBroker::start()?;
     let fixture = shared_cluster("inherit").await?;
     let _operator = fixture.operator(Some(&broker))?;
@@ -116,8 +116,10 @@ async fn a_tenant_neither_inherits_nor_blocks_the_topic_of_another() -> Result<(
     let kafka = kafka(&broker);
     let id = until("the topic exists", || describe(&kafka, "orders")).await.id;
     remove(&fixture, &first, "KafkaTopic", "orders").await?;
+    fixture.await_condition_in(&second, "KafkaTopic", "orders", EXISTS).await;
+    fixture.merge("KafkaCluster", "demo", json!({"spec": {"allowedAdoptionNamespaces": [second]}})).await?;
     fixture.await_condition_in(&second, "KafkaTopic", "orders", READY).await;
-    assert_ne!(until("the topic exists", || describe(&kafka, "orders")).await.id, id);
+    assert_eq!(until("the topic exists", || describe(&kafka, "orders")).await.id, id);
 
     let mut retained = topic(&fixture, 1);
     retained["spec"]["deletionPolicy"] = json!("Retain");

@@ -74,6 +74,11 @@ async fn volume_is_deleted_only_after_its_replacement_is_bound() -> Result<()> {
     assert!(fixture.is_kept(PVC, &pvc).await, "no pod has been scheduled with the new volume");
     fixture.await_object("Pod", "demo-broker-0-next").await;
     fixture.bind("demo-broker-0-next", &fixture.namespace, "a").await?;
+    // This operator may not reserve volumes, so the class must be able to provision another one.
+    await_message(&fixture, "ApplyFailed", "PersistentVolume new").await;
+    assert!(fixture.is_kept(PVC, &pvc).await);
+    let provisioned = json!({"volume.kubernetes.io/storage-provisioner": "example.com/none"});
+    fixture.merge(PVC, &next, json!({"metadata": {"annotations": provisioned}})).await?;
     until("the old PVC is deleted", || async { (!fixture.is_kept(PVC, &pvc).await).then_some(()) }).await;
     let set = fixture.await_object("StatefulSet", "demo-broker").await;
     let template = &set.data["spec"]["volumeClaimTemplates"][0];
@@ -152,6 +157,9 @@ async fn lost_volume_is_replaced_only_if_other_brokers_have_its_data() -> Result
     };
     kafka.create_topics(&[topic("single", 1), topic("replicated", 3)], false).await?;
     let lost = json!({"metadata": {"annotations": {"kafka.milena.dev/lost": "true"}}});
+    fixture.bind("demo-broker-0", &fixture.namespace, "a").await?;
+    fixture.merge(PVC, FIRST, lost.clone()).await?;
+    fixture.await_field(PVC, FIRST, "/metadata/annotations/kafka.milena.dev~1lost", Value::Null).await;
     let pvc = fixture.merge(PVC, "data-demo-broker-2", lost).await?;
     await_message(&fixture, "LostVolumeKept", "broker 2 is not fenced").await;
     cluster.kill(2);
@@ -218,5 +226,27 @@ async fn only_broker_is_not_restarted_while_its_pvc_is_deleted() -> Result<()> {
     fixture.apply("KafkaCluster", "demo", with("image", json!("broker:2"))).await?;
     await_message(&fixture, "Rolling", "the only copy").await;
     assert!(fixture.is_kept("Pod", &pod).await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn volumes_are_retained_while_the_rest_of_the_spec_waits() -> Result<()> {
+    let fixture = Fixture::new("waiting").await?;
+    let _operator = fixture.operator(None)?;
+    let listeners =
+        json!([{"name": "plain", "port": 9092, "tls": true, "certificate": {"secretName": "missing"}}]);
+    for (spec, policy) in
+        [(with("deleteClaims", json!(true)), "Delete"), (with("listeners", listeners), "Retain")]
+    {
+        fixture.apply("KafkaCluster", "demo", spec).await?;
+        fixture
+            .await_field(
+                "StatefulSet",
+                "demo-broker",
+                "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted",
+                json!(policy),
+            )
+            .await;
+    }
     Ok(())
 }

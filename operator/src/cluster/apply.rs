@@ -22,7 +22,9 @@ use thiserror::Error;
 pub(crate) use self::objects::Objects;
 use super::resources::{CLUSTER_KIND, Kind, Manifest};
 use crate::ca::CaError;
+use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, MANAGER};
+use crate::operator::is_alive;
 use crate::report::error_message;
 
 /// Why an object could not be applied. The variant's name is the reason in conditions, Events and metrics.
@@ -178,6 +180,11 @@ pub(crate) async fn apply(
                 check_owner(manifest, &serde_json::to_value(found).unwrap_or_default())?;
             }
         }
+    }
+    let uid = manifest.body["metadata"]["ownerReferences"][0]["uid"].as_str().unwrap_or_default();
+    let is_orphan = cached.is_some_and(|cached| cached["metadata"]["ownerReferences"][0].is_null());
+    if is_orphan && !is_alive::<KafkaCluster>(client, key, uid).await.map_err(failed)? {
+        return Ok(true);
     }
     let mut params = PatchParams::apply(MANAGER).force();
     params.field_validation = Some(ValidationDirective::Strict);

@@ -238,7 +238,13 @@ impl<'a> Reconciler<'a> {
             .applying
             .clone()
             .unwrap_or_else(|| roll::next_pods(view, &self.pods, self.is_single, blocker));
-        let roll = approval::postpone_roll(roll, &self.pods, self.pending_approval());
+        // A newer edit does not stop an approved change of listeners, because clients cannot use them until it is complete.
+        let must_finish = || {
+            !ServedRecord::observe(&cluster.key, observed).is_settled()
+                && approval::pending_approval(cluster, self.resource).is_none()
+        };
+        let roll =
+            approval::postpone_roll(roll, &self.pods, self.pending_approval().filter(|_| !must_finish()));
         let roll = volume_migration::postpone_roll(roll, observed, view);
         // While approval is pending, pass no view. `nodes::running` then keeps all existing nodes and their roles.
         let running =
@@ -274,13 +280,14 @@ impl<'a> Reconciler<'a> {
             pvcs::resize(self.objects(), cluster, observed).await.err().map(|it| it.to_string());
         let mut failures =
             Vec::from_iter(pvcs::update_metadata(self.objects(), cluster, observed).await.err());
+        failures.extend(pvcs::retain_on_deletion(&operator.client, self.resource, observed).await.err());
         let certificates = reconcile_certificates(operator, running, observed, addresses).await;
         let can_start = certificates.missing.is_none();
         let objects = self.apply_objects(&changes, can_start).await;
         failures.extend(objects.failures);
         // After a change to a StatefulSet the caches are out of date, so the steps below wait for the next reconcile.
         let changed = objects.are_pods_pending;
-        let may_replace_pods = !changed && can_start;
+        let mut may_replace_pods = !changed && can_start;
         addresses::refresh_pods(&operator.client, running, observed, addresses).await;
         // The API server has accepted the rest of the StatefulSet, so it will also accept its successor.
         if may_replace_pods && !changes.pvcs.recreate.is_empty() {
@@ -289,7 +296,9 @@ impl<'a> Reconciler<'a> {
                 Err(error) => failures.push(error),
             }
         } else if may_replace_pods {
-            failures.extend(self.apply_volumes(&changes).await.err());
+            let failure = self.apply_volumes(&changes).await.err();
+            may_replace_pods = failure.is_none() || changes.pvcs.replacement.is_none();
+            failures.extend(failure);
         }
         for failure in &failures {
             tracing::warn!(cluster = %cluster.key, reason = failure.reason(), %failure, "reconcile failed");
@@ -301,6 +310,7 @@ impl<'a> Reconciler<'a> {
         // state.
         let (roll, requeue) =
             evict::continue_roll(operator, &cluster.key, observed, roll, !may_replace_pods).await?;
+        let roll = objects.waits_for.map_or(roll, |message| Roll::Waiting { reason: "Applying", message });
         let step = scaling
             .as_ref()
             .and_then(|scaling| scaling.step_during(&roll))
@@ -332,6 +342,11 @@ impl<'a> Reconciler<'a> {
         volumes::discard(objects, observed, &changes.pvcs).await?;
         let replacement = changes.pvcs.replacement.as_ref();
         volumes::delete_unused_replacements(objects, observed, replacement).await?;
+        // The volumes of a node must be on one host, so an interrupted replacement is finished before the pod restarts.
+        let has_started = |node| observed.pvcs_of(node).any(|pvc| volume_migration::is_replaced(pvc));
+        if let Some(started) = replacement.filter(|it| it.unbound().is_none() && has_started(it.node)) {
+            return volumes::replace(objects, started).await;
+        }
         let VolumeMigration::Next { role, id, .. } = changes.migration else { return Ok(()) };
         let is_settled = changes.roll == Roll::Settled
             && changes.scaling.as_ref().is_some_and(ScalingPlan::is_done)
@@ -373,7 +388,7 @@ impl<'a> Reconciler<'a> {
             for budget in manifests.iter().filter(|manifest| manifest.kind == Kind::PodDisruptionBudget) {
                 failures.extend(apply_one(operator, &self.cluster.key, observed, budget).await.err());
             }
-            return AppliedObjects { are_pods_pending: true, failures };
+            return AppliedObjects { are_pods_pending: true, failures, waits_for: None };
         }
         let change = PodChange { can_start, changes_listeners: routing.changes_listeners };
         manifests::apply_all(operator, &changes.running, observed, &manifests, change).await

@@ -177,7 +177,8 @@ fn seniority(cluster: &KafkaCluster, topic: &KafkaTopic, claim: Option<&Claim>) 
     let is_terminating = topic.metadata.deletion_timestamp.is_some();
     let has_topic = topic.status.as_ref().is_some_and(|status| status.topic_id.is_some());
     let created = topic.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    (!may_change, is_terminating, !is_recorded, created, !has_topic, topic.namespace(), topic.name_any())
+    // A terminating resource ranks last, so its topic is kept for a successor that may not adopt it yet.
+    (is_terminating, !may_change, !is_recorded, created, !has_topic, topic.namespace(), topic.name_any())
 }
 
 fn already_owned(owner: &KafkaTopic) -> Rejection {

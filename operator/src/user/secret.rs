@@ -20,8 +20,8 @@ use super::rejection::Rejection;
 use super::{certificate, password, template};
 use crate::conditions::Health;
 use crate::crd::KafkaUser;
-use crate::names::MANAGER;
-use crate::operator::Operator;
+use crate::names::{ClusterKey, MANAGER};
+use crate::operator::{Operator, is_alive};
 use crate::report::error_message;
 
 /// The Secret key with the CA certificates that verify the brokers, in PEM.
@@ -96,7 +96,11 @@ pub(super) async fn write(
         Some(own) => {
             let changes = changes(&own.data.unwrap_or_default(), &data);
             let mut metadata = template::changes(user, &own.metadata);
-            if changes.is_empty() && metadata.is_null() {
+            let key = ClusterKey::new(user.namespace().unwrap_or_default(), &name);
+            let (client, uid) = (api.clone().into_client(), user.uid().unwrap_or_default());
+            let is_orphaned = !metadata["ownerReferences"].is_null()
+                && !is_alive::<KafkaUser>(&client, &key, &uid).await.map_err(failed("adopt", &name))?;
+            if is_orphaned || changes.is_empty() && metadata.is_null() {
                 return Ok(template::version(user, own.metadata.resource_version));
             }
             // With the resource version, the API server rejects the patch if the Secret was changed concurrently.

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::{ApplyError, Objects, apply, prune};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::routing::CLOSED_LABEL;
+use crate::cluster::plan::target::SPEC_ANNOTATION;
 use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::validate::ValidatedCluster;
 use crate::operator::Operator;
@@ -29,6 +30,8 @@ pub(crate) struct AppliedObjects {
     /// True if a StatefulSet has just changed, or could not be updated. The planned restarts and scaling steps must then wait.
     pub(crate) are_pods_pending: bool,
     pub(crate) failures: Vec<ApplyError>,
+    /// Describes a Service that must be gone before the pods change.
+    pub(crate) waits_for: Option<String>,
 }
 
 /// Applies every object that differs from its manifest, and deletes the unused ones.
@@ -74,7 +77,16 @@ pub(crate) async fn apply_all(
     for (kind, metadata) in prune::unused(cluster, observed, manifests) {
         result.failures.extend(objects.delete(kind, &metadata).await.err());
         // A load balancer can keep forwarding until its Service is gone.
-        is_blocked |= kind == Kind::Service && change.changes_listeners;
+        let name = metadata.name.unwrap_or_default();
+        let ports = observed.objects[&(kind, name.clone())]["spec"]["ports"].as_array();
+        let is_declared = |port: &Value| cluster.listeners.iter().any(|it| port["targetPort"] == it.port);
+        if change.changes_listeners && ports.is_some_and(|ports| ports.iter().any(is_declared)) {
+            result.waits_for = Some(format!("the listeners change once the Service {name} is deleted"));
+            is_blocked = true;
+        }
+    }
+    if is_blocked || !change.can_start {
+        result.failures.extend(record_spec(objects, observed, manifests).await.err());
     }
     let of_kind = |kind| manifests.iter().filter(move |manifest| manifest.kind == kind && change.can_start);
     for manifest in Vec::from_iter(of_kind(Kind::ConfigMap).chain(of_kind(Kind::StatefulSet))) {
@@ -91,6 +103,25 @@ pub(crate) async fn apply_all(
     }
     result.are_pods_pending |= is_blocked;
     result
+}
+
+/// Records the applied spec while the rest of the ConfigMap must wait. The Services already follow that spec, and must not return
+/// to the previous one while a correction waits for approval.
+async fn record_spec(
+    objects: Objects<'_>,
+    observed: &ObservedCluster,
+    manifests: &[Manifest],
+) -> Result<(), ApplyError> {
+    let spec = |object: &Value| object["metadata"]["annotations"][SPEC_ANNOTATION].clone();
+    for Manifest { kind, name, body } in manifests {
+        let stored = observed.objects.get(&(*kind, name.clone())).filter(|_| *kind == Kind::ConfigMap);
+        if stored.is_some_and(|stored| spec(stored) != spec(body)) {
+            objects
+                .merge(*kind, name, &json!({"metadata": {"annotations": {SPEC_ANNOTATION: spec(body)}}}))
+                .await?;
+        }
+    }
+    Ok(())
 }
 
 fn is_closed(service: &Value) -> bool {

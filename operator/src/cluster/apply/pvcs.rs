@@ -18,8 +18,8 @@ use crate::crd::KafkaCluster;
 use crate::names::{INSTANCE_LABEL, Role};
 use crate::quantity::{is_less, is_same};
 
-/// Applies `deleteClaims: false` even though the spec is rejected, because the cluster may be deleted before the spec is
-/// corrected. `deleteClaims: true` is never applied from a rejected spec. The next valid spec sets the PVC retention policy
+/// Applies `deleteClaims: false` even if the rest of the spec is rejected or must wait, because the cluster may be deleted
+/// first. `deleteClaims: true` is never applied from a rejected spec. The next valid spec sets the PVC retention policy
 /// again.
 pub(crate) async fn retain_on_deletion(
     client: &Client,

@@ -7,12 +7,14 @@ use serde_json::json;
 
 use super::{ApplyError, Objects};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::pvcs::{OUTDATED_ANNOTATION, PvcPlan, Replacement, phase};
+use crate::cluster::plan::pvcs::{LOST_ANNOTATION, OUTDATED_ANNOTATION, PvcPlan, Replacement, phase};
 use crate::cluster::plan::volume_migration::REPLACED_ANNOTATION;
 use crate::cluster::resources::Kind;
 use crate::cluster::resources::replacement::is_built_from;
 
 const FORBIDDEN: u16 = 403;
+/// Kubernetes sets this annotation on a PVC whose volume is provisioned dynamically.
+const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
 const PVC: Kind = Kind::PersistentVolumeClaim;
 
 /// Deletes StatefulSets and leaves their pods running. The next reconcile creates the StatefulSets again, which adopt the pods.
@@ -38,6 +40,11 @@ pub(crate) async fn discard(
     observed: &ObservedCluster,
     plan: &PvcPlan,
 ) -> Result<(), ApplyError> {
+    for pvc in &plan.found {
+        objects
+            .merge(PVC, &pvc.name_any(), &json!({"metadata": {"annotations": {LOST_ANNOTATION: null}}}))
+            .await?;
+    }
     for (node, pvc) in &plan.discard {
         // The resource version proves that the PVC has not been bound since it was observed.
         let unchanged = Preconditions { uid: pvc.uid(), resource_version: pvc.resource_version() };
@@ -105,6 +112,8 @@ pub(crate) async fn replace(objects: Objects<'_>, replacement: &Replacement) -> 
             // The next reconcile requests another volume.
             return objects.delete(PVC, &new.metadata).await;
         }
+    }
+    for volume in &replacement.volumes {
         annotate(objects, &volume.old, REPLACED_ANNOTATION).await?;
         objects.delete(PVC, &volume.old.metadata).await?;
     }
@@ -121,9 +130,13 @@ async fn reserve(
 ) -> Result<bool, kube::Error> {
     let api = Api::<PersistentVolume>::all(client.clone());
     let volume = match api.get_opt(name).await {
-        // An operator that is limited to namespaces cannot access volumes. The bound volume then only proves that the storage
-        // class works, and the node gets another one.
-        Err(kube::Error::Api(status)) if status.code == FORBIDDEN => return Ok(phase(new) == Some("Bound")),
+        // An operator that is limited to namespaces cannot access volumes. A provisioned volume then proves that the storage
+        // class works, and the node gets another one. A volume that was created manually may be the last one.
+        Err(kube::Error::Api(status))
+            if status.code == FORBIDDEN && new.annotations().contains_key(PROVISIONER_ANNOTATION) =>
+        {
+            return Ok(phase(new) == Some("Bound"));
+        }
         volume => volume?,
     };
     let Some(PersistentVolume { metadata, spec: Some(spec), .. }) = volume else { return Ok(false) };

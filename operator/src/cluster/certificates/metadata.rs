@@ -17,7 +17,7 @@ use crate::cluster::observe::ObservedCluster;
 use crate::cluster::resources;
 use crate::crd::{ClusterCa, KafkaCluster};
 use crate::names::{ClusterKey, INSTANCE_LABEL, Role};
-use crate::operator::Operator;
+use crate::operator::{Operator, is_alive};
 
 /// Annotations that list the keys that came from the spec, so that a key can be removed when the spec no longer has it.
 const LABEL_KEYS: &str = "kafka.milena.dev/template-labels";
@@ -95,7 +95,8 @@ impl Owner<'_> {
             self.set_templates(&mut desired);
         }
         let Some(patch) = patch(present, &desired) else { return Ok(()) };
-        if desired.owner_references().len() > present.owner_references().len() && !self.exists(client).await?
+        if desired.owner_references().len() > present.owner_references().len()
+            && !is_alive::<KafkaCluster>(client, self.key, self.uid).await?
         {
             return Ok(());
         }
@@ -104,14 +105,6 @@ impl Owner<'_> {
         api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
         tracing::info!(cluster = %self.key, name, "updated Secret metadata");
         Ok(())
-    }
-
-    /// Asks the API server whether the cluster still exists. During `--cascade=orphan`, the cache can show an orphaned Secret
-    /// before it shows the deletion of the cluster. Adopting that Secret would delete it.
-    async fn exists(&self, client: &Client) -> Result<bool, kube::Error> {
-        let api: Api<KafkaCluster> = Api::namespaced(client.clone(), &self.key.namespace);
-        let metadata = api.get_opt(&self.key.name).await?.map(|cluster| cluster.metadata).unwrap_or_default();
-        Ok(metadata.uid.as_deref() == Some(self.uid) && metadata.deletion_timestamp.is_none())
     }
 
     fn role(&self, name: &str) -> Role {

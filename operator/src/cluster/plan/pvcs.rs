@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use milena_protocol::NodeId;
 
-use super::roll::is_running;
+use super::roll::{is_ready, is_running};
 use super::volume_migration::{class_of, differs, is_replaced, only_copies};
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::{Node, ObservedCluster, requested_size};
@@ -26,7 +26,7 @@ use crate::quantity;
 /// Annotation on an unbound PVC that was created from an earlier PVC template.
 pub(crate) const OUTDATED_ANNOTATION: &str = "kafka.milena.dev/outdated";
 /// The user sets this annotation to `true` on a PVC whose volume is permanently gone.
-const LOST_ANNOTATION: &str = "kafka.milena.dev/lost";
+pub(crate) const LOST_ANNOTATION: &str = "kafka.milena.dev/lost";
 /// Velero sets this label. It restores files into a PVC that is unbound at first.
 const RESTORED_LABEL: &str = "velero.io/restore-name";
 
@@ -40,6 +40,8 @@ pub(crate) struct PvcPlan {
     pub(crate) outdated: Vec<Pvc>,
     /// The PVCs to delete now, together with their pods.
     pub(crate) discard: Vec<(Node, Pvc)>,
+    /// The PVCs that are marked as lost although their node works. The mark is removed, because it would apply at the next restart.
+    pub(crate) found: Vec<Pvc>,
     /// The reason why a PVC that is marked as lost is not deleted.
     pub(crate) lost_blocker: Option<String>,
     pub(crate) replacement: Option<Replacement>,
@@ -126,6 +128,8 @@ pub(crate) fn plan(
             } else if is_marked(OUTDATED_ANNOTATION) || !has_size || differs(cluster, node.0, class_of(pvc)) {
                 plan.discard.push((node, pvc.clone()));
             }
+        } else if is_marked(LOST_ANNOTATION) && is_working(observed, view, node) {
+            plan.found.push(pvc.clone());
         } else if is_marked(LOST_ANNOTATION) {
             match lost_blocker(observed, view, node) {
                 Some(reason) => {
@@ -193,6 +197,16 @@ pub(crate) fn has_old_template(cluster: &ValidatedCluster, observed: &ObservedCl
             class_of(template) != storage.storage_class_name.as_deref()
                 || !requested_size(template).is_some_and(|size| quantity::is_same(size, &storage.size))
         })
+}
+
+fn is_working(observed: &ObservedCluster, view: Option<&ClusterView>, node: Node) -> bool {
+    let id = NodeId(node.1);
+    let is_active = |view: &ClusterView| match view.brokers.get(&id) {
+        Some(broker) => !broker.fenced,
+        None => view.voters.get(&id).is_some_and(|voter| voter.caught_up),
+    };
+    view.is_some_and(is_active)
+        && observed.pods.get(&node).is_some_and(|pod| is_ready(pod) && host_of(pod).is_some())
 }
 
 /// Returns the reason why the node must not start with an empty volume.

@@ -17,11 +17,12 @@ use serde_json::json;
 
 use super::roll::is_ready;
 use super::served::{Served, ServedRecord};
+use super::target::applied_listeners;
 use crate::cluster::observe::{ObservedCluster, variable};
 use crate::cluster::resources::config::server_properties;
 use crate::cluster::resources::{CONFIG_ANNOTATION, Kind};
 use crate::cluster::validate::ValidatedCluster;
-use crate::crd::Listener;
+use crate::crd::{Console, Listener};
 use crate::names::{ClusterKey, POD_NAME_LABEL, REVISION_LABEL, Role};
 
 /// A label that no pod has. A Service that selects it keeps its address, but has no endpoints.
@@ -57,6 +58,7 @@ struct Broker {
     /// The hashes of the configurations that the pod may run, its own first.
     configs: Vec<String>,
     console_listener: Option<String>,
+    has_anonymous_writes: bool,
     labels: BTreeMap<String, String>,
     is_ready: bool,
 }
@@ -67,6 +69,9 @@ impl Broker {
         Self {
             configs: vec![hash.cloned().unwrap_or_default()],
             console_listener: spec.and_then(|spec| variable(spec, "MILENA_CONSOLE_LISTENER")),
+            has_anonymous_writes: spec
+                .and_then(|spec| variable(spec, "MILENA_CONSOLE_WRITES"))
+                .is_some_and(|it| it == "true"),
             labels: metadata.labels.clone().unwrap_or_default(),
             is_ready: false,
         }
@@ -102,11 +107,13 @@ fn closed() -> (String, String) {
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
     declared: Served,
-    console_listener: Option<String>,
+    console: Option<Console>,
     served: ServedRecord,
     brokers: BTreeMap<i32, Broker>,
     /// The existing Services that select pods.
     open_services: BTreeSet<String>,
+    /// The listeners whose external access changes now. Their Services may reach other clients than before.
+    readdressed: BTreeSet<String>,
     /// True if the listeners differ from those in the existing ConfigMap.
     pub(crate) changes_listeners: bool,
 }
@@ -124,6 +131,14 @@ impl Routing {
         let brokers: BTreeMap<_, _> = ids.filter_map(broker).collect();
         let properties = server_properties(cluster, Role::Broker);
         served.update(&properties, &brokers.values().flat_map(|broker| &broker.configs).collect(), observed);
+        let is_unchanged = |old: &Listener| {
+            cluster.listeners.iter().any(|new| {
+                (&new.name, new.port, new.kind, &new.service, &new.gateway)
+                    == (&old.name, old.port, old.kind, &old.service, &old.gateway)
+            })
+        };
+        let readdressed =
+            applied_listeners(&cluster.key, observed).into_iter().filter(|old| !is_unchanged(old));
         let open_services = observed.objects.iter().filter(|((kind, _), service)| {
             *kind == Kind::Service && service["spec"]["selector"][CLOSED_LABEL].is_null()
         });
@@ -131,8 +146,9 @@ impl Routing {
             changes_listeners: served.is_changed_by(cluster),
             // During a migration to TLS between the nodes, only the last configuration enforces ACLs.
             declared: Served { authorizes: cluster.super_users.is_some(), ..Served::parse(&properties) },
-            console_listener: cluster.console.as_ref().and_then(|console| console.listener.clone()),
+            console: cluster.console.clone(),
             served,
+            readdressed: readdressed.map(|old| old.name).collect(),
             brokers,
             open_services: open_services.map(|((_, name), _)| name.clone()).collect(),
         }
@@ -192,12 +208,16 @@ impl Routing {
     /// Returns the targets of the external Service `name`.
     pub(crate) fn external(&self, backend: Backend, listener: &Listener, name: &str) -> Targets {
         let listeners = std::slice::from_ref(listener);
-        let tokens = |served: &Served| served.listeners.get(&listener.name).map(|it| it.tokens.clone());
-        let is_protected = |served: &Served| {
-            (served.authorizes || !self.declared.authorizes)
-                && (tokens(served).is_none() || tokens(served) == tokens(&self.declared))
+        let tokens = |served: &Served, port| {
+            served.listeners.values().find(|it| it.port == port).map(|it| it.tokens.clone())
         };
-        if self.open_services.contains(name)
+        let is_protected = |served: &Served| {
+            let ports = self.previous_port(served, &listener.name).into_iter().chain([listener.port]);
+            let mut rules = ports.filter_map(|port| tokens(served, port));
+            (served.authorizes || !self.declared.authorizes)
+                && rules.all(|it| Some(it) == tokens(&self.declared, listener.port))
+        };
+        if self.open_services.contains(name) && !self.readdressed.contains(&listener.name)
             || self.brokers(backend).all(|it| self.certainly(it, is_protected))
         {
             return self.internal(backend, listeners);
@@ -205,13 +225,17 @@ impl Routing {
         Targets::declared(listeners, Some(closed()))
     }
 
-    /// Returns the label that closes the console's Service while the broker authenticates users differently than declared.
+    /// Returns the label that closes the console's Service while the broker lacks the declared security.
     pub(crate) fn console_selector(&self, id: i32) -> Option<(String, String)> {
-        let broker = self.brokers.get(&id)?;
-        let declared = self.declared.security_of(self.console_listener.as_deref());
-        let mut served =
-            self.served_by(broker).filter_map(|it| it.security_of(broker.console_listener.as_deref()));
-        served.any(|security| Some(security) != declared).then(closed)
+        let (broker, console) = (self.brokers.get(&id)?, self.console.as_ref()?);
+        let declared = self.declared.security_of(console.listener.as_deref());
+        let needs_acls = self.declared.authorizes && console.route.is_some();
+        let differs = |served: &Served| {
+            served.security_of(broker.console_listener.as_deref()).is_some_and(|it| Some(it) != declared)
+                || needs_acls && !served.authorizes
+        };
+        (broker.has_anonymous_writes && !console.anonymous_writes || self.served_by(broker).any(differs))
+            .then(closed)
     }
 
     /// Returns a port for `listener` at which none of the configurations has other security than declared.

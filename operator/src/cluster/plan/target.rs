@@ -12,11 +12,11 @@ use serde_json::json;
 use super::approval;
 use super::served::ServedRecord;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::hash_of;
+use crate::cluster::resources::{Kind, hash_of};
 use crate::cluster::status::FAILURE_REASONS;
 use crate::cluster::validate::{ValidatedCluster, validate};
 use crate::conditions;
-use crate::crd::{KafkaCluster, KafkaClusterSpec, Listener, Storage};
+use crate::crd::{KafkaCluster, KafkaClusterSpec, Listener, ListenerType, Storage};
 use crate::names::ClusterKey;
 
 /// ConfigMap annotation with the [`AppliedSpec`].
@@ -68,7 +68,9 @@ impl Target {
         observed: &ObservedCluster,
     ) -> Self {
         let pending_approval = approval::pending_approval(&desired, resource);
-        let before: Option<AppliedSpec> = observed.record(&desired.key, SPEC_ANNOTATION);
+        let before: Option<AppliedSpec> = observed
+            .record(&desired.key, SPEC_ANNOTATION)
+            .filter(|_| !has_earlier_objects(&desired, observed));
         let unapproved = before.as_ref().filter(|_| pending_approval.is_some());
         let held = unapproved.and_then(|it| it.validate(&desired, &it.default_image));
         match (held.filter(|held| must_wait(held, &desired, resource)), before) {
@@ -92,9 +94,8 @@ impl Target {
                     ..resource.spec.clone()
                 };
                 let is_new = before.as_ref().is_none_or(|before| before.spec != spec);
-                let is_frozen = before.is_none()
-                    && pending_approval.is_some()
-                    && ServedRecord::observe(&desired.key, observed).is_changed_by(&desired);
+                let is_frozen =
+                    before.is_none() && pending_approval.is_some() && changes_access(&desired, observed);
                 let pods = pods_hash(&desired);
                 let is_requested = before.is_some_and(|before| {
                     before.requested_pods.as_ref() == Some(&pods)
@@ -130,6 +131,27 @@ impl Target {
         let is_open = windows.is_empty() || windows.iter().any(|it| it.includes(now.to_zoned(TimeZone::UTC)));
         !is_open && self.applied.requested_pods.is_none()
     }
+}
+
+/// Returns true if the records belong to a deleted cluster with the same name.
+fn has_earlier_objects(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
+    let object = [Kind::ConfigMap, Kind::StatefulSet]
+        .into_iter()
+        .find_map(|kind| observed.objects.get(&(kind, cluster.key.brokers())));
+    object
+        .and_then(|it| it["metadata"]["ownerReferences"][0]["uid"].as_str())
+        .is_some_and(|uid| uid != cluster.uid)
+}
+
+/// Returns true if the existing brokers have other listeners or other types of external Services than `cluster`.
+fn changes_access(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
+    let changes_type = |listener: &Listener| {
+        let service = observed.objects.get(&(Kind::Service, cluster.key.external_service(0, &listener.name)));
+        let kind = if listener.gateway.is_some() { ListenerType::ClusterIP } else { listener.kind };
+        service.map(|it| it["spec"]["type"].clone()) != listener.is_external().then(|| json!(kind))
+    };
+    observed.nodes() > 0 && cluster.listeners.iter().any(changes_type)
+        || ServedRecord::observe(&cluster.key, observed).is_changed_by(cluster)
 }
 
 fn pods_hash(cluster: &ValidatedCluster) -> String {
