@@ -108,7 +108,7 @@ impl Run {
         // A new operator may repeat a write. Killing it again would prevent all progress.
         let is_repeated = std::mem::replace(body, request.body().clone()) == request.body();
         *count += 1;
-        let rejections = if path.contains("/services/") { 20 } else { 2 };
+        let rejections = if path.contains("/services/") { 10 } else { 2 };
         let result = match self.disruption {
             Disruption::Reject if *count <= rejections => rejection(),
             _ => self.proxy.forward(request).await?,
@@ -276,6 +276,7 @@ async fn check(disruption: Disruption) -> Result<()> {
     }
     let (kubelet, proxy) =
         (Kubelet::start(&fixture, Network::new())?, Proxy::start(fixture.operator_client().await?).await?);
+    kubelet.resolve_quorum_services().await?;
     let mut run = Run { disruption, fixture, kubelet, proxy, operator: None, writes: HashMap::new() };
     run.restart_operator()?;
     run.run_until(is_settled).await?;

@@ -100,6 +100,17 @@ impl Kubelet {
         Ok(Self { network, node, task })
     }
 
+    /// Makes the quorum Services resolve in the pods that start from now on. The operator names these Services when it adds a
+    /// voter. Each pod then needs its own mount namespace.
+    pub(crate) async fn resolve_quorum_services(&self) -> Result<()> {
+        let node = self.node.lock().await;
+        let nodes = (0..10).flat_map(|id| [("broker", id), ("controller", 1000 + id)]);
+        let line = |(role, id)| {
+            format!("{} demo-{role}-{id}-quorum.{}.svc\n", self.network.address(id), node.namespace)
+        };
+        Ok(fs::write(node.dir.path().join("hosts"), String::from_iter(nodes.map(line)))?)
+    }
+
     /// Returns the lines that the running pods have printed.
     pub(crate) async fn output(&self) -> Vec<String> {
         self.node.lock().await.running.values().flat_map(|pod| pod.process.lines()).collect()
@@ -220,7 +231,14 @@ impl Node {
         let listeners =
             listeners.lines().find_map(|line| line.strip_prefix("listeners=")).context("listeners")?;
         let listeners = listeners.replace("://:", &format!("://{address}:"));
-        let mut command = Command::new(paths::binary("milena-broker"));
+        let (broker, hosts) = (paths::binary("milena-broker"), self.dir.path().join("hosts"));
+        let mut command = Command::new(&broker);
+        if hosts.exists() {
+            command = Command::new("unshare");
+            command
+                .args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$@""#])
+                .args([hosts, broker]);
+        }
         command.arg(&file).args(["--override", &format!("listeners={listeners}")]);
         let mut variables: BTreeMap<String, String> = BTreeMap::new();
         for variable in pod.data["spec"]["containers"][0]["env"].as_array().into_iter().flatten() {

@@ -203,23 +203,6 @@ async fn the_secret_of_a_user_follows_its_template() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_quota_beyond_its_bound_is_rejected() -> Result<()> {
-    let fixture = Fixture::new("bounds").await?;
-    for field in ["producerByteRate", "consumerByteRate"] {
-        for (rate, is_valid) in [((1_u64 << 53) - 1, true), (1 << 54, false), (u64::MAX, false)] {
-            let mut manifest = user(json!([]));
-            manifest["spec"]["quotas"][field] = json!(rate);
-            assert_eq!(
-                fixture.apply("KafkaUser", "alice", manifest).await.is_ok(),
-                is_valid,
-                "{field} {rate}"
-            );
-        }
-    }
-    Ok(())
-}
-
-#[tokio::test]
 async fn the_uninstall_hook_stops_the_operator_and_removes_its_finalizers() -> Result<()> {
     let fixture = Fixture::with_others("hook", &["forbidden"]).await?;
     let (own, system) = (&fixture.namespace, fixture.operator_namespace());

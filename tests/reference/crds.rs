@@ -34,7 +34,9 @@ fn constraints(schema: &Value, is_required: bool) -> String {
     let values = schema.get("items").unwrap_or(schema)["enum"].as_array().into_iter().flatten();
     parts.extend(values.filter_map(Value::as_str).map(|value| format!("`{value}`")));
     for limit in ["minimum", "maximum"] {
-        parts.extend(schema[limit].as_f64().map(|value| format!("{limit} {value}")));
+        // The bounds of the integer types are of no interest to users.
+        let bound = schema[limit].as_f64().filter(|value| value.abs() < f64::from(i32::MAX));
+        parts.extend(bound.map(|value| format!("{limit} {value}")));
     }
     parts
         .extend(schema.get("default").filter(|it| !it.is_object()).map(|value| format!("default `{value}`")));

@@ -31,7 +31,8 @@ fn environment_variables_are_unchanged() {
 fn metrics_are_unchanged() {
     let mut names = find(r#"family\(\s*"(\w+)""#, &["broker"]);
     names.extend(find(r#""(milena_\w+)""#, &["broker/server/src/metrics"]));
-    let operator = find(r#"\.register\(\s*"(\w+)""#, &["operator"]);
+    let mut operator = find(r#"\.register\(\s*"(\w+)""#, &["operator"]);
+    operator.extend(find(r#"\("(\w+)", "[^"]+", gauges\."#, &["operator/src/metrics"]));
     names.extend(operator.iter().map(|name| format!("milena_operator_{name}")));
     compare("metrics", &names);
 }

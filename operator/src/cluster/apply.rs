@@ -27,6 +27,8 @@ use crate::names::{ClusterKey, MANAGER};
 use crate::operator::is_alive;
 use crate::report::error_message;
 
+const CONFLICT: u16 = 409;
+
 /// Why an object could not be applied. The variant's name is the reason in conditions, Events and metrics.
 #[derive(Debug, Error)]
 pub(crate) enum ApplyError {
@@ -188,7 +190,18 @@ pub(crate) async fn apply(
     }
     let mut params = PatchParams::apply(MANAGER).force();
     params.field_validation = Some(ValidationDirective::Strict);
-    let stored = api.patch(&manifest.name, &params, &Patch::Apply(&manifest.body)).await.map_err(failed)?;
+    let mut body = manifest.body.clone();
+    // The number of replicas is derived from the cached StatefulSet. With a stale cache, the write could remove brokers.
+    if let Some(cached) = cached.filter(|_| manifest.kind == Kind::StatefulSet) {
+        body["metadata"]["resourceVersion"] = cached["metadata"]["resourceVersion"].clone();
+    }
+    let stored = match api.patch(&manifest.name, &params, &Patch::Apply(&body)).await {
+        // The newer version triggers the next reconcile.
+        Err(kube::Error::Api(status)) if status.code == CONFLICT && manifest.kind == Kind::StatefulSet => {
+            return Ok(true);
+        }
+        stored => stored.map_err(failed)?,
+    };
     tracing::info!(cluster = %key, kind = ?manifest.kind, name = manifest.name, "applied");
     let stored = serde_json::to_value(stored).unwrap_or_default();
     tracker.record_normalised_form(key, manifest, &stored);

@@ -328,6 +328,7 @@ fn ca_that_is_lost_with_the_node_certificates_is_reported_and_can_be_restored() 
     let mut fixture = Fixture::new();
     let (old, backup) = (fixture.ca(), fixture.secrets["demo-ca"].clone());
     fixture.secrets.retain(|name, _| name == "demo-ca-cert");
+    fixture.reconcile(1, None);
     fixture.settle(1);
     let both = [fixture.ca().certificate(), old.certificate()].concat();
     assert_eq!(fixture.file("demo-broker", CA_CERTIFICATE), both);
