@@ -199,6 +199,23 @@ async fn unbound_pvc_of_an_earlier_cluster_is_corrected_unless_it_is_being_resto
     Ok(())
 }
 
+/// The operator leaves this state if it stops after deleting a PVC, or if it had not seen the pod yet.
+#[tokio::test]
+async fn pending_pod_gets_a_new_pvc_if_its_pvc_is_gone() -> Result<()> {
+    let fixture = Fixture::new("stranded").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.await_field("StatefulSet", "demo-broker", "/status/replicas", json!(1)).await;
+    fixture.await_field("KafkaCluster", "demo", "/status/undersizedVolumes", json!(1)).await;
+    // The StatefulSet controller may still be busy with the new pod, and then creates the PVC by itself.
+    for _ in 0..3 {
+        let pvc = fixture.await_object(PVC, FIRST).await;
+        fixture.delete(PVC, FIRST).await?;
+        fixture.await_replaced(PVC, &pvc).await;
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn stateful_set_is_kept_if_its_successor_would_be_rejected() -> Result<()> {
     let fixture = Fixture::new("successor").await?;

@@ -23,6 +23,12 @@ impl Objects<'_> {
         Api::namespaced_with(self.client.clone(), self.namespace, &kind.resource())
     }
 
+    /// Asks the API server whether an object exists.
+    pub(crate) async fn exists(self, kind: Kind, name: &str) -> Result<bool, ApplyError> {
+        let found = self.api(kind).get_metadata_opt(name).await;
+        found.map(|it| it.is_some()).map_err(|source| ApplyError::failed(kind, name, source))
+    }
+
     /// Creates an object unless it exists.
     pub(crate) async fn create(self, manifest: &Manifest) -> Result<(), ApplyError> {
         let Manifest { kind, name, body } = manifest;

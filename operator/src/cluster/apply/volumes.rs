@@ -45,6 +45,12 @@ pub(crate) async fn discard(
             .merge(PVC, &pvc.name_any(), &json!({"metadata": {"annotations": {LOST_ANNOTATION: null}}}))
             .await?;
     }
+    for (pod, pvc) in &plan.waiting_pods {
+        // The cache may get a new pod before its PVC.
+        if !objects.exists(PVC, pvc).await? {
+            objects.delete(Kind::Pod, &pod.metadata).await?;
+        }
+    }
     for (node, pvc) in &plan.discard {
         // The resource version proves that the PVC has not been bound since it was observed.
         let unchanged = Preconditions { uid: pvc.uid(), resource_version: pvc.resource_version() };

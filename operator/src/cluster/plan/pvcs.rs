@@ -5,6 +5,7 @@
 //! | a PVC template differs from the spec, and a PVC is about to be created from it | recreate the StatefulSet |
 //! | a PVC from such a template has never been bound | delete it, so that it is created from the new template |
 //! | the user has marked a PVC as lost, and other nodes have all its data | delete it |
+//! | a pod waits for a PVC that is gone | delete the pod, because the StatefulSet controller does not watch PVCs |
 //! | a bound PVC has another storage class | bind a replacement first; see [`super::volume_migration`] |
 
 use std::sync::Arc;
@@ -40,6 +41,8 @@ pub(crate) struct PvcPlan {
     pub(crate) outdated: Vec<Pvc>,
     /// The PVCs to delete now, together with their pods.
     pub(crate) discard: Vec<(Node, Pvc)>,
+    /// The pending pods whose PVC is missing from the cache, with the name of that PVC.
+    pub(crate) waiting_pods: Vec<(Arc<Pod>, String)>,
     /// The PVCs that are marked as lost although their node works. The mark is removed, because it would apply at the next restart.
     pub(crate) found: Vec<Pvc>,
     /// The reason why a PVC that is marked as lost is not deleted.
@@ -102,7 +105,11 @@ pub(crate) fn plan(
     observed: &ObservedCluster,
     view: Option<&ClusterView>,
 ) -> PvcPlan {
-    let mut plan = PvcPlan { replacement: Replacement::new(cluster, observed), ..PvcPlan::default() };
+    let mut plan = PvcPlan {
+        replacement: Replacement::new(cluster, observed),
+        waiting_pods: pods_without_pvc(cluster, observed).collect(),
+        ..PvcPlan::default()
+    };
     let bound = plan.replacement.as_ref().filter(|it| it.unbound().is_none()).map(|it| it.node.0);
     // A PVC that is being replaced has a reserved volume, which matches the current template.
     let is_replacing = observed.pvcs.values().any(|pvc| is_replaced(pvc));
@@ -141,6 +148,19 @@ pub(crate) fn plan(
         }
     }
     plan
+}
+
+fn pods_without_pvc(
+    cluster: &ValidatedCluster,
+    observed: &ObservedCluster,
+) -> impl Iterator<Item = (Arc<Pod>, String)> {
+    let pending = observed.pods.iter().filter(|(_, pod)| host_of(pod).is_none() && !is_running(pod));
+    pending.filter_map(|(node, pod)| {
+        let (volume, _) = (0..)
+            .zip(observed.claim_templates(node.0))
+            .find(|(volume, _)| !observed.pvcs.contains_key(&(*node, *volume)))?;
+        Some((pod.clone(), cluster.key.pvc(volume, node.0, node.1)))
+    })
 }
 
 /// Returns the PVCs of the nodes in the spec.
