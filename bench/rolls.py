@@ -2,16 +2,18 @@
 
 Each table row is one image change. It shows the time until all pods are replaced and the KafkaCluster is Ready again, and the
 longest time without an acknowledgement for the Java client and for librdkafka. Both produce at a steady rate with default
-settings. The first line shows how long three brokers take from `kubectl apply` to Ready.
+settings. The first lines show how long three new brokers take from `kubectl apply` to Ready.
 
 Usage: rolls.py COUNT
 """
 
 import json
+import statistics
 import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -19,7 +21,8 @@ CACHE = Path.home() / ".cache/milena"
 NAMESPACE = "rolls"
 IMAGES = ("localhost/milena-broker:dev", "localhost/milena-broker:rolls-next")
 PARTITIONS, RATE = 6, 500
-DEADLINE_SECONDS = 180.0
+DEADLINE_SECONDS = 180
+STARTS = 5
 
 
 def kubectl(*arguments: str, text: str | None = None) -> str:
@@ -38,32 +41,51 @@ def load_next_image() -> None:
     subprocess.run([ROOT / "hack/kubernetes/load.sh", copy], check=True, stdout=subprocess.DEVNULL)
 
 
-def apply(image: str) -> None:
+def apply(name: str, image: str) -> None:
     """Applies a KafkaCluster of three brokers with this image."""
     spec = {"brokers": 3, "image": image, "deleteClaims": True, "storage": {"size": "1Gi"}}
-    kind = {"apiVersion": "kafka.milena.dev/v1alpha1", "kind": "KafkaCluster", "metadata": {"name": "demo"}}
+    kind = {"apiVersion": "kafka.milena.dev/v1alpha1", "kind": "KafkaCluster", "metadata": {"name": name}}
     kubectl("apply", "--filename=-", text=json.dumps(kind | {"spec": spec}))
 
 
-def is_ready(image: str) -> bool:
-    """Returns True if the cluster is Ready at its latest generation and all brokers run the image."""
-    cluster = json.loads(kubectl("get", "kafkacluster/demo", "--output=json"))
-    status = cluster.get("status", {})
-    ready = any(it["type"] == "Ready" and it["status"] == "True" for it in status.get("conditions", []))
-    if not ready or status.get("observedGeneration") != cluster["metadata"]["generation"]:
-        return False
-    pods = json.loads(kubectl("get", "pods", "--selector=kafka.milena.dev/cluster=demo", "--output=json"))["items"]
-    return len(pods) == 3 and all(pod["spec"]["containers"][0]["image"] == image for pod in pods)
+def watch(objects: list[str], fields: str) -> Iterator[list[str]]:
+    """Yields the fields of the objects whenever they change. Polling with kubectl would take a core from the cluster."""
+    options = ["--watch", f"--request-timeout={DEADLINE_SECONDS}s", f'--output=jsonpath={fields}{{"\\n"}}']
+    command = ["kubectl", f"--namespace={NAMESPACE}", "get", *objects, *options]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout
+        try:
+            yield from (line.split() for line in process.stdout)
+        finally:
+            process.terminate()
+    raise TimeoutError(f"the watch of {objects} has ended")
 
 
-def seconds_until_ready(image: str) -> float:
-    """Waits until the cluster is ready and returns the elapsed seconds."""
-    began = time.monotonic()
-    while not is_ready(image):
-        if time.monotonic() - began > DEADLINE_SECONDS:
-            raise TimeoutError(f"not ready with {image} after {DEADLINE_SECONDS} s")
-        time.sleep(0.05)
-    return time.monotonic() - began
+def await_running(name: str) -> float:
+    """Returns the time at which Kubernetes reports all three pods as running."""
+    running: set[str] = set()
+    changes = watch(["pods", f"--selector=kafka.milena.dev/cluster={name}"], "{.metadata.name} {.status.phase}")
+    while len(running) < 3:
+        pod, phase = next(changes)
+        if phase == "Running":
+            running.add(pod)
+    return time.monotonic()
+
+
+def await_ready(name: str, image: str) -> float:
+    """Returns the time at which the cluster is Ready at its latest generation. All brokers must then run the image."""
+    fields = '{.metadata.generation} {.status.observedGeneration} {.status.conditions[?(@.type=="Ready")].status}'
+    next(it for it in watch([f"kafkacluster/{name}"], fields) if it[1:] == [it[0], "True"])
+    ready_at = time.monotonic()
+    pods = json.loads(kubectl("get", "pods", f"--selector=kafka.milena.dev/cluster={name}", "--output=json"))["items"]
+    images = [pod["spec"]["containers"][0]["image"] for pod in pods]
+    assert images == [image] * 3, f"Ready with {images}"
+    return ready_at
+
+
+def summarize(seconds: list[float]) -> str:
+    """Returns the median and the maximum."""
+    return f"median {statistics.median(seconds):.1f} s, maximum {max(seconds):.1f} s"
 
 
 class Client:
@@ -105,10 +127,18 @@ class Client:
 
 
 def start() -> None:
-    """Measures the start time of a new cluster. Reusing a name would add the wait for old DNS records to expire."""
+    """Measures the start time of new clusters. Reusing a name would add the wait for old DNS records to expire."""
     subprocess.run(["kubectl", "create", "namespace", NAMESPACE], check=True, stdout=subprocess.DEVNULL)
-    apply(IMAGES[0])
-    print(f"three brokers applied -> Ready: {seconds_until_ready(IMAGES[0]):.1f} s", flush=True)
+    running, ready = [], []
+    for name in [*(f"start{number}" for number in range(1, STARTS)), "demo"]:
+        kubectl("delete", "kafkaclusters", "--all", "--cascade=foreground")
+        time.sleep(2)  # Let Kubernetes finish its clean-up.
+        apply(name, IMAGES[0])
+        began = time.monotonic()
+        running.append(await_running(name) - began)
+        ready.append(await_ready(name, IMAGES[0]) - began)
+    print(f"three brokers applied -> pods Running: {summarize(running)}")
+    print(f"three brokers applied -> Ready: {summarize(ready)}", flush=True)
 
 
 def main(count: int) -> None:
@@ -128,14 +158,17 @@ def main(count: int) -> None:
     while not all(client.acknowledged for client in clients):
         time.sleep(0.1)
     print("| roll | ready again, s | java, longest gap, ms | librdkafka, longest gap, ms |\n|---|---|---|---|")
+    durations = []
     for number in range(1, count + 1):
         time.sleep(2)  # Let the clients reach their steady rate before the roll.
         since, image = time.time_ns() // 1000, IMAGES[number % 2]
-        apply(image)
-        took = seconds_until_ready(image)
+        apply("demo", image)
+        began = time.monotonic()
+        durations.append(await_ready("demo", image) - began)
         time.sleep(1)  # Wait for the last acknowledgements of the roll.
         gaps = " | ".join(f"{client.longest_gap_ms(since):.0f}" for client in clients)
-        print(f"| {number} | {took:.1f} | {gaps} |", flush=True)
+        print(f"| {number} | {durations[-1]:.1f} | {gaps} |", flush=True)
+    print(f"ready again: {summarize(durations)}")
     for client in clients:
         client.finish()
         print(f"{client.family}: {len(client.acknowledged)} records acknowledged, {client.errors} errors")
