@@ -258,10 +258,15 @@ impl Connection {
             return None;
         }
         let (correlation_id, frame) = self.frame(version, request);
-        let (sender, waiting) = oneshot::channel();
+        let (sender, mut waiting) = oneshot::channel();
         let reply = Some(Reply { correlation_id, sender, _permit: permit });
         self.inner.calls.send(Call { frame, reply }).await.ok()?;
-        waiting.await.ok()
+        tokio::select! {
+            biased;
+            response = &mut waiting => response.ok(),
+            // A call that is queued at the moment when the I/O task ends stays in the channel, so its sender is never dropped.
+            () = self.inner.calls.closed() => waiting.try_recv().ok(),
+        }
     }
 
     /// Encodes a request. Returns its correlation id and its frame.

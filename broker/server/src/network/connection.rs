@@ -243,11 +243,13 @@ impl Connection<'_> {
         let (may_read, is_gated) = (self.may_start() && !stop.is_cancelled(), self.is_gated);
         let idle = if self.in_flight.is_empty() { self.idle } else { None };
         let room = self.read_ahead_bytes();
+        // `stop` may have been cancelled since `run` checked it.
+        let awaits_stop = may_read || self.in_flight.is_empty();
         let Self { stream, buffer, in_flight, .. } = self;
         tokio::select! {
             biased;
             response = front(in_flight, memory) => Ok(Step::Respond(response)),
-            () = stop.cancelled(), if may_read => Ok(Step::Stop),
+            () = stop.cancelled(), if awaits_stop => Ok(Step::Stop),
             () = memory.room(), if may_read && is_gated => Ok(Step::Resume),
             read = read(stream, buffer, room), if may_read && !is_gated => read.map(Step::Read),
             () = sleep(idle), if idle.is_some() => Ok(Step::Idle),
