@@ -19,12 +19,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, USER_AGENT};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use milena_core::lifecycle;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::prometheus::{Dialect, EndOffsetCache};
@@ -41,6 +43,10 @@ const PORT: u16 = 9644;
 const CONNECTIONS_MAX: usize = 32;
 /// Pause after a failed accept, for example when the process has no free file descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a kubelet's readiness probe waits for a starting broker. A kubelet probes at most once per second, so it would
+/// otherwise notice the end of the start up to a second late. The wait is shorter than the shortest timeout of a probe.
+const PROBE_WAIT_MAX: Duration = Duration::from_millis(900);
+const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The listen address of the metrics and health endpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,7 +148,15 @@ async fn live() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, panicked.join("\n") + "\n").into_response()
 }
 
-async fn ready(State(state): State<HttpState>) -> Response {
+async fn ready(State(state): State<HttpState>, headers: HeaderMap) -> Response {
+    let is_kubelet =
+        headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"kube-probe/"));
+    let is_starting =
+        |broker: &Arc<Broker>| broker.state() <= lifecycle::State::Running && broker.readiness().is_err();
+    let deadline = Instant::now() + PROBE_WAIT_MAX;
+    while is_kubelet && state.broker.get().is_none_or(is_starting) && Instant::now() < deadline {
+        tokio::time::sleep(PROBE_POLL_INTERVAL).await;
+    }
     match state.broker.get().map_or(Err("recovering"), |broker| broker.readiness()) {
         Ok(()) => "ok\n".into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
@@ -210,6 +224,21 @@ mod tests {
         };
         let deadline = Duration::from_secs(20);
         tokio::time::timeout(deadline, checks).await.expect("the oldest connection is closed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_kubelet_waits_for_the_start() {
+        let state = HttpState {
+            metrics: Metrics::new(std::iter::empty()),
+            ends: Arc::default(),
+            broker: Arc::default(),
+        };
+        for (agent, wait) in [("curl/8", Duration::ZERO), ("kube-probe/1.35", PROBE_WAIT_MAX)] {
+            let (started, headers) =
+                (Instant::now(), HeaderMap::from_iter([(USER_AGENT, agent.parse().unwrap())]));
+            assert_eq!(ready(State(state.clone()), headers).await.status(), StatusCode::SERVICE_UNAVAILABLE);
+            assert_eq!(started.elapsed(), wait, "{agent}, on the virtual clock");
+        }
     }
 
     #[tokio::test]

@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::cluster::validate::ValidatedCluster;
 use crate::conditions::Health;
@@ -14,7 +14,10 @@ use crate::names::Role;
 
 /// Maximum number of concurrent connection attempts.
 const CONCURRENT_CONNECTS_MAX: usize = 16;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The attempts for one address take about a second, which is the interval of kube-proxy's updates.
+const ATTEMPTS_MAX: usize = 24;
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The condition reason for a cluster that is ready except for its Services.
 const REASON: &str = "ServicesStarting";
@@ -52,9 +55,22 @@ async fn find_unready_service(cluster: &ValidatedCluster) -> Option<String> {
     std::pin::pin!(refused).next().await
 }
 
+/// Returns true if an attempt is refused and no later one succeeds. Linux limits the rate of its ICMP errors, so most attempts
+/// on a Service without endpoints get no response.
 async fn is_connection_refused(address: &str) -> bool {
-    let result = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-    matches!(result, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
+    let Ok(Ok(addresses)) = timeout(LOOKUP_TIMEOUT, lookup_host(address)).await else { return false };
+    let addresses = Vec::from_iter(addresses);
+    let mut is_refused = false;
+    for _ in 0..ATTEMPTS_MAX {
+        let deadline = Instant::now() + ATTEMPT_INTERVAL;
+        match timeout_at(deadline, TcpStream::connect(&*addresses)).await {
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => is_refused = true,
+            Ok(_) => return false,
+            Err(_) => {}
+        }
+        sleep_until(deadline).await;
+    }
+    is_refused
 }
 
 #[cfg(test)]
