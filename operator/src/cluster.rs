@@ -121,6 +121,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     if observed.stateful_sets.is_empty() {
         observed.read_pvcs(&operator.client, key).await.map_err(Box::new)?;
     }
+    observed.read_orphaned_pods(&operator.client, key).await.map_err(Box::new)?;
     let layout = observed.layout(&cluster.spec.listeners);
     let validated = validate::validate(&cluster, uid, &operator.options.broker_image, layout);
     let outcome = match validated.and_then(|validated| check_adoption(validated, &observed)) {

@@ -39,6 +39,7 @@ pub(crate) fn resource(kind: &str) -> ApiResource {
         "LimitRange" => ("", "v1", "limitranges"),
         "ConfigMap" => ("", "v1", "configmaps"),
         "ServiceAccount" => ("", "v1", "serviceaccounts"),
+        "PersistentVolume" => ("", "v1", "persistentvolumes"),
         "PersistentVolumeClaim" => ("", "v1", "persistentvolumeclaims"),
         other => panic!("unknown kind {other}"),
     };

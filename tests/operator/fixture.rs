@@ -75,6 +75,16 @@ impl Fixture {
         Ok(())
     }
 
+    /// Lets this test's operators reserve PersistentVolumes.
+    pub(crate) async fn grant_volumes(&self) -> Result<()> {
+        let mut rules = chart_rules()?;
+        let volumes =
+            json!({"apiGroups": [""], "resources": ["persistentvolumes"], "verbs": ["get", "patch"]});
+        rules.as_array_mut().context("rules are a list")?.push(volumes);
+        self.apply_global("ClusterRole", &self.user(), json!({"rules": rules})).await?;
+        Ok(())
+    }
+
     /// Replaces the operators' cluster-wide permissions with permissions in `namespace`. Earlier calls stay in effect.
     pub(crate) async fn grant_only_in(&self, namespace: &str) -> Result<()> {
         let role =

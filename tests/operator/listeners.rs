@@ -153,6 +153,79 @@ async fn access_is_not_widened_before_the_pod_enforces_acls() -> Result<()> {
 }
 
 #[tokio::test]
+async fn listener_is_not_exposed_while_its_pod_makes_exceptions_to_acls() -> Result<()> {
+    let acls = json!({"type": "simple"});
+    for before in [
+        json!({"authorization": acls, "config": {"allow.everyone.if.no.acl.found": true}}),
+        json!({"authorization": {"type": "simple", "superUsers": ["ANONYMOUS"]}}),
+    ] {
+        let fixture = Fixture::new("exceptions").await?;
+        let _operator = fixture.operator(None)?;
+        let listeners = json!([{"name": "plain", "port": 9092, "type": "NodePort"}]);
+        change(&fixture, before, json!({"listeners": listeners, "authorization": acls})).await?;
+        assert_eq!(targets(&fixture, "demo-broker-0-plain").await?, [""; 0]);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn services_are_closed_for_an_edit_during_the_takeover_from_an_operator_without_records() -> Result<()>
+{
+    let listener =
+        |kind, login| json!([{"name": "plain", "port": 9092, "type": kind, "authentication": login}]);
+    for edit in [
+        json!({"listeners": listener("LoadBalancer", Value::Null), "authorization": {"type": "simple"}}),
+        json!({"listeners": listener("NodePort", json!({"type": "scram-sha-512"}))}),
+    ] {
+        let fixture = Fixture::new("takeover").await?;
+        let mut operator = fixture.operator(None)?;
+        let open = json!([{"name": "plain", "port": 9092, "type": "NodePort"}]);
+        change(
+            &fixture,
+            json!({"listeners": open}),
+            json!({"listeners": open, "config": {"num.partitions": 2}}),
+        )
+        .await?;
+        operator.kill();
+        for (kind, name) in
+            [("ConfigMap", "demo-broker"), ("StatefulSet", "demo-broker"), ("Service", "demo-broker-0-plain")]
+        {
+            fixture.merge(kind, name, json!({"metadata": {"annotations": null}})).await?;
+        }
+        fixture.merge("KafkaCluster", "demo", json!({"spec": edit})).await?;
+        let _operator = fixture.operator(None)?;
+        fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "Rolling")).await;
+        assert_eq!(targets(&fixture, "demo-broker-0-plain").await?, [""; 0], "{edit}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn ports_change_after_a_restore_without_managed_fields() -> Result<()> {
+    let fixture = Fixture::new("managers").await?;
+    let mut operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", crate::cluster::small()).await?;
+    fixture.await_object("Pod", "demo-broker-0").await;
+    operator.kill();
+    for (kind, name) in [("Service", "demo-bootstrap"), ("StatefulSet", "demo-broker")] {
+        let mut copy = fixture.await_object(kind, name).await;
+        fixture.delete(kind, name).await?;
+        fixture.await_gone(kind, name).await;
+        let metadata = &mut copy.metadata;
+        (metadata.resource_version, metadata.managed_fields, metadata.owner_references) = (None, None, None);
+        fixture.api(&fixture.namespace, kind).create(&Default::default(), &copy).await?;
+    }
+    let address = fixture.await_object("Service", "demo-bootstrap").await.data["spec"]["clusterIP"].take();
+    fixture
+        .apply("KafkaCluster", "demo", with("listeners", json!([{"name": "plain", "port": 9095}])))
+        .await?;
+    let _operator = fixture.operator(None)?;
+    await_targets(&fixture, "demo-bootstrap", &["0:9095"]).await;
+    assert_eq!(fixture.await_object("Service", "demo-bootstrap").await.data["spec"]["clusterIP"], address);
+    Ok(())
+}
+
+#[tokio::test]
 async fn unapproved_correction_does_not_reopen_a_closed_listener() -> Result<()> {
     let fixture = Fixture::new("corrected").await?;
     let _operator = fixture.operator(None)?;

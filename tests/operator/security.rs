@@ -372,6 +372,14 @@ async fn console_service_and_route_are_created_and_deleted() -> Result<()> {
     );
     let port = &fixture.await_object("Service", "demo-console").await.data["spec"]["ports"][0]["port"];
     assert_eq!(route_spec["rules"][0]["backendRefs"], json!([{"name": "demo-console", "port": port}]));
+    fixture.pretend_ready("demo-broker-0").await?;
+    let conditions = json!([{"type": "Accepted", "status": "False", "message": "no such section"}]);
+    fixture
+        .merge("HTTPRoute", "demo-console", json!({"status": {"parents": [{"conditions": conditions}]}}))
+        .await?;
+    let message =
+        fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "RouteNotAccepted")).await;
+    assert!(message.contains("no such section"), "{message}");
 
     fixture.apply("KafkaCluster", "demo", spec(json!({"enabled": false, "route": route}))).await?;
     fixture.await_gone("HTTPRoute", "demo-console").await;

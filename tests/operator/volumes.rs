@@ -90,6 +90,31 @@ async fn volume_is_deleted_only_after_its_replacement_is_bound() -> Result<()> {
 }
 
 #[tokio::test]
+async fn reserved_volume_is_released_if_the_manifest_is_reverted() -> Result<()> {
+    let cluster = three()?;
+    let fixture = Fixture::new("reserved").await?;
+    fixture.grant_volumes().await?;
+    let _operator = fixture.operator_at(&cluster.node(0).bootstrap())?;
+    start_three(&fixture).await?;
+    set_storage(&fixture, json!({"storageClassName": "local"})).await?;
+    let (next, volume) = (fixture.await_object(PVC, &format!("{FIRST}-next")).await, &fixture.namespace);
+    let reserved = json!({
+        "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/none"},
+        "claimRef": {"namespace": fixture.namespace, "name": FIRST},
+    });
+    fixture.apply_global("PersistentVolume", volume, json!({"spec": reserved})).await?;
+    fixture.merge(PVC, &next.name_any(), json!({"spec": {"volumeName": volume}})).await?;
+    // One watch delivers all PVCs in order, so this shows that the operator has seen the volume's name.
+    fixture.merge_status(PVC, FIRST, json!({"capacity": {"storage": "1Mi"}})).await?;
+    fixture.await_field("KafkaCluster", "demo", "/status/undersizedVolumes", json!(1)).await;
+    set_storage(&fixture, json!({"storageClassName": null})).await?;
+    fixture.await_gone(PVC, &next.name_any()).await;
+    let volume = fixture.global_api("PersistentVolume").get(volume).await?;
+    assert_eq!(volume.data["spec"]["claimRef"]["uid"], json!(next.uid()));
+    Ok(())
+}
+
+#[tokio::test]
 async fn pvc_that_never_bound_follows_the_corrected_manifest() -> Result<()> {
     let fixture = Fixture::new("unbound").await?;
     let _operator = fixture.operator(None)?;

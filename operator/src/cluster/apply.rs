@@ -3,6 +3,7 @@
 pub(crate) mod addresses;
 pub(crate) mod admin;
 pub(crate) mod evict;
+mod managed_fields;
 pub(crate) mod manifests;
 mod objects;
 mod prune;
@@ -188,12 +189,17 @@ pub(crate) async fn apply(
     if is_orphan && !is_alive::<KafkaCluster>(client, key, uid).await.map_err(failed)? {
         return Ok(true);
     }
+    if is_orphan {
+        managed_fields::take_over(&api, &manifest.name).await.map_err(failed)?;
+    }
     let mut params = PatchParams::apply(MANAGER).force();
     params.field_validation = Some(ValidationDirective::Strict);
     let mut body = manifest.body.clone();
-    // The number of replicas is derived from the cached StatefulSet. With a stale cache, the write could remove brokers.
+    // The number of replicas is derived from the cached StatefulSet. With a stale cache, the write could remove brokers, or
+    // create a deleted StatefulSet again.
     if let Some(cached) = cached.filter(|_| manifest.kind == Kind::StatefulSet) {
         body["metadata"]["resourceVersion"] = cached["metadata"]["resourceVersion"].clone();
+        body["metadata"]["uid"] = cached["metadata"]["uid"].clone();
     }
     let stored = match api.patch(&manifest.name, &params, &Patch::Apply(&body)).await {
         // The newer version triggers the next reconcile.

@@ -66,6 +66,11 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
+    /// Returns the type of the listener's Services.
+    pub(crate) fn service_type(&self) -> ListenerType {
+        if self.gateway.is_some() { ListenerType::ClusterIP } else { self.kind }
+    }
+
     /// Returns the CA certificates of an OAuth listener's identity provider.
     pub(crate) fn trusted_certificate(&self) -> Option<&TrustedCertificate> {
         self.authentication.as_ref()?.tls_trusted_certificates.first()

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{ApplyError, Objects};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::pvcs::{LOST_ANNOTATION, OUTDATED_ANNOTATION, PvcPlan, Replacement, phase};
+use crate::cluster::plan::pvcs::{LOST_ANNOTATION, OUTDATED_ANNOTATION, Pvc, PvcPlan, Replacement, phase};
 use crate::cluster::plan::volume_migration::REPLACED_ANNOTATION;
 use crate::cluster::resources::Kind;
 use crate::cluster::resources::replacement::is_built_from;
@@ -74,6 +74,7 @@ pub(crate) async fn delete_unused_replacements(
     let mut is_outdated = false;
     for pvc in &observed.replacement_pvcs {
         if !volumes.iter().any(|it| is_built_from(&**pvc, &it.manifest)) {
+            release(objects.client, observed, pvc).await?;
             objects.delete(PVC, &pvc.metadata).await?;
             is_outdated = true;
         }
@@ -157,6 +158,37 @@ async fn reserve(
         "spec": {"claimRef": {"name": old.name_any(), "uid": null, "resourceVersion": null}},
     });
     api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(|_| true)
+}
+
+/// Undoes [`reserve`] if the old PVC stays. The node would otherwise get the reserved volume whenever it needs a new one.
+async fn release(
+    client: &Client,
+    observed: &ObservedCluster,
+    new: &PersistentVolumeClaim,
+) -> Result<(), ApplyError> {
+    let Some(name) = new.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) else { return Ok(()) };
+    let failed = |source| ApplyError::failed(Kind::PersistentVolume, name, source);
+    let api = Api::<PersistentVolume>::all(client.clone());
+    let volume = match api.get_opt(name).await {
+        Err(kube::Error::Api(status)) if status.code == FORBIDDEN => None,
+        volume => volume.map_err(failed)?,
+    };
+    let Some(PersistentVolume { metadata, spec: Some(spec), .. }) = volume else { return Ok(()) };
+    let claim = spec.claim_ref.unwrap_or_default();
+    let stays = |old: &Pvc| {
+        (&claim.namespace, &claim.name) == (&old.metadata.namespace, &old.metadata.name)
+            && old.metadata.deletion_timestamp.is_none()
+            && phase(old) == Some("Bound")
+            && old.spec.as_ref().is_some_and(|spec| spec.volume_name.as_deref() != Some(name))
+    };
+    if claim.uid.is_some() || !observed.pvcs.values().any(stays) {
+        return Ok(());
+    }
+    let patch = json!({
+        "metadata": {"resourceVersion": metadata.resource_version},
+        "spec": {"claimRef": {"name": new.name_any(), "uid": new.uid()}},
+    });
+    api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop).map_err(failed)
 }
 
 async fn annotate(

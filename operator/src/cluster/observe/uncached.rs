@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use kube::api::{DynamicObject, ListParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
@@ -25,6 +25,25 @@ impl ObservedCluster {
         let ours = ListParams::default().labels(&format!("{MANAGED_BY_LABEL}={MANAGER}"));
         let pvcs = api.list(&ours).await?.items.into_iter();
         self.pvcs = pvcs.filter_map(|pvc| Some((node_of(key, &pvc)?, Arc::new(pvc)))).collect();
+        Ok(())
+    }
+
+    /// Reads the pods again if their StatefulSet is missing. The cache may not show yet that they are orphaned, and the next
+    /// StatefulSet could then get too few replicas.
+    pub(crate) async fn read_orphaned_pods(
+        &mut self,
+        client: &Client,
+        key: &ClusterKey,
+    ) -> Result<(), kube::Error> {
+        if self.pods.keys().all(|(role, _)| self.stateful_sets.contains_key(role)) {
+            return Ok(());
+        }
+        let ours = ListParams::default().labels(&format!("{CLUSTER_LABEL}={}", key.name));
+        for pod in Api::<Pod>::namespaced(client.clone(), &key.namespace).list(&ours).await? {
+            if let Some(cached) = self.pods.values_mut().find(|it| it.metadata.name == pod.metadata.name) {
+                *cached = Arc::new(pod);
+            }
+        }
         Ok(())
     }
 

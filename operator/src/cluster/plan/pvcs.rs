@@ -126,13 +126,20 @@ pub(crate) fn plan(
         if is_unused(observed, node, pvc) {
             let storage = cluster.storage_of(node.0);
             let has_size = requested_size(pvc).is_some_and(|size| quantity::is_same(size, &storage.size));
+            // A newer PVC differs from its template only if an admission policy has changed it, and would change it again.
+            let is_newer = observed
+                .stateful_sets
+                .get(&node.0)
+                .is_some_and(|set| pvc.creation_timestamp() > set.creation_timestamp());
             if has_old_template(cluster, observed, node.0) {
                 // If the spec names no class, only the old template shows that this PVC does not have the default class.
                 let mut classes = observed.claim_templates(node.0).map(class_of);
                 plan.outdated.extend(
                     classes.any(|it| it != storage.storage_class_name.as_deref()).then(|| pvc.clone()),
                 );
-            } else if is_marked(OUTDATED_ANNOTATION) || !has_size || differs(cluster, node.0, class_of(pvc)) {
+            } else if is_marked(OUTDATED_ANNOTATION)
+                || !is_newer && (!has_size || differs(cluster, node.0, class_of(pvc)))
+            {
                 plan.discard.push((node, pvc.clone()));
             }
         } else if is_marked(LOST_ANNOTATION) && is_working(observed, view, node) {

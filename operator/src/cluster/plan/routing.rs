@@ -13,20 +13,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::roll::is_ready;
 use super::served::{Served, ServedRecord};
-use super::target::applied_listeners;
 use crate::cluster::observe::{ObservedCluster, variable};
 use crate::cluster::resources::config::server_properties;
-use crate::cluster::resources::{CONFIG_ANNOTATION, Kind};
+use crate::cluster::resources::{CONFIG_ANNOTATION, Kind, hash_of};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Console, Listener};
 use crate::names::{ClusterKey, POD_NAME_LABEL, REVISION_LABEL, Role};
 
 /// A label that no pod has. A Service that selects it keeps its address, but has no endpoints.
 pub(crate) const CLOSED_LABEL: &str = "kafka.milena.dev/waiting-for-restart";
+/// Annotation of an external Service with the [`access_hash`] of its listener.
+pub(crate) const ACCESS_ANNOTATION: &str = "kafka.milena.dev/access";
 
 /// The brokers that a Service is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -99,6 +100,23 @@ impl Targets {
     }
 }
 
+/// Returns a hash of the settings that decide which external clients reach a listener.
+pub(crate) fn access_hash(listener: &Listener) -> String {
+    hash_of(&json!([listener.port, listener.kind, listener.service, listener.gateway]).to_string())
+}
+
+/// Returns true if the clients that may reach `listener` already reach the existing Service.
+fn has_access_of(service: &Value, listener: &Listener) -> bool {
+    if let Some(hash) = service["metadata"]["annotations"][ACCESS_ANNOTATION].as_str() {
+        return hash == access_hash(listener);
+    }
+    // Version 0.1.0 did not write the annotation.
+    let spec = &service["spec"];
+    spec["type"] == json!(listener.service_type())
+        && spec["ports"][0]["port"] == listener.port
+        && spec.get("loadBalancerSourceRanges").is_none_or(|it| *it == json!(listener.service.source_ranges))
+}
+
 fn closed() -> (String, String) {
     (CLOSED_LABEL.to_owned(), "true".to_owned())
 }
@@ -111,9 +129,7 @@ pub(crate) struct Routing {
     served: ServedRecord,
     brokers: BTreeMap<i32, Broker>,
     /// The existing Services that select pods.
-    open_services: BTreeSet<String>,
-    /// The listeners whose external access changes now. Their Services may reach other clients than before.
-    readdressed: BTreeSet<String>,
+    open_services: BTreeMap<String, Value>,
     /// True if the listeners differ from those in the existing ConfigMap.
     pub(crate) changes_listeners: bool,
 }
@@ -131,14 +147,6 @@ impl Routing {
         let brokers: BTreeMap<_, _> = ids.filter_map(broker).collect();
         let properties = server_properties(cluster, Role::Broker);
         served.update(&properties, &brokers.values().flat_map(|broker| &broker.configs).collect(), observed);
-        let is_unchanged = |old: &Listener| {
-            cluster.listeners.iter().any(|new| {
-                (&new.name, new.port, new.kind, &new.service, &new.gateway)
-                    == (&old.name, old.port, old.kind, &old.service, &old.gateway)
-            })
-        };
-        let readdressed =
-            applied_listeners(&cluster.key, observed).into_iter().filter(|old| !is_unchanged(old));
         let open_services = observed.objects.iter().filter(|((kind, _), service)| {
             *kind == Kind::Service && service["spec"]["selector"][CLOSED_LABEL].is_null()
         });
@@ -148,9 +156,10 @@ impl Routing {
             declared: Served { authorizes: cluster.super_users.is_some(), ..Served::parse(&properties) },
             console: cluster.console.clone(),
             served,
-            readdressed: readdressed.map(|old| old.name).collect(),
             brokers,
-            open_services: open_services.map(|((_, name), _)| name.clone()).collect(),
+            open_services: open_services
+                .map(|((_, name), service)| (name.clone(), service.clone()))
+                .collect(),
         }
     }
 
@@ -174,7 +183,9 @@ impl Routing {
 
     /// Returns true if each configuration that a broker may run is known and satisfies `predicate`.
     fn certainly(&self, broker: &Broker, predicate: impl Fn(&Served) -> bool) -> bool {
-        broker.configs.iter().all(|hash| self.served.configs.get(hash).is_some_and(&predicate))
+        broker.configs.iter().all(|hash| {
+            !self.served.assumed.contains(hash) && self.served.configs.get(hash).is_some_and(&predicate)
+        })
     }
 
     /// Returns the targets of a Service for clients inside Kubernetes.
@@ -214,10 +225,10 @@ impl Routing {
         let is_protected = |served: &Served| {
             let ports = self.previous_port(served, &listener.name).into_iter().chain([listener.port]);
             let mut rules = ports.filter_map(|port| tokens(served, port));
-            (served.authorizes || !self.declared.authorizes)
+            served.enforces_acls_of(&self.declared)
                 && rules.all(|it| Some(it) == tokens(&self.declared, listener.port))
         };
-        if self.open_services.contains(name) && !self.readdressed.contains(&listener.name)
+        if self.open_services.get(name).is_some_and(|service| has_access_of(service, listener))
             || self.brokers(backend).all(|it| self.certainly(it, is_protected))
         {
             return self.internal(backend, listeners);
@@ -229,10 +240,9 @@ impl Routing {
     pub(crate) fn console_selector(&self, id: i32) -> Option<(String, String)> {
         let (broker, console) = (self.brokers.get(&id)?, self.console.as_ref()?);
         let declared = self.declared.security_of(console.listener.as_deref());
-        let needs_acls = self.declared.authorizes && console.route.is_some();
         let differs = |served: &Served| {
             served.security_of(broker.console_listener.as_deref()).is_some_and(|it| Some(it) != declared)
-                || needs_acls && !served.authorizes
+                || console.route.is_some() && !served.enforces_acls_of(&self.declared)
         };
         (broker.has_anonymous_writes && !console.anonymous_writes || self.served_by(broker).any(differs))
             .then(closed)

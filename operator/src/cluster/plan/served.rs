@@ -18,12 +18,16 @@ use crate::names::{ClusterKey, Role};
 
 /// The annotation with the [`ServedRecord`].
 pub(crate) const SERVED_ANNOTATION: &str = "kafka.milena.dev/served-listeners";
+const ALLOW_EVERYONE_KEY: &str = "allow.everyone.if.no.acl.found";
 
 /// The listeners of one broker configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Served {
     pub(super) listeners: BTreeMap<String, Endpoint>,
     pub(super) authorizes: bool,
+    /// The super users, and [`ALLOW_EVERYONE_KEY`] if it is set.
+    #[serde(default)]
+    pub(super) exceptions: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,10 +58,22 @@ impl Served {
             let security = format!("{protocol} {}", authentication.concat());
             Some((name, Endpoint { port: port.parse().ok()?, security, tokens }))
         };
+        let everyone =
+            Some(ALLOW_EVERYONE_KEY).filter(|key| value(key).to_ascii_lowercase().contains("true"));
         Self {
             listeners: value("listeners").split(',').filter_map(listener).collect(),
             authorizes: keys.contains_key("authorizer.class.name"),
+            exceptions: value("super.users")
+                .split_terminator(';')
+                .chain(everyone)
+                .map(str::to_owned)
+                .collect(),
         }
+    }
+
+    /// Returns true if this configuration denies all requests that `declared` denies.
+    pub(super) fn enforces_acls_of(&self, declared: &Self) -> bool {
+        !declared.authorizes || self.authorizes && self.exceptions.is_subset(&declared.exceptions)
     }
 
     pub(super) fn security_at(&self, port: i32) -> Option<&str> {
@@ -74,6 +90,9 @@ impl Served {
 pub(crate) struct ServedRecord {
     /// By configuration hash.
     pub(super) configs: BTreeMap<String, Served>,
+    /// The configurations that version 0.1.0 had replaced without a record. They are assumed to have the listeners of their successor.
+    #[serde(default)]
+    pub(super) assumed: BTreeSet<String>,
     /// The restart count of each pod at the time when the ConfigMap got other listeners than the pod, by pod UID.
     restarts: BTreeMap<String, i32>,
     /// The hashes of other configurations that a pod may have started with, by pod UID.
@@ -95,6 +114,11 @@ impl ServedRecord {
             return record;
         };
         let (hash, stored) = (hash_of(properties), Served::parse(properties));
+        if record.configs.is_empty() {
+            let hashes = brokers(observed).filter_map(|pod| pod.annotations().get(CONFIG_ANNOTATION));
+            record.assumed = hashes.filter(|it| **it != hash).cloned().collect();
+            record.configs = record.assumed.iter().map(|it| (it.clone(), stored.clone())).collect();
+        }
         record.configs.insert(hash.clone(), stored.clone());
         for pod in brokers(observed) {
             if record.differs(pod, &stored) && record.restarts.get(&uid(pod)) != Some(&restart_count(pod)) {
@@ -115,7 +139,9 @@ impl ServedRecord {
         let differing = brokers(observed).filter(|pod| is_running(pod) && self.differs(pod, &next));
         self.restarts = differing.map(|pod| (uid(pod), restart_count(pod))).collect();
         self.configs.retain(|hash, _| in_use.contains(hash));
-        self.configs.insert(hash_of(properties), next);
+        let next_hash = hash_of(properties);
+        self.assumed.retain(|hash| in_use.contains(hash) && *hash != next_hash);
+        self.configs.insert(next_hash, next);
     }
 
     fn differs(&self, pod: &Pod, other: &Served) -> bool {

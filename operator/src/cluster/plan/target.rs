@@ -16,7 +16,7 @@ use crate::cluster::resources::{Kind, hash_of};
 use crate::cluster::status::FAILURE_REASONS;
 use crate::cluster::validate::{ValidatedCluster, validate};
 use crate::conditions;
-use crate::crd::{KafkaCluster, KafkaClusterSpec, Listener, ListenerType, Storage};
+use crate::crd::{KafkaCluster, KafkaClusterSpec, Listener, Storage};
 use crate::names::ClusterKey;
 
 /// ConfigMap annotation with the [`AppliedSpec`].
@@ -147,8 +147,8 @@ fn has_earlier_objects(cluster: &ValidatedCluster, observed: &ObservedCluster) -
 fn changes_access(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
     let changes_type = |listener: &Listener| {
         let service = observed.objects.get(&(Kind::Service, cluster.key.external_service(0, &listener.name)));
-        let kind = if listener.gateway.is_some() { ListenerType::ClusterIP } else { listener.kind };
-        service.map(|it| it["spec"]["type"].clone()) != listener.is_external().then(|| json!(kind))
+        service.map(|it| it["spec"]["type"].clone())
+            != listener.is_external().then(|| json!(listener.service_type()))
     };
     observed.nodes() > 0 && cluster.listeners.iter().any(changes_type)
         || ServedRecord::observe(&cluster.key, observed).is_changed_by(cluster)

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::Kind;
 use super::stateful_set::set;
-use crate::cluster::plan::routing::{Backend, Routing};
+use crate::cluster::plan::routing::{ACCESS_ANNOTATION, Backend, Routing, access_hash};
 use crate::cluster::validate::ValidatedCluster;
-use crate::crd::{Gateway, Listener, ListenerType};
+use crate::crd::{Gateway, Listener};
 use crate::names::{POD_NAME_LABEL, REPLICATION_PORT, Role};
 
 /// Builds the headless Service for peer discovery. It includes unready pods, because the quorum must form before any pod is
@@ -99,11 +99,12 @@ fn external(cluster: &ValidatedCluster, routing: &Routing, backend: Backend, lis
     let mut service = json!({
         "metadata": {"annotations": annotations.collect::<BTreeMap<_, _>>()},
         "spec": {
-            "type": if listener.gateway.is_some() { ListenerType::ClusterIP } else { listener.kind },
+            "type": listener.service_type(),
             "selector": selector(cluster, backend, targets.label),
             "ports": [port],
         },
     });
+    service["metadata"]["annotations"][ACCESS_ANNOTATION] = json!(access_hash(listener));
     let spec = &mut service["spec"];
     set(spec, "loadBalancerClass", json!(options.load_balancer_class));
     set(spec, "loadBalancerSourceRanges", json!(options.source_ranges));
