@@ -204,7 +204,7 @@ test-packages: binaries ## the unpacked image and the installed packages serve a
 .PHONY: test-operator
 test-operator: kafka binaries ## the operator against a real API server
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
-	$(TEST) --test operator -- --test-threads=3 --skip disruptions:: --skip extremes::
+	$(TEST) --test operator -- --test-threads=3 --skip changes_converge --skip extremes::
 
 .PHONY: test-operator-long
 test-operator-long: binaries ## every change while the operator is killed, rejected or restored; every CRD field at its extremes

@@ -1,80 +1,43 @@
 //! Applies a table of changes to a cluster of real brokers, and disrupts the operator during each change.
 //!
 //! After each write of the operator, no external Service may lead to a port that needs no login. After each change, the resources
-//! must be ready, the user's password must work, and the topic must have all records.
+//! must be ready, Kafka must have exactly the expected topics, only current passwords may work, and no record may be missing.
 
-use std::collections::HashMap;
+mod changes;
+mod providers;
+mod rejections;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use axum::body::Bytes;
-use kube::ResourceExt;
-use kube::api::DeleteParams;
+use kube::api::{DeleteParams, DynamicObject, Patch};
+use kube::{Api, ResourceExt};
 use milena_client::admin::BatchRead;
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, Security};
 use milena_protocol::{Offset, PartitionIndex};
-use milena_tests::Process;
+use milena_tests::{IdentityProvider, Process};
 use serde_json::{Value, json};
 
+use self::changes::Change;
+use self::rejections::Rejections;
 use crate::api::until;
 use crate::fixture::Fixture;
 use crate::kubelet::{Kubelet, Network, text};
 use crate::listeners::selects;
 use crate::proxy::{Proxy, Write, rejection};
 
-type Resource = (&'static str, &'static str);
-const CLUSTER: Resource = ("KafkaCluster", "demo");
-const TOPIC: Resource = ("KafkaTopic", "orders");
-const USER: Resource = ("KafkaUser", "alice");
-const PVC: &str = "PersistentVolumeClaim";
+const TOPIC: &str = "orders";
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-
-/// Returns the listener that the test uses, and another one. Every external listener in the table requires a login.
-fn listeners(mut other: Value) -> Value {
-    other["name"] = json!("other");
-    json!([{"name": "login", "port": 9092, "authentication": {"type": "scram-sha-512"}}, other])
-}
-
-/// Returns merge patches of the specs, in the order in which they are applied.
-fn changes() -> Vec<(Resource, Value)> {
-    let scram = json!({"type": "scram-sha-512"});
-    let exposed = |port| json!({"port": port, "type": "NodePort", "authentication": scram, "service": {"bootstrap": {}}});
-    let acls = json!([{"resource": {"type": "topic", "name": "orders"}, "operations": ["All"]}]);
-    vec![
-        (TOPIC, json!({"config": {"retention.ms": -1}, "replicationFactor": 2})),
-        (TOPIC, json!({"config": null, "replicationFactor": 3, "partitions": 2})),
-        (
-            USER,
-            json!({"authorization": {"type": "simple", "acls": acls}, "quotas": {"producerByteRate": 1_000_000}}),
-        ),
-        (CLUSTER, json!({"listeners": listeners(exposed(9094))})),
-        (
-            CLUSTER,
-            json!({"listeners": listeners(exposed(9095)), "config": {"num.partitions": 2}, "image": "broker:2"}),
-        ),
-        (
-            CLUSTER,
-            json!({"listeners": listeners(json!({"port": 9095})), "networkPolicy": {"enabled": false}}),
-        ),
-        (CLUSTER, json!({"storage": {"size": "2Gi", "annotations": {"backup": "daily"}}})),
-        (CLUSTER, json!({"brokers": 4, "rebalance": true, "moveRate": "10Mi", "deleteClaims": true})),
-        (CLUSTER, json!({"brokers": 3})),
-        (CLUSTER, json!({"storage": {"storageClassName": "second"}})),
-        (CLUSTER, json!({"controllers": {"replicas": 1, "storage": {"size": "1Gi"}}, "auditLog": {}})),
-        (CLUSTER, json!({"controllers": null, "podTemplate": {"labels": {"team": "a"}}})),
-        (CLUSTER, json!({"nodeTls": true, "authorization": {"type": "simple"}})),
-        (CLUSTER, json!({"clusterCa": {"generation": 1}, "deleteClaims": false})),
-        (USER, json!({"quotas": null})),
-    ]
-}
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Disruption {
     /// Kills the operator after each write, before it gets the response.
     Kill,
-    /// Rejects the first writes of each object. Services are rejected for longer, so that pods could restart in the meantime.
+    /// Rejects each kind of object in turn.
     Reject,
     /// Removes the status, UIDs and owner references once the operator has started the change.
     Restore,
@@ -88,9 +51,66 @@ struct Run {
     operator: Option<Process>,
     /// The number of writes to each path during this change, and the last body.
     writes: HashMap<String, (usize, Bytes)>,
+    rejections: Rejections,
+    /// The existing resources, as `KIND/NAME`.
+    resources: BTreeSet<String>,
+    /// The topics that Kafka must have.
+    topics: BTreeSet<String>,
+    /// All JAAS configurations that a user has had.
+    logins: BTreeSet<String>,
 }
 
 impl Run {
+    /// Returns the namespace, kind and name of `KIND/NAME`.
+    fn locate<'a>(&self, resource: &'a str) -> (String, &'a str, &'a str) {
+        let (kind, name) = resource.split_once('/').expect("KIND/NAME");
+        let namespace = if name.starts_with("tenant") {
+            self.fixture.other("tenant")
+        } else {
+            self.fixture.namespace.clone()
+        };
+        (namespace, kind, name)
+    }
+
+    fn api<'a>(&self, resource: &'a str) -> (Api<DynamicObject>, &'a str) {
+        let (namespace, kind, name) = self.locate(resource);
+        (self.fixture.api(&namespace, kind), name)
+    }
+
+    async fn create(&self, resource: &str, spec: &Value) -> Result<()> {
+        let (namespace, kind, name) = self.locate(resource);
+        self.fixture.apply_in(&namespace, kind, name, json!({"spec": spec})).await?;
+        Ok(())
+    }
+
+    async fn merge(&self, resource: &str, patch: Value) -> Result<DynamicObject, kube::Error> {
+        let (api, name) = self.api(resource);
+        api.patch(name, &Default::default(), &Patch::Merge(patch)).await
+    }
+
+    async fn apply(&mut self, change: &Change) -> Result<()> {
+        (self.writes, self.rejections) = Default::default();
+        for (resource, spec) in change {
+            let (api, name) = self.api(resource);
+            if spec.is_null() {
+                if api.get(name).await?.data["spec"]["deletionPolicy"] != "Retain" {
+                    self.topics.remove(name);
+                }
+                api.delete(name, &DeleteParams::background()).await?;
+            } else if self.resources.insert(resource.clone()) {
+                self.topics.extend(resource.strip_prefix("KafkaTopic/").map(str::to_owned));
+                self.create(resource, spec).await?;
+            } else {
+                self.merge(resource, json!({"spec": spec})).await?;
+            }
+        }
+        if self.disruption == Disruption::Restore {
+            self.run_until(|_| true).await?;
+            self.restore().await?;
+        }
+        self.run_until(is_settled).await
+    }
+
     fn restart_operator(&mut self) -> Result<()> {
         self.operator.iter_mut().for_each(Process::kill);
         let mut command = self.fixture.operator_command("operator-0", None)?;
@@ -108,30 +128,43 @@ impl Run {
         // A new operator may repeat a write. Killing it again would prevent all progress.
         let is_repeated = std::mem::replace(body, request.body().clone()) == request.body();
         *count += 1;
-        let rejections = if path.contains("/services/") { 10 } else { 2 };
         let result = match self.disruption {
-            Disruption::Reject if *count <= rejections => rejection(),
+            Disruption::Reject if self.rejections.rejects(&path) => rejection(),
             _ => self.proxy.forward(request).await?,
         };
         if self.disruption == Disruption::Kill && !is_repeated {
             self.restart_operator()?;
         }
+        let is_rejected = result.status().is_client_error();
         drop(response.send(result));
+        if is_rejected {
+            return Ok(());
+        }
         self.check_exposure().await.with_context(|| format!("after {path}"))
     }
 
     async fn check_exposure(&self) -> Result<()> {
         let mut services = self.fixture.list("Service").await?;
-        services.retain(|service| service.data["spec"]["type"] == "NodePort");
+        services.retain(|service| service.name_any().contains("-other"));
         if services.is_empty() {
             return Ok(());
+        }
+        let mut clients = vec![Options::default()];
+        if let Some(ca) = self.fixture.get("Secret", "demo-ca-cert").await {
+            clients.push(options(&[
+                ("security.protocol", "SSL"),
+                ("ssl.truststore.certificates", &text(&ca, "ca.crt")?),
+                ("ssl.endpoint.identification.algorithm", ""),
+            ])?);
         }
         for pod in self.fixture.list("Pod").await? {
             let Some(ip) = pod.data["status"]["podIP"].as_str() else { continue };
             for service in services.iter().filter(|service| selects(service, &pod)) {
                 let address = format!("{ip}:{}", service.data["spec"]["ports"][0]["targetPort"]);
-                let is_open = Admin::new([address], Options::default()).list_topics().await.is_ok();
-                ensure!(!is_open, "{} leads to an open port of {}", service.name_any(), pod.name_any());
+                for options in &clients {
+                    let is_open = Admin::new([address.clone()], options.clone()).list_topics().await.is_ok();
+                    ensure!(!is_open, "{} leads to an open port of {}", service.name_any(), pod.name_any());
+                }
             }
         }
         Ok(())
@@ -148,42 +181,93 @@ impl Run {
                     break;
                 }
             }
-            if let Err(error) = provision(&self.fixture).await {
-                eprintln!("provisioner: {error}");
+            if let Err(error) = providers::provide(&self.fixture).await {
+                eprintln!("provider: {error}");
             }
-            let mut pending = Vec::new();
-            for (kind, name) in [CLUSTER, TOPIC, USER] {
-                let resource = self.fixture.await_object(kind, name).await;
-                let status = &resource.data["status"];
-                if status["observedGeneration"] != json!(resource.metadata.generation) || !is_done(status) {
-                    pending.push(format!("{kind}: {status}"));
-                }
-            }
+            let pending = self.pending(is_done).await?;
             if pending.is_empty() {
                 return Ok(());
             }
             ensure!(started_at.elapsed() < CHANGE_TIMEOUT, "{pending:#?}");
-            if self.disruption == Disruption::Reject {
-                // A watch event ends the operator's backoff.
-                let touched =
-                    json!({"metadata": {"annotations": {"touched": format!("{:?}", started_at.elapsed())}}});
-                self.fixture.merge(CLUSTER.0, CLUSTER.1, touched).await?;
+            for (resource, status) in pending {
+                let mut annotations = BTreeMap::new();
+                if status["conditions"][0]["reason"] == "ApprovalPending" {
+                    annotations.insert("kafka.milena.dev/approved-plan", status["plan"]["id"].clone());
+                }
+                if self.disruption == Disruption::Reject {
+                    // A watch event ends the operator's backoff.
+                    annotations.insert("touched", json!(format!("{:?}", started_at.elapsed())));
+                }
+                if !annotations.is_empty() {
+                    self.merge(&resource, json!({"metadata": {"annotations": annotations}})).await?;
+                }
             }
         }
+    }
+
+    /// Returns the status of each resource that is not done, or not deleted yet.
+    async fn pending(&mut self, is_done: fn(&Value) -> bool) -> Result<BTreeMap<String, Value>> {
+        let mut pending = BTreeMap::new();
+        for resource in self.resources.clone() {
+            let (api, name) = self.api(&resource);
+            let Some(DynamicObject { metadata, data, .. }) = api.get_opt(name).await? else {
+                self.resources.remove(&resource);
+                continue;
+            };
+            let is_current = data["status"]["observedGeneration"] == json!(metadata.generation);
+            if !is_current || metadata.deletion_timestamp.is_some() || !is_done(&data["status"]) {
+                pending.insert(resource, data["status"].clone());
+            }
+        }
+        Ok(pending)
     }
 
     /// Replaces the resources with copies that have only a name and a spec. Their objects lose their owner references.
     async fn restore(&mut self) -> Result<()> {
         self.operator.take().iter_mut().for_each(Process::kill);
-        let fixture = &self.fixture;
-        for (kind, name) in [CLUSTER, TOPIC, USER] {
-            let resource = fixture.merge(kind, name, json!({"metadata": {"finalizers": null}})).await?;
-            fixture.api(&fixture.namespace, kind).delete(name, &DeleteParams::orphan()).await?;
-            fixture.await_gone(kind, name).await;
-            fixture.apply(kind, name, json!({"spec": resource.data["spec"]})).await?;
+        for resource in &self.resources {
+            let (api, name) = self.api(resource);
+            let old = self.merge(resource, json!({"metadata": {"finalizers": null}})).await?;
+            api.delete(name, &DeleteParams::orphan()).await?;
+            until(resource, || async { api.get_opt(name).await.ok()?.is_none().then_some(()) }).await;
+            self.create(resource, &old.data["spec"]).await?;
         }
         self.restart_operator()
     }
+
+    fn admin(&self, jaas: &str) -> Result<Admin> {
+        let keys = [
+            ("security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanism", "SCRAM-SHA-512"),
+            ("sasl.jaas.config", jaas),
+        ];
+        Ok(Admin::new([self.kubelet.broker(0, 9092)], options(&keys)?))
+    }
+
+    /// Checks that current passwords work and earlier ones do not, and that Kafka has the expected topics.
+    async fn check_kafka(&mut self) -> Result<()> {
+        let mut current = BTreeSet::new();
+        for user in self.resources.iter().filter(|it| it.starts_with("KafkaUser/")) {
+            let (namespace, _, name) = self.locate(user);
+            current
+                .extend(text(&self.fixture.api(&namespace, "Secret").get(name).await?, "sasl.jaas.config"));
+        }
+        self.logins.extend(current.clone());
+        for jaas in &self.logins {
+            let expected = current.contains(jaas).then(|| self.topics.clone());
+            until(&format!("{jaas} sees {expected:?}"), || async {
+                let topics = self.admin(jaas).ok()?.list_topics().await.ok();
+                (topics.map(|it| it.into_keys().collect()) == expected).then_some(())
+            })
+            .await;
+        }
+        Ok(())
+    }
+}
+
+fn options(keys: &[(&str, &str)]) -> Result<Options> {
+    let key = |name: &str| Some(keys.iter().find(|(key, _)| *key == name)?.1.to_owned());
+    Ok(Options { security: Security::read(&key)?, ..Options::default() })
 }
 
 fn is_settled(status: &Value) -> bool {
@@ -195,41 +279,9 @@ fn is_settled(status: &Value) -> bool {
         && !is_rotating
 }
 
-/// Schedules the pods of replacement PVCs, and binds and expands PVCs.
-/// Also keeps a deleted PVC until its pod is gone, which Kubernetes does only for scheduled pods.
-async fn provision(fixture: &Fixture) -> Result<()> {
-    for pod in fixture.list("Pod").await? {
-        if pod.name_any().ends_with("-next") && pod.data["spec"]["nodeName"].is_null() {
-            fixture.bind(&pod.name_any(), &fixture.namespace, "a").await?;
-        }
-    }
-    for pvc in fixture.list(PVC).await? {
-        let (name, size) = (pvc.name_any(), &pvc.data["spec"]["resources"]["requests"]);
-        if pvc.metadata.deletion_timestamp.is_some() {
-            if fixture.get("Pod", name.trim_start_matches("data-")).await.is_none() {
-                fixture.merge(PVC, &name, json!({"metadata": {"finalizers": null}})).await?;
-            }
-        } else if pvc.data["status"]["capacity"] != *size {
-            let annotations = json!({"volume.kubernetes.io/storage-provisioner": "example.com/none"});
-            let bound = json!({"metadata": {"finalizers": ["example.com/in-use"], "annotations": annotations}, "spec": {"volumeName": pvc.uid()}});
-            fixture.merge(PVC, &name, bound).await?;
-            fixture.merge_status(PVC, &name, json!({"phase": "Bound", "capacity": size})).await?;
-        }
-    }
-    Ok(())
-}
-
 /// Appends a batch to the first partition. Returns all batches of that partition as text.
-async fn append_and_read(run: &Run, jaas: &str) -> Result<Vec<String>> {
-    let key = |name: &str| match name {
-        "security.protocol" => Some("SASL_PLAINTEXT".to_owned()),
-        "sasl.mechanism" => Some("SCRAM-SHA-512".to_owned()),
-        "sasl.jaas.config" => Some(jaas.to_owned()),
-        _ => None,
-    };
-    let options = Options { security: Security::read(&key)?, ..Options::default() };
-    let admin = Arc::new(Admin::new([run.kubelet.broker(0, 9092)], options));
-    let partition = (TOPIC.1.to_owned(), PartitionIndex(0));
+async fn append_and_read(admin: Arc<Admin>) -> Result<Vec<String>> {
+    let partition = (TOPIC.to_owned(), PartitionIndex(0));
     let record = ProducerRecord {
         topic: partition.0.clone(),
         partition: Some(partition.1),
@@ -239,7 +291,7 @@ async fn append_and_read(run: &Run, jaas: &str) -> Result<Vec<String>> {
     let producer = Producer::new(admin.clone(), ProducerOptions::default());
     producer.send(record).await?.outcome().await?;
     let (_, batches) = until("the leader responds", || async {
-        let leader = admin.list_topics().await.ok()?.remove(TOPIC.1)?.ok()?.partitions[0].leader?;
+        let leader = admin.list_topics().await.ok()?.remove(TOPIC)?.ok()?.partitions[0].leader?;
         admin
             .read_batches(
                 leader,
@@ -254,44 +306,41 @@ async fn append_and_read(run: &Run, jaas: &str) -> Result<Vec<String>> {
 }
 
 async fn check(disruption: Disruption) -> Result<()> {
-    let fixture = Fixture::new("disrupted").await?;
-    fixture
-        .apply_global(
-            "StorageClass",
-            "first",
-            json!({"provisioner": "example.com/none", "allowVolumeExpansion": true}),
-        )
-        .await?;
-    let storage = json!({"size": "1Gi", "storageClassName": "first"});
-    let listeners = listeners(json!({"port": 9094}));
-    for ((kind, name), spec) in [
-        (
-            CLUSTER,
-            json!({"brokers": 3, "nodeTls": false, "storage": storage, "listeners": listeners, "console": {"enabled": false}}),
-        ),
-        (TOPIC, json!({"clusterRef": {"name": "demo"}, "partitions": 1})),
-        (USER, json!({"clusterRef": {"name": "demo"}, "authentication": {"type": "scram-sha-512"}})),
-    ] {
-        fixture.apply(kind, name, json!({"spec": spec})).await?;
-    }
+    let (fixture, identity) =
+        (Fixture::with_others("disrupted", &["tenant"]).await?, IdentityProvider::start()?);
+    providers::install(&fixture).await?;
+    // Kubernetes allocates the lowest node ports only when all others are taken.
+    let ports = (3001 + disruption as u16).to_string();
+    let changes = changes::read(&[
+        ("$NAMESPACE", &fixture.namespace),
+        ("$KEYS_URL", &identity.keys_url()),
+        ("$NODE_PORT", &ports),
+    ])?;
     let (kubelet, proxy) =
         (Kubelet::start(&fixture, Network::new())?, Proxy::start(fixture.operator_client().await?).await?);
     kubelet.resolve_quorum_services().await?;
-    let mut run = Run { disruption, fixture, kubelet, proxy, operator: None, writes: HashMap::new() };
+    let (writes, rejections, resources, topics, logins) = Default::default();
+    let mut run = Run {
+        disruption,
+        fixture,
+        kubelet,
+        proxy,
+        operator: None,
+        writes,
+        rejections,
+        resources,
+        topics,
+        logins,
+    };
     run.restart_operator()?;
-    run.run_until(is_settled).await?;
-    let jaas = text(&run.fixture.await_object("Secret", USER.1).await, "sasl.jaas.config")?;
-    let mut batches = append_and_read(&run, &jaas).await?;
-    for ((kind, name), change) in changes() {
-        let started_at = Instant::now();
-        run.writes.clear();
-        run.fixture.merge(kind, name, json!({"spec": change})).await?;
-        if disruption == Disruption::Restore {
-            run.run_until(|_| true).await?;
-            run.restore().await?;
-        }
-        run.run_until(is_settled).await.with_context(|| change.to_string())?;
-        let now = append_and_read(&run, &jaas).await.with_context(|| change.to_string())?;
+    let (mut first_secret, mut batches) = (None, Vec::new());
+    for patches in changes {
+        let (started_at, change) = (Instant::now(), json!(patches));
+        run.apply(&patches).await.with_context(|| change.to_string())?;
+        run.check_kafka().await?;
+        let secret = first_secret.get_or_insert(run.fixture.await_object("Secret", "alice").await);
+        let admin = Arc::new(run.admin(&text(secret, "sasl.jaas.config")?)?);
+        let now = append_and_read(admin).await.with_context(|| change.to_string())?;
         ensure!(now.len() > batches.len() && now.starts_with(&batches), "records were lost: {change}");
         batches = now;
         let writes: usize = run.writes.values().map(|(count, _)| count).sum();
@@ -306,7 +355,7 @@ async fn changes_converge_if_the_operator_is_killed_after_each_write() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_converge_if_each_object_is_rejected_at_first() -> Result<()> {
+async fn changes_converge_if_each_kind_of_object_is_rejected_in_turn() -> Result<()> {
     check(Disruption::Reject).await
 }
 
