@@ -186,9 +186,8 @@ pub(crate) async fn offer(operator: &Operator, cluster: &KafkaCluster, message: 
 }
 
 /// Publishes an Event for a topic that stays in Kafka although its resource is deleted.
-pub(crate) async fn topic_kept(operator: &Operator, topic: &KafkaTopic) {
-    let message =
-        format!("Kafka keeps the topic {} and its records: delete.topic.enable is false", topic.topic());
+pub(crate) async fn topic_kept(operator: &Operator, topic: &KafkaTopic, cause: &str) {
+    let message = format!("Kafka keeps the topic {} and its records: {cause}", topic.topic());
     publish(operator, topic, EventType::Warning, "TopicKept", &message).await;
 }
 

@@ -158,6 +158,12 @@ async fn without_topic(operator: &Operator, topic: &KafkaTopic, health: Health) 
     if is_paused(topic) && !is_terminating {
         return Ok(report::pause(operator, topic).await?);
     }
+    if let Health::Rejected { message, .. } = &health
+        && is_terminating
+        && finalizer::is_set(topic)
+    {
+        report::topic_kept(operator, topic, message).await;
+    }
     if !finalizer::set(operator, topic, false).await? || is_terminating {
         return Ok(());
     }
@@ -195,7 +201,7 @@ impl Reconciler<'_> {
             self.owners.iter().filter(|owner| owner.has_config()).map(|owner| owner.name.clone()).collect();
         let (mut topics, mut reassignments) = observe_topics(admin, &names, &configured, single).await?;
         self.check_claims(&topics);
-        self.prepare_owners().await;
+        self.prepare_owners(&topics).await;
         let (mut batch, mut rejections) = plan_all(&self.owners, &topics, &reassignments);
         let new = batch.take_new_topics();
         let mut outcomes = create::create(operator, admin, &mut self.store, &mut self.owners, new).await?;
@@ -253,9 +259,9 @@ impl Reconciler<'_> {
     }
 
     /// Keeps only the owners that are prepared for changes in Kafka.
-    async fn prepare_owners(&mut self) {
+    async fn prepare_owners(&mut self, topics: &observe::Topics) {
         let operator = self.operator;
-        let writes: Vec<_> = self.owners.drain(..).map(|owner| prepare(operator, owner)).collect();
+        let writes: Vec<_> = self.owners.drain(..).map(|owner| prepare(operator, owner, topics)).collect();
         for prepared in run_concurrently(writes).collect::<Vec<_>>().await {
             match prepared {
                 Ok(owner) => self.owners.extend(owner),
@@ -312,18 +318,28 @@ impl Owner {
 
 /// Prepares a resource so that its changes in Kafka can be undone later: sets the finalizer that deletes the topic, and records
 /// the config keys to reset. Runs before any change in Kafka. Returns the owner if both steps are complete.
-async fn prepare(operator: &Operator, owner: Owner) -> Result<Option<Owner>, TopicError> {
+async fn prepare(
+    operator: &Operator,
+    owner: Owner,
+    topics: &observe::Topics,
+) -> Result<Option<Owner>, TopicError> {
     let desired = validate::deletes(&owner.resource);
     let is_settled = owner.is_terminating()
         || (finalizer::set(operator, &*owner.resource, desired).await?
-            && record_config_keys(operator, &owner).await?);
+            && record_config_keys(operator, &owner, topics).await?);
     Ok(is_settled.then_some(owner))
 }
 
 /// Records in the status the config keys that the resource is about to set. Returns false if the status had to change; the
 /// updated resource then triggers another reconcile.
-async fn record_config_keys(operator: &Operator, owner: &Owner) -> Result<bool, TopicError> {
-    let Some(status) = status::with_new_keys(owner) else { return Ok(true) };
+async fn record_config_keys(
+    operator: &Operator,
+    owner: &Owner,
+    topics: &observe::Topics,
+) -> Result<bool, TopicError> {
+    // A topic that could not be described is not changed.
+    let Some(Ok(existing)) = topics.get(&owner.name) else { return Ok(true) };
+    let Some(status) = status::with_new_keys(owner, existing.as_ref()) else { return Ok(true) };
     report::status(operator, &*owner.resource, status, None).await?;
     Ok(false)
 }
@@ -366,7 +382,7 @@ fn plan_all(
 /// known to stay in Kafka. In all other cases, writes the status.
 async fn finish(operator: &Operator, owner: &Owner, topic_outcome: TopicOutcome) -> Result<(), TopicError> {
     if owner.is_terminating() && topic_outcome.is_kept {
-        report::topic_kept(operator, &owner.resource).await;
+        report::topic_kept(operator, &owner.resource, "delete.topic.enable is false").await;
     }
     if owner.is_terminating()
         && (!owner.must_delete_topic() || topic_outcome.is_kept || topic_outcome.is_gone(owner))

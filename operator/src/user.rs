@@ -82,8 +82,10 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     store.save(operator).await;
     // The manual removal of an entry can end a denial, but triggers no reconcile.
     let has_denied = cluster.is_some() && !others.is_empty();
-    let is_skipped =
-        |managed_user: &ManagedUser| is_paused(&*managed_user.resource) && !managed_user.is_terminating();
+    // A tenant must not be able to keep its access by pausing the resource.
+    let is_revoked =
+        |it: &ManagedUser| matches!(it.rejection, Some(rejection::Rejection::NamespaceNotAllowed { .. }));
+    let is_skipped = |it: &ManagedUser| is_paused(&*it.resource) && !it.is_terminating() && !is_revoked(it);
     let (paused, managed_users): (Vec<_>, Vec<_>) = managed_users.into_iter().partition(is_skipped);
     let others = others.iter().map(|(user, health)| without_cluster(operator, user, health));
     let others = run_all(others.collect()).await;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::fixture::Fixture;
-use crate::isolation::await_metric;
+use crate::isolation::{CRD_BOUND, await_metric};
 use crate::kubelet::{Kubelet, Network, text};
 use crate::security::{
     BROKERS, PORT, client, define, pods, secured, settings, settings_from, topic, under_load,
@@ -296,6 +296,7 @@ async fn secret_templates_are_applied_and_removed() -> Result<()> {
 #[tokio::test]
 async fn ca_numbers_that_do_not_fit_their_type_are_rejected() -> Result<()> {
     let fixture = Fixture::new("ca-bounds").await?;
+    let _bound = CRD_BOUND.lock().await;
     for field in ["generation", "validityDays", "renewalDays", "overlapDays"] {
         for value in [-1, i64::from(u32::MAX) + 1] {
             let applied = apply_single(&fixture, "demo", json!({"clusterCa": {field: value}})).await;
@@ -393,5 +394,50 @@ async fn pods_do_not_change_while_a_provided_secret_cannot_be_read() -> Result<(
     apply_single(&fixture, "demo", json!({"listeners": [listener]})).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
     assert!(!fixture.await_object("StatefulSet", "demo-broker").await.data.to_string().contains("own-tls"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn name_that_the_imported_ca_forbids_is_not_signed() -> Result<()> {
+    let (fixture, dir) = (Fixture::new("ca-names").await?, tempfile::tempdir()?);
+    let _operator = fixture.operator(None)?;
+    let options = "-nodes -subj /CN=a -days 999 -addext 'nameConstraints=excluded;DNS:a.org'";
+    run(dir.path(), &format!("openssl req -x509 -newkey rsa:2048 -keyout key -out crt {options}"))?;
+    let read = |name: &str| fs::read_to_string(dir.path().join(name));
+    fixture
+        .apply("Secret", "company", json!({"stringData": {"ca.crt": read("crt")?, "ca.key": read("key")?}}))
+        .await?;
+    let spec = |name| json!({"clusterCa": {"secretName": "company"}, "listeners": [{"name": "tls", "port": 9093, "tls": true, "alternativeNames": [name]}]});
+    apply_single(&fixture, "demo", spec("b.org")).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let before = file(&fixture, "demo-broker", "tls.crt").await?;
+    apply_single(&fixture, "demo", spec("a.org")).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
+    assert_eq!(file(&fixture, "demo-broker", "tls.crt").await?, before);
+    Ok(())
+}
+
+#[tokio::test]
+async fn ca_of_a_listener_is_published_until_no_pod_uses_it() -> Result<()> {
+    let fixture = Fixture::new("ca-listener").await?;
+    let _operator = fixture.operator(None)?;
+    let (first, second) = (TestCa::new("first")?.certificate, TestCa::new("second")?.certificate);
+    for (name, ca) in [("first", &first), ("second", &second)] {
+        fixture
+            .apply("Secret", name, json!({"stringData": {"tls.crt": "a", "tls.key": "b", "ca.crt": ca}}))
+            .await?;
+    }
+    let spec = |name| json!({"listeners": [{"name": "tls", "port": 9093, "tls": true, "certificate": {"secretName": name}}]});
+    apply_single(&fixture, "demo", spec("first")).await?;
+    fixture.await_object("Pod", "demo-broker-0").await;
+    apply_single(&fixture, "demo", spec("secnod")).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
+    assert!(file(&fixture, "demo-ca-cert", "ca.crt").await?.contains(&first));
+    apply_single(&fixture, "demo", spec("second")).await?;
+    let is_replaced = |secret: &DynamicObject| {
+        text(secret, "ca.crt").is_ok_and(|it| it.contains(&second) && !it.contains(&first))
+    };
+    await_secrets(&fixture, &["demo-ca-cert"], "has only the second CA", is_replaced).await;
     Ok(())
 }

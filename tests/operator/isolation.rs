@@ -23,6 +23,9 @@ pub(crate) async fn await_metric(operator: &mut Process, series: &str, is_presen
     .await;
 }
 
+/// Held while a test changes the CRD, or depends on the bound that is changed.
+pub(crate) static CRD_BOUND: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 async fn set_renewal_days_maximum(fixture: &Fixture, maximum: i64) -> Result<()> {
     let path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/clusterCa/properties/renewalDays/maximum";
     let patch = serde_json::from_value(json!([{"op": "replace", "path": path, "value": maximum}]))?;
@@ -44,11 +47,18 @@ async fn unreadable_cluster_is_reported_and_stops_no_other() -> Result<()> {
     operator.kill();
 
     // A CRD without a bound stores a number that the operator cannot decode.
+    let bound = CRD_BOUND.lock().await;
     set_renewal_days_maximum(&fixture, 1 << 50).await?;
     let odd = with("clusterCa", json!({"renewalDays": 202_612_260_930_i64}));
     until("the number is stored", || async { fixture.apply("KafkaCluster", "odd", odd.clone()).await.ok() })
         .await;
     set_renewal_days_maximum(&fixture, 3650).await?;
+    until("the bound applies again", || async {
+        fixture.delete("KafkaCluster", "probe").await.ok();
+        fixture.apply("KafkaCluster", "probe", odd.clone()).await.err()
+    })
+    .await;
+    drop(bound);
     let _operator = fixture.operator(Some(&broker))?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.await_object("StatefulSet", "demo-broker").await;

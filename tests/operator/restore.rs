@@ -91,7 +91,7 @@ async fn a_restored_topic_returns_to_its_namespace_only() -> Result<()> {
     let _operator = fixture.operator(Some(&broker))?;
     fixture.await_condition_in(&tenant, "KafkaTopic", "orders", READY).await;
     await_config(&kafka, "orders", "retention.ms", "604800000").await;
-    // Otherwise the other resource would create a new topic with this name.
+    // Otherwise the topic would be kept for the other resource.
     fixture.merge("KafkaCluster", "demo", json!({"spec": {"allowedNamespaces": [tenant]}})).await?;
     fixture
         .await_condition_in(&other, "KafkaTopic", "orders", ("Ready", "False", "NamespaceNotAllowed"))

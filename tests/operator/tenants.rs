@@ -66,7 +66,7 @@ async fn grant(fixture: &Fixture, namespace: &str, resources: &[&str]) -> Result
 async fn await_access(fixture: &Fixture, namespace: &str, resource: &str, is_allowed: bool) -> Result<()> {
     let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
     let review: SelfSubjectAccessReview = serde_json::from_value(json!({"spec": {"resourceAttributes": {
-        "namespace": namespace, "group": "kafka.milena.dev", "resource": resource, "subresource": subresource, "verb": "list",
+        "namespace": namespace, "group": "kafka.milena.dev", "resource": resource, "subresource": subresource, "verb": "patch",
     }}}))?;
     let api: Api<SelfSubjectAccessReview> = Api::all(fixture.operator_client().await?);
     until("the permissions are in effect", || async {
@@ -116,6 +116,8 @@ async fn a_topic_is_kept_for_another_tenant_but_not_inherited() -> Result<()> {
     let kafka = kafka(&broker);
     let id = until("the topic exists", || describe(&kafka, "orders")).await.id;
     remove(&fixture, &first, "KafkaTopic", "orders").await?;
+    let events = fixture.api(&first, "Event").list(&Default::default()).await?;
+    assert!(events.iter().any(|it| it.data["reason"] == "TopicKept"));
     fixture.await_condition_in(&second, "KafkaTopic", "orders", EXISTS).await;
     fixture.merge("KafkaCluster", "demo", json!({"spec": {"allowedAdoptionNamespaces": [second]}})).await?;
     fixture.await_condition_in(&second, "KafkaTopic", "orders", READY).await;
@@ -158,6 +160,7 @@ async fn failed_writes_for_some_resources_do_not_stop_the_others() -> Result<()>
     let fixture = shared_cluster("isolation").await?;
     let statuses = ["kafkatopics/status", "kafkausers/status"];
     fixture.revoke(&statuses).await?;
+    await_access(&fixture, &fixture.other("a"), statuses[0], false).await?;
     grant(&fixture, &fixture.namespace, &statuses).await?;
     // The operator cannot write the status of a tenant's paused, configured or denied resource.
     let (mut paused, mut configured, mut denied) = (topic(&fixture, 1), topic(&fixture, 1), user(json!([])));
@@ -253,4 +256,26 @@ async fn an_unreadable_resource_can_be_deleted_without_its_cluster() -> Result<(
     fixture.merge_status("KafkaUser", "alice", json!({"written": {"acls": [{}]}})).await?;
     let _operator = fixture.operator(None)?;
     remove(&fixture, &fixture.namespace, "KafkaUser", "alice").await
+}
+
+#[tokio::test]
+async fn a_paused_user_loses_its_password_when_its_namespace_is_no_longer_allowed() -> Result<()> {
+    let broker = TestBroker::start()?;
+    let fixture = shared_cluster("revoked").await?;
+    let (kafka, tenant) = (kafka(&broker), fixture.other("a"));
+    fixture.merge("KafkaCluster", "demo", json!({"spec": {"allowedUserNamespaces": [tenant]}})).await?;
+    let _operator = fixture.operator(Some(&broker))?;
+    let mut manifest = user(json!([]));
+    manifest["spec"]["clusterRef"]["namespace"] = json!(fixture.namespace);
+    for (paused, condition) in [("false", READY), ("true", ("Progressing", "False", "Paused"))] {
+        manifest["metadata"] = json!({"annotations": {"kafka.milena.dev/paused": paused}});
+        fixture.apply_in(&tenant, "KafkaUser", "alice", manifest.clone()).await?;
+        fixture.await_condition_in(&tenant, "KafkaUser", "alice", condition).await;
+    }
+    fixture.merge("KafkaCluster", "demo", json!({"spec": {"allowedUserNamespaces": []}})).await?;
+    until("the password is deleted", || async {
+        kafka.describe_passwords(&["alice".to_owned()]).await.ok()?.is_empty().then_some(())
+    })
+    .await;
+    Ok(())
 }

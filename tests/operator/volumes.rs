@@ -292,3 +292,26 @@ async fn volumes_are_retained_while_the_rest_of_the_spec_waits() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn pod_is_not_evicted_while_velero_restores_its_volumes() -> Result<()> {
+    let fixture = Fixture::new("velero").await?;
+    let _operator = fixture.operator(None)?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let mut backup = fixture.await_object("Pod", "demo-broker-0").await;
+    fixture.delete("KafkaCluster", "demo").await?;
+    fixture.await_gone("Pod", "demo-broker-0").await;
+    fixture.await_gone("ServiceAccount", "demo-broker").await;
+    let metadata = json!({"labels": backup.labels(), "annotations": backup.annotations()});
+    backup.data["spec"]["initContainers"] = json!([{"name": "restore-wait", "image": "velero"}]);
+    fixture.apply("ServiceAccount", "demo-broker", json!({"metadata": metadata})).await?;
+    let pod = fixture
+        .apply("Pod", "demo-broker-0", json!({"metadata": metadata, "spec": backup.data["spec"]}))
+        .await?;
+    fixture.apply("KafkaCluster", "demo", with("image", json!("broker:2"))).await?;
+    await_message(&fixture, "Rolling", "Velero is restoring").await;
+    assert!(fixture.is_kept("Pod", &pod).await);
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_replaced("Pod", &pod).await;
+    Ok(())
+}

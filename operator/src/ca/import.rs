@@ -44,7 +44,7 @@ impl Ca {
     }
 
     /// Issues a node certificate and verifies it as a node would. This detects name constraints, for example.
-    fn check_signing(&self, names: &[String], now: Timestamp) -> Result<(), CaError> {
+    pub(crate) fn check_signing(&self, names: &[String], now: Timestamp) -> Result<(), CaError> {
         let issued = self.issue_to_node("check", names, now, 1)?;
         // rcgen keeps only one value of each attribute when it writes the issuer name.
         if !parse_certificate(&issued.certificate)?.is_signed_by(self) {

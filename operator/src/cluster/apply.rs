@@ -180,7 +180,14 @@ pub(crate) async fn apply(
         // check could take an existing object from its owner.
         None => {
             if let Some(found) = api.get_opt(&manifest.name).await.map_err(failed)? {
-                check_owner(manifest, &serde_json::to_value(found).unwrap_or_default())?;
+                let found = serde_json::to_value(found).unwrap_or_default();
+                check_owner(manifest, &found)?;
+                // The manifest was planned without this StatefulSet. Its watch event triggers the next reconcile.
+                if manifest.kind == Kind::StatefulSet
+                    && covers(&found["metadata"]["labels"], &manifest.body["metadata"]["labels"])
+                {
+                    return Ok(true);
+                }
             }
         }
     }

@@ -152,10 +152,15 @@ fn partitions(count: i32) -> String {
 
 /// Adds to the status the config keys that the resource is about to set for the first time. Returns `None` if there are no such
 /// keys. The keys are recorded before the request is sent, because Kafka may set them even if the reconcile then fails.
-pub(super) fn with_new_keys(owner: &Owner) -> Option<TopicStatus> {
+///
+/// A key that `existing` already has is recorded only after the change succeeds. Reverting a rejected manifest would otherwise
+/// reset a value that the operator never set.
+pub(super) fn with_new_keys(owner: &Owner, existing: Option<&ObservedTopic>) -> Option<TopicStatus> {
     let desired = owner.desired.as_ref().ok()?;
     let applied = owner.applied();
-    let new: Vec<_> = desired.config.keys().filter(|key| !applied.contains(key)).cloned().collect();
+    let is_new =
+        |key: &&String| !applied.contains(key) && existing.is_none_or(|it| !it.config.contains_key(*key));
+    let new: Vec<_> = desired.config.keys().filter(is_new).cloned().collect();
     if new.is_empty() {
         return None;
     }
@@ -268,13 +273,13 @@ mod tests {
     #[test]
     fn keys_are_recorded_before_they_are_set() {
         let mut owner = owner();
-        assert_eq!(with_new_keys(&owner), None, "nothing is set for a rejected spec");
+        assert_eq!(with_new_keys(&owner, None), None, "nothing is set for a rejected spec");
         owner.desired = Ok(desired_topic(3, &["flush.ms", "retention.ms"]));
-        let recorded = with_new_keys(&owner).unwrap();
+        let recorded = with_new_keys(&owner, None).unwrap();
         assert_eq!(recorded.config_keys, ["flush.ms", "retention.ms"]);
         assert_eq!(recorded.topic_id.as_deref(), Some("old"), "the rest stays");
         owner.desired = Ok(desired_topic(3, &["flush.ms"]));
-        assert_eq!(with_new_keys(&owner), None);
+        assert_eq!(with_new_keys(&owner, None), None);
     }
 
     #[test]

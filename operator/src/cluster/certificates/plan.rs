@@ -44,6 +44,8 @@ pub(crate) struct DesiredCerts<'a> {
     pub(crate) pools: Pools,
     /// CA certificates of externally provided certificates, which clients must trust. `None` keeps the current ones.
     pub(crate) provided_cas: Option<&'a str>,
+    /// True if pods may still present earlier certificates. The current CA certificates then stay beside `provided_cas`.
+    pub(crate) keeps_provided_cas: bool,
     /// The listeners with externally provided certificates, by their name in the broker config.
     pub(crate) provided_listeners: BTreeSet<String>,
 }
@@ -94,9 +96,10 @@ pub(crate) fn plan(
         None => first(published),
     };
     ca_bundle.recover(trusted_by_nodes, &nodes, desired.ca, now);
+    let current = without(published, &ca_bundle.trusted_by_clients());
     let others = match desired.provided_cas {
-        Some(others) => others.to_owned(),
-        None => without(published, &ca_bundle.trusted_by_clients()),
+        Some(others) if !desired.keeps_provided_cas => others.to_owned(),
+        others => current.clone() + &without(others.unwrap_or_default(), &current),
     };
     let mut waits_for = ca_bundle.advance_rotation(desired, &nodes, reports, now)?;
     let mut secrets = Secrets::new();

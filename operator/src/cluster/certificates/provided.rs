@@ -16,7 +16,7 @@ use crate::cluster::observe::ObservedCluster;
 use crate::cluster::resources::{Kind, set};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{KeyAlgorithm, Listener, ListenerCertificate};
-use crate::names::ClusterKey;
+use crate::names::{ClusterKey, Role};
 
 /// The state of the externally provided certificate Secrets.
 #[derive(Debug, Default)]
@@ -36,6 +36,20 @@ pub(crate) struct ProvidedCerts {
 pub(crate) fn secret(key: &ClusterKey, listener: &Listener) -> Option<String> {
     let certificate = listener.certificate.as_ref().filter(|_| listener.tls)?;
     Some(certificate.secret_name.clone().unwrap_or_else(|| format!("{}-tls", key.listener(&listener.name))))
+}
+
+/// Returns true if all broker pods mount the certificate Secrets that the listeners name.
+pub(super) fn are_mounted(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
+    let mut brokers = observed.pods.iter().filter(|((role, _), _)| *role == Role::Broker);
+    brokers.all(|(_, pod)| {
+        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        let mounted = Vec::from_iter(volumes.filter_map(|it| it.secret.as_ref()?.secret_name.as_ref()));
+        cluster
+            .listeners
+            .iter()
+            .filter_map(|it| secret(&cluster.key, it))
+            .all(|name| mounted.contains(&&name))
+    })
 }
 
 /// Reads the provided Secrets. `node_names` are the names that the cluster CA must be able to sign.

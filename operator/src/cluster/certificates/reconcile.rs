@@ -9,8 +9,9 @@ use kube::ResourceExt;
 
 use super::metadata::{Owner, has_delete_policy};
 use super::names;
-use super::plan::{CertificatePlan, DesiredCerts, Pools};
+use super::plan::{CA_CERTIFICATE, CA_KEY, CertificatePlan, DesiredCerts, Pools};
 use super::provided::{self, ProvidedCerts};
+use crate::ca::Ca;
 use crate::cluster::apply::ApplyError;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::external_access::Addresses;
@@ -67,7 +68,7 @@ async fn issue(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     owner: &Owner<'_>,
-    pools: Pools,
+    mut pools: Pools,
 ) -> CertificatesOutcome {
     let key = &cluster.key;
     let node_names: Vec<String> = pools.values().flatten().flatten().cloned().collect();
@@ -86,6 +87,10 @@ async fn issue(
             ..CertificatesOutcome::default()
         };
     }
+    let forbidden = signing_error(operator, cluster, &node_names);
+    if forbidden.is_some() {
+        pools.values_mut().for_each(|names| *names = None);
+    }
     let with_others = cluster.listeners.iter().filter(|it| provided::secret(key, it).is_some());
     let desired = DesiredCerts {
         key,
@@ -93,9 +98,10 @@ async fn issue(
         imported_ca: others.ca.as_ref(),
         pools,
         provided_cas: Some(&others.ca_certificates),
+        keeps_provided_cas: others.missing.is_some() || !provided::are_mounted(cluster, observed),
         provided_listeners: with_others.map(|listener| listener_name(&listener.name)).collect(),
     };
-    let missing = others.missing.clone();
+    let missing = others.missing.clone().or(forbidden);
     match super::ensure_secrets(operator, &desired, owner, observed).await {
         Ok(certificate_plan) => {
             // Changes to an externally provided Secret trigger no reconcile, so poll for them.
@@ -118,6 +124,16 @@ async fn issue(
             CertificatesOutcome { missing, failure: Some(error), ..CertificatesOutcome::default() }
         }
     }
+}
+
+/// Describes why the imported CA that signs now cannot issue a usable certificate for `names`, such as its name constraints.
+fn signing_error(operator: &Operator, cluster: &ValidatedCluster, names: &[String]) -> Option<String> {
+    cluster.ca.secret_name.as_ref()?;
+    let files =
+        super::files(&*operator.caches.certificates.get(&cluster.key.namespace, &cluster.key.ca_secret())?);
+    let ca = Ca::from_pem(files.get(CA_CERTIFICATE)?, files.get(CA_KEY)?).ok()?;
+    let error = ca.check_signing(names, Timestamp::now()).err()?;
+    Some(format!("the nodes keep their current names: {error}"))
 }
 
 fn missing_name(key: &ClusterKey, certificate_plan: &CertificatePlan) -> Option<String> {
@@ -181,6 +197,7 @@ pub(crate) async fn renew_existing(
         imported_ca: None,
         pools: pools.map(|role| (role, None)).collect(),
         provided_cas: None,
+        keeps_provided_cas: true,
         provided_listeners: Default::default(),
     };
     if desired.pools.is_empty() {

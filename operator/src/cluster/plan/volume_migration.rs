@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use milena_protocol::NodeId;
 
@@ -19,6 +19,8 @@ use crate::quantity::is_less;
 /// Annotation on a PVC that the operator is replacing. The operator may stop the pod that uses the PVC. The volume and its
 /// records are then deleted.
 pub(crate) const REPLACED_ANNOTATION: &str = "kafka.milena.dev/replaced";
+/// The init container that Velero adds to a restored pod.
+const RESTORE_CONTAINER: &str = "restore-wait";
 /// Maximum number of topics listed by name in a message.
 const NAMED_MAX: usize = 3;
 
@@ -87,6 +89,11 @@ pub(crate) fn plan(
 /// check.
 pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Option<&ClusterView>) -> Roll {
     let Roll::Stop { pods } = &planned else { return planned };
+    if let Some(pod) =
+        observed.pods.values().find(|pod| pods.contains(&pod.name_any()) && is_being_restored(pod))
+    {
+        return rolling(format!("Velero is restoring the volumes of {}", pod.name_any()));
+    }
     let is_stopped = |node: &Node| observed.pods.get(node).is_some_and(|pod| pods.contains(&pod.name_any()));
     let replaced = observed
         .pvcs
@@ -98,6 +105,14 @@ pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Opt
         None => Some(format!("cannot check whether node {id} has the only copy of any data")),
     });
     reason.map_or(planned, rolling)
+}
+
+/// Returns true if the pod waits for Velero's File System Backup. Its successor would start with a part of the files.
+fn is_being_restored(pod: &Pod) -> bool {
+    let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    containers.any(|it| it.name == RESTORE_CONTAINER)
+        && !conditions.any(|it| it.type_ == "Initialized" && it.status == "True")
 }
 
 /// Describes a volume of the node whose data may not fit into its replacement.

@@ -64,6 +64,7 @@ impl Fixture {
             imported_ca: self.imported.as_ref(),
             pools: [(Role::Broker, Some(self.names.clone()))].into(),
             provided_cas: Some("other"),
+            keeps_provided_cas: false,
             provided_listeners: BTreeSet::new(),
         };
         plan(&desired, &self.secrets, reports, at(day)).unwrap()
@@ -240,6 +241,7 @@ fn unreadable_ca_is_not_silently_replaced() {
             imported_ca: None,
             pools: BTreeMap::new(),
             provided_cas: None,
+            keeps_provided_cas: false,
             provided_listeners: BTreeSet::new(),
         };
         let result = plan(&desired, &fixture.secrets, None, at(1));
