@@ -10,11 +10,11 @@
 //! A channel has one connection, and responses arrive in order. A caller that must not wait behind other requests creates a
 //! separate connection with [`ControllerChannel::with_separate_connection`].
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Shared};
 use milena_client::{ClientError, Connection, Dialer, Options, address};
 use milena_core::clamp;
 use milena_core::config::broker::quorum;
@@ -27,7 +27,7 @@ use milena_protocol::messages::controller_registration::ControllerRegistrationRe
 use milena_protocol::messages::create_topics::CreateTopicsRequest;
 use milena_protocol::messages::envelope::EnvelopeRequest;
 use milena_protocol::{ErrorCode, Request};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::Config;
@@ -83,7 +83,21 @@ pub(crate) struct ControllerChannel {
     local: LocalChannel,
     dialer: Arc<Dialer>,
     leader: watch::Receiver<QuorumLeader>,
-    connection: Arc<Mutex<Option<Connection>>>,
+    connection: Arc<Mutex<Option<Dial>>>,
+}
+
+/// A connection attempt that any caller can complete. An async lock would deadlock, because the request that holds it is not
+/// polled while it is queued behind another request of its client.
+struct Dial {
+    address: String,
+    result: Shared<BoxFuture<'static, Result<Connection, ClientError>>>,
+}
+
+impl Dial {
+    fn may_reach(&self, address: &str) -> bool {
+        self.address == address
+            && self.result.peek().is_none_or(|result| result.as_ref().is_ok_and(|it| !it.is_closed()))
+    }
 }
 
 impl ControllerChannel {
@@ -148,7 +162,10 @@ impl ControllerChannel {
                 Ok(Err(error)) => failure = error,
                 Err(_) => return Err(failure),
             }
-            self.connection.lock().await.take();
+            self.connection
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .take_if(|dial| dial.result.peek().is_some());
             let pause = tokio::time::timeout(RETRY_PAUSE, changed(&mut leader));
             if timeout_at(deadline, pause).await.is_err() {
                 return Err(failure);
@@ -182,14 +199,17 @@ impl ControllerChannel {
             return Err(no_controller_error(RETRY_PAUSE));
         };
         let address = address(host, *port);
-        let mut current = self.connection.lock().await;
-        let usable = |open: &&Connection| open.address() == address && !open.is_closed();
-        if let Some(connection) = current.as_ref().filter(usable) {
-            return Ok(connection.clone());
-        }
-        let connection = self.dialer.dial(&address).await?;
-        *current = Some(connection.clone());
-        Ok(connection)
+        let result = {
+            let mut current = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+            current.take_if(|dial| !dial.may_reach(&address));
+            let dialer = self.dialer.clone();
+            let dial = || Dial {
+                address: address.clone(),
+                result: async move { dialer.dial(&address).await }.boxed().shared(),
+            };
+            current.get_or_insert_with(dial).result.clone()
+        };
+        result.await
     }
 }
 
@@ -301,6 +321,16 @@ mod tests {
         moves.send_replace(controller(2, ErrorCode::NotController).await);
         moves.send_replace(controller(3, ErrorCode::StaleBrokerEpoch).await);
         assert_eq!(pending.await.unwrap().unwrap().error_code, ErrorCode::StaleBrokerEpoch.code());
+    }
+
+    #[tokio::test]
+    async fn queued_request_that_is_not_polled_blocks_no_other() {
+        let (_moves, leader) = watch::channel(controller(1, ErrorCode::None).await);
+        let channel = channel(leader);
+        let mut queued = std::pin::pin!(channel.send(&REQUEST));
+        assert!(futures::poll!(&mut queued).is_pending());
+        channel.send(&REQUEST).await.unwrap();
+        queued.await.unwrap();
     }
 
     #[tokio::test]
