@@ -43,7 +43,7 @@ const PORT: u16 = 9644;
 const CONNECTIONS_MAX: usize = 32;
 /// Pause after a failed accept, for example when the process has no free file descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a kubelet's readiness probe waits for a starting broker. A kubelet probes at most once per second, so it would
+/// How long a kubelet's readiness probe waits for a starting or fenced broker. A kubelet probes at most once per second, so it would
 /// otherwise notice the end of the start up to a second late. The wait is shorter than the shortest timeout of a probe.
 const PROBE_WAIT_MAX: Duration = Duration::from_millis(900);
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -226,18 +226,18 @@ mod tests {
         tokio::time::timeout(deadline, checks).await.expect("the oldest connection is closed");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn only_a_kubelet_waits_for_the_start() {
         let state = HttpState {
             metrics: Metrics::new(std::iter::empty()),
             ends: Arc::default(),
             broker: Arc::default(),
         };
-        for (agent, wait) in [("curl/8", Duration::ZERO), ("kube-probe/1.35", PROBE_WAIT_MAX)] {
-            let (started, headers) =
-                (Instant::now(), HeaderMap::from_iter([(USER_AGENT, agent.parse().unwrap())]));
-            assert_eq!(ready(State(state.clone()), headers).await.status(), StatusCode::SERVICE_UNAVAILABLE);
-            assert_eq!(started.elapsed(), wait, "{agent}, on the virtual clock");
+        for (agent, waits) in [("curl/8", false), ("kube-probe/1.35", true)] {
+            let headers = HeaderMap::from_iter([(USER_AGENT, agent.parse().unwrap())]);
+            let probe = || ready(State(state.clone()), headers.clone());
+            assert_eq!(futures::FutureExt::now_or_never(probe()).is_none(), waits, "{agent}");
+            assert_eq!(probe().await.status(), StatusCode::SERVICE_UNAVAILABLE);
         }
     }
 

@@ -399,7 +399,8 @@ impl Connection<'_> {
             true => dispatch::raw_sasl_token(&self.broker, &self.origin, position, request.body),
             false => dispatch::dispatch(&self.broker, &self.origin, position, request)?,
         };
-        let done = match futures::poll!(&mut response) {
+        // Tokio's cooperative budget could end the first poll before the work that must happen in request order.
+        let done = match futures::poll!(tokio::task::unconstrained(&mut response)) {
             std::task::Poll::Ready(result) => Some(outgoing(result, &self.broker.response_memory)),
             std::task::Poll::Pending => None,
         };
