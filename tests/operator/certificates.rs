@@ -414,6 +414,8 @@ async fn name_that_the_imported_ca_forbids_is_not_signed() -> Result<()> {
     let before = file(&fixture, "demo-broker", "tls.crt").await?;
     apply_single(&fixture, "demo", spec("a.org")).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
+    fixture.merge("KafkaCluster", "demo", json!({"spec": {"clusterCa": null}})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
     assert_eq!(file(&fixture, "demo-broker", "tls.crt").await?, before);
     Ok(())
 }
@@ -434,6 +436,14 @@ async fn ca_of_a_listener_is_published_until_no_pod_uses_it() -> Result<()> {
     apply_single(&fixture, "demo", spec("secnod")).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
     assert!(file(&fixture, "demo-ca-cert", "ca.crt").await?.contains(&first));
+    fixture
+        .merge("Pod", "demo-broker-0", json!({"metadata": {"finalizers": ["example.com/stopping"]}}))
+        .await?;
+    apply_single(&fixture, "demo", json!({"listeners": [{"name": "tls", "port": 9093, "tls": true}]}))
+        .await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "Rolling")).await;
+    assert!(file(&fixture, "demo-ca-cert", "ca.crt").await?.contains(&first));
+    fixture.merge("Pod", "demo-broker-0", json!({"metadata": {"finalizers": null}})).await?;
     apply_single(&fixture, "demo", spec("second")).await?;
     let is_replaced = |secret: &DynamicObject| {
         text(secret, "ca.crt").is_ok_and(|it| it.contains(&second) && !it.contains(&first))

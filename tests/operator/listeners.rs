@@ -211,6 +211,7 @@ async fn ports_change_after_a_restore_without_managed_fields() -> Result<()> {
         let mut copy = fixture.await_object(kind, name).await;
         fixture.delete(kind, name).await?;
         fixture.await_gone(kind, name).await;
+        copy.annotations_mut().insert("internal".to_owned(), "true".to_owned());
         let metadata = &mut copy.metadata;
         (metadata.resource_version, metadata.managed_fields, metadata.owner_references) = (None, None, None);
         fixture.api(&fixture.namespace, kind).create(&Default::default(), &copy).await?;
@@ -221,7 +222,9 @@ async fn ports_change_after_a_restore_without_managed_fields() -> Result<()> {
         .await?;
     let _operator = fixture.operator(None)?;
     await_targets(&fixture, "demo-bootstrap", &["0:9095"]).await;
-    assert_eq!(fixture.await_object("Service", "demo-bootstrap").await.data["spec"]["clusterIP"], address);
+    let service = fixture.await_object("Service", "demo-bootstrap").await;
+    assert_eq!(service.data["spec"]["clusterIP"], address);
+    assert!(service.annotations().contains_key("internal"));
     Ok(())
 }
 

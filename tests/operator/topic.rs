@@ -366,14 +366,18 @@ async fn topics_that_need_the_operator_for_deletion_block_an_uninstall() -> Resu
 #[tokio::test]
 async fn reverting_a_rejected_config_keeps_a_value_that_a_tool_has_set() -> Result<()> {
     set_up!("reverted" => fixture, broker, kafka);
-    let original = topic_with(1, "config", json!({}));
+    let original = topic(1);
     fixture.apply("KafkaTopic", "orders", original.clone()).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
     configure(&kafka, "orders", "retention.ms", ConfigChange::Set("-1".to_owned())).await?;
-    fixture.apply("KafkaTopic", "orders", topic_with(1, "config", json!({"retention.ms": "7d"}))).await?;
-    fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "RefusedByKafka")).await;
-    fixture.apply("KafkaTopic", "orders", original).await?;
-    fixture.await_ready("KafkaTopic", "orders").await;
-    assert_eq!(config(&kafka, "orders", "retention.ms").await.as_deref(), Some("-1"));
+    for (partitions, value) in [(1, "7d"), (20_000, "60000")] {
+        fixture
+            .apply("KafkaTopic", "orders", topic_with(partitions, "config", json!({"retention.ms": value})))
+            .await?;
+        fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "RefusedByKafka")).await;
+        fixture.apply("KafkaTopic", "orders", original.clone()).await?;
+        fixture.await_ready("KafkaTopic", "orders").await;
+        assert_eq!(config(&kafka, "orders", "retention.ms").await.as_deref(), Some("-1"));
+    }
     Ok(())
 }

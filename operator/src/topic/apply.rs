@@ -55,7 +55,7 @@ impl Batch {
     }
 
     /// Sends the requests. A topic with several changes succeeds only if all of them do.
-    pub(super) async fn run(self, admin: &Admin) -> Result<Outcomes, ClientError> {
+    pub(super) async fn run(mut self, admin: &Admin) -> Result<Outcomes, ClientError> {
         let mut outcomes = Outcomes::new();
         if !self.delete.is_empty() {
             let ids: Vec<_> = self.delete.keys().copied().collect();
@@ -66,6 +66,8 @@ impl Batch {
         for counts in split(Vec::from_iter(self.add_partitions), |(_, count)| clamp::count(*count)) {
             merge(&mut outcomes, admin.create_partitions(&BTreeMap::from_iter(counts)).await?, None);
         }
+        // The keys of a rejected manifest are not recorded, so reverting it would not reset them.
+        self.configure.retain(|(topic, _)| outcomes.get(&topic.name).is_none_or(Result::is_ok));
         for changes in split(self.configure, |(_, changes)| changes.len()) {
             let altered = admin.incremental_alter_configs(&changes, false).await?;
             merge(&mut outcomes, altered.into_iter().map(|(resource, result)| (resource.name, result)), None);

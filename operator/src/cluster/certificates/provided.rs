@@ -13,7 +13,7 @@ use super::plan::{CA_CERTIFICATE, CA_KEY, CERTIFICATE, KEY, file};
 use crate::ca::{Ca, CaError};
 use crate::cluster::apply::ApplyError;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::{Kind, set};
+use crate::cluster::resources::{Kind, pod_template, set};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{KeyAlgorithm, Listener, ListenerCertificate};
 use crate::names::{ClusterKey, Role};
@@ -38,18 +38,16 @@ pub(crate) fn secret(key: &ClusterKey, listener: &Listener) -> Option<String> {
     Some(certificate.secret_name.clone().unwrap_or_else(|| format!("{}-tls", key.listener(&listener.name))))
 }
 
-/// Returns true if all broker pods mount the certificate Secrets that the listeners name.
+/// Returns true if all broker pods mount exactly the Secrets of the spec.
 pub(super) fn are_mounted(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
-    let mut brokers = observed.pods.iter().filter(|((role, _), _)| *role == Role::Broker);
-    brokers.all(|(_, pod)| {
-        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        let mounted = Vec::from_iter(volumes.filter_map(|it| it.secret.as_ref()?.secret_name.as_ref()));
-        cluster
-            .listeners
-            .iter()
-            .filter_map(|it| secret(&cluster.key, it))
-            .all(|name| mounted.contains(&&name))
-    })
+    let secrets = |pod: Value| {
+        let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+        let ours =
+            volumes.filter(|it| it["name"].as_str().is_some_and(|name| name.starts_with(super::VOLUME)));
+        Vec::from_iter(ours.map(|it| (it["name"].clone(), it["secret"]["secretName"].clone())))
+    };
+    let desired = secrets(pod_template(cluster, Role::Broker, ""));
+    observed.pods.iter().all(|((role, _), pod)| *role != Role::Broker || secrets(json!(**pod)) == desired)
 }
 
 /// Reads the provided Secrets. `node_names` are the names that the cluster CA must be able to sign.

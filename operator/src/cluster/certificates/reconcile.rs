@@ -9,9 +9,9 @@ use kube::ResourceExt;
 
 use super::metadata::{Owner, has_delete_policy};
 use super::names;
-use super::plan::{CA_CERTIFICATE, CA_KEY, CertificatePlan, DesiredCerts, Pools};
+use super::plan::{CA_CERTIFICATE, CA_KEY, CERTIFICATE, CertificatePlan, DesiredCerts, Pools};
 use super::provided::{self, ProvidedCerts};
-use crate::ca::Ca;
+use crate::ca::{Ca, Certificate};
 use crate::cluster::apply::ApplyError;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::external_access::Addresses;
@@ -89,6 +89,7 @@ async fn issue(
     }
     let forbidden = signing_error(operator, cluster, &node_names);
     if forbidden.is_some() {
+        pools.retain(|role, _| owner.has_secret(operator, &key.pods(*role)));
         pools.values_mut().for_each(|names| *names = None);
     }
     let with_others = cluster.listeners.iter().filter(|it| provided::secret(key, it).is_some());
@@ -126,9 +127,14 @@ async fn issue(
     }
 }
 
-/// Describes why the imported CA that signs now cannot issue a usable certificate for `names`, such as its name constraints.
+/// Describes why the CA that signs now cannot issue a usable certificate for new `names`, such as its name constraints.
 fn signing_error(operator: &Operator, cluster: &ValidatedCluster, names: &[String]) -> Option<String> {
-    cluster.ca.secret_name.as_ref()?;
+    let certificate = |role| {
+        let secret = operator.caches.certificates.get(&cluster.key.namespace, &cluster.key.pods(role))?;
+        Certificate::read(super::files(&secret).get(CERTIFICATE)?)
+    };
+    let signed = Vec::from_iter(Role::ALL.into_iter().filter_map(certificate).flat_map(|it| it.names));
+    names.iter().find(|name| !signed.contains(name))?;
     let files =
         super::files(&*operator.caches.certificates.get(&cluster.key.namespace, &cluster.key.ca_secret())?);
     let ca = Ca::from_pem(files.get(CA_CERTIFICATE)?, files.get(CA_KEY)?).ok()?;
