@@ -252,6 +252,8 @@ impl Run {
             current
                 .extend(text(&self.fixture.api(&namespace, "Secret").get(name).await?, "sasl.jaas.config"));
         }
+        // A user with a certificate has no JAAS configuration.
+        current.remove("");
         self.logins.extend(current.clone());
         for jaas in &self.logins {
             let expected = current.contains(jaas).then(|| self.topics.clone());
