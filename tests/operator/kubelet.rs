@@ -67,6 +67,7 @@ struct Node {
     secrets: kube::Api<DynamicObject>,
     config_maps: kube::Api<DynamicObject>,
     pvcs: kube::Api<DynamicObject>,
+    budgets: kube::Api<DynamicObject>,
     namespace: String,
     network: Network,
     dir: TempDir,
@@ -81,6 +82,7 @@ impl Kubelet {
             secrets: api("Secret"),
             config_maps: api("ConfigMap"),
             pvcs: api("PersistentVolumeClaim"),
+            budgets: api("PodDisruptionBudget"),
             namespace: fixture.namespace.clone(),
             network,
             dir: TempDir::with_prefix("milena-pods-")?,
@@ -146,6 +148,7 @@ impl Node {
             let address = self.network.address(id_of(pod)?);
             let Some(running) = self.running.get_mut(&name) else {
                 self.attach_volume(&name, &dir).await?;
+                self.forget_eviction(&name).await?;
                 let process = self.launch(pod, &dir)?;
                 let uid = pod.uid().context("a pod has a UID")?;
                 self.running.insert(name, Pod { uid, process, is_ready: false, is_stopping: false });
@@ -159,6 +162,18 @@ impl Node {
             if is_ready != running.is_ready {
                 report(&self.pods, &name, &address, is_ready).await?;
                 running.is_ready = is_ready;
+            }
+        }
+        Ok(())
+    }
+
+    /// An unscheduled pod is replaced so quickly that the disruption controller can miss it. That controller would then count the
+    /// new pod as evicted for two minutes.
+    async fn forget_eviction(&self, pod: &str) -> Result<()> {
+        let patch = Patch::Merge(json!({"status": {"disruptedPods": {pod: null}}}));
+        for budget in self.budgets.list(&ListParams::default()).await? {
+            if budget.data["status"]["disruptedPods"][pod].is_string() {
+                self.budgets.patch_status(&budget.name_any(), &PatchParams::default(), &patch).await?;
             }
         }
         Ok(())
