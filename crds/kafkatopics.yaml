@@ -112,8 +112,6 @@ spec:
             - partitions
             type: object
             x-kubernetes-validations:
-            - messageExpression: "'partitions can grow but never shrink: the topic has %d, the change asks for %d'.format([oldSelf.partitions, self.partitions])"
-              rule: self.partitions >= oldSelf.partitions
             - message: clusterRef is immutable
               rule: self.clusterRef == oldSelf.clusterRef
           status:
@@ -203,6 +201,12 @@ spec:
           rule: "!((has(self.spec.topicName) ? self.spec.topicName : self.metadata.name) in ['__consumer_offsets', '__transaction_state', '__cluster_metadata', '__share_group_state'])"
         - message: topicName is immutable
           rule: "(has(self.spec.topicName) ? self.spec.topicName : self.metadata.name) == (has(oldSelf.spec.topicName) ? oldSelf.spec.topicName : oldSelf.metadata.name)"
+        - fieldPath: .spec
+          messageExpression: "'partitions can grow but never shrink: the topic has %d, the change asks for %d'.format([oldSelf.spec.partitions, self.spec.partitions])"
+          rule: >-
+            self.spec.partitions >= oldSelf.spec.partitions ||
+            oldSelf.?status.?conditions[?0].?reason.orValue('') == 'RefusedByKafka' && self.spec.partitions >=
+            oldSelf.status.?partitions.orValue(0)
     served: true
     storage: true
     subresources:

@@ -365,10 +365,14 @@ fn plan_all(
             continue;
         }
         let Some(Ok(present)) = present else { continue };
+        let applied = owner.applied();
+        if owner.resource.spec.config.keys().any(|key| !applied.contains(key)) {
+            batch.with_unrecorded_keys.push(owner.name.clone());
+        }
         let planned = owner
             .desired
             .clone()
-            .and_then(|desired| plan::plan(&desired, present.as_ref(), &owner.applied(), spread.as_mut()));
+            .and_then(|desired| plan::plan(&desired, present.as_ref(), &applied, spread.as_mut()));
         match planned {
             Ok(actions) => actions.into_iter().for_each(|action| batch.add(&owner.name, action)),
             Err(rejection) => drop(rejections.insert(owner.name.clone(), rejection)),

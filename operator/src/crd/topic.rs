@@ -39,13 +39,16 @@ pub(super) const INTEGER_MAX: i64 = (1 << 53) - 1;
     validation = Rule::new("!((has(self.spec.topicName) ? self.spec.topicName : self.metadata.name) in ['__consumer_offsets', '__transaction_state', '__cluster_metadata', '__share_group_state'])")
         .message("__consumer_offsets, __transaction_state, __cluster_metadata and __share_group_state are Kafka's internal topics"),
     validation = Rule::new("(has(self.spec.topicName) ? self.spec.topicName : self.metadata.name) == (has(oldSelf.spec.topicName) ? oldSelf.spec.topicName : oldSelf.metadata.name)")
-        .message("topicName is immutable")
+        .message("topicName is immutable"),
+    // A count that Kafka has rejected can be reverted.
+    validation = Rule::new("self.spec.partitions >= oldSelf.spec.partitions || oldSelf.?status.?conditions[?0].?reason.orValue('') == 'RefusedByKafka' && self.spec.partitions >= oldSelf.status.?partitions.orValue(0)")
+        .message(::kube::core::Message::Expression(
+            "'partitions can grow but never shrink: the topic has %d, the change asks for %d'.format([oldSelf.spec.partitions, self.spec.partitions])".into()
+        ))
+        .field_path(".spec")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.partitions >= oldSelf.partitions").message(::kube::core::Message::Expression(
-        "'partitions can grow but never shrink: the topic has %d, the change asks for %d'.format([oldSelf.partitions, self.partitions])".into()
-    )),
     validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef is immutable")
 )]
 pub(crate) struct KafkaTopicSpec {

@@ -1,6 +1,6 @@
 //! Executes the planned topic changes, with one request per kind of change for all topics of a cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{ConfigChange, ConfigResource, NewTopic};
 use milena_client::{Admin, ClientError, Refused};
@@ -21,6 +21,8 @@ pub(super) struct Batch {
     add_partitions: BTreeMap<String, i32>,
     configure: Vec<(ConfigResource, BTreeMap<String, ConfigChange>)>,
     moves: Assignments,
+    /// The topics whose spec takes over a config key that was set in another way.
+    pub(super) with_unrecorded_keys: Vec<String>,
 }
 
 /// The result for each changed topic.
@@ -66,8 +68,11 @@ impl Batch {
         for counts in split(Vec::from_iter(self.add_partitions), |(_, count)| clamp::count(*count)) {
             merge(&mut outcomes, admin.create_partitions(&BTreeMap::from_iter(counts)).await?, None);
         }
-        // The keys of a rejected manifest are not recorded, so reverting it would not reset them.
-        self.configure.retain(|(topic, _)| outcomes.get(&topic.name).is_none_or(Result::is_ok));
+        // If the manifest is rejected, reverting it would not reset a key that is not recorded.
+        let is_rejected = |name| outcomes.get(name).is_some_and(Result::is_err);
+        let skipped: BTreeSet<_> =
+            self.with_unrecorded_keys.iter().filter(|name| is_rejected(*name)).collect();
+        self.configure.retain(|(topic, _)| !skipped.contains(&topic.name));
         for changes in split(self.configure, |(_, changes)| changes.len()) {
             let altered = admin.incremental_alter_configs(&changes, false).await?;
             merge(&mut outcomes, altered.into_iter().map(|(resource, result)| (resource.name, result)), None);
