@@ -45,6 +45,18 @@ async fn change(fixture: &Fixture, from: Value, to: Value) -> Result<()> {
     Ok(())
 }
 
+/// Replaces an object with a copy that has no owner and no managed fields, but an administrator's annotation `internal`.
+async fn restore(fixture: &Fixture, kind: &str, name: &str) -> Result<DynamicObject> {
+    let mut copy = fixture.await_object(kind, name).await;
+    fixture.delete(kind, name).await?;
+    fixture.await_gone(kind, name).await;
+    copy.annotations_mut().insert("internal".to_owned(), "true".to_owned());
+    let metadata = &mut copy.metadata;
+    (metadata.resource_version, metadata.managed_fields, metadata.owner_references) = (None, None, None);
+    fixture.api(&fixture.namespace, kind).create(&Default::default(), &copy).await?;
+    Ok(copy)
+}
+
 async fn restart(fixture: &Fixture, id: i32) -> Result<()> {
     let pod = fixture.await_object("Pod", &format!("demo-broker-{id}")).await;
     fixture.delete("Pod", &pod.name_any()).await?;
@@ -208,13 +220,7 @@ async fn ports_change_after_a_restore_without_managed_fields() -> Result<()> {
     fixture.await_object("Pod", "demo-broker-0").await;
     operator.kill();
     for (kind, name) in [("Service", "demo-bootstrap"), ("StatefulSet", "demo-broker")] {
-        let mut copy = fixture.await_object(kind, name).await;
-        fixture.delete(kind, name).await?;
-        fixture.await_gone(kind, name).await;
-        copy.annotations_mut().insert("internal".to_owned(), "true".to_owned());
-        let metadata = &mut copy.metadata;
-        (metadata.resource_version, metadata.managed_fields, metadata.owner_references) = (None, None, None);
-        fixture.api(&fixture.namespace, kind).create(&Default::default(), &copy).await?;
+        restore(&fixture, kind, name).await?;
     }
     let address = fixture.await_object("Service", "demo-bootstrap").await.data["spec"]["clusterIP"].take();
     fixture
@@ -353,5 +359,26 @@ async fn oauth_listener_checks_tokens_and_the_audit_log_records_it() -> Result<(
     let is_login = |line: &String| line.contains(r#""event":"login""#) && line.contains("User:alice");
     until("the audit log has the login", || async { kubelet.output().await.into_iter().find(is_login) })
         .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn settings_of_a_restored_load_balancer_can_be_removed() -> Result<()> {
+    let (fixture, name) = (Fixture::new("balancer").await?, "demo-broker-0-plain");
+    let mut operator = fixture.operator(None)?;
+    let service = json!({"annotations": {"public": "true"}, "sourceRanges": ["192.0.2.0/24"]});
+    let listener = json!({"name": "plain", "port": 9092, "type": "LoadBalancer", "service": service});
+    fixture.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;
+    fixture.await_object("Pod", "demo-broker-0").await;
+    operator.kill();
+    let restored = restore(&fixture, "Service", name).await?;
+    let _operator = fixture.operator(None)?;
+    fixture.await_field("Service", name, "/metadata/ownerReferences/0/name", json!("demo")).await;
+    let listener = json!({"name": "plain", "port": 9092, "type": "NodePort"});
+    fixture.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;
+    fixture.await_field("Service", name, "/spec/type", json!("NodePort")).await;
+    let service = fixture.await_object("Service", name).await;
+    assert_eq!(service.data["spec"]["ports"], restored.data["spec"]["ports"]);
+    assert!(!service.annotations().contains_key("public") && service.annotations().contains_key("internal"));
     Ok(())
 }

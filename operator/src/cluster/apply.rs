@@ -197,7 +197,7 @@ pub(crate) async fn apply(
         return Ok(true);
     }
     if is_orphan {
-        managed_fields::take_over(&api, &manifest.name).await.map_err(failed)?;
+        managed_fields::take_over(&api, manifest).await.map_err(failed)?;
     }
     let mut params = PatchParams::apply(MANAGER).force();
     params.field_validation = Some(ValidationDirective::Strict);

@@ -2,6 +2,7 @@
 //! these Secrets directly, so renewing a certificate does not involve the operator. This module also reads the
 //! user's own cluster CA. It modifies none of these Secrets.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Secret;
@@ -44,7 +45,9 @@ pub(super) fn are_mounted(cluster: &ValidatedCluster, observed: &ObservedCluster
         let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
         let ours =
             volumes.filter(|it| it["name"].as_str().is_some_and(|name| name.starts_with(super::VOLUME)));
-        Vec::from_iter(ours.map(|it| (it["name"].clone(), it["secret"]["secretName"].clone())))
+        BTreeSet::from_iter(
+            ours.filter_map(|it| Some((it["name"].to_string(), it["secret"].get("secretName")?.to_string()))),
+        )
     };
     let desired = secrets(pod_template(cluster, Role::Broker, ""));
     observed.pods.iter().all(|((role, _), pod)| *role != Role::Broker || secrets(json!(**pod)) == desired)
