@@ -15,7 +15,7 @@ use kube::ResourceExt;
 use milena_protocol::NodeId;
 
 use super::roll::{is_ready, is_running};
-use super::volume_migration::{class_of, differs, is_replaced, only_copies};
+use super::volume_migration::{class_of, differs, is_being_restored, is_replaced, only_copies};
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::{Node, ObservedCluster, requested_size};
 use crate::cluster::resources::Manifest;
@@ -161,7 +161,10 @@ fn pods_without_pvc(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
 ) -> impl Iterator<Item = (Arc<Pod>, String)> {
-    let pending = observed.pods.iter().filter(|(_, pod)| host_of(pod).is_none() && !is_running(pod));
+    let pending = observed
+        .pods
+        .iter()
+        .filter(|(_, pod)| host_of(pod).is_none() && !is_running(pod) && !is_being_restored(pod));
     pending.filter_map(|(node, pod)| {
         let (volume, _) = (0..)
             .zip(observed.claim_templates(node.0))

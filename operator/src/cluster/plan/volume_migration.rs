@@ -108,7 +108,7 @@ pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Opt
 }
 
 /// Returns true if the pod waits for Velero's File System Backup. Its successor would start with a part of the files.
-fn is_being_restored(pod: &Pod) -> bool {
+pub(super) fn is_being_restored(pod: &Pod) -> bool {
     let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
     let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     containers.any(|it| it.name == RESTORE_CONTAINER)
@@ -218,6 +218,22 @@ mod tests {
         assert_eq!(postpone_roll(stop(), &observed, Some(&view(&[0, 1]))), stop());
         for view in [Some(&view(&[0])), None] {
             assert!(matches!(postpone_roll(stop(), &observed, view), Roll::Waiting { .. }), "{view:?}");
+        }
+    }
+
+    #[test]
+    fn pod_that_is_being_restored_is_kept_although_its_pvc_is_missing() {
+        let set = json!({"spec": {"selector": {}, "template": {}, "volumeClaimTemplates": [{}]}});
+        let mut observed = ObservedCluster::default();
+        observed.stateful_sets.insert(Role::Broker, Arc::new(serde_json::from_value(set).unwrap()));
+        for (name, deleted) in [("other", 1), (RESTORE_CONTAINER, 0)] {
+            let pod = json!({"spec": {"containers": [], "initContainers": [{"name": name}]}});
+            observed.pods.insert((Role::Broker, 0), Arc::new(serde_json::from_value(pod).unwrap()));
+            assert_eq!(
+                super::super::pvcs::plan(&cluster(), &observed, None).waiting_pods.len(),
+                deleted,
+                "{name}"
+            );
         }
     }
 
