@@ -25,6 +25,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
+use crate::runtime::{mailbox, order};
 pub(crate) use context::CoordinatorContext;
 use context::Term;
 pub(crate) use kind::Kind;
@@ -48,7 +49,7 @@ mod transactions;
 pub(crate) const OFFSETS_TOPIC: &str = topic_name::CONSUMER_OFFSETS;
 /// The topic that stores transaction state.
 pub(crate) const TRANSACTIONS_TOPIC: &str = topic_name::TRANSACTION_STATE;
-/// How long a caller waits for a loading coordinator before it gets COORDINATOR_LOAD_IN_PROGRESS.
+/// For this time after its start, callers wait for a loading coordinator. Then they get COORDINATOR_LOAD_IN_PROGRESS.
 const LOAD_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Minimum time between two starts of a coordinator that stopped by itself. This prevents a fast restart loop if the
@@ -158,8 +159,20 @@ impl<K: Kind> Coordinators<K> {
         leader_partition.ok_or(ErrorCode::NotCoordinator)?;
         drop(image);
         self.ensure_started(partition);
-        let calls = self.ready(partition).await?;
-        into_response::<K, Q>(send_request(&calls, request.into_request()).await)
+        self.call_when_ready(partition, request).await
+    }
+
+    async fn call_when_ready<Q: TypedRequest<K>>(
+        &self,
+        partition: PartitionIndex,
+        request: Q,
+    ) -> Result<Q::Response, ErrorCode> {
+        let reserve = || async move {
+            self.ready(partition).await?.reserve_owned().await.map_err(|_| ErrorCode::NotCoordinator)
+        };
+        let (slot, request) = (order::acquire(reserve).await?, request.into_request());
+        let reply = mailbox::call_reserved(slot, |reply_sender| Call { request, reply_sender }).await;
+        Q::from_reply(reply.ok_or(ErrorCode::NotCoordinator)??).ok_or(ErrorCode::UnknownServerError)
     }
 
     /// Sends a request to every coordinator on this broker.
@@ -168,10 +181,8 @@ impl<K: Kind> Coordinators<K> {
         request: &Q,
     ) -> Vec<Result<Q::Response, ErrorCode>> {
         let partitions: Vec<_> = self.table().keys().copied().collect();
-        let pending = partitions.into_iter().map(|partition| async move {
-            let calls = self.ready(partition).await?;
-            into_response::<K, Q>(send_request(&calls, request.clone().into_request()).await)
-        });
+        let pending =
+            partitions.into_iter().map(|partition| self.call_when_ready(partition, request.clone()));
         futures::future::join_all(pending).await
     }
 
@@ -201,7 +212,13 @@ impl<K: Kind> Coordinators<K> {
                 changes.changed().await.map_err(|_| ErrorCode::NotCoordinator)?;
             }
         };
-        tokio::time::timeout(LOAD_WAIT_TIMEOUT, serving)
+        // Pipelined requests wait one after the other, so a timeout for each of them would add up.
+        let loading_for = self
+            .table()
+            .get(&partition)
+            .filter(|handle| !*handle.ready.borrow())
+            .map(|handle| handle.started.elapsed());
+        tokio::time::timeout(LOAD_WAIT_TIMEOUT.saturating_sub(loading_for.unwrap_or_default()), serving)
             .await
             .unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))
     }
@@ -364,17 +381,11 @@ async fn remove_state<K: Kind>(calls: mpsc::Sender<Call<K>>, pending: DeletedTop
     }
 }
 
-fn into_response<K: Kind, Q: TypedRequest<K>>(
-    reply: Result<K::Reply, ErrorCode>,
-) -> Result<Q::Response, ErrorCode> {
-    Q::from_reply(reply?).ok_or(ErrorCode::UnknownServerError)
-}
-
 async fn send_request<K: Kind>(
     calls: &mpsc::Sender<Call<K>>,
     request: K::Request,
 ) -> Result<K::Reply, ErrorCode> {
-    let reply = crate::runtime::mailbox::call(calls, |reply_sender| Call { request, reply_sender }).await;
+    let reply = mailbox::call(calls, |reply_sender| Call { request, reply_sender }).await;
     reply.unwrap_or(Err(ErrorCode::NotCoordinator))
 }
 

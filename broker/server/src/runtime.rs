@@ -2,4 +2,5 @@
 
 pub(crate) mod mailbox;
 pub(crate) mod net;
+pub(crate) mod order;
 pub(crate) mod task;

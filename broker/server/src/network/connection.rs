@@ -38,6 +38,7 @@ use crate::request::memory::{RequestPermit, ResponseMemory, ResponsePermit};
 use crate::request::session::AuthState;
 use crate::request::{Close, Origin, Pipeline};
 use crate::runtime::net::{Stream, TcpStream};
+use crate::runtime::order::RequestOrder;
 
 mod authentication;
 mod handshake;
@@ -163,6 +164,7 @@ async fn serve_open(
         read_at: Instant::now(),
         is_gated: false,
         pipeline: Pipeline::default(),
+        order: RequestOrder::default(),
     };
     let meter = connection.origin.meter.clone();
     let end = {
@@ -196,6 +198,7 @@ struct Connection<'a> {
     /// True if no request may start because the broker's response memory is full.
     is_gated: bool,
     pipeline: Pipeline,
+    order: RequestOrder,
 }
 
 /// The next event that the connection handles.
@@ -268,6 +271,7 @@ impl Connection<'_> {
             && self.in_flight.len() < REQUESTS_IN_FLIGHT_MAX
             && response_bytes < RESPONSE_BYTES_MAX
             && !self.pipeline.is_blocked()
+            && (self.in_flight.is_empty() || !self.order.is_blocked())
             && self.origin.meter.muted_until().is_none()
     }
 
@@ -399,8 +403,7 @@ impl Connection<'_> {
             true => dispatch::raw_sasl_token(&self.broker, &self.origin, position, request.body),
             false => dispatch::dispatch(&self.broker, &self.origin, position, request)?,
         };
-        // Tokio's cooperative budget could end the first poll before the work that must happen in request order.
-        let done = match futures::poll!(tokio::task::unconstrained(&mut response)) {
+        let done = match self.order.start(&mut response).await {
             std::task::Poll::Ready(result) => Some(outgoing(result, &self.broker.response_memory)),
             std::task::Poll::Pending => None,
         };
