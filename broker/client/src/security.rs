@@ -14,23 +14,30 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 mod access_tokens;
+mod asn1;
 pub mod bearer;
 mod certificate;
 pub mod http;
 pub mod jaas;
 mod jks;
 pub mod jwt;
+mod key_selector;
 mod login;
+mod p12;
+mod pbe;
 mod pem;
 pub mod scram;
 mod settings;
+mod signature;
 mod stores;
+mod tls_error;
 mod verify;
 
 pub use certificate::Certificate;
 pub use login::{Login, Mechanism};
 pub use settings::{Lookup, TlsSettings};
 pub use stores::{Identity, Purpose, files};
+pub use tls_error::explain_tls_error;
 pub use verify::Trust;
 
 /// Invalid keys, certificates or SASL settings. The message names the config key and the problem.
@@ -142,7 +149,7 @@ impl Tls {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let config = self.0.read().unwrap_or_else(PoisonError::into_inner).clone();
-        TlsConnector::from(config).connect(server_name(address), stream).await
+        TlsConnector::from(config).connect(server_name(address), stream).await.map_err(explain_tls_error)
     }
 }
 

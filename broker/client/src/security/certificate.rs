@@ -8,6 +8,8 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
+use super::asn1;
+
 /// Attributes that have a keyword in RFC 2253. Other attributes are formatted as an OID and a hexadecimal value.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
@@ -52,8 +54,44 @@ impl Certificate {
     }
 }
 
+/// A distinguished name in a form for comparisons: the attributes of each of its parts.
+pub(super) type CanonicalName = Vec<Vec<CanonicalAttribute>>;
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum CanonicalAttribute {
+    Text { oid: Vec<u8>, words: Vec<String> },
+    Binary { oid: Vec<u8>, der: Vec<u8> },
+}
+
+/// Parses exactly one DER certificate.
+pub(super) fn decode(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (rest, certificate) = X509Certificate::from_der(der).ok()?;
+    rest.is_empty().then_some(certificate)
+}
+
+/// Names are equal regardless of string type, case and repeated spaces (RFC 5280 section 7.1).
+pub(super) fn canonical(name: &X509Name<'_>) -> CanonicalName {
+    let convert = |attribute: &AttributeTypeAndValue<'_>| {
+        let (oid, value) = (attribute.attr_type().as_bytes().to_vec(), attribute.attr_value());
+        match asn1::text(value) {
+            Some(text) => CanonicalAttribute::Text {
+                oid,
+                words: text.split_whitespace().map(str::to_lowercase).collect(),
+            },
+            None => CanonicalAttribute::Binary { oid, der: encoded(value.tag().0, value.data) },
+        }
+    };
+    let mut parts: CanonicalName = name.iter().map(|part| part.iter().map(convert).collect()).collect();
+    parts.iter_mut().for_each(|part| part.sort());
+    parts
+}
+
+pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    canonical(certificate.subject()) == canonical(certificate.issuer())
+}
+
 /// Formats a name like Java's `X500Principal.getName()`: last attribute first, without spaces between attributes.
-fn distinguished_name(name: &X509Name<'_>) -> String {
+pub(super) fn distinguished_name(name: &X509Name<'_>) -> String {
     let mut parts: Vec<String> =
         name.iter().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect();
     parts.reverse();
@@ -63,8 +101,8 @@ fn distinguished_name(name: &X509Name<'_>) -> String {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let number = attribute.attr_type().to_id_string();
     let word = KEYWORDS.iter().find(|(known, _)| *known == number).map(|(_, word)| *word);
-    match (word, attribute.as_str()) {
-        (Some(word), Ok(value)) => format!("{word}={}", escaped(value)),
+    match (word, asn1::text(attribute.attr_value())) {
+        (Some(word), Some(value)) => format!("{word}={}", escaped(&value)),
         _ => {
             let value = attribute.attr_value();
             // Like Java, print the whole DER encoding of the value, including its tag and length.
@@ -78,17 +116,17 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 }
 
 fn escaped(value: &str) -> String {
-    // Only leading and trailing spaces are escaped.
-    let first = value.len() - value.trim_start_matches(' ').len();
-    let end = value.trim_end_matches(' ').len();
+    // Only leading and trailing spaces and carriage returns are escaped.
+    let first = value.len() - value.trim_start_matches([' ', '\r']).len();
+    let end = value.trim_end_matches([' ', '\r']).len();
     let mut text = String::with_capacity(value.len());
     for (at, letter) in value.char_indices() {
-        if SPECIAL.contains(letter) || letter == ' ' && (at < first || at >= end) {
+        if SPECIAL.contains(letter) || at < first || at >= end {
             text.push('\\');
         }
         text.push(letter);
     }
-    text
+    text.replace('\0', r"\00")
 }
 
 /// Encodes a value in DER.

@@ -1,67 +1,44 @@
 //! Reads PEM from files and config values. Config values are often on one line, with spaces instead of line breaks.
+//!
+//! Like Kafka's `PemParser`, this accepts any number of dashes, header lines, and words before the type in a label.
 
-use pkcs8::EncryptedPrivateKeyInfoRef;
-use rustls::pki_types::pem::{PemObject, SectionKind};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use rustls::pki_types::CertificateDer;
 
-use super::stores::{Contents, Identity, Source, StoreError};
+use super::stores::{Contents, KeyEntry, Purpose, Source, StoreError};
 
-const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
-/// The line length that PEM requires.
-const LINE_LENGTH: usize = 64;
+pub(super) const BEGIN: &str = "-BEGIN";
 
-pub(super) fn read(source: &Source) -> Result<Contents, StoreError> {
+pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Contents, StoreError> {
     let text = String::from_utf8_lossy(&source.bytes);
-    let (mut key, mut certificates) = (None, Vec::new());
-    for section in sections(&text) {
-        let (label, lines) = section?;
-        let framed = format!("-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n");
-        let unreadable = |error| StoreError::PemSection { label: label.to_owned(), error };
+    let (mut key, mut trusted) = (None, Vec::new());
+    for section in text.split(BEGIN).skip(1) {
+        let (label, rest) = section.split_once('-').ok_or(StoreError::PemBegin)?;
+        let label = label.split_whitespace().collect::<Vec<_>>().join(" ");
         if label.ends_with("CERTIFICATE") {
-            let (_, der) = <(SectionKind, Vec<u8>)>::from_pem_slice(framed.as_bytes()).map_err(unreadable)?;
-            certificates.push(CertificateDer::from(der));
-        } else if label == ENCRYPTED && key.is_none() {
-            key = Some(decrypted(&framed, source.key_password.as_deref())?);
-        } else if label.ends_with("PRIVATE KEY") && key.is_none() {
-            key = Some(PrivateKeyDer::from_pem_slice(framed.as_bytes()).map_err(unreadable)?);
+            let der = decode(label, rest)?;
+            // OpenSSL appends its own settings to a TRUSTED CERTIFICATE.
+            let appended = x509_parser::parse_x509_certificate(&der).map_or(0, |(rest, _)| rest.len());
+            trusted.push(CertificateDer::from(der[..der.len() - appended].to_vec()));
+        } else if label.ends_with("PRIVATE KEY") && purpose == Purpose::Keys && key.is_none() {
+            key = Some(decode(label, rest)?);
         }
     }
-    if key.is_none() && certificates.is_empty() {
-        return Err(StoreError::UnknownFormat);
+    if key.is_none() && trusted.is_empty() {
+        return Err(if text.contains("BEGIN PKCS7") { StoreError::Pkcs7 } else { StoreError::UnknownFormat });
     }
-    let trusted = certificates.clone();
-    let identity = key.filter(|_| !certificates.is_empty()).map(|key| Identity { chain: certificates, key });
-    Ok(Contents { identity, trusted })
+    let key = key.map(|der| KeyEntry { alias: String::new(), der, chain: trusted.clone() });
+    Ok(Contents { keys: key.into_iter().collect(), trusted })
 }
 
-fn decrypted(framed: &str, password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
-    let password = password.ok_or(StoreError::NoKeyPassword)?;
-    let (_, der) = pkcs8::SecretDocument::from_pem(framed).map_err(StoreError::EncryptedKeyPem)?;
-    let encrypted = EncryptedPrivateKeyInfoRef::try_from(der.as_bytes());
-    let encrypted = encrypted.map_err(StoreError::EncryptedKeyInfo)?;
-    let plain = encrypted.decrypt(password).map_err(StoreError::Decrypt)?;
-    Ok(PrivatePkcs8KeyDer::from(plain.as_bytes().to_vec()).into())
-}
-
-/// Yields the label and contents of each PEM section. The contents are rewrapped to the required line length.
-fn sections(text: &str) -> impl Iterator<Item = Result<(&str, String), StoreError>> {
-    let mut rest = text;
-    std::iter::from_fn(move || {
-        let (_, begun) = rest.split_once("-----BEGIN ")?;
-        let Some((label, contents)) = begun.split_once("-----") else {
-            rest = "";
-            return Some(Err(StoreError::PemBegin));
-        };
-        let Some((contents, after)) = contents.split_once(&format!("-----END {label}-----")) else {
-            rest = "";
-            return Some(Err(StoreError::PemEnd { label: label.to_owned() }));
-        };
-        rest = after;
-        if contents.contains("Proc-Type:") {
-            return Some(Err(StoreError::LegacyEncryption { label: label.to_owned() }));
-        }
-        let letters: Vec<char> = contents.chars().filter(|letter| !letter.is_whitespace()).collect();
-        let lines: Vec<String> = letters.chunks(LINE_LENGTH).map(|line| line.iter().collect()).collect();
-        Some(Ok((label, lines.join("\n"))))
-    })
+/// Decodes the text that follows the label of a section.
+fn decode(label: String, text: &str) -> Result<Vec<u8>, StoreError> {
+    let Some((body, _)) = text.split_once("-END") else { return Err(StoreError::PemEnd { label }) };
+    if body.contains("DEK-Info:") {
+        return Err(StoreError::LegacyEncryption { label });
+    }
+    let lines = body.trim_matches('-').split(['\r', '\n']).filter(|line| !line.contains(':'));
+    let letters: String = lines.flat_map(str::split_whitespace).collect();
+    STANDARD_NO_PAD.decode(letters.trim_end_matches('=')).map_err(|_| StoreError::PemSection { label })
 }

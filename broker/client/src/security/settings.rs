@@ -7,10 +7,12 @@ use std::sync::Arc;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ResolvesServerCert;
 use rustls::{ClientConfig, SupportedProtocolVersion, version};
 
-use super::stores::{self, Contents, Purpose, Source};
-use super::{Identity, SecurityError, Trust};
+use super::key_selector::{self, KeySelector};
+use super::stores::{self, Purpose, Source, StoreError};
+use super::{Identity, SecurityError, Trust, tls_error};
 
 /// Looks up the value of a config key. Returns `None` if it is not set.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -27,6 +29,10 @@ pub struct TlsSettings {
     /// Names of the enabled TLS versions and cipher suites. An empty list enables all.
     protocols: Vec<String>,
     suites: Vec<String>,
+    /// The other entries of the key store, for peers that do not accept `identity`.
+    alternatives: Vec<Identity>,
+    /// The config key and the file of the key store, for error messages.
+    key_store: String,
 }
 
 impl TlsSettings {
@@ -40,9 +46,13 @@ impl TlsSettings {
             text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
         };
         let checked = key("ssl.endpoint.identification.algorithm");
+        let keys = key_store(key)?;
+        let mut identities = load(keys.as_ref(), Source::identities)?.into_iter().flatten();
         let settings = Self {
-            identity: key_store(key)?,
-            trusted: trust_store(key)?,
+            identity: identities.next(),
+            alternatives: identities.collect(),
+            key_store: keys.map_or_else(|| "ssl.keystore".to_owned(), |source| source.name),
+            trusted: load(trust_store(key)?.as_ref(), Source::trusted)?,
             checks_names: checked.is_none_or(|algorithm| !algorithm.trim().is_empty()),
             protocols: list("ssl.enabled.protocols"),
             suites: list("ssl.cipher.suites"),
@@ -106,7 +116,15 @@ impl TlsSettings {
             let reason = "is not set, and the system has no CA certificates";
             return Err(SecurityError(format!("ssl.truststore.location {reason}")));
         }
-        Trust::new(&trusted, self.provider()?)
+        Trust::new(&trusted)
+    }
+
+    /// Returns the certificates and keys that a listener presents.
+    ///
+    /// # Errors
+    /// Fails if a key is not supported, or does not belong to its certificate.
+    pub fn server_certificates(&self) -> Result<Arc<dyn ResolvesServerCert>, SecurityError> {
+        Ok(Arc::new(self.key_selector()?))
     }
 
     /// Checks that nodes with these settings would trust each other.
@@ -119,44 +137,57 @@ impl TlsSettings {
         let trust = self.trust()?.checking_names(false);
         let checked =
             trust.verify_server_cert(own, intermediates, &super::server_name(""), &[], UnixTime::now());
-        let untrusted = |error| {
-            let reason = format!("other nodes would not trust this node's certificate: {error}");
-            SecurityError(format!("ssl.truststore.location: {reason}"))
+        let untrusted = |error: rustls::Error| {
+            let cause = tls_error::describe(&error);
+            config_error(
+                &self.key_store,
+                &format!("other nodes would not trust this node's certificate: {cause}"),
+            )
         };
         checked.map(drop).map_err(untrusted)
     }
 
     pub(super) fn client(&self) -> Result<ClientConfig, SecurityError> {
-        self.client_with(self.trust()?.checking_names(self.checks_names), self.identity.as_ref())
+        self.client_with(self.trust()?.checking_names(self.checks_names), true)
     }
 
     pub(super) fn client_for_self(&self) -> Result<ClientConfig, SecurityError> {
-        let own = self.identity.iter().flat_map(|identity| identity.chain.first().cloned());
-        let own: Vec<_> = own.collect();
-        self.client_with(Trust::new(&own, self.provider()?)?.checking_names(false), self.identity.as_ref())
+        self.client_with(Trust::new(&self.own_certificates())?.checking_names(false), true)
     }
 
     pub(super) fn client_for_peers(&self, shows_certificate: bool) -> Result<ClientConfig, SecurityError> {
         let mut trusted =
             self.trusted.clone().unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
-        trusted.extend(self.identity.iter().flat_map(|identity| identity.chain.first().cloned()));
-        let trust = Trust::new(&trusted, self.provider()?)?.checking_names(self.checks_names);
-        self.client_with(trust, self.identity.as_ref().filter(|_| shows_certificate))
+        trusted.extend(self.own_certificates());
+        self.client_with(Trust::new(&trusted)?.checking_names(self.checks_names), shows_certificate)
     }
 
-    fn client_with(&self, trust: Trust, identity: Option<&Identity>) -> Result<ClientConfig, SecurityError> {
+    fn identities(&self) -> impl Iterator<Item = &Identity> {
+        self.identity.iter().flat_map(|first| std::iter::once(first).chain(&self.alternatives))
+    }
+
+    fn own_certificates(&self) -> Vec<CertificateDer<'static>> {
+        self.identities().filter_map(|identity| identity.chain.first().cloned()).collect()
+    }
+
+    fn key_selector(&self) -> Result<KeySelector, SecurityError> {
+        let keys: Result<Vec<_>, SecurityError> = self.identities().map(key_selector::load).collect();
+        let (versions, mut suites) = (self.versions()?, self.provider()?.cipher_suites.clone());
+        suites.retain(|suite| versions.contains(&suite.version()));
+        Ok(KeySelector { keys: keys.map_err(|error| config_error(&self.key_store, &error.0))?, suites })
+    }
+
+    fn client_with(&self, trust: Trust, shows_certificate: bool) -> Result<ClientConfig, SecurityError> {
         let failed = |error: rustls::Error| SecurityError(format!("TLS: {error}"));
         let builder = ClientConfig::builder_with_provider(self.provider()?)
             .with_protocol_versions(&self.versions()?)
             .map_err(failed)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(trust));
-        match identity {
-            Some(identity) => builder
-                .with_client_auth_cert(identity.chain.clone(), identity.key.clone_key())
-                .map_err(|error| SecurityError(format!("ssl.keystore: {error}"))),
-            None => Ok(builder.with_no_client_auth()),
+        if !shows_certificate {
+            return Ok(builder.with_no_client_auth());
         }
+        Ok(builder.with_client_cert_resolver(Arc::new(self.key_selector()?)))
     }
 }
 
@@ -184,52 +215,44 @@ const TRUST_STORE: StoreKeys = StoreKeys {
     purpose: Purpose::Trust,
 };
 
-fn key_store(key: Lookup<'_>) -> Result<Option<Identity>, SecurityError> {
+/// Reads a store if it is configured, and names it in an error.
+fn load<T>(
+    source: Option<&Source>,
+    read: fn(&Source) -> Result<T, StoreError>,
+) -> Result<Option<T>, SecurityError> {
+    source
+        .map(|source| read(source).map_err(|error| config_error(&source.name, &error.to_string())))
+        .transpose()
+}
+
+fn key_store(key: Lookup<'_>) -> Result<Option<Source>, SecurityError> {
     let own = |name: &str| key(name).filter(|value| !value.trim().is_empty());
     let key_password = own("ssl.key.password");
-    let contents = match (own("ssl.keystore.key"), own("ssl.keystore.certificate.chain")) {
-        (None, None) => read_store_file(&KEY_STORE, key, key_password)?,
+    match (own("ssl.keystore.key"), own("ssl.keystore.certificate.chain")) {
+        (None, None) => read_store_file(&KEY_STORE, key, key_password),
         (Some(_), None) => {
             let reason = "SSL private key is specified, but certificate chain is not specified";
-            return invalid("ssl.keystore.certificate.chain", reason);
+            invalid("ssl.keystore.certificate.chain", reason)
         }
         (None, Some(_)) => {
             let reason = "SSL certificate chain is specified, but private key is not specified";
-            return invalid("ssl.keystore.key", reason);
+            invalid("ssl.keystore.key", reason)
         }
         (Some(private), Some(chain)) => {
             check_inline(&KEY_STORE, key)?;
-            let text = format!("{private}\n{chain}").into_bytes();
-            let source = Source { bytes: text, password: None, key_password };
-            Some(
-                stores::read(&source)
-                    .map_err(|error| config_error("ssl.keystore.key", &error.to_string()))?,
-            )
+            let bytes = format!("{private}\n{chain}").into_bytes();
+            Ok(Some(Source { name: "ssl.keystore.key".to_owned(), bytes, password: None, key_password }))
         }
-    };
-    let Some(contents) = contents else { return Ok(None) };
-    match contents.identity {
-        Some(identity) => Ok(Some(identity)),
-        None => invalid(KEY_STORE.location, "the store holds no private key with a certificate"),
     }
 }
 
-fn trust_store(key: Lookup<'_>) -> Result<Option<Vec<CertificateDer<'static>>>, SecurityError> {
+fn trust_store(key: Lookup<'_>) -> Result<Option<Source>, SecurityError> {
     let name = "ssl.truststore.certificates";
-    let contents = match key(name).filter(|value| !value.trim().is_empty()) {
-        Some(text) => {
-            check_inline(&TRUST_STORE, key)?;
-            let source = Source { bytes: text.into_bytes(), password: None, key_password: None };
-            Some(stores::read(&source).map_err(|error| config_error(name, &error.to_string()))?)
-        }
-        None => read_store_file(&TRUST_STORE, key, None)?,
+    let Some(text) = key(name).filter(|value| !value.trim().is_empty()) else {
+        return read_store_file(&TRUST_STORE, key, None);
     };
-    match contents {
-        Some(contents) if contents.trusted.is_empty() => {
-            invalid(TRUST_STORE.location, "the store holds no certificate")
-        }
-        contents => Ok(contents.map(|contents| contents.trusted)),
-    }
+    check_inline(&TRUST_STORE, key)?;
+    Ok(Some(Source { name: name.to_owned(), bytes: text.into_bytes(), password: None, key_password: None }))
 }
 
 /// Checks a store whose contents are given directly in a config value. Such a store is PEM, so it must have no location and no
@@ -248,7 +271,7 @@ fn read_store_file(
     keys: &StoreKeys,
     key: Lookup<'_>,
     key_password: Option<String>,
-) -> Result<Option<Contents>, SecurityError> {
+) -> Result<Option<Source>, SecurityError> {
     let (location, password) = (key(keys.location), key(keys.password));
     let Some(path) = location.filter(|path| !path.trim().is_empty()) else {
         let reason = format!("SSL {} is not specified, but its password is specified", keys.label);
@@ -263,10 +286,7 @@ fn read_store_file(
     if password.is_none() && keys.purpose == Purpose::Keys && !stores::is_pem(&bytes) {
         return invalid(keys.password, "SSL key store is specified, but key store password is not specified");
     }
-    let source = Source { bytes, password, key_password };
-    let contents =
-        stores::read(&source).map_err(|error| config_error(keys.location, &format!("{path}: {error}")))?;
-    Ok(Some(contents))
+    Ok(Some(Source { name: format!("{}: {path}", keys.location), bytes, password, key_password }))
 }
 
 fn invalid<T>(key: &str, reason: &str) -> Result<T, SecurityError> {
@@ -276,3 +296,6 @@ fn invalid<T>(key: &str, reason: &str) -> Result<T, SecurityError> {
 fn config_error(key: &str, reason: &str) -> SecurityError {
     SecurityError(format!("{key}: {reason}"))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! Reads key stores and trust stores. As in Java, the first bytes identify the format: JKS, PKCS12 or PEM.
+//! Reads key stores and trust stores. As in Java, the first bytes identify the format: JKS, JCEKS, PKCS12 or PEM.
 //!
 //! When a store is used as a trust store, its CA certificates and the leaf certificate of each private key are trusted. OpenSSL
 //! does not mark trusted certificates in a PKCS12 store, so all certificates of such a store are treated as trusted.
@@ -9,10 +9,11 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use p12_keystore::Pkcs12Archive;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::asn1_rs::Tag;
 
-use super::{jks, pem};
+use super::pbe::{self, ITERATIONS_MAX, SCRYPT_COST_MAX};
+use super::{SecurityError, asn1, certificate, jks, key_selector, p12, pem};
 
 /// Maximum size of a store. Real stores are a few kilobytes.
 const BYTES_MAX: u64 = 16 << 20;
@@ -28,34 +29,52 @@ pub(super) enum StoreError {
     FileInDirectory { name: String, error: io::Error },
     #[error("the store has {size} bytes, more than the limit of {BYTES_MAX}")]
     TooLarge { size: u64 },
-    #[error("not a PKCS12 store, or its password is wrong: {0}")]
-    Pkcs12(p12_keystore::error::Error),
-    #[error("the JKS store is truncated")]
-    JksTruncated,
-    #[error("the password of the JKS store is wrong, or the file is damaged")]
-    JksDigest,
+    #[error("the data is truncated or damaged")]
+    Damaged,
+    #[error("the password of the store is wrong, or the file is damaged")]
+    Password,
+    #[error("the certificates are encrypted, and ssl.truststore.password is not set")]
+    NoPassword,
     #[error("ssl.key.password does not decrypt the private key")]
-    JksKeyPassword,
-    #[error("the JKS store has an entry of the unknown type {0}")]
-    JksEntryType(u32),
+    KeyPassword,
+    #[error(
+        "the algorithm {0} is not supported: convert a key with `openssl pkcs8 -topk8 -v2 aes256 -in FILE -out new.pem`, \
+         or a store with `openssl pkcs12 -legacy -in FILE -out new.pem`"
+    )]
+    Algorithm(String),
+    #[error("the iteration count for the password is not between 1 and {ITERATIONS_MAX}")]
+    Iterations,
+    #[error("the product of the scrypt parameters is not between 1 and {SCRYPT_COST_MAX}")]
+    ScryptCost,
+    #[error(
+        "the file is in DER format but is not a PKCS12 store: convert a certificate with \
+         `openssl x509 -inform DER -in FILE -out new.pem`, or a key with `openssl pkey -inform DER -in FILE -out new.pem`"
+    )]
+    Der,
+    #[error(
+        "PKCS #7 is not a store format: convert it with `openssl pkcs7 -print_certs -in FILE -out new.pem`"
+    )]
+    Pkcs7,
     #[error("the data is neither a JKS nor a PKCS12 store, and contains no certificate in PEM")]
     UnknownFormat,
     #[error("a PEM BEGIN line is not terminated")]
     PemBegin,
     #[error("invalid PEM: the end of {label} is missing")]
     PemEnd { label: String },
-    #[error("{label} cannot be read: {error}")]
-    PemSection { label: String, error: rustls::pki_types::pem::Error },
-    #[error("{label} is encrypted in a way that is no longer safe: convert it with openssl pkcs8 -topk8")]
+    #[error("{label} cannot be read: it is not valid Base64")]
+    PemSection { label: String },
+    #[error(
+        "{label} has OpenSSL's traditional encryption: convert it with `openssl pkcs8 -topk8 -in FILE -out new.pem`"
+    )]
     LegacyEncryption { label: String },
-    #[error("the private key is encrypted, and ssl.key.password is not set")]
+    #[error("the private key has a password of its own, and ssl.key.password is not set")]
     NoKeyPassword,
-    #[error("ENCRYPTED PRIVATE KEY: {0}")]
-    EncryptedKeyPem(pkcs8::der::Error),
-    #[error("ENCRYPTED PRIVATE KEY: {0}")]
-    EncryptedKeyInfo(pkcs8::Error),
-    #[error("the private key cannot be decrypted with ssl.key.password: {0}")]
-    Decrypt(pkcs8::Error),
+    #[error("the store holds no private key with a certificate")]
+    NoKey,
+    #[error("the store holds no certificate that is valid X.509")]
+    NoCertificate,
+    #[error(transparent)]
+    UnusableKey(SecurityError),
 }
 
 /// A certificate with its private key.
@@ -68,15 +87,23 @@ pub struct Identity {
 }
 
 /// The parsed contents of a store.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Contents {
-    /// The first private key that has a certificate.
-    pub(super) identity: Option<Identity>,
+    pub(super) keys: Vec<KeyEntry>,
     pub(super) trusted: Vec<CertificateDer<'static>>,
+}
+
+/// A private key as it is stored. It may be encrypted.
+pub(super) struct KeyEntry {
+    pub(super) alias: String,
+    pub(super) der: Vec<u8>,
+    pub(super) chain: Vec<CertificateDer<'static>>,
 }
 
 /// The raw bytes of a store and its passwords.
 pub(super) struct Source {
+    /// The config key and the file, for error messages.
+    pub(super) name: String,
     pub(super) bytes: Vec<u8>,
     pub(super) password: Option<String>,
     /// The password of the private key, if it differs from the store password.
@@ -141,41 +168,83 @@ pub(super) fn read_files(location: &str, purpose: Purpose) -> Result<Vec<u8>, St
 }
 
 pub(super) fn is_pem(bytes: &[u8]) -> bool {
-    !bytes.starts_with(&jks::MAGIC) && bytes.first() != Some(&0x30)
+    // The first byte of PKCS12 is also the digit 0, with which a comment in PEM can start.
+    let has_section = || str::from_utf8(bytes).is_ok_and(|text| text.contains(pem::BEGIN));
+    !is_jks(bytes) && (bytes.first() != Some(&0x30) || has_section())
 }
 
-pub(super) fn read(source: &Source) -> Result<Contents, StoreError> {
-    if source.bytes.starts_with(&jks::MAGIC) {
-        jks::read(source)
-    } else if source.bytes.first() == Some(&0x30) {
-        pkcs12(source)
-    } else {
-        pem::read(source)
+fn is_jks(bytes: &[u8]) -> bool {
+    jks::MAGICS.iter().any(|magic| bytes.starts_with(magic))
+}
+
+impl Source {
+    /// Returns the trusted certificates. Private keys are not decrypted.
+    pub(super) fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+        let trusted = self.contents(Purpose::Trust)?.trusted;
+        let is_usable = trusted.iter().any(|der| certificate::decode(der).is_some());
+        is_usable.then_some(trusted).ok_or(StoreError::NoCertificate)
     }
-}
 
-fn pkcs12(source: &Source) -> Result<Contents, StoreError> {
-    let password = source.password.as_deref().unwrap_or_default();
-    let archive = Pkcs12Archive::from_pkcs12(&source.bytes, password).map_err(StoreError::Pkcs12)?;
-    let der = |certificate: &p12_keystore::Certificate| CertificateDer::from(certificate.as_der().to_vec());
-    let identity = archive.keys.iter().find_map(|key| {
-        let id = key.local_key_id.as_ref().map(AsRef::<[u8]>::as_ref);
-        let is_own = |bag: &&p12_keystore::CertificateBag| id.is_some() && bag.local_key_id.as_deref() == id;
-        let own = archive.certs.iter().find(is_own).or(archive.certs.first().filter(|_| id.is_none()))?;
-        let mut chain = vec![&own.cert];
-        // Each CA is added at most once, so the loop terminates.
-        while let Some(last) = chain.last().filter(|last| last.subject() != last.issuer()) {
-            let issuer =
-                archive.certs.iter().map(|bag| &bag.cert).find(|cert| cert.subject() == last.issuer());
-            let Some(issuer) = issuer.filter(|issuer| !chain.contains(issuer)) else { break };
-            chain.push(issuer);
+    /// Returns the usable private keys in order of preference. If there is none, returns the error of the first key.
+    pub(super) fn identities(&self) -> Result<Vec<Identity>, StoreError> {
+        let mut entries = self.contents(Purpose::Keys)?.keys;
+        entries.retain(|entry| !entry.chain.is_empty());
+        let count = entries.len();
+        let (mut usable, mut failure) = (Vec::new(), None);
+        for entry in entries {
+            let loaded = self.private_key(&entry.der).and_then(|key| {
+                let identity = Identity { chain: entry.chain, key };
+                let key = key_selector::load(&identity).map_err(StoreError::UnusableKey)?;
+                Ok((
+                    (key_selector::type_order(&key), key_selector::alias_order(&entry.alias, count)),
+                    identity,
+                ))
+            });
+            match loaded {
+                Ok(loaded) => usable.push(loaded),
+                Err(error) => failure = failure.or(Some(error)),
+            }
         }
-        let key = PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into();
-        Some(Identity { chain: chain.into_iter().map(der).collect(), key })
-    });
-    let is_marked = archive.certs.iter().any(|bag| bag.trusted);
-    let is_trusted =
-        |bag: &&p12_keystore::CertificateBag| !is_marked || bag.trusted || bag.local_key_id.is_some();
-    let trusted = archive.certs.iter().filter(is_trusted).map(|bag| der(&bag.cert)).collect();
-    Ok(Contents { identity, trusted })
+        if usable.is_empty() {
+            return Err(failure.unwrap_or(StoreError::NoKey));
+        }
+        usable.sort_by_key(|(order, _)| *order);
+        Ok(usable.into_iter().map(|(_, identity)| identity).collect())
+    }
+
+    fn contents(&self, purpose: Purpose) -> Result<Contents, StoreError> {
+        if is_jks(&self.bytes) {
+            jks::read(self)
+        } else if is_pem(&self.bytes) {
+            pem::read(self, purpose)
+        } else {
+            p12::read(self)
+        }
+    }
+
+    fn private_key(&self, der: &[u8]) -> Result<PrivateKeyDer<'static>, StoreError> {
+        // A plain key starts with its version, and an encrypted key with its algorithm.
+        let is_encrypted =
+            matches!(asn1::sequence(der).as_deref(), Some([first, _]) if first.tag() == Tag::Sequence);
+        let plain = if is_encrypted { self.decrypt_key(der)? } else { der.to_vec() };
+        PrivateKeyDer::try_from(plain).map_err(|_| StoreError::Damaged)
+    }
+
+    fn decrypt_key(&self, der: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let fields = asn1::sequence(der);
+        let Some([algorithm, data]) = fields.as_deref() else { return Err(StoreError::Damaged) };
+        let (oid, _) = asn1::split_oid(algorithm.data).ok_or(StoreError::Damaged)?;
+        // keytool ignores `-keypass` for PKCS12, so such a key may have the store password although ssl.key.password is set.
+        let fallback = self.password.as_ref().filter(|_| self.key_password.is_none() || !is_jks(&self.bytes));
+        for password in self.key_password.iter().chain(fallback) {
+            let plain = match oid.as_str() {
+                jks::KEY_PROTECTOR => jks::decrypt_key(data.data, password),
+                _ => pbe::decrypt(algorithm, data, password)?,
+            };
+            if let Some(plain) = plain {
+                return Ok(plain);
+            }
+        }
+        Err(if self.key_password.is_some() { StoreError::KeyPassword } else { StoreError::NoKeyPassword })
+    }
 }

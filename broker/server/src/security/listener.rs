@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use arc_swap::ArcSwap;
 use milena_client::security::{self, Purpose, SecurityError, Tls, TlsSettings};
 use milena_core::config::Properties;
@@ -199,7 +199,6 @@ impl TlsConfig {
     }
 
     fn acceptor(&self) -> anyhow::Result<ServerConfig> {
-        let identity = self.tls.identity.as_ref().context("no certificate")?;
         let builder = ServerConfig::builder_with_provider(self.tls.provider()?)
             .with_protocol_versions(&self.tls.versions()?)?;
         let builder = match self.client_auth {
@@ -209,9 +208,7 @@ impl TlsConfig {
             }
             ClientAuth::Required => builder.with_client_cert_verifier(Arc::new(self.tls.trust()?)),
         };
-        let mut config = builder
-            .with_single_cert(identity.chain.clone(), identity.key.clone_key())
-            .context("ssl.keystore: the private key does not belong to the certificate")?;
+        let mut config = builder.with_cert_resolver(self.tls.server_certificates()?);
         config.session_storage = ServerSessionMemoryCache::new(SESSIONS_MAX);
         Ok(config)
     }
