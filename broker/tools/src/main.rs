@@ -8,6 +8,9 @@ use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
+#[macro_use]
+mod diagnostics;
+
 mod acls;
 mod broker_api_versions;
 mod client_options;
