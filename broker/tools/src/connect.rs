@@ -1,6 +1,7 @@
 //! Builds the connection to a cluster from the command-line options and the client properties file.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -152,6 +153,17 @@ fn addresses(bootstrap: &str) -> Result<Vec<String>, Failure> {
     let addresses: Option<Vec<String>> = bootstrap.split(',').map(|entry| address(entry.trim())).collect();
     let invalid = || format!("Invalid url in bootstrap.servers: {bootstrap}. Write HOST:PORT,HOST:PORT");
     addresses.ok_or_else(|| Failure::Usage(invalid()))
+}
+
+/// Returns whether all comma-separated `HOST` or `HOST:PORT` entries name this machine. It does not resolve names.
+pub(crate) fn is_local(entries: &str) -> bool {
+    let is_local_host = |host: &str| match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => ip.is_loopback() || ip.is_unspecified(),
+        Err(_) => host.is_empty() || host.eq_ignore_ascii_case("localhost"),
+    };
+    entries.split(',').map(str::trim).all(|entry| {
+        is_local_host(entry) || entry.rsplit_once(':').is_some_and(|(host, _)| is_local_host(host))
+    })
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use std::str::FromStr;
 
 use crate::failure::Failure;
 
+mod zookeeper;
+
 /// Whether an option takes a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Takes {
@@ -42,8 +44,6 @@ const DEPRECATED_NAMES: [(&str, &str); 10] = [
     ("property", "reader-property"),
     ("property", "formatter-property"),
 ];
-/// The bootstrap server to use if `--zookeeper` is passed without `--bootstrap-server`.
-const LOCAL: &str = "localhost:9092";
 
 /// The parsed options of a command line.
 #[derive(Debug, Default)]
@@ -73,9 +73,7 @@ impl Options {
             match name {
                 "help" => return Err(Failure::Usage(usage(about, specs))),
                 "zookeeper" if find(specs, name).is_none() => {
-                    let _ignored = value.or_else(|| arguments.next());
-                    eprintln!("--zookeeper has no effect: there is no ZooKeeper. Use --bootstrap-server");
-                    options.entries.push(("zookeeper", None));
+                    options.entries.push(("zookeeper", value.or_else(|| arguments.next())));
                     continue;
                 }
                 _ => {}
@@ -104,8 +102,8 @@ impl Options {
         if has_none {
             return Err(Failure::Usage(usage(about, specs)));
         }
-        if options.has("zookeeper") && !options.has("bootstrap-server") {
-            options.entries.push(("bootstrap-server", Some(LOCAL.to_owned())));
+        if options.has("zookeeper") {
+            zookeeper::replace(&mut options)?;
         }
         Ok(options)
     }
@@ -228,7 +226,10 @@ mod tests {
             (options.value("bootstrap-server"), options.value("command-config")),
             (Some("a:1"), Some("f"))
         );
-        assert_eq!(parse("--zookeeper z:2181 --list").unwrap().value("bootstrap-server"), Some(LOCAL));
+        assert_eq!(
+            parse("--zookeeper z:2181 --list").unwrap().value("bootstrap-server"),
+            Some(zookeeper::LOCAL)
+        );
         let both = parse("--zookeeper z:2181 --bootstrap-server a:1").unwrap();
         assert_eq!(both.value("bootstrap-server"), Some("a:1"));
     }

@@ -1,0 +1,76 @@
+//! The `--zookeeper` option of old scripts.
+//!
+//! Without a bootstrap option, a tool connects to the local broker. A ZooKeeper on another host may belong to another cluster, so
+//! a command that deletes is then rejected.
+
+use super::Options;
+use crate::connect::is_local;
+use crate::failure::Failure;
+
+/// The bootstrap server to use if `--zookeeper` is passed without a bootstrap option.
+pub(super) const LOCAL: &str = "localhost:9092";
+/// The options with which a tool deletes something. `kafka-delete-records` requires `offset-json-file`.
+const DELETING_OPTIONS: [&str; 6] =
+    ["delete", "delete-config", "delete-offsets", "expire", "offset-json-file", "remove"];
+/// The subcommands that delete a node or discard a transaction.
+const DELETING_COMMANDS: [&str; 4] =
+    ["abort", "forceTerminateTransaction", "remove-controller", "unregister"];
+
+/// Adds the bootstrap server that replaces `--zookeeper`, if the command needs one.
+pub(super) fn replace(options: &mut Options) -> Result<(), Failure> {
+    if options.has("bootstrap-server") || options.has("bootstrap-controller") {
+        eprintln!("--zookeeper has no effect: there is no ZooKeeper");
+        return Ok(());
+    }
+    let deletes = DELETING_OPTIONS.iter().any(|name| options.has(name))
+        || options.rest.first().is_some_and(|command| DELETING_COMMANDS.contains(&command.as_str()));
+    if deletes && let Some(remote) = options.values("zookeeper").find(|hosts| !is_local(without_path(hosts)))
+    {
+        return Err(Failure::Usage(format!(
+            "Nothing was deleted: --zookeeper {remote} names another host, but this command would run on {LOCAL}. \
+             Select the cluster with --bootstrap-server HOST:PORT"
+        )));
+    }
+    eprintln!("--zookeeper has no effect: there is no ZooKeeper. Use --bootstrap-server (now {LOCAL})");
+    options.entries.push(("bootstrap-server", Some(LOCAL.to_owned())));
+    Ok(())
+}
+
+/// Removes the path from `HOST:PORT,HOST:PORT/PATH`.
+fn without_path(hosts: &str) -> &str {
+    hosts.split_once('/').map_or(hosts, |(hosts, _)| hosts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::{CLUSTER, Takes};
+
+    fn server(line: &str) -> Option<String> {
+        let specs = [CLUSTER.as_slice(), &DELETING_OPTIONS.map(|name| (name, Takes::Nothing, ""))].concat();
+        let options = Options::parse(line.split(' ').map(ToOwned::to_owned).collect(), "", &specs).ok()?;
+        options.value("bootstrap-server").map(ToOwned::to_owned)
+    }
+
+    #[test]
+    fn deletion_needs_a_local_zookeeper_or_a_bootstrap_server() {
+        let options = DELETING_OPTIONS.map(|name| format!("--{name}"));
+        for action in options.iter().map(String::as_str).chain(DELETING_COMMANDS) {
+            for hosts in ["localhost", "LOCALHOST:2181/kafka", ":2181", "127.0.0.1:1,[::1]:2", "::1", "[::1]"]
+            {
+                assert_eq!(
+                    server(&format!("{action} --zookeeper {hosts}")).as_deref(),
+                    Some(LOCAL),
+                    "{hosts}"
+                );
+            }
+            for hosts in
+                ["z", "z:2181/localhost", "localhost:1,z:2", "localhost.example:1", "z --zookeeper :1"]
+            {
+                let line = format!("{action} --zookeeper={hosts}");
+                assert_eq!(server(&line), None, "{line}");
+                assert_eq!(server(&format!("{line} --bootstrap-server a:1")).as_deref(), Some("a:1"));
+            }
+        }
+    }
+}
