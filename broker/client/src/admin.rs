@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use milena_protocol::NodeId;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use crate::{ClientError, Connection, Options, Refused, address};
 
@@ -58,6 +59,8 @@ pub type PerItem<K, V> = BTreeMap<K, Result<V, Refused>>;
 const CHANGES_PER_REQUEST_MAX: usize = 1000;
 /// Time that brokers may spend on a change before they return `REQUEST_TIMED_OUT`.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A connection attempt that takes longer is reported while it continues.
+const SLOW_CONNECT_MS: u64 = 1500;
 
 /// An admin client for one cluster. It is cheap to create, because it connects only on the first call.
 #[derive(Debug)]
@@ -66,6 +69,7 @@ pub struct Admin {
     options: Options,
     /// Replaces the address of every broker. Tests use it to reach a cluster's pods.
     address_override: Option<String>,
+    report: Option<fn(&ClientError)>,
     current: Mutex<BootstrapConnection>,
     brokers: Mutex<BTreeMap<NodeId, Connection>>,
 }
@@ -85,6 +89,7 @@ impl Admin {
             bootstrap: std::sync::Mutex::new(bootstrap.into_iter().collect()),
             options,
             address_override: None,
+            report: None,
             current: Mutex::default(),
             brokers: Mutex::default(),
         }
@@ -94,6 +99,14 @@ impl Admin {
     #[must_use]
     pub fn with_address_override(mut self, address: Option<String>) -> Self {
         self.address_override = address;
+        self
+    }
+
+    /// Calls `report` for each connection attempt that is slow or fails with a retriable error. A program can then show the cause
+    /// while a producer or consumer is still retrying.
+    #[must_use]
+    pub fn with_failure_report(mut self, report: fn(&ClientError)) -> Self {
+        self.report = Some(report);
         self
     }
 
@@ -125,7 +138,7 @@ impl Admin {
         let bootstrap = self.bootstrap.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let indexes = (0..bootstrap.len()).map(|step| (first + step) % bootstrap.len());
         for at in indexes {
-            match Connection::dial(&bootstrap[at], self.options.clone()).await {
+            match self.connect_to(&bootstrap[at], None).await {
                 Ok(connection) => return Ok((at, connection)),
                 Err(error) => failure = error,
             }
@@ -143,7 +156,7 @@ impl Admin {
             Some(address) => address.clone(),
             None => self.address_of(node).await?,
         };
-        let connection = Connection::dial(&address, self.options.clone()).await?;
+        let connection = self.connect_to(&address, Some(node)).await?;
         brokers.insert(node, connection.clone());
         Ok(connection)
     }
@@ -152,7 +165,35 @@ impl Admin {
     pub async fn dial(&self, broker: &BrokerDescription) -> Result<Connection, ClientError> {
         let advertised = || address(&broker.host, broker.port);
         let address = self.address_override.clone().unwrap_or_else(advertised);
-        Connection::dial(&address, self.options.clone()).await
+        self.connect_to(&address, Some(broker.id)).await
+    }
+
+    /// Opens a connection and reports its failure. `advertiser` is `None` for a bootstrap address.
+    async fn connect_to(&self, address: &str, advertiser: Option<NodeId>) -> Result<Connection, ClientError> {
+        let mut attempt = Box::pin(Connection::dial(address, self.options.clone()));
+        let Some(report) = self.report else { return attempt.await };
+        let failed = |mut reason: String| {
+            if let Some(node) = advertiser {
+                reason = format!("{reason}; broker {node} advertises this address (advertised.listeners)");
+            }
+            let error = ClientError::Dial { address: address.to_owned(), reason };
+            report(&error);
+            error
+        };
+        let early = timeout(Duration::from_millis(SLOW_CONNECT_MS), &mut attempt).await;
+        let result = match early {
+            Ok(result) => result,
+            Err(_) => {
+                failed(format!(
+                    "no response within {SLOW_CONNECT_MS} ms; the host may be down or behind a firewall"
+                ));
+                attempt.await
+            }
+        };
+        match result {
+            Err(ClientError::Dial { reason, .. }) => Err(failed(reason)),
+            result => result.inspect(|connection| connection.report_missing_login(report)),
+        }
     }
 
     async fn address_of(&self, node: NodeId) -> Result<String, ClientError> {

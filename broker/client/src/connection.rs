@@ -8,7 +8,7 @@
 //! The connection also closes when its last handle is dropped. It never reconnects by itself: call [`Connection::dial`] again,
 //! which also repeats the DNS lookup.
 
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use crate::net::{self, TcpStream, spawn};
 use crate::{ClientError, Security};
 
+mod cause;
 mod negotiate;
 mod transport;
 
@@ -83,6 +84,10 @@ struct Inner {
     versions: OnceLock<Versions>,
     /// When the SASL session must be renewed. After that time no request is sent, and callers must open a new connection.
     expires: OnceLock<Instant>,
+    /// True for a connection without SASL, until the first response after the version negotiation.
+    may_need_login: AtomicBool,
+    /// Receives the error if the connection closes while `may_need_login` is true.
+    report: OnceLock<fn(&ClientError)>,
     end: Arc<CloseSignal>,
 }
 
@@ -126,9 +131,10 @@ impl Connection {
     }
 
     async fn open(address: &str, options: Options) -> Result<Self, ClientError> {
-        let failed =
-            |error: io::Error| ClientError::Dial { address: address.to_owned(), reason: error.to_string() };
-        let stream = connect(address, options.receive_buffer_bytes).await.map_err(failed)?;
+        let failed = |reason: String| ClientError::Dial { address: address.to_owned(), reason };
+        let stream = connect(address, options.receive_buffer_bytes)
+            .await
+            .map_err(|error| failed(cause::of_connect(&error)))?;
         let (calls, queue) = mpsc::channel(options.in_flight_max);
         let end = Arc::new(CloseSignal::default());
         let (bytes_max, ended) = (options.response_bytes_max, end.clone());
@@ -138,7 +144,11 @@ impl Connection {
                 spawn(transport::run(reader, writer, queue, bytes_max, ended))
             }
             Some(tls) => {
-                let (reader, writer) = tokio::io::split(tls.connect(address, stream).await.map_err(failed)?);
+                let stream = tls
+                    .connect(address, stream)
+                    .await
+                    .map_err(|error| failed(cause::of_handshake(&error)))?;
+                let (reader, writer) = tokio::io::split(stream);
                 spawn(transport::run(reader, writer, queue, bytes_max, ended))
             }
         };
@@ -150,19 +160,30 @@ impl Connection {
                 correlation_id: AtomicI32::new(0),
                 versions: OnceLock::new(),
                 expires: OnceLock::new(),
+                may_need_login: AtomicBool::new(false),
+                report: OnceLock::new(),
                 options,
                 end,
             }),
         };
-        let versions = negotiate::negotiate(&connection).await?;
+        let security = &connection.inner.options.security;
+        let versions = negotiate::negotiate(&connection)
+            .await
+            .map_err(|error| cause::of_negotiation(error, security.tls.is_some()))?;
+        connection.inner.may_need_login.store(security.login.is_none(), Ordering::Relaxed);
         // `set` cannot fail, because no other handle exists that could have set the versions.
         connection.inner.versions.set(versions).ok();
-        if let Some(login) = connection.inner.options.security.login.clone()
-            && let Some(lifetime) = login.run(&connection).await?
+        if let Some(login) = security.login.clone()
+            && let Some(lifetime) = login.run(&connection).await.map_err(cause::of_login)?
         {
             connection.inner.expires.set(Instant::now() + lifetime.mul_f64(SESSION_LIFETIME_FRACTION)).ok();
         }
         Ok(connection)
+    }
+
+    /// Calls `report` if the connection closes at its first request, which indicates a missing login.
+    pub(crate) fn report_missing_login(&self, report: fn(&ClientError)) {
+        self.inner.report.get_or_init(|| report);
     }
 
     /// Returns the `host:port` that was passed to `dial`.
@@ -241,9 +262,13 @@ impl Connection {
         request: &R,
     ) -> Result<Bytes, ClientError> {
         match timeout(max_wait, self.call(version, request)).await {
-            Ok(Some(frame)) => Ok(frame),
+            Ok(Some(frame)) => {
+                self.inner.may_need_login.store(false, Ordering::Relaxed);
+                Ok(frame)
+            }
             Ok(None) => Err(self.closed()),
             Err(_) => {
+                self.inner.may_need_login.store(false, Ordering::Relaxed);
                 self.inner.end.finish("a request timed out");
                 let timeout_ms = u64::try_from(max_wait.as_millis()).unwrap_or(u64::MAX);
                 Err(ClientError::Timeout { address: self.inner.address.clone(), timeout_ms })
@@ -279,7 +304,15 @@ impl Connection {
     fn closed(&self) -> ClientError {
         let unknown = if self.has_expired() { "the SASL session has expired" } else { "no reason given" };
         let reason = self.inner.end.reason.get().map_or(unknown, String::as_str).to_owned();
-        ClientError::Closed { address: self.inner.address.clone(), reason }
+        let address = self.inner.address.clone();
+        if !self.inner.may_need_login.load(Ordering::Relaxed) {
+            return ClientError::Closed { address, reason };
+        }
+        let error = ClientError::Closed { address, reason: format!("{reason}; {}", cause::MISSING_LOGIN) };
+        if let Some(report) = self.inner.report.get() {
+            report(&error);
+        }
+        error
     }
 }
 

@@ -13,6 +13,10 @@ use milena_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, Desc
 use crate::failure::Failure;
 use crate::options::Options;
 
+mod warnings;
+
+pub(crate) use warnings::warn;
+
 /// The environment variable with the path of the default client properties file. The operator sets it in broker pods.
 const CONFIG_PATH_VARIABLE: &str = "MILENA_CLIENT_CONFIG";
 
@@ -87,6 +91,16 @@ impl Cluster {
     }
 
     pub(crate) fn new(bootstrap: &str, properties: &Properties, client_id: &str) -> Result<Self, Failure> {
+        Self::for_report(bootstrap, properties, client_id, warn)
+    }
+
+    /// Creates a client that passes its failed connection attempts to `report`.
+    pub(crate) fn for_report(
+        bootstrap: &str,
+        properties: &Properties,
+        client_id: &str,
+        report: fn(&ClientError),
+    ) -> Result<Self, Failure> {
         let security = Security::read(&|key| properties.get(key).cloned());
         let security = security.map_err(|error| Failure::Failed(error.to_string()))?;
         let client_id = properties.get("client.id").map_or(client_id, String::as_str);
@@ -98,7 +112,7 @@ impl Cluster {
             ..milena_client::Options::default()
         };
         Ok(Self {
-            admin: Arc::new(Admin::new(addresses(bootstrap)?, options)),
+            admin: Arc::new(Admin::new(addresses(bootstrap)?, options).with_failure_report(report)),
             retry_timeout: duration(properties, "default.api.timeout.ms", 60_000)?,
             uses_controllers: false,
         })

@@ -111,6 +111,8 @@ fn main() -> ExitCode {
     };
     let mut out = BufWriter::new(io::stdout());
     let result = runtime.block_on(run(&name, arguments, &mut out));
+    // Do not wait for a blocked name lookup or read of standard input.
+    runtime.shutdown_background();
     let written = out.flush().map_err(Failure::from);
     match result.and(written) {
         // A closed pipe is not an error: the reader needs no more output.

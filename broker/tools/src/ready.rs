@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::connect::{Cluster, Properties, read};
+use milena_client::ClientError;
+
+use crate::connect::{Cluster, Properties, read, warn};
 use crate::failure::Failure;
 
 const CUB_USAGE: &str = "usage: cub kafka-ready -b HOST:PORT [-c FILE] BROKERS SECONDS";
@@ -29,6 +31,14 @@ pub(crate) async fn cub(arguments: &[String]) -> Result<(), Failure> {
     wait_for(bootstrap, &properties, *brokers, Duration::from_secs(u64::from(*seconds))).await
 }
 
+/// Warns about a failed connection, except for the causes that are normal while a broker starts.
+fn warn_unless_starting(error: &ClientError) {
+    let text = error.to_string();
+    if !text.contains("no broker listens") && !text.contains("no response") {
+        warn(error);
+    }
+}
+
 /// Waits until at least `brokers` brokers are unfenced.
 pub(crate) async fn wait_for(
     bootstrap: &str,
@@ -40,7 +50,8 @@ pub(crate) async fn wait_for(
     for name in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {
         properties.entry(name.to_owned()).or_insert_with(|| RESPONSE_TIMEOUT_MS.to_string());
     }
-    let cluster = Cluster::new(bootstrap, &properties, "ready")?.with_retry_timeout(timeout);
+    let report: fn(&ClientError) = if timeout.is_zero() { |_| {} } else { warn_unless_starting };
+    let cluster = Cluster::for_report(bootstrap, &properties, "ready", report)?.with_retry_timeout(timeout);
     let end = tokio::time::Instant::now() + timeout;
     loop {
         let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
