@@ -86,7 +86,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
             (Some(brokers), _) => brokers.clone(),
             (None, profile) => profile::brokers(profile.as_deref())?,
         };
-        Cluster::new(&brokers, &connect::properties_from_env()?, "milena")
+        Cluster::new(&brokers, &connect::properties_from_env(&brokers)?, "milena")
     };
     match command {
         Command::Broker => Err(Failure::Usage("broker must be the first argument of milena".to_owned())),
@@ -100,7 +100,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
             let brokers = brokers.map_or_else(|| profile::brokers(profile.as_deref()), Ok)?;
             ready::wait_for(
                 &brokers,
-                &connect::properties_from_env()?,
+                &connect::properties_from_env(&brokers)?,
                 1,
                 std::time::Duration::from_secs(wait),
             )

@@ -13,6 +13,7 @@ use milena_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, Desc
 use crate::failure::Failure;
 use crate::options::Options;
 
+mod pod;
 mod warnings;
 
 pub(crate) use warnings::warn;
@@ -30,14 +31,23 @@ pub(crate) fn read(path: &str) -> Result<Properties, Failure> {
 }
 
 /// Reads the properties file named by `MILENA_CLIENT_CONFIG`. Returns no properties if the variable is not set.
-pub(crate) fn properties_from_env() -> Result<Properties, Failure> {
+pub(crate) fn properties_from_env(bootstrap: &str) -> Result<Properties, Failure> {
     let path = std::env::var(CONFIG_PATH_VARIABLE).ok().filter(|path| !path.is_empty());
-    path.as_deref().map(read).transpose().map(Option::unwrap_or_default)
+    let mut properties = path.as_deref().map(read).transpose()?.unwrap_or_default();
+    let has_only_tls = properties
+        .get("security.protocol")
+        .is_some_and(|protocol| protocol.trim().eq_ignore_ascii_case("SSL"));
+    if has_only_tls && pod::is_other_plaintext_listener(bootstrap) {
+        properties.remove("security.protocol");
+    }
+    Ok(properties)
 }
 
 /// Returns the properties of `--command-config`, or of the environment without that option. `--command-property` overrides them.
 pub(crate) fn properties(options: &Options) -> Result<Properties, Failure> {
-    let mut properties = options.value("command-config").map_or_else(properties_from_env, read)?;
+    let bootstrap = options.value("bootstrap-server").unwrap_or_default();
+    let mut properties =
+        options.value("command-config").map_or_else(|| properties_from_env(bootstrap), read)?;
     properties.extend(pairs(options.values("command-property")));
     Ok(properties)
 }
