@@ -6,7 +6,7 @@
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::Out;
-use crate::connect::{self, Cluster};
+use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::ready;
 
@@ -15,11 +15,13 @@ mod confirm;
 mod consume;
 mod group;
 mod kubernetes;
+mod password;
 mod produce;
 mod profile;
 mod table;
 mod topic;
 
+use profile::Target;
 use table::Format;
 
 /// A Kafka broker, Kafka's tools without the JVM, and Milena's own commands.
@@ -37,6 +39,9 @@ struct Arguments {
     /// A profile created with `milena profile set`
     #[arg(short, long, global = true, env = "MILENA_PROFILE")]
     profile: Option<String>,
+    /// Client properties file, for TLS and SASL [default: the settings of the profile, or the file in MILENA_CLIENT_CONFIG]
+    #[arg(long, global = true, value_name = "FILE", alias = "command-config")]
+    client_config: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -65,7 +70,7 @@ enum Command {
         #[arg(long, default_value_t = 0)]
         wait: u64,
     },
-    /// Manage profiles, which give names to clusters
+    /// Manage profiles, which save the addresses and logins of clusters
     #[command(subcommand)]
     Profile(profile::Command),
     /// Print a shell completion script: source <(milena completion bash)
@@ -80,13 +85,12 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
         Ok(arguments) => arguments,
         Err(error) => return Err(Failure::Clap(error)),
     };
-    let Arguments { output, brokers, profile, command } = arguments;
+    let Arguments { output, brokers, profile, client_config, command } = arguments;
+    let client_config = client_config.as_deref();
+    let target = || Target::select(brokers.as_deref(), profile.as_deref());
     let cluster = || {
-        let brokers = match (&brokers, &profile) {
-            (Some(brokers), _) => brokers.clone(),
-            (None, profile) => profile::brokers(profile.as_deref())?,
-        };
-        Cluster::new(&brokers, &connect::properties_from_env(&brokers)?, "milena")
+        let target = target()?;
+        Cluster::new(&target.brokers, &target.properties(client_config)?, "milena")
     };
     match command {
         Command::Broker => Err(Failure::Usage("broker must be the first argument of milena".to_owned())),
@@ -97,16 +101,10 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
         Command::Produce(arguments) => produce::run(&cluster()?, arguments).await,
         Command::Consume(arguments) => consume::run(&cluster()?, arguments, output, out).await,
         Command::Ready { wait } => {
-            let brokers = brokers.map_or_else(|| profile::brokers(profile.as_deref()), Ok)?;
-            ready::wait_for(
-                &brokers,
-                &connect::properties_from_env(&brokers)?,
-                1,
-                std::time::Duration::from_secs(wait),
-            )
-            .await
+            let (target, wait) = (target()?, std::time::Duration::from_secs(wait.min(u32::MAX.into())));
+            ready::wait_for(&target.brokers, &target.properties(client_config)?, 1, wait).await
         }
-        Command::Profile(command) => profile::run(command, output, out),
+        Command::Profile(command) => profile::run(command, client_config, output, out),
         Command::Completion { shell } => {
             clap_complete::generate(shell, &mut Arguments::command(), "milena", out);
             Ok(())

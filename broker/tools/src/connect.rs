@@ -166,7 +166,7 @@ impl Cluster {
 }
 
 /// Parses comma-separated `HOST:PORT` entries. An empty host means `localhost`.
-fn addresses(bootstrap: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn addresses(bootstrap: &str) -> Result<Vec<String>, Failure> {
     let address = |entry: &str| {
         let (host, port) = entry.rsplit_once(':')?;
         // Spring and other frameworks put a protocol prefix before the host.
