@@ -44,13 +44,14 @@ const SPECS: &[Spec] = &[
 ];
 /// The filter value that matches everything.
 const ANY: i8 = 1;
-const LITERAL: i8 = 3;
+pub(crate) const LITERAL: i8 = 3;
+pub(crate) const PREFIXED: i8 = 4;
 /// Names, indexed by Kafka's numeric codes.
-const PATTERNS: [&str; 5] = ["UNKNOWN", "ANY", "MATCH", "LITERAL", "PREFIXED"];
-const KINDS: [&str; 8] =
+pub(crate) const PATTERNS: [&str; 5] = ["UNKNOWN", "ANY", "MATCH", "LITERAL", "PREFIXED"];
+pub(crate) const KINDS: [&str; 8] =
     ["UNKNOWN", "ANY", "TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"];
-const PERMISSIONS: [&str; 4] = ["UNKNOWN", "ANY", "DENY", "ALLOW"];
-const OPERATIONS: [&str; 16] = [
+pub(crate) const PERMISSIONS: [&str; 4] = ["UNKNOWN", "ANY", "DENY", "ALLOW"];
+pub(crate) const OPERATIONS: [&str; 16] = [
     "UNKNOWN",
     "ANY",
     "ALL",
@@ -68,10 +69,10 @@ const OPERATIONS: [&str; 16] = [
     "DESCRIBE_TOKENS",
     "TWO_PHASE_COMMIT",
 ];
-const TOPIC: i8 = 2;
-const GROUP: i8 = 3;
-const CLUSTER: i8 = 4;
-const TRANSACTIONAL_ID: i8 = 5;
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const GROUP: i8 = 3;
+pub(crate) const CLUSTER: i8 = 4;
+pub(crate) const TRANSACTIONAL_ID: i8 = 5;
 const TOKEN: i8 = 6;
 const USER: i8 = 7;
 const ALL: i8 = 2;
@@ -80,8 +81,8 @@ const WRITE: i8 = 4;
 const CREATE: i8 = 5;
 const DESCRIBE: i8 = 8;
 const IDEMPOTENT_WRITE: i8 = 12;
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
+pub(crate) const DENY: i8 = 2;
+pub(crate) const ALLOW: i8 = 3;
 
 /// The resource pattern that ACLs apply to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

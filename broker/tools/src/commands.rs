@@ -10,6 +10,7 @@ use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::ready;
 
+mod acl;
 mod cluster;
 mod confirm;
 mod consume;
@@ -20,6 +21,7 @@ mod produce;
 mod profile;
 mod table;
 mod topic;
+mod user;
 
 use profile::Target;
 use table::Format;
@@ -56,6 +58,12 @@ enum Command {
     /// Manage groups, and show their members and lag
     #[command(subcommand)]
     Group(group::Command),
+    /// Manage users and their SCRAM passwords
+    #[command(subcommand)]
+    User(user::Command),
+    /// Manage ACLs, which allow or deny operations
+    #[command(subcommand)]
+    Acl(acl::Command),
     /// List the brokers
     Cluster,
     /// Show the replicas of the metadata quorum
@@ -96,6 +104,8 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
         Command::Broker => Err(Failure::Usage("broker must be the first argument of milena".to_owned())),
         Command::Topic(command) => topic::run(&cluster()?, command, output, out).await,
         Command::Group(command) => group::run(&cluster()?, command, output, out).await,
+        Command::User(command) => user::run(&cluster()?, command, output, out).await,
+        Command::Acl(command) => acl::run(&cluster()?, command, output, out).await,
         Command::Cluster => cluster::brokers(&cluster()?, output, out).await,
         Command::Quorum => cluster::quorum(&cluster()?, output, out).await,
         Command::Produce(arguments) => produce::run(&cluster()?, arguments).await,

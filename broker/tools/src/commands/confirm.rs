@@ -1,6 +1,8 @@
-//! Asks for confirmation before a destructive action.
+//! Asks for confirmation before a destructive action, and confirms a change afterwards. Both use standard error.
 
 use std::io::{self, BufRead as _, IsTerminal as _};
+
+use milena_client::Refused;
 
 use crate::failure::Failure;
 
@@ -36,4 +38,19 @@ impl ConfirmArgs {
         }
         Ok(true)
     }
+}
+
+/// Prints a line such as `Created topic orders.` for each changed item. Returns an error that lists the failed items.
+pub(super) fn report<T>(
+    action: &str,
+    results: impl IntoIterator<Item = (String, Result<T, Refused>)>,
+) -> Result<(), Failure> {
+    let mut failed = Vec::new();
+    for (name, result) in results {
+        match result {
+            Ok(_) => eprintln!("{action} {name}."),
+            Err(rejection) => failed.push(format!("{name}: {}", Failure::from(rejection).message())),
+        }
+    }
+    if failed.is_empty() { Ok(()) } else { Err(Failure::Failed(failed.join("\n"))) }
 }

@@ -68,11 +68,14 @@ pub(super) async fn run(
             let results = cluster
                 .retry(async || cluster.admin.alter_any_group_offsets(&group, &requested).await)
                 .await?;
-            results.into_values().try_for_each(|result| result.map_err(Failure::from))
+            results.into_values().try_for_each(|result| result.map_err(Failure::from))?;
+            eprintln!("Reset the offsets of group {group}.");
+            Ok(())
         }
         Command::Delete { group, consent } => {
             if consent.confirm(&format!("delete the group {group} and its offsets"))? {
                 cluster.retry(async || cluster.admin.delete_group(&group).await).await?;
+                eprintln!("Deleted group {group}.");
             }
             Ok(())
         }

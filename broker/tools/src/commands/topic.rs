@@ -7,7 +7,7 @@ use milena_client::ClientError;
 use milena_client::admin::{ConfigChange, ConfigResource, NewTopic, OffsetSpec, TopicDescription};
 use serde_json::{Value, json};
 
-use super::confirm::ConfirmArgs;
+use super::confirm::{ConfirmArgs, report};
 use super::table::{Format, Table};
 use crate::Out;
 use crate::connect::{Cluster, pairs};
@@ -35,6 +35,13 @@ pub(super) enum Command {
         /// A configuration, such as retention.ms=3600000
         #[arg(short, long, value_name = "KEY=VALUE")]
         config: Vec<String>,
+    },
+    /// Add partitions. New records with an existing key may then go to another partition
+    AddPartitions {
+        topic: String,
+        /// Number of partitions after the change
+        #[arg(long)]
+        total: i32,
     },
     /// Show the configuration, or change it
     Config {
@@ -64,7 +71,12 @@ pub(super) async fn run(
             let configs = pairs(config.iter().map(String::as_str)).collect();
             let new = [NewTopic { name: topic, partitions, replication_factor: replicas, configs }];
             let created = cluster.retry(async || cluster.admin.create_topics(&new, false).await).await?;
-            failures(created.into_iter().map(|(topic, result)| (topic, result.err())))
+            report("Created topic", created)
+        }
+        Command::AddPartitions { topic, total } => {
+            let counts = BTreeMap::from([(topic, total)]);
+            let results = cluster.retry(async || cluster.admin.create_partitions(&counts).await).await?;
+            report(&format!("There are now {total} partitions in topic"), results)
         }
         Command::Config { topic, changes } if changes.is_empty() => {
             configuration(cluster, topic, format, out).await
@@ -78,24 +90,17 @@ pub(super) async fn run(
             let results = cluster
                 .retry(async || cluster.admin.incremental_alter_configs(&changes, false).await)
                 .await?;
-            failures(results.into_iter().map(|(resource, result)| (resource.name, result.err())))
+            let results = results.into_iter().map(|(resource, result)| (resource.name, result));
+            report("Changed the configuration of topic", results)
         }
         Command::Delete { topics, consent } => {
             if !consent.confirm(&format!("delete {} with all records", topics.join(", ")))? {
                 return Ok(());
             }
             let deleted = cluster.retry(async || cluster.admin.delete_topics(&topics).await).await?;
-            failures(deleted.into_iter().map(|(topic, result)| (topic, result.err())))
+            report("Deleted topic", deleted)
         }
     }
-}
-
-/// Returns an error that lists the failed items, if there are any.
-fn failures(results: impl Iterator<Item = (String, Option<milena_client::Refused>)>) -> Result<(), Failure> {
-    let failed: Vec<String> = results
-        .filter_map(|(name, rejection)| Some(format!("{name}: {}", Failure::from(rejection?).message())))
-        .collect();
-    if failed.is_empty() { Ok(()) } else { Err(Failure::Failed(failed.join("\n"))) }
 }
 
 async fn all(cluster: &Cluster) -> Result<Vec<TopicDescription>, Failure> {
