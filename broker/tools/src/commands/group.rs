@@ -60,8 +60,11 @@ pub(super) async fn run(
             for ((topic, index), offset) in &requested {
                 table.row([topic.clone().into(), index.0.into(), (*offset).into()]);
             }
-            table.print(format, out)?;
-            std::io::Write::flush(out)?;
+            match table.print(format, out).and_then(|()| Ok(std::io::Write::flush(out)?)) {
+                // A closed pipe would end the program with success before the reset.
+                Ok(()) | Err(Failure::Closed) => {}
+                Err(failure) => return Err(failure),
+            }
             if !consent.confirm(&format!("set these offsets of {group}"))? {
                 return Ok(());
             }
@@ -90,6 +93,23 @@ async fn offsets(
     let requested: BTreeMap<_, _> = partitions.map(|partition| (partition, spec)).collect();
     let found = cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await?;
     Ok(found.into_iter().filter_map(|(partition, found)| Some((partition, found.ok()?.offset.0))).collect())
+}
+
+/// Like [`offsets`], but fails unless every partition responds.
+async fn all_offsets(
+    cluster: &Cluster,
+    partitions: &[TopicPartition],
+    spec: OffsetSpec,
+) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+    let requested: BTreeMap<_, _> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+    let offsets = cluster.retry(async || {
+        let mut offsets = BTreeMap::new();
+        for (partition, found) in cluster.admin.list_offsets(&requested, false).await? {
+            offsets.insert(partition, found?.offset.0);
+        }
+        Ok(offsets)
+    });
+    Ok(offsets.await?)
 }
 
 async fn describe(cluster: &Cluster, group: &str, format: Format, out: &mut Out) -> Result<(), Failure> {
@@ -143,10 +163,13 @@ async fn reset(
             cluster.retry(async || cluster.admin.any_group_offsets(group).await).await?.into_keys().collect()
         }
     };
-    let starts = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Earliest).await?;
-    let ends = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Latest).await?;
+    if partitions.is_empty() {
+        return Err(Failure::Failed(format!("group {group} has no offsets; name a topic with --topic")));
+    }
+    let starts = all_offsets(cluster, &partitions, OffsetSpec::Earliest).await?;
+    let ends = all_offsets(cluster, &partitions, OffsetSpec::Latest).await?;
     let time_offsets = match to {
-        OffsetArg::At(time) => offsets(cluster, partitions.iter().cloned(), OffsetSpec::At(time)).await?,
+        OffsetArg::At(time) => all_offsets(cluster, &partitions, OffsetSpec::At(time)).await?,
         _ => BTreeMap::new(),
     };
     let offset = |partition: TopicPartition| {
