@@ -10,7 +10,8 @@ use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
 
-const ABOUT: &str = "Commands: cluster-id, unregister, list-endpoints.";
+const ABOUT: &str =
+    "Show the cluster, or unregister a broker.\nCommands: cluster-id, unregister, list-endpoints.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     ("bootstrap-controller", Takes::Value, "connect to these controllers instead of brokers"),

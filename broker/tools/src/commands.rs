@@ -3,7 +3,7 @@
 //! Every command with output builds a table, which `-o` prints as text, JSON or YAML with the same fields. Nothing else is
 //! written to standard output. Exit codes: 0 for success, 1 if the command or any of its items failed, 2 for a usage error.
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 
 use crate::Out;
 use crate::connect::Cluster;
@@ -15,6 +15,7 @@ mod cluster;
 mod confirm;
 mod consume;
 mod group;
+mod help;
 mod kubernetes;
 mod password;
 mod produce;
@@ -28,7 +29,7 @@ use table::Format;
 
 /// A Kafka broker, Kafka's tools without the JVM, and Milena's own commands.
 ///
-/// Apache Kafka's tools are available under their usual names: milena kafka-topics --help
+/// The kafka-* tools have the options of Apache Kafka's tools. Under the name kubectl-milena, this program is a kubectl plugin.
 #[derive(Debug, Parser)]
 #[command(name = "milena", version = env!("MILENA_VERSION"))]
 struct Arguments {
@@ -50,7 +51,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Start a broker: milena broker --help
+    /// Start a broker
     Broker,
     /// Manage topics and their partitions
     #[command(subcommand)]
@@ -89,9 +90,9 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
     if program == kubernetes::NAME {
         return kubernetes::run(arguments, out).await;
     }
-    let arguments = match Arguments::try_parse_from([program.to_owned()].into_iter().chain(arguments)) {
-        Ok(arguments) => arguments,
-        Err(error) => return Err(Failure::Clap(error)),
+    let words: Vec<String> = [program.to_owned()].into_iter().chain(arguments).collect();
+    let Ok(arguments) = Arguments::try_parse_from(&words) else {
+        return Err(help::explain(&words, out).await);
     };
     let Arguments { output, brokers, profile, client_config, command } = arguments;
     let client_config = client_config.as_deref();
@@ -115,9 +116,6 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
             ready::wait_for(&target.brokers, &target.properties(client_config)?, 1, wait).await
         }
         Command::Profile(command) => profile::run(command, client_config, output, out),
-        Command::Completion { shell } => {
-            clap_complete::generate(shell, &mut Arguments::command(), "milena", out);
-            Ok(())
-        }
+        Command::Completion { shell } => help::completion(shell, out).await,
     }
 }

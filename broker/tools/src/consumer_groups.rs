@@ -19,7 +19,7 @@ mod describe;
 mod reset;
 pub(crate) mod share;
 
-const ABOUT: &str = "List all consumer groups, describe a consumer group, delete consumer group info, or reset consumer group offsets.";
+const ABOUT: &str = "List, describe and delete consumer groups, or reset their offsets.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],

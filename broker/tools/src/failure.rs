@@ -6,11 +6,14 @@ use std::process::ExitCode;
 use milena_client::{ClientError, Refused};
 
 use crate::java;
+use crate::options::{Help, usage};
 
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The arguments are invalid, or the user asked for help.
+    /// The arguments are invalid.
     Usage(String),
+    /// The user asked one of Kafka's tools for help.
+    Help(Help),
     /// The operation failed.
     Failed(String),
     /// The operation failed, and the tool has already printed the reason.
@@ -27,6 +30,7 @@ impl Failure {
         match self {
             Self::Usage(message) => eprintln!("{message}\nTry {tool} --help"),
             Self::Failed(message) => eprintln!("{message}"),
+            Self::Help(help) => eprintln!("{}", usage(&help)),
             Self::Clap(error) => {
                 error.print().ok();
                 return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
@@ -40,7 +44,7 @@ impl Failure {
     pub(crate) fn message(&self) -> &str {
         match self {
             Self::Usage(message) | Self::Failed(message) => message,
-            Self::Reported | Self::Clap(_) | Self::Closed => "",
+            Self::Reported | Self::Help(_) | Self::Clap(_) | Self::Closed => "",
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::options::{self, Options, Spec, Takes};
 use crate::releases::{self, METADATA_VERSION};
 use crate::{Out, java};
 
-const ABOUT: &str = "Commands: describe, upgrade, downgrade, disable, version-mapping, feature-dependencies.";
+const ABOUT: &str = "Show and change feature levels.\nCommands: describe, upgrade, downgrade, disable, version-mapping, feature-dependencies.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     ("bootstrap-controller", Takes::Value, "connect to these controllers instead of brokers"),

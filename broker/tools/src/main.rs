@@ -141,8 +141,15 @@ fn is_tool(name: &str) -> bool {
 }
 
 async fn run(name: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
+    if is_tool(name) {
+        run_tool(name, arguments, out).await
+    } else {
+        commands::run(name, arguments, out).await
+    }
+}
+
+async fn run_tool(name: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     match name {
-        _ if !is_tool(name) => commands::run(name, arguments, out).await,
         "kafka-acls" => acls::run(arguments, out).await,
         "kafka-broker-api-versions" => broker_api_versions::run(arguments, out).await,
         "kafka-cluster" => cluster::run(arguments, out).await,
@@ -178,10 +185,16 @@ async fn run(name: &str, arguments: Vec<String>, out: &mut Out) -> Result<(), Fa
             Some((class, rest)) if class.ends_with(".GetOffsetShell") => {
                 get_offsets::run(rest.to_vec(), out).await
             }
-            Some((class, _)) => Err(Failure::Failed(format!("{class} is not a supported Java class"))),
-            None => Err(Failure::Usage(
-                "usage: kafka-run-class kafka.tools.GetOffsetShell [option ...]".to_owned(),
-            )),
+            Some((class, rest)) if class.ends_with(".DumpLogSegments") => {
+                dump_log::run(rest.to_vec(), out).await
+            }
+            Some((class, _)) if class != "--help" => {
+                Err(Failure::Failed(format!("{class} is not a supported Java class")))
+            }
+            _ => Err(Failure::Help(options::Help {
+                about: "Run kafka.tools.GetOffsetShell or kafka.tools.DumpLogSegments.",
+                specs: Vec::new(),
+            })),
         },
     }
 }

@@ -17,7 +17,8 @@ use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
 use crate::{Out, java, table};
 
-const ABOUT: &str = "Commands: describe, add-controller, remove-controller.";
+const ABOUT: &str =
+    "Show and change the metadata quorum.\nCommands: describe, add-controller, remove-controller.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     ("bootstrap-controller", Takes::Value, "controllers to connect to instead of brokers"),

@@ -45,6 +45,14 @@ const DEPRECATED_NAMES: [(&str, &str); 10] = [
     ("property", "formatter-property"),
 ];
 
+/// The description and the options of a tool.
+#[derive(Debug)]
+pub(crate) struct Help {
+    /// A summary. A tool with subcommands has a second line: `Commands: a, b.`
+    pub(crate) about: &'static str,
+    pub(crate) specs: Vec<Spec>,
+}
+
 /// The parsed options of a command line.
 #[derive(Debug, Default)]
 pub(crate) struct Options {
@@ -55,7 +63,11 @@ pub(crate) struct Options {
 
 impl Options {
     /// Parses the arguments of a tool. `about` is the tool's description in the usage text.
-    pub(crate) fn parse(arguments: Vec<String>, about: &str, specs: &[Spec]) -> Result<Self, Failure> {
+    pub(crate) fn parse(
+        arguments: Vec<String>,
+        about: &'static str,
+        specs: &[Spec],
+    ) -> Result<Self, Failure> {
         let mut options = Self::default();
         let has_none = arguments.is_empty();
         let mut arguments = arguments.into_iter().peekable();
@@ -71,7 +83,7 @@ impl Options {
                 None => (name, None),
             };
             match name {
-                "help" => return Err(Failure::Usage(usage(about, specs))),
+                "help" => return Err(Failure::Help(Help { about, specs: specs.to_vec() })),
                 "zookeeper" if find(specs, name).is_none() => {
                     options.entries.push(("zookeeper", value.or_else(|| arguments.next())));
                     continue;
@@ -100,7 +112,7 @@ impl Options {
             options.entries.push((name, value));
         }
         if has_none {
-            return Err(Failure::Usage(usage(about, specs)));
+            return Err(Failure::Help(Help { about, specs: specs.to_vec() }));
         }
         if options.has("zookeeper") {
             zookeeper::replace(&mut options)?;
@@ -176,7 +188,8 @@ fn find(specs: &[Spec], name: &str) -> Option<(&'static str, Takes)> {
     })
 }
 
-fn usage(about: &str, specs: &[Spec]) -> String {
+/// Formats the help text of a tool.
+pub(crate) fn usage(Help { about, specs }: &Help) -> String {
     let line = |(name, takes, help): &Spec| {
         let value = match takes {
             Takes::Nothing => "",

@@ -17,8 +17,7 @@ use crate::{Out, java, table};
 
 mod hanging;
 
-const ABOUT: &str =
-    "Commands: list, describe, describe-producers, abort, find-hanging, forceTerminateTransaction.";
+const ABOUT: &str = "Show and abort transactions.\nCommands: list, describe, describe-producers, abort, find-hanging, forceTerminateTransaction.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     options::CLUSTER[1],
