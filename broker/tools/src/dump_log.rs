@@ -5,13 +5,17 @@ use std::io::{BufReader, Read, Write as _};
 use std::path::Path;
 
 use milena_protocol::records::{
-    BATCH_HEADER_BYTES, BatchHeader, ControlRecordType, Record, RecordBatch, advance_sequence,
-    control_record_type,
+    BATCH_HEADER_BYTES, BatchHeader, Record, RecordBatch, advance_sequence, control_record_type,
 };
 
 use crate::Out;
 use crate::failure::Failure;
 use crate::options::{Options, Spec, Takes};
+
+mod decode;
+mod index;
+
+use decode::{Contents, DECODERS};
 
 const ABOUT: &str = "Print the contents of a partition's files.";
 const SPECS: &[Spec] = &[
@@ -20,23 +24,29 @@ const SPECS: &[Spec] = &[
     ("deep-iteration", Takes::Nothing, "print each record, not only each batch"),
     ("max-bytes", Takes::Value, "stop after this many bytes of batches"),
     ("skip-record-metadata", Takes::Nothing, "print only the keys and values of records"),
-    ("verify-index-only", Takes::Nothing, "do not print the entries of indexes"),
-    ("index-sanity-check", Takes::Nothing, "only check that indexes are intact"),
+    ("verify-index-only", Takes::Nothing, "compare indexes with the log, without printing them"),
+    ("index-sanity-check", Takes::Nothing, "only check the size of indexes and the order of their entries"),
+    ("cluster-metadata-decoder", Takes::Nothing, "print the records of the metadata log as JSON"),
+    ("offsets-decoder", Takes::Nothing, "print the records of __consumer_offsets as JSON"),
+    ("transaction-log-decoder", Takes::Nothing, "print the records of __transaction_state as JSON"),
+    ("share-group-state-decoder", Takes::Nothing, "print the records of __share_group_state as JSON"),
+    ("max-message-size", Takes::Value, "has no effect: batches of any size are read"),
 ];
 
 /// Selects which parts of the records are printed.
 #[derive(Debug, Clone, Copy)]
 struct View {
     records: bool,
-    contents: bool,
+    contents: Option<Contents>,
     metadata: bool,
 }
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
-    let contents = options.has("print-data-log");
+    let decoder = DECODERS.into_iter().find(|(name, _)| options.has(name)).map(|(_, contents)| contents);
+    let contents = decoder.or(options.has("print-data-log").then_some(Contents::Text));
     let view = View {
-        records: contents || options.has("deep-iteration"),
+        records: contents.is_some() || options.has("deep-iteration"),
         contents,
         metadata: !options.has("skip-record-metadata"),
     };
@@ -50,13 +60,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         let mut reader = BufReader::new(file);
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("log" | "checkpoint") => dump_batches(path, &mut reader, bytes, max_bytes, view, out)?,
-            Some(kind @ ("index" | "timeindex")) => {
-                if options.has("index-sanity-check") {
-                    writeln!(out, "{name} passed sanity check.")?;
-                } else {
-                    dump_index(path, &mut reader, kind, options.has("verify-index-only"), out)?;
-                }
-            }
+            Some("index" | "timeindex") => index::dump(path, &options, out)?,
             Some("txnindex") => dump_aborted(&mut reader, out)?,
             Some("snapshot") => dump_producers(&mut reader, out)?,
             _ => eprintln!("Ignoring unknown file {name}"),
@@ -71,6 +75,16 @@ fn base_offset(path: &Path) -> i64 {
     name.split(['.', '-']).next().and_then(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
+/// Returns the first line for a segment, or for a metadata snapshot, whose name is `OFFSET-EPOCH.checkpoint`.
+fn title(path: &Path) -> String {
+    let snapshot = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".checkpoint"));
+    match snapshot.and_then(|name| name.split_once('-')?.1.parse::<i32>().ok()) {
+        Some(epoch) => format!("Snapshot end offset: {}, epoch: {epoch}", base_offset(path)),
+        None if snapshot == Some("bootstrap") => "KRaft bootstrap snapshot".to_owned(),
+        None => format!("Log starting offset: {}", base_offset(path)),
+    }
+}
+
 fn dump_batches(
     path: &Path,
     reader: &mut impl Read,
@@ -79,7 +93,7 @@ fn dump_batches(
     view: View,
     out: &mut Out,
 ) -> Result<(), Failure> {
-    writeln!(out, "Log starting offset: {}", base_offset(path))?;
+    writeln!(out, "{}", title(path))?;
     let mut position = 0;
     while position < file_bytes.min(max_bytes) {
         let Some(batch) = next_batch(reader, file_bytes - position)? else { break };
@@ -170,11 +184,13 @@ fn print_records(batch: &RecordBatch, view: View, out: &mut Out) -> Result<(), F
         if view.metadata {
             print_metadata(header, &record, out)?;
         }
-        if view.contents && !header.attributes.is_control() {
+        if let Some(contents) = view.contents
+            && !header.attributes.is_control()
+        {
             let mut prefix = if view.metadata { " " } else { "| " };
-            for (name, part) in [("key", &record.key), ("payload", &record.value)] {
+            for (name, part) in ["key", "payload"].into_iter().zip(contents.format(&record)) {
                 if let Some(part) = part {
-                    write!(out, "{prefix}{name}: {}", String::from_utf8_lossy(part))?;
+                    write!(out, "{prefix}{name}: {part}")?;
                     prefix = " ";
                 }
             }
@@ -201,16 +217,11 @@ fn print_metadata(header: &BatchHeader, record: &Record, out: &mut Out) -> Resul
         size(&record.value),
         keys.join(",")
     )?;
-    if !header.attributes.is_control() {
-        return Ok(());
-    }
-    let value = record.value.as_deref().unwrap_or_default();
-    let epoch = value.get(2..6).and_then(|bytes| bytes.try_into().ok()).map_or(-1, i32::from_be_bytes);
-    match control_record_type(record) {
-        Some(ControlRecordType::Abort) => write!(out, " endTxnMarker: ABORT coordinatorEpoch: {epoch}")?,
-        Some(ControlRecordType::Commit) => write!(out, " endTxnMarker: COMMIT coordinatorEpoch: {epoch}")?,
-        Some(kind) => write!(out, " {kind:?}")?,
-        None => {}
+    if header.attributes.is_control()
+        && let Some(kind) = control_record_type(record)
+    {
+        let text = decode::control(kind, record.value.clone().unwrap_or_default());
+        write!(out, " {}", text.unwrap_or_else(|error| format!("{kind:?} is invalid: {error}")))?;
     }
     Ok(())
 }
@@ -236,37 +247,6 @@ impl<R: Read> Numbers<'_, R> {
     fn i64(&mut self) -> Result<i64, Failure> {
         self.read().map(i64::from_be_bytes)
     }
-}
-
-/// Prints the entries of an index. An offset index has 8 bytes per entry, and a time index has 12.
-fn dump_index(
-    path: &Path,
-    reader: &mut impl Read,
-    kind: &str,
-    is_silent: bool,
-    out: &mut Out,
-) -> Result<(), Failure> {
-    let mut bytes = Vec::new();
-    reader.read_to_end(&mut bytes)?;
-    let (base, size) = (base_offset(path), if kind == "index" { 8 } else { 12 });
-    if kind == "index" && bytes.iter().all(|byte| *byte == 0) {
-        return Ok(writeln!(out, "{} is empty.", path.display())?);
-    }
-    for (number, mut entry) in bytes.chunks_exact(size).enumerate() {
-        let mut entry = Numbers(&mut entry);
-        let timestamp = if kind == "index" { None } else { Some(entry.i64()?) };
-        let offset = base + i64::from(entry.i32()?);
-        if offset == base && number > 0 {
-            // The rest of the file is preallocated space.
-            break;
-        }
-        match timestamp {
-            _ if is_silent => {}
-            Some(timestamp) => writeln!(out, "timestamp: {timestamp} offset: {offset}")?,
-            None => writeln!(out, "offset: {offset} position: {}", entry.i32()?)?,
-        }
-    }
-    Ok(())
 }
 
 fn dump_aborted(reader: &mut impl Read, out: &mut Out) -> Result<(), Failure> {
