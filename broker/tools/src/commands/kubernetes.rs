@@ -1,18 +1,21 @@
 //! The kubectl plugin `kubectl milena`, which is this program under the name `kubectl-milena`. Commands run inside a broker pod,
 //! because the advertised addresses may be unreachable from outside Kubernetes.
 
+use std::io::{self, IsTerminal as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use clap::Parser;
 
-use crate::Out;
 use crate::failure::Failure;
+use crate::{Out, tool_name};
 
 mod console;
 
 /// The executable name that kubectl looks up for `kubectl milena`.
 pub(super) const NAME: &str = "kubectl-milena";
+/// Tools and Java classes that only read files, and reject `--bootstrap-server`.
+const OFFLINE_TOOLS: [&str; 3] = ["kafka-dump-log", "kafka-storage", ".DumpLogSegments"];
 
 /// Manage Milena clusters in Kubernetes.
 #[derive(Debug, Parser)]
@@ -21,6 +24,9 @@ struct Arguments {
     /// Namespace of the cluster [default: kubectl's current namespace]
     #[arg(short, long)]
     namespace: Option<String>,
+    /// Context in the kubeconfig file [default: kubectl's current context]
+    #[arg(long)]
+    context: Option<String>,
     /// Name of the KafkaCluster [default: the only one in the namespace]
     #[arg(short, long)]
     cluster: Option<String>,
@@ -30,7 +36,7 @@ struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// List clusters, topics and pods
+    /// List all clusters, topics and pods of the namespace
     Status,
     /// Show partitions with their leaders and offsets
     Topics {
@@ -60,9 +66,7 @@ pub(super) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         Arguments::try_parse_from([NAME.to_owned()].into_iter().chain(arguments)).map_err(Failure::Clap)?;
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     if matches!(arguments.action, Action::Status) {
-        let mut kubectl = kubectl(&arguments);
-        kubectl.args(["get", "kafkaclusters,kafkatopics,pods"]);
-        return Err(kubectl.exec().into());
+        return Err(cannot_run(kubectl(&arguments).args(["get", "kafkaclusters,kafkatopics,pods"]).exec()));
     }
     let Pod { name, cluster, brokers } = pod(&arguments)?;
     let inside = match &arguments.action {
@@ -71,20 +75,45 @@ pub(super) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             return console::open(kubectl(&arguments), &cluster, *port, !no_browser, out).await;
         }
         Action::Topics { arguments } => [words(&["milena", "topic", "describe"]), arguments.clone()].concat(),
-        Action::Lag { group } => words(&["milena", "group", "describe", group]),
-        Action::Run { arguments } if arguments[0].starts_with("kafka-") => {
-            let (tool, rest) = (arguments[0].clone(), arguments[1..].to_vec());
-            [vec![tool], words(&["--bootstrap-server", &brokers]), rest].concat()
-        }
-        Action::Run { arguments } => [words(&["milena"]), arguments.clone()].concat(),
+        Action::Lag { group } => words(&["milena", "group", "describe", "--", group]),
+        Action::Run { arguments } => pod_command(arguments, &brokers),
     };
+    // Without a terminal in the pod, a command cannot ask a question, and Ctrl-C leaves it running.
+    let is_interactive =
+        io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
     let mut kubectl = kubectl(&arguments);
-    kubectl.args(["exec", "-i", &name, "--"]).args(inside);
-    Err(kubectl.exec().into())
+    kubectl
+        .args(["exec", if is_interactive { "-it" } else { "-i" }, &name, "--container", "broker", "--"])
+        .args(inside);
+    Err(cannot_run(kubectl.exec()))
+}
+
+/// Returns the command line for `run`. A Kafka tool connects to `brokers`, unless its arguments select a server.
+fn pod_command(arguments: &[String], brokers: &str) -> Vec<String> {
+    let mut words = vec!["milena".to_owned()];
+    words.extend(arguments.iter().skip_while(|word| *word == "milena").cloned());
+    let tool = words.get(1).map(|word| tool_name(word)).unwrap_or_default();
+    let (start, name) = match words.get(2) {
+        Some(class) if tool == "kafka-run-class" => (3, class),
+        _ => (2, &tool),
+    };
+    let is_offline = OFFLINE_TOOLS.iter().any(|offline| name.ends_with(offline));
+    let has_server = words.iter().any(|word| word.starts_with("--bootstrap-"));
+    if tool.starts_with("kafka-") && !is_offline && !has_server {
+        words.insert(start, format!("--bootstrap-server={brokers}"));
+    }
+    words
+}
+
+fn cannot_run(error: io::Error) -> Failure {
+    Failure::Failed(format!("cannot run kubectl: {error}"))
 }
 
 fn kubectl(arguments: &Arguments) -> Command {
     let mut command = Command::new("kubectl");
+    if let Some(context) = &arguments.context {
+        command.args(["--context", context]);
+    }
     if let Some(namespace) = &arguments.namespace {
         command.args(["--namespace", namespace]);
     }
@@ -105,11 +134,15 @@ fn pod(arguments: &Arguments) -> Result<Pod, Failure> {
     let selector = format!("{cluster},app.kubernetes.io/component=broker");
     let columns = format!(
         "custom-columns=NAME:.metadata.name,CLUSTER:.metadata.labels.{},READY:.status.conditions[?(@.type=='Ready')].status,\
-         BROKERS:.spec.containers[?(@.name=='broker')].env[?(@.name=='MILENA_BROKERS')].value",
+         BROKERS:.spec.containers[?(@.name=='broker')].env[?(@.name=='MILENA_BROKERS')].value,\
+         DELETED:.metadata.deletionTimestamp",
         label.replace('.', "\\.")
     );
     let mut command = kubectl(arguments);
-    let output = command.args(["get", "pods", "--no-headers", "-l", &selector, "-o", &columns]).output()?;
+    let output = command
+        .args(["get", "pods", "--no-headers", "-l", &selector, "-o", &columns])
+        .output()
+        .map_err(cannot_run)?;
     if !output.status.success() {
         return Err(Failure::Failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
     }
@@ -124,8 +157,35 @@ fn pod(arguments: &Arguments) -> Result<Pod, Failure> {
             names.join(", ")
         )));
     }
-    let ready = rows.iter().find(|row| row.get(2) == Some(&"True"));
+    if rows.is_empty() {
+        return Err(Failure::Failed("found no broker pod; check --namespace and --cluster".to_owned()));
+    }
+    // A pod that is being deleted stays ready for a moment.
+    let ready = rows.iter().find(|row| row.get(2) == Some(&"True") && row.get(4) == Some(&"<none>"));
     let ready = ready.ok_or_else(|| Failure::Failed("no broker pod is ready".to_owned()))?;
     let brokers = ready.get(3).filter(|brokers| **brokers != "<none>").unwrap_or(&"localhost:9092");
     Ok(Pod { name: ready[0].to_owned(), cluster: ready[1].to_owned(), brokers: (*brokers).to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bootstrap_server_is_added_only_where_a_tool_needs_it() {
+        for expected in [
+            "kafka-topics.sh --bootstrap-server=pod:1 --list",
+            "kafka-topics --bootstrap-server other:1 --list",
+            "kafka-metadata-quorum --bootstrap-controller=other:1 describe",
+            "kafka-dump-log --files a.log",
+            "kafka-run-class kafka.tools.GetOffsetShell --bootstrap-server=pod:1 --topic t",
+            "topic list",
+        ] {
+            let expected = format!("milena {expected}");
+            let typed: Vec<String> =
+                expected.split(' ').filter(|word| !word.ends_with("pod:1")).map(ToOwned::to_owned).collect();
+            assert_eq!(pod_command(&typed, "pod:1").join(" "), expected);
+            assert_eq!(pod_command(&typed[1..], "pod:1").join(" "), expected);
+        }
+    }
 }
