@@ -7,7 +7,7 @@ use milena_client::admin::{OffsetSpec, TopicPartition};
 use serde_json::Value;
 
 use super::confirm::ConfirmArgs;
-use super::consume::OffsetArg;
+use super::consume::{InvalidOffset, OffsetArg};
 use super::table::{Format, Table};
 use crate::Out;
 use crate::connect::Cluster;
@@ -25,8 +25,8 @@ pub(super) enum Command {
         /// Reset only this topic
         #[arg(long)]
         topic: Option<String>,
-        /// start, end, an offset, or @TIME: 2026-01-31T12:00:00Z, or -1h for an hour ago
-        #[arg(long, allow_hyphen_values = true)]
+        /// start, end, an offset, -N for the last N records, or a time: 2026-01-31T12:00:00Z, or -1h for an hour ago
+        #[arg(long, allow_hyphen_values = true, value_parser = position)]
         to: OffsetArg,
         #[command(flatten)]
         consent: ConfirmArgs,
@@ -37,6 +37,11 @@ pub(super) enum Command {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
+}
+
+/// Parses `--to`. A time needs its `@` only if it is a number.
+fn position(text: &str) -> Result<OffsetArg, InvalidOffset> {
+    text.parse::<OffsetArg>().or_else(|error| format!("@{text}").parse::<OffsetArg>().map_err(|_| error))
 }
 
 pub(super) async fn run(
