@@ -7,6 +7,7 @@ use milena_tests::{Flavor, TestBroker, java};
 
 use super::Shell;
 
+const LOGS: [&str; 2] = [".log", ".checkpoint"];
 const SEGMENT: &str = "00000000000000000000";
 
 /// Returns a stopped broker with records in each internal log, and with entries in the indexes of `t-0`.
@@ -41,16 +42,11 @@ fn internal_logs_and_indexes_are_printed_as_in_kafka() {
     let shell = Shell::new();
     let broker = stopped_broker(&shell);
     for (partition, option, extensions, part) in [
-        (
-            "__cluster_metadata-0",
-            "--cluster-metadata-decoder",
-            [".log", ".checkpoint"].as_slice(),
-            "TOPIC_RECORD",
-        ),
-        ("__consumer_offsets-0", "--offsets-decoder", &[".log"], "assignedPartitions"),
-        ("__transaction_state-0", "--transaction-log-decoder", &[".log"], "transactionalId"),
-        ("__share_group_state-0", "--share-group-state-decoder", &[".log"], "startOffset"),
-        ("t-0", "--deep-iteration", &[".index", ".timeindex"], "timestamp: 30 offset: 2"),
+        ("__cluster_metadata-0", "--cluster-metadata-decoder", LOGS, "TOPIC_RECORD"),
+        ("__consumer_offsets-0", "--offsets-decoder", LOGS, "assignedPartitions"),
+        ("__transaction_state-0", "--transaction-log-decoder", LOGS, "transactionalId"),
+        ("__share_group_state-0", "--share-group-state-decoder", LOGS, "startOffset"),
+        ("t-0", "--deep-iteration", [".index", ".timeindex"], "timestamp: 30 offset: 2"),
     ] {
         let files = fs::read_dir(broker.data().join(partition))
             .unwrap()
@@ -59,9 +55,11 @@ fn internal_logs_and_indexes_are_printed_as_in_kafka() {
             Vec::from_iter(files.filter(|file| extensions.iter().any(|end| file.ends_with(end)))).join(",");
         let ours = shell.run(&format!("kafka-dump-log {option} --files {files}"));
         assert!(ours.out.contains(part) && ours.err.is_empty(), "{ours:?}");
-        let theirs =
-            java::tool("org.apache.kafka.tools.DumpLogSegments", &[option, "--files", &files]).unwrap();
-        assert_eq!(ours.out.trim(), theirs.trim());
+        let theirs = java::java()
+            .args(["org.apache.kafka.tools.DumpLogSegments", option, "--files", &files])
+            .output()
+            .unwrap();
+        assert_eq!(ours.out, String::from_utf8_lossy(&theirs.stdout));
     }
 }
 
