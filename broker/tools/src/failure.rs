@@ -53,6 +53,9 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Refused(rejection) => rejection.into(),
+            ClientError::Version { api: "MetadataRequest", .. } => {
+                Self::Failed(format!("{error}; this may be the address of a controller, not of a broker"))
+            }
             error => Self::Failed(error.to_string()),
         }
     }
