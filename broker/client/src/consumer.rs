@@ -126,6 +126,9 @@ pub struct Consumer {
     in_flight: BTreeSet<NodeId>,
     /// After a failure, no fetch is sent before this time.
     resume_at: Option<Instant>,
+    /// The error of one partition. It is returned after the records of the other partitions in the same response, because their
+    /// positions have already advanced.
+    deferred_error: Option<ClientError>,
 }
 
 impl Consumer {
@@ -139,12 +142,14 @@ impl Consumer {
             fetches: FuturesUnordered::new(),
             in_flight: BTreeSet::new(),
             resume_at: None,
+            deferred_error: None,
         }
     }
 
     /// Replaces the assigned partitions and their positions.
     pub fn assign(&mut self, positions: BTreeMap<TopicPartition, Position>) {
         self.positions = positions;
+        self.deferred_error = None;
     }
 
     /// Returns the assigned partitions and their positions.
@@ -174,6 +179,7 @@ impl Consumer {
     /// Returns errors that are not retriable, such as an offset that is out of range with `Reset::None`.
     pub async fn poll(&mut self, max_wait: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
         let end = Instant::now() + max_wait;
+        self.deferred_error.take().map_or(Ok(()), Err)?;
         loop {
             if let Err(error) = self.send_fetches().await {
                 self.ignore_if_retriable(error)?;
@@ -186,6 +192,7 @@ impl Consumer {
                     if !records.is_empty() {
                         return Ok(records);
                     }
+                    self.deferred_error.take().map_or(Ok(()), Err)?;
                 }
                 () = sleep_until(retry_at.min(end)) => {}
             }
@@ -289,7 +296,10 @@ impl Consumer {
                 else {
                     continue;
                 };
-                records.extend(self.handle_partition(&topic.topic, partition, offset, data)?);
+                match self.handle_partition(&topic.topic, partition, offset, data) {
+                    Ok(read) => records.extend(read),
+                    Err(error) => self.deferred_error = Some(error),
+                }
             }
         }
         Ok(records)
