@@ -1,30 +1,37 @@
 //! A group consumer that uses Kafka's classic group protocol.
 //!
-//! [`GroupConsumer::poll`] does all the work: it joins the group, handles rebalances, sends heartbeats and commits offsets. The
-//! coordinator removes a member that is not polled within `session_timeout`. Offsets are committed only for records that an
-//! earlier poll returned, so a failure can repeat a record but cannot lose it.
+//! [`GroupConsumer::poll`] joins the group, handles rebalances and commits offsets. Heartbeats continue between two polls, for at
+//! most `rebalance_timeout`. Offsets are committed only for records that an earlier poll returned, so a failure can repeat a
+//! record but cannot lose it. The member keeps its group generation and its positions while the coordinator restarts or moves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
+use milena_protocol::messages::LeaveGroupRequest;
 use milena_protocol::messages::leave_group::MemberIdentity;
-use milena_protocol::messages::{HeartbeatRequest, LeaveGroupRequest};
 use milena_protocol::{ErrorCode, Offset};
 use tokio::time::{Instant, sleep};
 
-use super::{Consumer, ConsumerOptions, ConsumerRecord, Reset};
+use super::{Consumer, ConsumerOptions, ConsumerRecord, Position, Reset};
 use crate::admin::group_offsets::commit;
 use crate::admin::{GroupMember, TopicPartition};
 use crate::retry::PAUSE;
 use crate::{Admin, ClientError, Connection, Refused};
 
+mod heartbeat;
 mod join;
+mod metadata;
 
-/// How often a pattern subscription refreshes its list of matching topics.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
+use heartbeat::Heartbeats;
+use metadata::PartitionCounts;
+
+/// Kafka's default for `max.poll.records`. With this limit, a slow caller still commits and rebalances regularly.
+const POLL_RECORDS_MAX: usize = 500;
+/// How long `close` retries its commit. This is the default of Kafka's Java client.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Group membership settings. The defaults are those of Kafka's Java client.
 #[derive(Debug, Clone)]
@@ -35,7 +42,7 @@ pub struct GroupOptions {
     pub instance: Option<String>,
     /// The coordinator removes the member after this time without a heartbeat.
     pub session_timeout: Duration,
-    /// How long the group waits for the member in a rebalance.
+    /// How long the group waits for the member in a rebalance, and the maximum time between two polls.
     pub rebalance_timeout: Duration,
     /// The auto-commit interval. With `None`, only [`GroupConsumer::commit`] commits.
     pub commit_interval: Option<Duration>,
@@ -74,7 +81,9 @@ impl fmt::Debug for Subscription {
 /// The member's state in the current group generation.
 struct Membership {
     generation: i32,
-    heartbeat_at: Instant,
+    heartbeats: Heartbeats,
+    /// For the group leader: the partition counts on which the assignment is based.
+    assigned_counts: Option<PartitionCounts>,
 }
 
 /// A consumer that reads topics as a member of a classic group.
@@ -85,7 +94,11 @@ pub struct GroupConsumer {
     reset: Reset,
     subscription: Subscription,
     topics: Vec<String>,
-    search_at: Instant,
+    /// The partition counts of the subscribed topics at the first lookup.
+    initial_counts: Option<PartitionCounts>,
+    refresh_at: Instant,
+    /// The records of the latest fetch that no poll has returned yet. Each queue has records of one partition, and is not empty.
+    buffered: VecDeque<VecDeque<ConsumerRecord>>,
     /// A dedicated connection, because a pending JoinGroup delays all later responses on the same connection.
     coordinator: Option<Connection>,
     member: ByteString,
@@ -111,7 +124,9 @@ impl GroupConsumer {
             admin,
             subscription,
             topics: Vec::new(),
-            search_at: now,
+            initial_counts: None,
+            refresh_at: now,
+            buffered: VecDeque::new(),
             coordinator: None,
             member: ByteString::new(),
             membership: None,
@@ -122,23 +137,23 @@ impl GroupConsumer {
         }
     }
 
-    /// Returns the next records as soon as any are available, or an empty list after the timeout. The records of the previous
+    /// Returns up to 500 records as soon as any are available, or an empty list after the timeout. The records of the previous
     /// call now count as processed.
     ///
     /// # Errors
     /// Returns errors that are not retriable, for example if the group id belongs to a group of another type.
     pub async fn poll(&mut self, max_wait: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
         let end = Instant::now() + max_wait;
-        self.finished = self.offsets();
         loop {
+            self.finished = self.offsets();
             if let Err(error) = self.keep_membership().await {
-                self.lose_membership(error)?;
+                self.recover(error)?;
                 sleep(PAUSE).await;
             }
             let left = end.saturating_duration_since(Instant::now());
             if let Some(membership) = &self.membership {
-                let until_heartbeat = membership.heartbeat_at.saturating_duration_since(Instant::now());
-                let records = self.consumer.poll(left.min(until_heartbeat)).await?;
+                let wake_at = membership.heartbeats.due_at().min(self.refresh_at).min(end);
+                let records = self.next_records(wake_at.saturating_duration_since(Instant::now())).await?;
                 if !records.is_empty() {
                     return Ok(records);
                 }
@@ -150,6 +165,9 @@ impl GroupConsumer {
     }
 
     /// Commits the offsets of the records that were returned before the latest poll.
+    ///
+    /// # Errors
+    /// Returns `REBALANCE_IN_PROGRESS` if there are such offsets and the member must first rejoin, which the next poll does.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let has_changed =
             |(partition, offset): &(&TopicPartition, &i64)| self.committed.get(*partition) != Some(offset);
@@ -159,8 +177,11 @@ impl GroupConsumer {
             .filter(has_changed)
             .map(|(partition, offset)| (partition.clone(), *offset))
             .collect();
-        let Some(membership) = self.membership.as_ref().filter(|_| !offsets.is_empty()) else {
+        if offsets.is_empty() {
             return Ok(());
+        }
+        let Some(membership) = &self.membership else {
+            return Err(Refused { code: ErrorCode::RebalanceInProgress, message: None }.into());
         };
         let member = GroupMember {
             id: self.member.clone(),
@@ -178,24 +199,80 @@ impl GroupConsumer {
     pub async fn close(mut self) -> Result<(), ClientError> {
         self.finished = self.offsets();
         let committed = match self.options.commit_interval {
-            Some(_) => self.commit().await,
+            Some(_) => self.commit_with_retries().await,
             None => Ok(()),
         };
-        if self.membership.is_some() && self.options.instance.is_none() {
-            let member = MemberIdentity { member_id: self.member.clone(), ..MemberIdentity::default() };
-            let request = LeaveGroupRequest {
-                group_id: self.group(),
-                member_id: self.member.clone(),
-                members: vec![member],
-            };
-            self.coordinator().await?.send(&request).await?;
+        if !self.member.is_empty() && self.options.instance.is_none() {
+            // If the request fails, the coordinator removes the member when its session expires.
+            self.leave().await.ok();
         }
         committed
     }
 
     /// Moves the position of `partition` to `offset`, if the partition is assigned to this member.
     pub fn seek(&mut self, partition: TopicPartition, offset: Offset) {
+        self.buffered.retain(|queue| queue[0].partition != partition.1 || *queue[0].topic != *partition.0);
         self.consumer.seek(partition, offset);
+    }
+
+    /// Returns the assigned partitions and the position of the next poll in each. Returns `None` during a rebalance.
+    pub fn positions(&self) -> Option<BTreeMap<TopicPartition, Position>> {
+        self.membership.as_ref()?;
+        let mut positions = self.consumer.positions().clone();
+        positions
+            .extend(self.buffered_offsets().map(|(partition, offset)| (partition, Position::At(offset))));
+        Some(positions)
+    }
+
+    async fn next_records(&mut self, max_wait: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
+        if self.buffered.is_empty() {
+            for record in self.consumer.poll(max_wait).await? {
+                match self.buffered.back_mut() {
+                    Some(queue)
+                        if queue[0].partition == record.partition && queue[0].topic == record.topic =>
+                    {
+                        queue.push_back(record);
+                    }
+                    _ => self.buffered.push_back(VecDeque::from([record])),
+                }
+            }
+        }
+        let mut records = Vec::new();
+        while let Some(queue) = self.buffered.front_mut() {
+            let count = queue.len().min(POLL_RECORDS_MAX - records.len());
+            records.extend(queue.drain(..count));
+            if !queue.is_empty() {
+                break;
+            }
+            self.buffered.pop_front();
+        }
+        Ok(records)
+    }
+
+    async fn commit_with_retries(&mut self) -> Result<(), ClientError> {
+        let end = Instant::now() + CLOSE_TIMEOUT;
+        loop {
+            match self.commit().await {
+                Err(error) if error.may_pass() && Instant::now() < end => self.coordinator = None,
+                result => return result,
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn leave(&mut self) -> Result<(), ClientError> {
+        if self.membership.take().is_none() {
+            // The JoinGroup of a cancelled poll may still block the connection.
+            self.coordinator = None;
+        }
+        let member = MemberIdentity { member_id: self.member.clone(), ..MemberIdentity::default() };
+        let request = LeaveGroupRequest {
+            group_id: self.group(),
+            member_id: self.member.clone(),
+            members: vec![member],
+        };
+        self.coordinator().await?.send(&request).await?;
+        Ok(())
     }
 
     fn group(&self) -> ByteString {
@@ -214,36 +291,34 @@ impl GroupConsumer {
         Ok(self.coordinator.insert(self.admin.dial(&coordinator).await?).clone())
     }
 
+    /// Returns the offset of the first buffered record of each partition.
+    fn buffered_offsets(&self) -> impl Iterator<Item = (TopicPartition, Offset)> {
+        let first_records = self.buffered.iter().filter_map(VecDeque::front);
+        first_records.map(|first| ((first.topic.to_string(), first.partition), first.record.offset))
+    }
+
+    /// Returns the offset at which the next poll continues in each partition.
     fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
-        self.consumer.offsets().into_iter().map(|(partition, offset)| (partition, offset.0)).collect()
+        let mut offsets = self.consumer.offsets();
+        offsets.extend(self.buffered_offsets());
+        offsets.into_iter().map(|(partition, offset)| (partition, offset.0)).collect()
     }
 
     /// Joins the group if necessary. Otherwise sends the commit and the heartbeat when they are due.
     async fn keep_membership(&mut self) -> Result<(), ClientError> {
         let now = Instant::now();
-        if matches!(self.subscription, Subscription::Matching(_)) && self.search_at <= now {
-            self.search_at = now + SEARCH_INTERVAL;
-            let topics = self.find_topics().await?;
-            if topics != self.topics {
-                self.rejoin().await;
-                self.topics = topics;
-            }
+        if self.initial_counts.is_none() || self.refresh_at <= now {
+            self.refresh_metadata().await?;
         }
-        if self.options.commit_interval.is_some_and(|_| self.commit_at <= now) {
-            self.commit_at = now + self.options.commit_interval.unwrap_or_default();
+        if let Some(interval) = self.options.commit_interval
+            && self.membership.is_some()
+            && self.commit_at <= now
+        {
+            self.commit_at = now + interval;
             self.commit().await?;
         }
-        let Some(membership) = &mut self.membership else { return self.join().await };
-        if membership.heartbeat_at > now {
-            return Ok(());
-        }
-        membership.heartbeat_at = now + self.options.session_timeout / 15;
-        let request = HeartbeatRequest {
-            generation_id: membership.generation,
-            group_id: self.group(),
-            member_id: self.member.clone(),
-            group_instance_id: self.instance(),
-        };
+        let Some(membership) = &self.membership else { return self.join().await };
+        let Some(request) = membership.heartbeats.take_due() else { return Ok(()) };
         let response = self.coordinator().await?.send(&request).await?;
         if ErrorCode::from(response.error_code) == ErrorCode::RebalanceInProgress {
             self.rejoin().await;
@@ -252,10 +327,10 @@ impl GroupConsumer {
         Ok(Refused::check(response.error_code, None)?)
     }
 
-    /// Resets the membership, so that the member rejoins. Returns the error if it is not retriable.
-    fn lose_membership(&mut self, error: ClientError) -> Result<(), ClientError> {
+    /// Resets the membership if the coordinator has ended it, and otherwise only the connection. Returns the error if it is not
+    /// retriable.
+    fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
         use ErrorCode::{IllegalGeneration, RebalanceInProgress, UnknownMemberId};
-        self.membership = None;
         let code = match &error {
             ClientError::Refused(rejection) => rejection.code,
             _ => ErrorCode::None,
@@ -264,6 +339,7 @@ impl GroupConsumer {
             self.member = ByteString::new();
         }
         if [IllegalGeneration, RebalanceInProgress, UnknownMemberId].contains(&code) {
+            self.membership = None;
             return Ok(());
         }
         self.coordinator = None;
@@ -277,15 +353,5 @@ impl GroupConsumer {
             self.commit().await.ok();
         }
         self.membership = None;
-    }
-
-    async fn find_topics(&mut self) -> Result<Vec<String>, ClientError> {
-        match &self.subscription {
-            Subscription::Topics(topics) => Ok(topics.clone()),
-            Subscription::Matching(matches) => {
-                let topics = self.admin.list_topics().await?;
-                Ok(topics.into_keys().filter(|topic| matches(topic)).collect())
-            }
-        }
     }
 }

@@ -8,15 +8,16 @@ use milena_protocol::messages::client_data::consumer_protocol_assignment::TopicP
 use milena_protocol::messages::client_data::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use milena_protocol::messages::join_group::{JoinGroupRequestProtocol, JoinGroupResponseMember};
 use milena_protocol::messages::sync_group::SyncGroupRequestAssignment;
-use milena_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
-use milena_protocol::{Decoder, ErrorCode, Message as _, PartitionIndex};
-use tokio::time::Instant;
+use milena_protocol::messages::{HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
+use milena_protocol::{Decoder, ErrorCode, Message as _, Offset, PartitionIndex};
 
+use super::heartbeat::Heartbeats;
+use super::metadata::{PartitionCounts, partition_counts};
 use super::{GroupConsumer, Membership};
+use crate::admin::TopicPartition;
 use crate::admin::group_offsets::fetch_committed;
-use crate::consumer::Position;
 use crate::consumer::assignor::{self, Subscriber};
-use crate::retry::{PAUSE, patiently};
+use crate::consumer::{Position, Reset};
 use crate::{ClientError, Connection, Refused};
 
 /// The protocol type of consumers.
@@ -26,9 +27,6 @@ const RANGE: ByteString = ByteString::from_static("range");
 
 impl GroupConsumer {
     pub(super) async fn join(&mut self) -> Result<(), ClientError> {
-        if self.topics.is_empty() {
-            self.topics = self.find_topics().await?;
-        }
         let coordinator = self.coordinator().await?;
         let joined = match self.send_join_group(&coordinator).await? {
             // The first response only gives a new member its id (KIP-394).
@@ -40,10 +38,11 @@ impl GroupConsumer {
         };
         Refused::check(joined.error_code, None)?;
         self.member = joined.member_id.clone();
-        let assignments = if joined.leader == joined.member_id && !joined.skip_assignment {
-            self.assign(joined.members).await?
+        let (assignments, assigned_counts) = if joined.leader == joined.member_id {
+            let (assignments, counts) = self.assign(joined.members).await?;
+            (if joined.skip_assignment { Vec::new() } else { assignments }, Some(counts))
         } else {
-            Vec::new()
+            (Vec::new(), None)
         };
         let request = SyncGroupRequest {
             group_id: self.group(),
@@ -62,8 +61,14 @@ impl GroupConsumer {
             ConsumerProtocolAssignment::from_versioned_bytes(synced.assignment)?
         };
         self.apply_assignment(&coordinator, assignment).await?;
-        let heartbeat_at = Instant::now() + self.options.session_timeout / 15;
-        self.membership = Some(Membership { generation: joined.generation_id, heartbeat_at });
+        let heartbeat = HeartbeatRequest {
+            generation_id: joined.generation_id,
+            group_id: self.group(),
+            member_id: self.member.clone(),
+            group_instance_id: self.instance(),
+        };
+        let heartbeats = Heartbeats::start(self.admin.clone(), heartbeat, &self.options);
+        self.membership = Some(Membership { generation: joined.generation_id, heartbeats, assigned_counts });
         Ok(())
     }
 
@@ -90,7 +95,7 @@ impl GroupConsumer {
     async fn assign(
         &mut self,
         members: Vec<JoinGroupResponseMember>,
-    ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
+    ) -> Result<(Vec<SyncGroupRequestAssignment>, PartitionCounts), ClientError> {
         let subscriber = |member: JoinGroupResponseMember| {
             let mut metadata = Decoder::new(member.metadata);
             // Skip the version number and decode the subscription as version 0, because later versions only add fields.
@@ -103,17 +108,11 @@ impl GroupConsumer {
             })
         };
         let members = members.into_iter().map(subscriber).collect::<Result<Vec<_>, ClientError>>()?;
-        let mut counts = BTreeMap::new();
-        for topic in members.iter().flat_map(|member| &member.topics) {
-            if !counts.contains_key(topic) {
-                let leaders = patiently(PAUSE * 10, || self.admin.leaders(topic)).await;
-                // If the lookup failed, for example because the topic does not exist yet, assign none of its partitions.
-                counts.insert(
-                    topic.clone(),
-                    leaders.map_or(0, |leaders| i32::try_from(leaders.len()).unwrap_or(i32::MAX)),
-                );
-            }
-        }
+        let mut topics: Vec<_> =
+            members.iter().flat_map(|member| &member.topics).map(ToString::to_string).collect();
+        topics.sort();
+        topics.dedup();
+        let counts = partition_counts(self.admin.describe_topics(&topics).await?)?;
         let assignments = assignor::range(members, &counts).into_iter().map(|(member_id, topics)| {
             let assigned_partitions =
                 topics.into_iter().map(|(topic, partitions)| Assigned { topic, partitions }).collect();
@@ -121,10 +120,10 @@ impl GroupConsumer {
                 ConsumerProtocolAssignment { assigned_partitions, ..ConsumerProtocolAssignment::default() };
             SyncGroupRequestAssignment { member_id, assignment: assignment.to_versioned_bytes(1) }
         });
-        Ok(assignments.collect())
+        Ok((assignments.collect(), counts))
     }
 
-    /// Applies the assignment, starting each partition at its committed offset.
+    /// Applies the assignment, and selects the position in each partition.
     async fn apply_assignment(
         &mut self,
         coordinator: &Connection,
@@ -135,20 +134,36 @@ impl GroupConsumer {
             topic.partitions.into_iter().map(move |index| (name.clone(), PartitionIndex(index)))
         });
         let committed = fetch_committed(coordinator, &self.options.group).await?;
-        let mut positions = BTreeMap::new();
+        let (previous, mut positions) = (self.offsets(), BTreeMap::new());
         for partition in assigned {
-            let position = match committed.get(&partition) {
-                Some(committed) => Position::At(committed.offset),
-                None => Position::from_reset(self.reset).ok_or_else(|| Refused {
-                    code: ErrorCode::OffsetOutOfRange,
-                    message: Some(format!("no offset is committed for {}-{}", partition.0, partition.1)),
-                })?,
+            let stored = committed.get(&partition).map(|it| it.offset.0);
+            // The member keeps its position in a partition that it already read, even if its last commit failed. The exceptions
+            // are that another member has read further, or that the committed offset was moved back.
+            let known = self.committed.get(&partition).copied();
+            let kept = previous.get(&partition).copied().filter(|own| (known..=Some(*own)).contains(&stored));
+            let position = match kept.or(stored) {
+                Some(offset) => Position::At(Offset(offset)),
+                None => self.first_position(&partition)?,
             };
             positions.insert(partition, position);
         }
+        self.buffered.clear();
         self.consumer.assign(positions);
         self.committed = committed.into_iter().map(|(partition, it)| (partition, it.offset.0)).collect();
         self.finished = self.offsets();
         Ok(())
+    }
+
+    /// Returns the position in a partition without a committed offset.
+    fn first_position(&self, (topic, index): &TopicPartition) -> Result<Position, Refused> {
+        let initial_count = self.initial_counts.as_ref().and_then(|counts| counts.get(topic.as_str()));
+        // All records of a new partition were written after this member started.
+        if self.reset == Reset::Latest && initial_count.is_none_or(|count| index.0 >= *count) {
+            return Ok(Position::Start);
+        }
+        Position::from_reset(self.reset).ok_or_else(|| Refused {
+            code: ErrorCode::OffsetOutOfRange,
+            message: Some(format!("no offset is committed for {topic}-{index}")),
+        })
     }
 }
