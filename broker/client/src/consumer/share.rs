@@ -1,4 +1,4 @@
-//! A share group consumer (KIP-932) that reads one topic. It sends heartbeats during `poll`.
+//! A share group consumer (KIP-932) that reads one topic. It sends heartbeats during `poll` and `renew`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +26,8 @@ const WAIT: Duration = Duration::from_millis(200);
 const LAST_EPOCH: i32 = -1;
 /// The acquire mode in which `max_records` is a strict limit.
 const RECORD_LIMIT: i8 = 1;
+/// The acknowledgement type that restarts the lock of a record (KIP-1222).
+const RENEW: i8 = 4;
 
 /// How a consumer acknowledges a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -224,6 +226,28 @@ impl ShareConsumer {
         let mut batches: Vec<_> =
             offsets.zip(types).map(|(at, kind)| acknowledgement(at, at, *kind as i8)).collect();
         batches.extend(acquired.gaps.iter().cloned());
+        self.send_batches(acquired, batches).await
+    }
+
+    /// Restarts the locks of `acquired`, and sends a heartbeat if one is due. Call it regularly while records that are not
+    /// acknowledged take long to process.
+    pub async fn renew(&mut self, acquired: &Acquired) -> Result<(), ClientError> {
+        if Instant::now() >= self.heartbeat_at {
+            ignore_retriable(self.heartbeat().await)?;
+        }
+        let offsets = acquired.records.iter().map(|it| it.record.offset.0);
+        let mut batches: Vec<_> = offsets.map(|at| acknowledgement(at, at, RENEW)).collect();
+        batches.extend(
+            acquired.gaps.iter().map(|gap| acknowledgement(gap.first_offset, gap.last_offset, RENEW)),
+        );
+        self.send_batches(acquired, batches).await
+    }
+
+    async fn send_batches(
+        &mut self,
+        acquired: &Acquired,
+        mut batches: Vec<AcknowledgementBatch>,
+    ) -> Result<(), ClientError> {
         batches.sort_by_key(|batch| batch.first_offset);
         let partitions = vec![AcknowledgePartition {
             partition_index: acquired.partition,
@@ -244,8 +268,13 @@ impl ShareConsumer {
     ) -> Result<(), ClientError> {
         let (group_id, member_id) =
             (Some(self.membership.group_id.clone()), Some(self.membership.member_id.clone()));
+        let is_renew_ack = topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .flat_map(|partition| &partition.acknowledgement_batches)
+            .any(|batch| batch.acknowledge_types.contains(&RENEW));
         let request =
-            ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, is_renew_ack: false, topics };
+            ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, is_renew_ack, topics };
         let response = self.admin.broker(leader).await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref())?;
         let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
