@@ -1,11 +1,11 @@
-//! `kafka-console-consumer`: prints records.
+//! `kafka-console-consumer`: prints records. A group member commits only the records that it has printed.
 
-use std::collections::BTreeMap;
-use std::io::{self, Write as _};
+use std::io;
 use std::time::Duration;
 
 use milena_client::{ConsumerRecord, Position, Reset};
 use milena_protocol::{Offset, PartitionIndex};
+use tokio::signal::unix::SignalKind;
 use tokio::time::Instant;
 
 use crate::Out;
@@ -14,6 +14,7 @@ use crate::connect::{self, Cluster, Properties};
 use crate::failure::Failure;
 use crate::java::TopicPattern;
 use crate::options::{self, Options, Spec, Takes};
+use crate::output::{Entries, Output};
 use crate::reader::{Reader, Source};
 
 mod deserializer;
@@ -48,7 +49,7 @@ const SPECS: &[Spec] = &[
     ("skip-message-on-error", Takes::Nothing, "skip a record that cannot be printed"),
     ("enable-systest-events", Takes::Nothing, "has no effect"),
 ];
-/// Maximum duration of one poll, so that an interrupt is noticed.
+/// Maximum duration of one poll.
 const POLL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -66,16 +67,10 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     // Fail if no broker is reachable. Apache Kafka's tool waits forever instead.
     cluster.retry(async || cluster.admin.connection().await).await?;
     let mut reader = Reader::new(&cluster.admin, source, consumer, group);
-    let mut progress = Progress::default();
-    let result = tokio::select! {
-        result = print(&mut reader, &format, &limits, &mut progress, out) => result,
-        _ = tokio::signal::ctrl_c() => Ok(()),
-    };
-    out.flush().ok();
-    let closed = reader.close(progress.unread).await;
-    eprintln!("Processed a total of {} messages", progress.count);
-    result?;
-    Ok(closed?)
+    let mut printer = Printer { format, limits, output: Output::new(out)?, count: 0 };
+    let result = printer.print(&mut reader).await;
+    let closed = printer.output.commit(reader.close()).await;
+    printer.finish([result, closed]).await
 }
 
 fn properties(options: &Options) -> Result<Properties, Failure> {
@@ -129,7 +124,7 @@ fn source(options: &Options, has_group: bool) -> Result<Source, Failure> {
             }
         },
     };
-    Ok(Source::Partition((topic.to_owned(), PartitionIndex(partition)), position))
+    Ok(Source::Partitions([((topic.to_owned(), PartitionIndex(partition)), position)].into()))
 }
 
 /// The conditions under which the consumer exits.
@@ -148,57 +143,81 @@ impl Limits {
     }
 }
 
-#[derive(Default)]
-struct Progress {
+struct Printer {
+    format: Format,
+    limits: Limits,
+    output: Output,
+    /// The number of records that were printed or skipped.
     count: u64,
-    /// For each partition, the offset of the first record that was fetched but not printed.
-    unread: BTreeMap<(String, PartitionIndex), Offset>,
 }
 
-async fn print(
-    reader: &mut Reader,
-    format: &Format,
-    limits: &Limits,
-    progress: &mut Progress,
-    out: &mut Out,
-) -> Result<(), Failure> {
-    let mut last = Instant::now();
-    loop {
-        if limits.records.is_some_and(|max| progress.count >= max) {
-            return Ok(());
-        }
-        let left = limits
-            .idle_timeout
-            .map_or(POLL, |idle_timeout| idle_timeout.saturating_sub(last.elapsed()).min(POLL));
-        let records = reader.poll(left).await?;
-        if records.is_empty() {
-            if limits.idle_timeout.is_some_and(|idle_timeout| last.elapsed() >= idle_timeout) {
-                eprintln!("no record arrived for {} ms", limits.idle_timeout.unwrap_or_default().as_millis());
-                return Ok(());
-            }
-            continue;
-        }
-        last = Instant::now();
-        for record in records {
-            if limits.records.is_some_and(|max| progress.count >= max) {
-                let key = (record.topic.to_string(), record.partition);
-                progress.unread.entry(key).or_insert(record.record.offset);
-                continue;
-            }
-            progress.count += 1;
-            write(format, &record, limits.skips_errors, out)?;
-        }
-        // Flush after each poll, because a reader on a pipe is waiting for the records.
-        out.flush()?;
+/// The result of processing one record.
+#[derive(Clone, Copy)]
+enum Outcome {
+    Printed,
+    /// The record cannot be formatted, and the user has chosen to continue after such records.
+    Skipped,
+}
+
+impl Printer {
+    fn records_left(&self) -> usize {
+        self.limits.records.and_then(|max| usize::try_from(max - self.count).ok()).unwrap_or(usize::MAX)
     }
-}
 
-fn write(format: &Format, record: &ConsumerRecord, skips_errors: bool, out: &mut Out) -> Result<(), Failure> {
-    match format.write(record, out) {
-        Err(error) if skips_errors && error.kind() == io::ErrorKind::InvalidData => {
-            eprintln!("skipping a record: {error}");
-            Ok(())
+    async fn print(&mut self, reader: &mut Reader) -> Result<(), Failure> {
+        let (idle_timeout, mut last) = (self.limits.idle_timeout.unwrap_or(Duration::MAX), Instant::now());
+        while self.records_left() > 0 {
+            let left = idle_timeout.saturating_sub(last.elapsed()).min(POLL);
+            let Some(records) = self.output.signals.cancel(reader.poll(left)).await.transpose()? else {
+                break;
+            };
+            if !records.is_empty() {
+                let (outcomes, result) = self.write(records.iter()).await;
+                reader.unread(&records[outcomes.len()..]);
+                result?;
+                last = Instant::now();
+            } else if last.elapsed() >= idle_timeout {
+                self.output.note(&format!("no record arrived for {} ms", idle_timeout.as_millis())).await;
+                break;
+            }
         }
-        result => Ok(result?),
+        Ok(())
+    }
+
+    /// Prints records until the limit, an error or a signal. Returns an outcome for each record before that point.
+    async fn write<'a>(
+        &mut self,
+        records: impl Iterator<Item = &'a ConsumerRecord>,
+    ) -> (Vec<Outcome>, io::Result<()>) {
+        let (mut entries, mut outcomes, mut formatted) = (Entries::default(), Vec::new(), Ok(()));
+        for record in records.take(self.records_left()) {
+            let mut outcome = Outcome::Printed;
+            formatted = entries.push(|bytes| self.format.write(record, bytes));
+            if self.limits.skips_errors
+                && let Err(error) = &formatted
+            {
+                self.output.note(&format!("skipping a record: {error}")).await;
+                outcome = Outcome::Skipped;
+                formatted = entries.push(|_| Ok(()));
+            }
+            outcomes.push(outcome);
+            if formatted.is_err() || self.output.signals.received().is_some() {
+                break;
+            }
+        }
+        let printed = self.output.print(entries).await;
+        outcomes.truncate(printed.count);
+        self.count += printed.count as u64;
+        (outcomes, printed.result.and(formatted))
+    }
+
+    async fn finish(mut self, results: [Result<(), Failure>; 2]) -> Result<(), Failure> {
+        self.output.note(&format!("Processed a total of {} messages", self.count)).await;
+        self.output.report(results).await?;
+        // Ctrl-C is the normal way to end a console consumer.
+        if self.output.signals.received() != Some(SignalKind::interrupt()) {
+            self.output.signals.exit_if_received();
+        }
+        Ok(())
     }
 }

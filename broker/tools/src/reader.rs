@@ -12,7 +12,7 @@ use milena_client::{
     Admin, ClientError, Consumer, ConsumerOptions, ConsumerRecord, GroupConsumer, GroupOptions, Position,
     Reset, Subscription,
 };
-use milena_protocol::Offset;
+use milena_protocol::ErrorCode;
 use tokio::time::Instant;
 
 use crate::java::TopicPattern;
@@ -26,8 +26,8 @@ pub(crate) enum Source {
     Topic(String),
     /// All partitions of every topic that matches the pattern.
     Matching(TopicPattern),
-    /// One partition, starting at a position.
-    Partition(TopicPartition, Position),
+    /// These partitions, each starting at its position.
+    Partitions(BTreeMap<TopicPartition, Position>),
 }
 
 pub(crate) enum Reader {
@@ -36,7 +36,8 @@ pub(crate) enum Reader {
         consumer: Box<Consumer>,
         admin: Arc<Admin>,
         source: Source,
-        reset: Reset,
+        /// The position in a newly found partition. Partitions that appear after the first search are read from their start.
+        first: Position,
         search_at: Instant,
     },
 }
@@ -54,12 +55,18 @@ impl Reader {
                 (Subscription::Matching(Box::new(move |topic| pattern.matches(topic))), group)
             }
             (source, _) => {
-                let (reset, search_at) = (options.reset, Instant::now());
+                let first = if options.reset == Reset::Earliest { Position::Start } else { Position::End };
                 let mut consumer = Box::new(Consumer::new(admin.clone(), options));
-                if let Source::Partition(partition, position) = &source {
-                    consumer.assign([(partition.clone(), *position)].into());
+                if let Source::Partitions(positions) = &source {
+                    consumer.assign(positions.clone());
                 }
-                return Self::Standalone { consumer, admin: admin.clone(), source, reset, search_at };
+                return Self::Standalone {
+                    consumer,
+                    admin: admin.clone(),
+                    source,
+                    first,
+                    search_at: Instant::now(),
+                };
             }
         };
         let (subscription, group) = subscription;
@@ -69,12 +76,17 @@ impl Reader {
     pub(crate) async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
         match self {
             Self::Member(member) => member.poll(timeout).await,
-            Self::Standalone { consumer, admin, source, reset, search_at } => {
+            Self::Standalone { consumer, admin, source, first, search_at } => {
                 let now = Instant::now();
-                if *search_at <= now && !matches!(source, Source::Partition(..)) {
+                if *search_at <= now && !matches!(source, Source::Partitions(_)) {
                     *search_at = now + SEARCH_INTERVAL;
                     match partitions(admin, source).await {
-                        Ok(found) => add(consumer, found, *reset),
+                        Ok(found) => add(consumer, found, std::mem::replace(first, Position::Start)),
+                        Err(ClientError::Refused(rejection))
+                            if rejection.code == ErrorCode::UnknownTopicOrPartition =>
+                        {
+                            (*first, *search_at) = (Position::Start, now);
+                        }
                         Err(error) if error.may_pass() => *search_at = now,
                         Err(error) => return Err(error),
                     }
@@ -85,11 +97,26 @@ impl Reader {
         }
     }
 
-    /// Closes the reader. `unread` holds the offsets of records that were polled but not processed. A group member first seeks
-    /// back to those offsets, so that it does not commit unprocessed records.
-    pub(crate) async fn close(self, unread: BTreeMap<TopicPartition, Offset>) -> Result<(), ClientError> {
-        let Self::Member(mut member) = self else { return Ok(()) };
-        unread.into_iter().for_each(|(partition, offset)| member.seek(partition, offset));
+    /// Returns the assigned partitions and the position of the next poll in each. Returns `None` during a rebalance.
+    pub(crate) fn positions(&self) -> Option<BTreeMap<TopicPartition, Position>> {
+        match self {
+            Self::Member(member) => member.positions(),
+            Self::Standalone { consumer, .. } => Some(consumer.positions().clone()),
+        }
+    }
+
+    /// Moves a group member back to `records`, which it polled but did not print. Call it before the next poll or `close`, which
+    /// would commit them.
+    pub(crate) fn unread(&mut self, records: &[ConsumerRecord]) {
+        let Self::Member(member) = self else { return };
+        for unread in records.iter().rev() {
+            member.seek((unread.topic.to_string(), unread.partition), unread.record.offset);
+        }
+    }
+
+    /// For a group member, commits the offsets and leaves the group.
+    pub(crate) async fn close(self) -> Result<(), ClientError> {
+        let Self::Member(member) = self else { return Ok(()) };
         member.close().await
     }
 }
@@ -108,14 +135,13 @@ async fn partitions(admin: &Admin, source: &Source) -> Result<Vec<TopicPartition
             let matching = topics.filter(|topic| pattern.matches(&topic.name));
             Ok(matching.flat_map(|topic| topic_partitions(topic.name, topic.partitions.len())).collect())
         }
-        Source::Partition(partition, _) => Ok(vec![partition.clone()]),
+        Source::Partitions(positions) => Ok(positions.keys().cloned().collect()),
     }
 }
 
-/// Adds newly found partitions to the assignment. Partitions that appear after the first assignment are read from their start.
-fn add(consumer: &mut Consumer, found: Vec<TopicPartition>, reset: Reset) {
+/// Adds newly found partitions to the assignment, at the position `first`.
+fn add(consumer: &mut Consumer, found: Vec<TopicPartition>, first: Position) {
     let known = consumer.positions().clone();
-    let first = if known.is_empty() && reset != Reset::Earliest { Position::End } else { Position::Start };
     let position = |partition: TopicPartition| {
         let position = known.get(&partition).copied().unwrap_or(first);
         (partition, position)

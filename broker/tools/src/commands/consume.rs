@@ -1,31 +1,46 @@
-//! `milena consume`: prints records as text, or as JSON lines that `milena produce` can read.
+//! `milena consume`: prints records as text, as a YAML list, or as JSON lines that `milena produce` can read.
+//!
+//! In a group, it commits only the records that it has printed.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::str::FromStr;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp as Time};
 use milena_client::admin::{OffsetSpec, TopicPartition};
-use milena_client::{Consumer, ConsumerOptions, ConsumerRecord, Position};
-use milena_protocol::{Offset, PartitionIndex, Timestamp};
+use milena_client::{
+    ClientError, ConsumerOptions, ConsumerRecord, GroupOptions, Position, Reset, json_lines,
+};
+use milena_protocol::{ErrorCode, Offset, Timestamp};
 use regex::bytes::Regex;
-use serde_json::{Map, Value, json};
 
 use super::table::Format;
 use crate::Out;
 use crate::connect::Cluster;
 use crate::failure::Failure;
+use crate::output::{Entries, Output};
+use crate::reader::{Reader, Source};
+
+mod template;
 
 /// The timeout of one poll.
 const WAIT: Duration = Duration::from_millis(500);
 
+type Offsets = BTreeMap<TopicPartition, i64>;
+
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
+    /// The topic to read
     topic: String,
+    /// Read as a member of this group, and commit the printed records.
+    /// --offset (start or end) applies where the group has no offset
+    #[arg(short, long, conflicts_with_all = ["partition", "grep"])]
+    group: Option<String>,
+    /// Leave out the records of open and aborted transactions
+    #[arg(long)]
+    read_committed: bool,
     /// Read only this partition
     #[arg(long)]
     partition: Option<i32>,
@@ -41,7 +56,7 @@ pub(super) struct Arguments {
     /// Print only records whose key or value matches
     #[arg(long, value_name = "REGEX")]
     grep: Option<Regex>,
-    /// Format of each record: %t topic, %p partition, %o offset, %T time, %k key, %v value
+    /// Format of each record: %t topic, %p partition, %o offset, %T time, %k key, %v value, and the escapes \n \r \t \\ \xNN
     #[arg(long, default_value = "%v")]
     format: String,
 }
@@ -97,68 +112,131 @@ pub(super) async fn run(
     format: Format,
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let (positions, ends) = positions(cluster, &arguments).await?;
-    let mut consumer = Consumer::new(cluster.admin.clone(), ConsumerOptions::default());
-    consumer.assign(positions);
+    let reset = match (&arguments.group, arguments.offset) {
+        (None, _) | (_, OffsetArg::Start) => Reset::Earliest,
+        (_, OffsetArg::End) => Reset::Latest,
+        _ => {
+            let message =
+                "with --group, --offset must be start or end; `milena group reset` sets other offsets\n";
+            return Err(Failure::Clap(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message)));
+        }
+    };
+    let partitions = partitions(cluster, &arguments).await?;
+    let ends = offsets(cluster, &arguments, &partitions, OffsetSpec::Latest).await?;
+    let source = match arguments.group {
+        Some(_) => Source::Topic(arguments.topic.clone()),
+        None => Source::Partitions(positions(cluster, &arguments, &ends).await?),
+    };
+    let options =
+        ConsumerOptions { read_committed: arguments.read_committed, reset, ..ConsumerOptions::default() };
+    let mut reader =
+        Reader::new(&cluster.admin, source, options, arguments.group.clone().map(GroupOptions::new));
+    let mut output = Output::new(out)?;
+    let result = print(&mut reader, &arguments, &ends, format, &mut output).await;
+    let closed = output.commit(reader.close()).await;
+    output.report([result, closed]).await?;
+    output.signals.exit_if_received();
+    Ok(())
+}
+
+async fn print(
+    reader: &mut Reader,
+    arguments: &Arguments,
+    ends: &Offsets,
+    format: Format,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let is_new = |it: &ConsumerRecord| {
+        arguments.exit_at_end
+            && is_at_end(ends, &(it.topic.to_string(), it.partition), Position::At(it.record.offset))
+    };
     let mut left = arguments.max.unwrap_or(usize::MAX);
-    while left > 0 {
-        if arguments.exit_at_end && has_reached(&consumer, &ends) {
-            break;
-        }
-        for record in consumer.poll(WAIT).await? {
-            let is_new = |end: &i64| record.record.offset.0 >= *end;
-            let partition = (record.topic.to_string(), record.partition);
-            if left == 0
-                || arguments.exit_at_end && ends.get(&partition).is_some_and(is_new)
-                || !matches_grep(&record, arguments.grep.as_ref())
-            {
-                continue;
-            }
-            left -= 1;
-            if format == Format::Text {
-                print(&record, &arguments.format, out)?;
-            } else {
-                writeln!(out, "{}", object(&record))?;
-            }
-        }
-        out.flush()?;
+    while left > 0 && !(arguments.exit_at_end && has_reached(reader, ends)) {
+        let Some(records) = output.signals.cancel(reader.poll(WAIT)).await.transpose()? else { break };
+        let matching = records.into_iter().filter(|record| matches_grep(record, arguments.grep.as_ref()));
+        let (new, records): (Vec<_>, Vec<_>) = matching.partition(is_new);
+        reader.unread(&new);
+        let mut entries = Entries::default();
+        let formatted = records
+            .iter()
+            .take(left)
+            .try_for_each(|record| entries.push(|bytes| write(record, format, &arguments.format, bytes)));
+        let printed = output.print(entries).await;
+        reader.unread(&records[printed.count..]);
+        printed.result.and(formatted)?;
+        left -= printed.count;
     }
     Ok(())
 }
 
-/// Returns the start position and the current end offset of each partition.
+fn write(record: &ConsumerRecord, format: Format, template: &str, out: &mut Vec<u8>) -> io::Result<()> {
+    match format {
+        Format::Text => template::write(template, record, out),
+        Format::Json => writeln!(out, "{}", json_lines::to_object(record)),
+        Format::Yaml => {
+            // Lists of one item form one list when they are concatenated.
+            let list = serde_json::Value::Array(vec![json_lines::to_object(record)]);
+            let text = serde_saphyr::to_string(&list).map_err(|error| io::Error::other(error.to_string()))?;
+            out.write_all(text.as_bytes())
+        }
+    }
+}
+
+/// Returns the selected partitions of the topic.
+async fn partitions(cluster: &Cluster, arguments: &Arguments) -> Result<Vec<TopicPartition>, Failure> {
+    let topic = &arguments.topic;
+    let mut described =
+        cluster.retry(async || cluster.admin.describe_topics(std::slice::from_ref(topic)).await).await?;
+    let mut partitions = match described.remove(topic) {
+        Some(Ok(described)) => described.partitions,
+        Some(Err(rejection)) if rejection.code != ErrorCode::UnknownTopicOrPartition => {
+            return Err(rejection.into());
+        }
+        _ => return Err(Failure::Failed(format!("topic {topic} does not exist"))),
+    };
+    if let Some(selected) = arguments.partition {
+        partitions.retain(|partition| partition.index.0 == selected);
+        if partitions.is_empty() {
+            return Err(Failure::Failed(format!("topic {topic} has no partition {selected}")));
+        }
+    }
+    Ok(partitions.iter().map(|partition| (topic.clone(), partition.index)).collect())
+}
+
+/// Looks up an offset in each partition. Fails if one lookup fails, because the records of that partition would be missing.
+async fn offsets(
+    cluster: &Cluster,
+    arguments: &Arguments,
+    partitions: &[TopicPartition],
+    spec: OffsetSpec,
+) -> Result<Offsets, ClientError> {
+    let requested: BTreeMap<_, _> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+    let found = cluster.retry(async || {
+        let mut offsets = Offsets::new();
+        for (partition, found) in cluster.admin.list_offsets(&requested, arguments.read_committed).await? {
+            offsets.insert(partition, found?.offset.0);
+        }
+        Ok(offsets)
+    });
+    found.await
+}
+
+/// Returns the start position in each partition. The consumer moves a position before the log start offset to that offset.
 async fn positions(
     cluster: &Cluster,
     arguments: &Arguments,
-) -> Result<(BTreeMap<TopicPartition, Position>, BTreeMap<TopicPartition, i64>), Failure> {
-    let topics = [arguments.topic.clone()];
-    let described = cluster.retry(async || cluster.admin.describe_topics(&topics).await).await?;
-    let described = described.into_values().next().and_then(Result::ok);
-    let described =
-        described.ok_or_else(|| Failure::Failed(format!("topic {} does not exist", arguments.topic)))?;
-    let is_selected =
-        |index: &PartitionIndex| arguments.partition.is_none_or(|requested| index.0 == requested);
-    let indexes: Vec<_> =
-        described.partitions.iter().map(|partition| partition.index).filter(is_selected).collect();
-    let offsets = async |spec: OffsetSpec| -> Result<BTreeMap<TopicPartition, i64>, Failure> {
-        let requested: BTreeMap<_, _> =
-            indexes.iter().map(|index| ((arguments.topic.clone(), *index), spec)).collect();
-        let found = cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await?;
-        Ok(found
-            .into_iter()
-            .filter_map(|(partition, found)| Some((partition, found.ok()?.offset.0)))
-            .collect())
-    };
-    let ends = offsets(OffsetSpec::Latest).await?;
+    ends: &Offsets,
+) -> Result<BTreeMap<TopicPartition, Position>, Failure> {
+    let partitions: Vec<_> = ends.keys().cloned().collect();
     let time_offsets = match arguments.offset {
-        OffsetArg::At(time) => offsets(OffsetSpec::At(time)).await?,
-        _ => BTreeMap::new(),
+        OffsetArg::At(time) => offsets(cluster, arguments, &partitions, OffsetSpec::At(time)).await?,
+        _ => Offsets::new(),
     };
     let position = |(partition, end): (&TopicPartition, &i64)| {
         let position = match arguments.offset {
             OffsetArg::Start => Position::Start,
             OffsetArg::End => Position::At(Offset(*end)),
-            OffsetArg::Offset(offset) => Position::At(Offset(offset)),
+            OffsetArg::Offset(offset) => Position::At(Offset(offset.min(*end))),
             OffsetArg::Last(count) => Position::At(Offset(end.saturating_sub(count).max(0))),
             OffsetArg::At(_) => Position::At(Offset(
                 time_offsets.get(partition).copied().filter(|at| *at >= 0).unwrap_or(*end),
@@ -166,68 +244,25 @@ async fn positions(
         };
         (partition.clone(), position)
     };
-    Ok((ends.iter().map(position).collect(), ends))
+    Ok(ends.iter().map(position).collect())
 }
 
-fn has_reached(consumer: &Consumer, ends: &BTreeMap<TopicPartition, i64>) -> bool {
-    let offsets = consumer.offsets();
-    ends.iter()
-        .all(|(partition, end)| *end == 0 || offsets.get(partition).is_some_and(|offset| offset.0 >= *end))
+fn has_reached(reader: &Reader, ends: &Offsets) -> bool {
+    reader
+        .positions()
+        .is_some_and(|all| all.iter().all(|(partition, position)| is_at_end(ends, partition, *position)))
+}
+
+/// Returns whether `position` is after the records that existed when the command started.
+fn is_at_end(ends: &Offsets, partition: &TopicPartition, position: Position) -> bool {
+    ends.get(partition)
+        .is_none_or(|end| *end == 0 || matches!(position, Position::At(offset) if offset.0 >= *end))
 }
 
 fn matches_grep(record: &ConsumerRecord, grep: Option<&Regex>) -> bool {
     let matches =
         |part: &Option<Bytes>, regex: &Regex| part.as_ref().is_some_and(|part| regex.is_match(part));
     grep.is_none_or(|regex| matches(&record.record.key, regex) || matches(&record.record.value, regex))
-}
-
-fn print(record: &ConsumerRecord, format: &str, out: &mut Out) -> Result<(), Failure> {
-    let mut letters = format.chars();
-    while let Some(letter) = letters.next() {
-        if letter != '%' {
-            write!(out, "{letter}")?;
-            continue;
-        }
-        match letters.next() {
-            Some('t') => write!(out, "{}", record.topic)?,
-            Some('p') => write!(out, "{}", record.partition)?,
-            Some('o') => write!(out, "{}", record.record.offset)?,
-            Some('T') => write!(out, "{}", record.record.timestamp.0)?,
-            Some('k') => out.write_all(record.record.key.as_deref().unwrap_or_default())?,
-            Some('v') => out.write_all(record.record.value.as_deref().unwrap_or_default())?,
-            other => write!(out, "%{}", other.map(String::from).unwrap_or_default())?,
-        }
-    }
-    Ok(writeln!(out)?)
-}
-
-/// Returns the record in the format of `milena produce --json`. Data that is not UTF-8 goes into `key_base64` or `value_base64`.
-fn object(record: &ConsumerRecord) -> Value {
-    let mut object = Map::new();
-    object.insert("topic".to_owned(), record.topic.to_string().into());
-    object.insert("partition".to_owned(), record.partition.0.into());
-    object.insert("offset".to_owned(), record.record.offset.0.into());
-    object.insert("timestamp".to_owned(), record.record.timestamp.0.into());
-    let mut part = |name: &str, bytes: Option<&[u8]>| match bytes.map(std::str::from_utf8) {
-        None => drop(object.insert(name.to_owned(), Value::Null)),
-        Some(Ok(text)) => drop(object.insert(name.to_owned(), text.into())),
-        Some(Err(_)) => {
-            let encoded = STANDARD.encode(bytes.unwrap_or_default());
-            object.insert(format!("{name}_base64"), encoded.into());
-        }
-    };
-    part("key", record.record.key.as_deref());
-    part("value", record.record.value.as_deref());
-    let headers: Vec<Value> = record
-        .record
-        .headers
-        .iter()
-        .map(|header| json!([&*header.key, header.value.as_deref().map(String::from_utf8_lossy)]))
-        .collect();
-    if !headers.is_empty() {
-        object.insert("headers".to_owned(), headers.into());
-    }
-    object.into()
 }
 
 #[cfg(test)]

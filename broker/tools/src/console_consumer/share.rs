@@ -1,16 +1,18 @@
 //! `kafka-console-share-consumer`: prints records as a member of a share group, and accepts, releases or rejects them.
 
-use std::io::{self, Write as _};
+use std::pin::pin;
+use std::time::Duration;
 
-use milena_client::{AcknowledgeType, ShareConsumer};
+use milena_client::{AcknowledgeType, Acquired, ShareConsumer};
 use milena_protocol::Uuid;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::{Format, Limits, properties};
+use super::{Format, Limits, Outcome, Printer, properties};
 use crate::Out;
 use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::{Options, Spec, Takes};
+use crate::output::Output;
 
 const ABOUT: &str = "Print the records of a topic as a member of a share group.";
 /// The options of `kafka-console-consumer` that this tool lacks.
@@ -24,6 +26,8 @@ const EXTRA_SPECS: [Spec; 3] = [
 /// The default group and client id.
 const NAME: &str = "console-share-consumer";
 const POLL_RECORDS_MAX: i32 = 500;
+/// Half of the shortest lock duration that a group can have.
+const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let specs: Vec<_> = super::SPECS
@@ -35,75 +39,72 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let options = Options::parse(arguments, ABOUT, &specs)?;
     options.exclude("reject", &["release"])?;
     let (topic, properties) = (options.required("topic")?, properties(&options)?);
-    let mut printer = Printer {
-        format: Format::new(&options)?,
-        limits: Limits::from_options(&options, "reject-message-on-error")?,
-        acknowledge_type: match () {
-            () if options.has("reject") => AcknowledgeType::Reject,
-            () if options.has("release") => AcknowledgeType::Release,
-            () => AcknowledgeType::Accept,
-        },
-        count: 0,
+    let (format, limits) =
+        (Format::new(&options)?, Limits::from_options(&options, "reject-message-on-error")?);
+    let acknowledge_type = match () {
+        () if options.has("reject") => AcknowledgeType::Reject,
+        () if options.has("release") => AcknowledgeType::Release,
+        () => AcknowledgeType::Accept,
     };
     let cluster = Cluster::new(options.required("bootstrap-server")?, &properties, NAME)?;
     cluster.retry(async || cluster.admin.connection().await).await?;
     let group = properties.get("group.id").map_or(NAME, String::as_str);
     let mut member = ShareConsumer::new(cluster.admin.clone(), group, Uuid::new_v4(), topic);
-    let result = tokio::select! {
-        result = printer.print(&mut member, out) => result,
-        _ = tokio::signal::ctrl_c() => Ok(()),
-    };
-    let closed = member.close().await;
-    eprintln!("Processed a total of {} messages", printer.count);
-    result.and(closed.map_err(Failure::from))
+    let mut printer = Printer { format, limits, output: Output::new(out)?, count: 0 };
+    let result = print(&mut printer, &mut member, acknowledge_type).await;
+    let closed = printer.output.commit(member.close()).await;
+    printer.finish([result, closed]).await
 }
 
-struct Printer {
-    format: Format,
-    limits: Limits,
+/// Prints records, and acknowledges each one only after it was written to the output.
+async fn print(
+    printer: &mut Printer,
+    member: &mut ShareConsumer,
     acknowledge_type: AcknowledgeType,
-    count: u64,
+) -> Result<(), Failure> {
+    let mut last = Instant::now();
+    while printer.records_left() > 0
+        && printer.limits.idle_timeout.is_none_or(|idle_timeout| last.elapsed() < idle_timeout)
+    {
+        let records_max = i32::try_from(printer.records_left()).unwrap_or(i32::MAX).min(POLL_RECORDS_MAX);
+        let Some(polled) = printer.output.signals.cancel(member.poll(records_max)).await.transpose()? else {
+            break;
+        };
+        let records = polled.iter().flat_map(|acquired| &acquired.records);
+        let (outcomes, result) = renew_during(printer.write(records), member, &polled).await;
+        let mut all_types = outcomes.into_iter().map(|outcome| match outcome {
+            Outcome::Printed => acknowledge_type,
+            Outcome::Skipped => AcknowledgeType::Reject,
+        });
+        for acquired in &polled {
+            let types: Vec<_> = all_types.by_ref().take(acquired.records.len()).collect();
+            if types.is_empty() && !acquired.records.is_empty() {
+                break;
+            }
+            if let Err(failure) = printer.output.commit(member.acknowledge(acquired, &types)).await {
+                printer.output.note(failure.message()).await;
+            }
+            last = Instant::now();
+        }
+        result?;
+    }
+    Ok(())
 }
 
-impl Printer {
-    fn records_left(&self) -> usize {
-        self.limits.records.and_then(|max| usize::try_from(max - self.count).ok()).unwrap_or(usize::MAX)
-    }
-
-    async fn print(&mut self, member: &mut ShareConsumer, out: &mut Out) -> Result<(), Failure> {
-        let mut last = Instant::now();
-        while self.records_left() > 0
-            && self.limits.idle_timeout.is_none_or(|idle_timeout| last.elapsed() < idle_timeout)
-        {
-            for acquired in member
-                .poll(i32::try_from(self.records_left()).unwrap_or(i32::MAX).min(POLL_RECORDS_MAX))
-                .await?
-            {
-                let (mut acknowledge_types, mut written) = (Vec::new(), Ok(()));
-                for record in acquired.records.iter().take(self.records_left()) {
-                    self.count += 1;
-                    acknowledge_types.push(match self.format.write(record, out) {
-                        Ok(()) => self.acknowledge_type,
-                        Err(error)
-                            if self.limits.skips_errors && error.kind() == io::ErrorKind::InvalidData =>
-                        {
-                            AcknowledgeType::Reject
-                        }
-                        Err(error) => {
-                            written = Err(error);
-                            break;
-                        }
-                    });
-                }
-                // Flush first, so that a record is accepted only after it was written to the output.
-                out.flush()?;
-                if let Err(error) = member.acknowledge(&acquired, &acknowledge_types).await {
-                    eprintln!("records may be delivered again: {error}");
-                }
-                written?;
-                last = Instant::now();
-            }
+/// Keeps the membership and the locks of `polled` while `work` runs.
+async fn renew_during<T>(
+    work: impl Future<Output = T>,
+    member: &mut ShareConsumer,
+    polled: &[Acquired],
+) -> T {
+    let mut work = pin!(work);
+    loop {
+        if let Ok(result) = timeout(RENEW_INTERVAL, &mut work).await {
+            return result;
         }
-        Ok(())
+        for acquired in polled {
+            // A group can disable renewals. If a lock expires, the acknowledgement fails and reports it.
+            member.renew(acquired).await.ok();
+        }
     }
 }

@@ -1,7 +1,5 @@
 //! `kafka-consumer-perf-test`.
 
-use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::time::Duration;
 
 use jiff::Zoned;
@@ -15,6 +13,7 @@ use crate::connect::{self, Cluster};
 use crate::failure::Failure;
 use crate::java::TopicPattern;
 use crate::options::{self, Options, Spec, Takes};
+use crate::output::{Entries, Output};
 use crate::reader::{Reader, Source};
 
 const ABOUT: &str = "Measure how fast records are read.";
@@ -49,6 +48,15 @@ struct Count {
     bytes: usize,
 }
 
+/// When the test ends, and how it reports.
+struct Test {
+    record_count: u64,
+    timeout: Duration,
+    interval: Duration,
+    is_detailed: bool,
+    has_header: bool,
+}
+
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
     let mut properties = connect::properties(&options)?;
@@ -66,17 +74,34 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let group = options.value("group").map(|group| client_options::member(&properties, group)).transpose()?;
     let mut reader =
         Reader::new(&cluster.admin, source, client_options::consumer(&properties, reset)?, group);
-    let timeout = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
-    let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5_000).max(1));
-    let is_detailed = options.has("show-detailed-stats");
-    if !options.has("hide-header") {
-        writeln!(out, "{}, {COLUMNS}", if is_detailed { "time, threadId" } else { "start.time, end.time" })?;
+    let test = Test {
+        record_count,
+        timeout: Duration::from_millis(options.number("timeout")?.unwrap_or(10_000)),
+        interval: Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5_000).max(1)),
+        is_detailed: options.has("show-detailed-stats"),
+        has_header: !options.has("hide-header"),
+    };
+    let mut output = Output::new(out)?;
+    let result = measure(test, &mut reader, &mut output).await;
+    let closed = output.commit(reader.close()).await;
+    output.report([result, closed]).await?;
+    output.signals.exit_if_received();
+    Ok(())
+}
+
+/// Reads records and prints the statistics. After a signal, the summary covers the records that were read until then.
+async fn measure(test: Test, reader: &mut Reader, output: &mut Output) -> Result<(), Failure> {
+    let Test { record_count, timeout, interval, is_detailed, has_header } = test;
+    if has_header {
+        let times = if is_detailed { "time, threadId" } else { "start.time, end.time" };
+        print(output, &format!("{times}, {COLUMNS}")).await?;
     }
     let start = Zoned::now();
     let mut all = Count { since: Instant::now(), records: 0, bytes: 0 };
     let (mut last, mut window, mut first) = (all.since, all, None);
     while all.records < record_count && last.elapsed() <= timeout {
-        let records = reader.poll(Duration::from_millis(100)).await?;
+        let polled = output.signals.cancel(reader.poll(Duration::from_millis(100))).await;
+        let Some(records) = polled.transpose()? else { break };
         if !records.is_empty() {
             last = Instant::now();
             first.get_or_insert(last);
@@ -89,24 +114,29 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
                 records: all.records - window.records,
                 bytes: all.bytes - window.bytes,
             };
-            writeln!(out, "{}, 0, {}", Zoned::now().strftime(TIME), columns(all, part, Duration::ZERO))?;
+            let line = format!("{}, 0, {}", Zoned::now().strftime(TIME), columns(all, part, Duration::ZERO));
+            print(output, &line).await?;
             window = Count { since: Instant::now(), ..all };
         }
     }
-    if all.records < record_count {
+    if all.records < record_count && output.signals.received().is_none() {
         let ms = timeout.as_millis();
-        writeln!(
-            out,
+        let warning = format!(
             "WARNING: Exiting before consuming the expected number of records: timeout ({ms} ms) exceeded. You can use the \
              --timeout option to increase the timeout."
-        )?;
+        );
+        print(output, &warning).await?;
     }
     if !is_detailed {
         let joined = first.map_or(Duration::ZERO, |first| first - all.since);
         let times = (start.strftime(TIME), Zoned::now().strftime(TIME));
-        writeln!(out, "{}, {}, {}", times.0, times.1, columns(all, all, joined))?;
+        print(output, &format!("{}, {}, {}", times.0, times.1, columns(all, all, joined))).await?;
     }
-    Ok(reader.close(BTreeMap::new()).await?)
+    Ok(())
+}
+
+async fn print(output: &mut Output, line: &str) -> Result<(), Failure> {
+    Ok(output.print(Entries::from_line(line)).await.result?)
 }
 
 fn size(record: &ConsumerRecord) -> usize {
