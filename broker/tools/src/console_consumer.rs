@@ -17,6 +17,7 @@ use crate::options::{self, Options, Spec, Takes};
 use crate::output::{Entries, Output};
 use crate::reader::{Reader, Source};
 
+mod coordinator;
 mod deserializer;
 mod format;
 pub(crate) mod share;
@@ -37,7 +38,11 @@ const SPECS: &[Spec] = &[
     ("isolation-level", Takes::Value, "read_committed, or read_uncommitted [the default]"),
     ("command-config", Takes::Value, "properties file of the consumer"),
     ("command-property", Takes::Values, "property of the consumer: name=value"),
-    ("formatter", Takes::Value, "DefaultMessageFormatter or NoOpMessageFormatter"),
+    (
+        "formatter",
+        Takes::Value,
+        "one of Kafka's classes, such as NoOpMessageFormatter or OffsetsMessageFormatter",
+    ),
     (
         "formatter-property",
         Takes::Values,

@@ -1,10 +1,11 @@
-//! Formats records like Kafka's `DefaultMessageFormatter`.
+//! Selects the formatter, and formats records like Kafka's `DefaultMessageFormatter`.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
 
 use milena_client::ConsumerRecord;
 
+use super::coordinator::CoordinatorFormat;
 use super::deserializer::Deserializer;
 use crate::connect::{self, Properties};
 use crate::failure::Failure;
@@ -24,6 +25,8 @@ const COLUMNS: [&str; 8] = [
 
 #[derive(Debug)]
 pub(super) struct Format {
+    /// A formatter for an internal topic, which replaces the columns.
+    coordinator: Option<CoordinatorFormat>,
     /// The enabled columns, as indexes into [`COLUMNS`].
     columns: Vec<usize>,
     key_separator: String,
@@ -51,7 +54,10 @@ impl Format {
             Some("NoOpMessageFormatter") => {
                 Ok(Self { columns: Vec::new(), ..Self::from_properties(&properties)? })
             }
-            Some(class) => Err(Failure::Failed(format!("{class} is not a supported Java class"))),
+            Some(class) => match CoordinatorFormat::for_class(class) {
+                None => Err(Failure::Failed(format!("{class} is not a supported Java class"))),
+                coordinator => Ok(Self { coordinator, ..Self::from_properties(&properties)? }),
+            },
         }
     }
 
@@ -64,6 +70,7 @@ impl Format {
             |name: &str, default: &str| properties.get(name).map_or(default, String::as_str).to_owned();
         let class = |name: &str| properties.get(name).map(|class| Deserializer::new(class)).transpose();
         Ok(Self {
+            coordinator: None,
             columns: (0..COLUMNS.len()).filter(|column| is_on(COLUMNS[*column])).collect(),
             key_separator: text("key.separator", "\t"),
             line_separator: text("line.separator", "\n"),
@@ -77,6 +84,9 @@ impl Format {
 
     pub(super) fn write(&self, from: &ConsumerRecord, out: &mut impl Write) -> io::Result<()> {
         let record = &from.record;
+        if let Some(format) = &self.coordinator {
+            return format.write(record, out);
+        }
         for (position, column) in self.columns.iter().enumerate() {
             if position > 0 {
                 out.write_all(self.key_separator.as_bytes())?;
