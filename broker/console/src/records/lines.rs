@@ -1,5 +1,5 @@
 //! File formats for record export and import. JSON Lines preserves every byte and can be imported. CSV contains decoded text, for
-//! spreadsheets.
+//! spreadsheets. [`json_lines`] describes the fields that an import reads.
 //!
 //! ```json
 //! {"partition":0,"offset":7,"timestamp":1777885920000,"key":"k","value_base64":"/wA=","headers":[{"key":"origin","value":"shop"}]}
@@ -7,10 +7,9 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use milena_client::ProducerRecord;
+use milena_client::{ProducerRecord, json_lines};
+use milena_protocol::PartitionIndex;
 use milena_protocol::records::{Excerpt, Field};
-use milena_protocol::{Bytes, PartitionIndex, Timestamp};
-use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -22,41 +21,6 @@ use crate::text;
 pub(super) const CSV_HEAD: &str = "\u{feff}partition,offset,time,key,value,headers\r\n";
 const CSV_HEADER_BYTES_MAX: usize = 1024;
 const IMPORTED_RECORDS_MAX: usize = 200_000;
-
-/// Why a line of an import file is invalid.
-#[derive(Debug, thiserror::Error)]
-enum LineError {
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    #[error("a field is given both as text and as base64")]
-    TextAndBase64,
-    #[error("invalid base64: {0}")]
-    Base64(#[from] base64::DecodeError),
-}
-
-/// One line of an import file. Unknown fields are rejected, because a misspelt `value` would otherwise produce a tombstone.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    partition: Option<i32>,
-    #[serde(rename = "offset")]
-    _offset: Option<i64>,
-    timestamp: Option<i64>,
-    key: Option<Box<RawValue>>,
-    key_base64: Option<String>,
-    value: Option<Box<RawValue>>,
-    value_base64: Option<String>,
-    #[serde(default)]
-    headers: Vec<Header>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Header {
-    key: String,
-    value: Option<Box<RawValue>>,
-    value_base64: Option<String>,
-}
 
 /// Returns all headers of a record, so that the record can be copied. Fails if `record` holds only some of its headers.
 pub(super) fn all_headers(
@@ -126,6 +90,7 @@ fn cell(text: &str) -> String {
 
 /// Parses JSON Lines or a single JSON array into records. The topic of each record is left empty.
 pub(super) fn parse(file: &str) -> Result<Vec<ProducerRecord>, Failure> {
+    let file = file.trim_start_matches('\u{feff}');
     let (items, rest): (Vec<&RawValue>, _) = match file.trim_start().starts_with('[') {
         true => (
             serde_json::from_str(file)
@@ -134,44 +99,21 @@ pub(super) fn parse(file: &str) -> Result<Vec<ProducerRecord>, Failure> {
         ),
         false => (Vec::new(), file),
     };
-    let items = items.into_iter().map(|item| serde_json::from_str::<Line>(item.get()));
     let mut records = Vec::new();
-    for line in items.chain(serde_json::Deserializer::from_str(rest).into_iter()) {
+    for line in
+        items.into_iter().map(Ok).chain(serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>())
+    {
         if records.len() == IMPORTED_RECORDS_MAX {
             return Err(Failure::bad_request(format!(
                 "The file has more than {IMPORTED_RECORDS_MAX} records."
             )));
         }
-        let record = line.map_err(LineError::Json).and_then(Line::into_record);
-        records
-            .push(record.map_err(|reason| {
-                Failure::bad_request(format!("Record {}: {reason}.", records.len() + 1))
-            })?);
+        let number = records.len() + 1;
+        let invalid = |reason: String| Failure::bad_request(format!("Record {number}: {reason}."));
+        let line = line.map_err(|error| invalid(error.to_string()))?;
+        records.push(json_lines::parse(line.get().as_bytes()).map_err(|error| invalid(error.to_string()))?);
     }
     Ok(records)
-}
-
-impl Line {
-    fn into_record(self) -> Result<ProducerRecord, LineError> {
-        let headers =
-            self.headers.into_iter().map(|it| Ok((it.key, bytes(it.value.as_deref(), it.value_base64)?)));
-        Ok(ProducerRecord {
-            topic: String::new(),
-            partition: self.partition.map(PartitionIndex),
-            key: bytes(self.key.as_deref(), self.key_base64)?,
-            value: bytes(self.value.as_deref(), self.value_base64)?,
-            headers: headers.collect::<Result<_, LineError>>()?,
-            timestamp: self.timestamp.map(Timestamp),
-        })
-    }
-}
-
-fn bytes(plain: Option<&RawValue>, base64: Option<String>) -> Result<Option<Bytes>, LineError> {
-    match (plain, base64) {
-        (Some(_), Some(_)) => Err(LineError::TextAndBase64),
-        (plain, None) => Ok(plain.and_then(text::from_json).map(Bytes::from)),
-        (None, Some(text)) => Ok(Some(BASE64_STANDARD.decode(text)?.into())),
-    }
 }
 
 #[cfg(test)]
