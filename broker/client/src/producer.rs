@@ -5,20 +5,21 @@
 //! a sequence number, so the leader can detect duplicates (KIP-98). If the leader rejects a batch as too large, the batch is
 //! split in half.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::records::Compression;
-use milena_protocol::{ErrorCode, Offset, PartitionIndex, Timestamp};
+use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::net::spawn;
 use crate::retry::patiently;
 use crate::topics::LeaderCache;
-use crate::{Admin, ClientError, Refused};
+use crate::{Admin, ClientError, Connection, Refused};
 
 mod partition;
 mod partitioner;
@@ -152,6 +153,8 @@ struct Shared {
     admin: Arc<Admin>,
     topics: LeaderCache,
     options: ProducerOptions,
+    /// The connection to each leader that has been given a batch with `acks=0`.
+    unacknowledged: Mutex<BTreeMap<NodeId, Connection>>,
 }
 
 impl Producer {
@@ -161,7 +164,12 @@ impl Producer {
         let options = ProducerOptions { buffer_bytes, ..options };
         Self {
             buffer: Arc::new(Semaphore::new(buffer_bytes)),
-            shared: Arc::new(Shared { topics: LeaderCache::new(admin.clone()), admin, options }),
+            shared: Arc::new(Shared {
+                topics: LeaderCache::new(admin.clone()),
+                admin,
+                options,
+                unacknowledged: Mutex::default(),
+            }),
             partitions: Mutex::default(),
             sticky: Mutex::default(),
             flushes: watch::Sender::new(0),
@@ -213,6 +221,12 @@ impl Producer {
         let all = u32::try_from(self.shared.options.buffer_bytes).unwrap_or(u32::MAX);
         drop(self.buffer.acquire_many(all).await);
         self.flushes.send_modify(|waiting| *waiting -= 1);
+        // With `acks=0`, batches may still wait in a connection. A broker processes requests in order, so any response shows
+        // that it has read them. An error means that the connection has closed, which `acks=0` does not report.
+        let connections = self.shared.unacknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for connection in connections.into_values() {
+            connection.send_at(0, &ApiVersionsRequest::default()).await.ok();
+        }
     }
 
     fn queue(&self, key: (String, PartitionIndex), queued: QueuedRecord) {

@@ -1,6 +1,6 @@
 //! The task that sends the records of one partition.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{InitProducerIdRequest, ProduceRequest};
@@ -153,7 +153,7 @@ impl Sender {
     }
 
     async fn produce(&self, leader: NodeId, records: Records) -> Result<Option<Offset>, ClientError> {
-        let Shared { admin, options, .. } = &*self.shared;
+        let Shared { admin, options, unacknowledged, .. } = &*self.shared;
         let connection = admin.broker(leader).await?;
         let partition = PartitionProduceData { index: self.index.0, records: Some(records) };
         let topic = TopicProduceData {
@@ -169,6 +169,7 @@ impl Sender {
         };
         if options.acks == Acks::None {
             connection.tell(VERSION_MAX, &request).await?;
+            unacknowledged.lock().unwrap_or_else(PoisonError::into_inner).insert(leader, connection);
             return Ok(None);
         }
         let response = connection.send_up_to(VERSION_MAX, &request).await?;
