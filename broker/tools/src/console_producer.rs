@@ -1,17 +1,16 @@
 //! `kafka-console-producer`: sends each line of standard input as a record.
 
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use milena_client::{Delivery, Producer};
-use tokio::sync::mpsc;
+use bytes::Bytes;
+use milena_client::Producer;
 
 use crate::Out;
 use crate::client_options;
 use crate::connect::{self, Cluster, Properties};
 use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
+use crate::sender::{self, LINE_BYTES_MAX, Lines, Mode};
 
 mod line;
 
@@ -50,10 +49,8 @@ const PROPERTIES: [(&str, &str, Option<&str>); 7] = [
     ("batch-size", "batch.size", None),
     ("max-partition-memory-bytes", "batch.size", None),
 ];
-/// Maximum number of lines that were read from standard input and are waiting for the producer.
-const LINES_AHEAD: usize = 1000;
 
-pub(crate) async fn run(arguments: Vec<String>, _: &mut Out) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
     let topic = options.required("topic")?;
     if let Some(class) = options.value("line-reader").filter(|class| !class.ends_with("LineMessageReader")) {
@@ -64,23 +61,19 @@ pub(crate) async fn run(arguments: Vec<String>, _: &mut Out) -> Result<(), Failu
     format.extend(connect::pairs(options.values("reader-property")));
     let format = LineFormat::new(&format)?;
     let cluster = Cluster::new(options.required("bootstrap-server")?, &properties, "console-producer")?;
-    let producer = Producer::new(cluster.admin.clone(), client_options::producer(&properties)?);
-    let failures = Arc::new(AtomicU64::new(0));
-    let mut lines = read_lines();
-    let mut number = 0;
-    while let Some(line) = lines.recv().await {
-        number += 1;
-        let delivery = producer.send(format.record(topic, &line?, number)?).await?;
-        if options.has("sync") {
-            delivery.outcome().await?;
-        } else {
-            tokio::spawn(report(delivery, failures.clone()));
-        }
+    let mut settings = client_options::producer(&properties)?;
+    // As in Apache Kafka, a record that is not delivered changes the exit code only with `--sync`.
+    let mode = if options.has("sync") { Mode::Synchronous } else { Mode::Continue };
+    if mode == Mode::Synchronous {
+        // No second record can join a batch.
+        settings.linger = Duration::ZERO;
     }
-    producer.flush().await;
-    // All deliveries have completed. Yield, so that the `report` tasks can print their errors before the tool exits.
-    tokio::task::yield_now().await;
-    Ok(())
+    let mut output = sender::start(out)?;
+    let lines = Lines::from_stdin(LINE_BYTES_MAX.max(settings.buffer_bytes), ">")?;
+    let producer = Producer::new(cluster.admin.clone(), settings);
+    let parse = |line: Bytes, number: u64| format.record(topic, &line, number).map(Some);
+    let sent = sender::send_lines(&producer, lines, parse, mode, &mut output).await;
+    sender::finish(output, sent.result).await
 }
 
 fn properties(options: &Options) -> Result<Properties, Failure> {
@@ -97,40 +90,4 @@ fn properties(options: &Options) -> Result<Properties, Failure> {
         properties.insert("compression.type".to_owned(), codec.to_owned());
     }
     Ok(properties)
-}
-
-/// Prints an error if a record is not delivered. As in Apache Kafka, this does not change the exit code.
-async fn report(delivery: Delivery, failures: Arc<AtomicU64>) {
-    if let Err(error) = delivery.outcome().await {
-        let count = failures.fetch_add(1, Ordering::Relaxed) + 1;
-        eprintln!("record not delivered ({count} so far): {error}");
-    }
-}
-
-/// Reads lines from standard input on a separate thread, and strips their line endings.
-fn read_lines() -> mpsc::Receiver<io::Result<Vec<u8>>> {
-    let (sender, lines) = mpsc::channel(LINES_AHEAD);
-    std::thread::spawn(move || {
-        let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
-        let mut input = io::stdin().lock();
-        loop {
-            if is_interactive {
-                let mut out = io::stdout();
-                out.write_all(b">").and_then(|()| out.flush()).ok();
-            }
-            let mut line = Vec::new();
-            let read = input.read_until(b'\n', &mut line);
-            if matches!(read, Ok(0)) {
-                return;
-            }
-            for end in [b'\n', b'\r'] {
-                line.pop_if(|last| *last == end);
-            }
-            let is_over = read.is_err();
-            if sender.blocking_send(read.map(|_| line)).is_err() || is_over {
-                return;
-            }
-        }
-    });
-    lines
 }

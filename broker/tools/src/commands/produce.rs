@@ -1,19 +1,24 @@
 //! `milena produce`: sends one record for each line of standard input.
 
-use std::io::{self, BufRead as _};
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use milena_client::json_lines::{self, InvalidLine};
 use milena_client::{Producer, ProducerOptions, ProducerRecord};
-use milena_protocol::{PartitionIndex, Timestamp};
-use serde_json::Value;
+use milena_protocol::PartitionIndex;
 
+use crate::Out;
 use crate::connect::Cluster;
 use crate::failure::Failure;
+use crate::sender::{self, LINE_BYTES_MAX, Lines, Mode, Sent};
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = format!(
+    "Each line is sent as it arrives, and may have up to {} MiB. End the input with Ctrl-D or Ctrl-C.",
+    LINE_BYTES_MAX >> 20
+))]
 pub(super) struct Arguments {
+    /// The topic to write to
     topic: String,
     /// The key of every record
     #[arg(short, long, conflicts_with = "separator")]
@@ -21,13 +26,23 @@ pub(super) struct Arguments {
     /// The separator between the key and the value in each line
     #[arg(short, long, value_name = "TEXT")]
     separator: Option<String>,
-    /// Read each line as a JSON object, as printed by `milena consume -o json`
+    /// Add a header to every record; may be repeated
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = header)]
+    headers: Vec<(String, Option<Bytes>)>,
+    /// Read each line as a JSON object, as written by `milena consume -o json` or the console's export
     #[arg(long, conflicts_with_all = ["key", "separator"])]
     json: bool,
     /// Write to this partition
     #[arg(long)]
     partition: Option<i32>,
+    /// With --json: write each record to the partition that its line names
+    #[arg(long, requires = "json", conflicts_with_all = ["partition", "key", "separator"])]
+    keep_partitions: bool,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected NAME=VALUE")]
+struct InvalidHeader;
 
 /// Why a line of the input is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -35,85 +50,54 @@ enum LineError {
     #[error("missing separator {0}")]
     MissingSeparator(String),
     #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    #[error("not a JSON object")]
-    NotAnObject,
-    #[error("{field}: {error}")]
-    Base64 { field: String, error: base64::DecodeError },
-    #[error("each header must be a pair of name and value")]
-    InvalidHeader,
+    Json(#[from] InvalidLine),
 }
 
-pub(super) async fn run(cluster: &Cluster, arguments: Arguments) -> Result<(), Failure> {
+pub(super) async fn run(cluster: &Cluster, arguments: Arguments, out: &mut Out) -> Result<(), Failure> {
     let producer = Producer::new(cluster.admin.clone(), ProducerOptions::default());
-    let mut deliveries = Vec::new();
-    for (number, line) in (1..).zip(io::stdin().lock().split(b'\n')) {
-        let mut line = line?;
-        if line.last() == Some(&b'\r') {
-            line.pop();
+    let parse = |mut line: Bytes, number: u64| {
+        if number == 1 && line.starts_with(BYTE_ORDER_MARK) {
+            line = line.slice(BYTE_ORDER_MARK.len()..);
         }
-        let record =
-            record(&arguments, line).map_err(|reason| Failure::Failed(format!("line {number}: {reason}")))?;
-        deliveries.push(producer.send(record).await?);
-        if deliveries.len() >= 10_000 {
-            await_deliveries(&mut deliveries).await?;
+        if arguments.json && line.trim_ascii().is_empty() {
+            return Ok(None);
         }
-    }
-    producer.flush().await;
-    await_deliveries(&mut deliveries).await
+        record(&arguments, line)
+            .map(Some)
+            .map_err(|reason| Failure::Failed(format!("line {number}: {reason}")))
+    };
+    let mut output = sender::start(out)?;
+    let lines = Lines::from_stdin(LINE_BYTES_MAX, "")?;
+    let Sent { count, result } = sender::send_lines(&producer, lines, parse, Mode::Stop, &mut output).await;
+    let noun = if count == 1 { "record" } else { "records" };
+    output.note(&format!("Wrote {count} {noun} to {}.", arguments.topic)).await;
+    sender::finish(output, result).await
 }
 
-async fn await_deliveries(deliveries: &mut Vec<milena_client::Delivery>) -> Result<(), Failure> {
-    for delivery in deliveries.drain(..) {
-        delivery.outcome().await?;
-    }
-    Ok(())
+fn header(text: &str) -> Result<(String, Option<Bytes>), InvalidHeader> {
+    let (name, value) = text.split_once('=').ok_or(InvalidHeader)?;
+    Ok((name.to_owned(), Some(value.to_owned().into())))
 }
 
-fn record(arguments: &Arguments, line: Vec<u8>) -> Result<ProducerRecord, LineError> {
-    let partition = arguments.partition.map(PartitionIndex);
-    let mut record =
-        ProducerRecord { topic: arguments.topic.clone(), partition, ..ProducerRecord::default() };
-    if arguments.json {
-        return object(record, &line);
-    }
-    record.key = arguments.key.clone().map(Into::into);
-    record.value = Some(line.clone().into());
-    if let Some(separator) = &arguments.separator {
+fn record(arguments: &Arguments, line: Bytes) -> Result<ProducerRecord, LineError> {
+    let mut record = if arguments.json {
+        json_lines::parse(&line)?
+    } else if let Some(separator) = &arguments.separator {
         let found = line.windows(separator.len().max(1)).position(|part| part == separator.as_bytes());
         let at = found.ok_or_else(|| LineError::MissingSeparator(separator.clone()))?;
-        record.key = Some(Bytes::copy_from_slice(&line[..at]));
-        record.value = Some(Bytes::copy_from_slice(&line[at + separator.len()..]));
-    }
-    Ok(record)
-}
-
-fn object(mut record: ProducerRecord, line: &[u8]) -> Result<ProducerRecord, LineError> {
-    let object: Value = serde_json::from_slice(line)?;
-    if !object.is_object() {
-        return Err(LineError::NotAnObject);
-    }
-    let part = |name: &str| -> Result<Option<Bytes>, LineError> {
-        let encoded = object.get(format!("{name}_base64")).and_then(Value::as_str);
-        if let Some(encoded) = encoded {
-            return STANDARD
-                .decode(encoded)
-                .map(|bytes| Some(bytes.into()))
-                .map_err(|error| LineError::Base64 { field: name.to_owned(), error });
+        let (key, value) = (Some(line.slice(..at)), Some(line.slice(at + separator.len()..)));
+        ProducerRecord { key, value, ..ProducerRecord::default() }
+    } else {
+        ProducerRecord {
+            key: arguments.key.clone().map(Bytes::from),
+            value: Some(line),
+            ..ProducerRecord::default()
         }
-        Ok(match object.get(name) {
-            None | Some(Value::Null) => None,
-            Some(Value::String(text)) => Some(text.clone().into()),
-            // Any other JSON value is sent as its JSON text.
-            Some(value) => Some(value.to_string().into()),
-        })
     };
-    (record.key, record.value) = (part("key")?, part("value")?);
-    record.timestamp = object.get("timestamp").and_then(Value::as_i64).map(Timestamp);
-    for header in object.get("headers").and_then(Value::as_array).into_iter().flatten() {
-        let name = header.get(0).and_then(Value::as_str).ok_or(LineError::InvalidHeader)?;
-        let value = header.get(1).and_then(Value::as_str).map(|value| value.to_owned().into());
-        record.headers.push((name.to_owned(), value));
+    record.topic.clone_from(&arguments.topic);
+    record.headers.extend_from_slice(&arguments.headers);
+    if !arguments.keep_partitions {
+        record.partition = arguments.partition.map(PartitionIndex);
     }
     Ok(record)
 }
