@@ -1,14 +1,12 @@
 //! `kafka-producer-perf-test`. Scripts parse the last line of the output.
 
-use std::cell::RefCell;
-use std::io::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use milena_client::{Producer, ProducerRecord};
+use milena_client::{Delivery, Producer, ProducerRecord};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::MB;
 use crate::Out;
@@ -16,6 +14,9 @@ use crate::client_options;
 use crate::connect::{self, Cluster};
 use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
+use crate::output::{Entries, Output};
+use crate::sender::{self, DELIVERIES_MAX};
+use crate::signals::Signals;
 
 const ABOUT: &str = "Measure how fast records are written.";
 const SPECS: &[Spec] = &[
@@ -60,48 +61,93 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let payloads = Payloads::new(&options)?;
     let producer = connect(&options)?;
     let topic = options.required("topic")?;
-    let began = Instant::now();
-    let stats = RefCell::new(Stats::new(began, "", 0));
-    let steady = RefCell::new((warmup > 0).then(|| Stats::new(began, " steady state", warmup)));
-    let (sent, mut deliveries) = mpsc::unbounded_channel();
+    let mut output = sender::start(out)?;
+    let mut signals = Signals::new()?;
+    let load = Load { topic, records, throughput, payloads };
+    let (queue, deliveries) = mpsc::channel(DELIVERIES_MAX);
     let send = async {
-        for index in 0..records {
-            let value = payloads.at(index);
+        let result = signals.cancel(load.send(&producer, queue)).await;
+        producer.flush().await;
+        result.unwrap_or(Ok(()))
+    };
+    let (sent, summary) = tokio::join!(send, measure(deliveries, warmup, interval, &mut output));
+    let result = match sent {
+        Ok(()) => output.print(Entries::from_line(&summary)).await.result.map_err(Failure::from),
+        failed => failed,
+    };
+    sender::finish(output, result).await
+}
+
+/// The records of a test.
+struct Load<'a> {
+    topic: &'a str,
+    records: u64,
+    /// Records per second. There is no limit unless it is positive.
+    throughput: f64,
+    payloads: Payloads,
+}
+
+/// A record that the producer has accepted.
+struct Queued {
+    index: u64,
+    since: Instant,
+    bytes: usize,
+    delivery: Delivery,
+}
+
+impl Load<'_> {
+    async fn send(&self, producer: &Producer, queue: mpsc::Sender<Queued>) -> Result<(), Failure> {
+        let began = Instant::now();
+        for index in 0..self.records {
+            let slot = queue.reserve().await.expect("deliveries are read until the queue is dropped");
+            let value = self.payloads.at(index);
             let (since, bytes) = (Instant::now(), value.len());
-            let record =
-                ProducerRecord { topic: topic.to_owned(), value: Some(value), ..ProducerRecord::default() };
-            // The `sent` channel needs no bound, because the producer's buffer limits the number of records in flight.
-            sent.send((index, since, bytes, producer.send(record).await?)).ok();
-            if throughput > 0.0 {
-                sleep_until(began + Duration::from_secs_f64((index + 1) as f64 / throughput)).await;
-            } else if index % 64 == 0 {
+            let record = ProducerRecord {
+                topic: self.topic.to_owned(),
+                value: Some(value),
+                ..ProducerRecord::default()
+            };
+            let delivery = producer.send(record).await?;
+            slot.send(Queued { index, since, bytes, delivery });
+            let ahead_s = (index + 1) as f64 / self.throughput - began.elapsed().as_secs_f64();
+            if self.throughput > 0.0 && ahead_s > 0.0 {
+                sleep(Duration::try_from_secs_f64(ahead_s).unwrap_or(Duration::MAX)).await;
+            } else if index.is_multiple_of(64) {
                 tokio::task::yield_now().await;
             }
         }
-        drop(sent);
-        producer.flush().await;
-        Ok::<(), Failure>(())
-    };
-    let count = async {
-        while let Some((index, since, bytes, delivery)) = deliveries.recv().await {
-            match delivery.outcome().await {
-                Err(error) => eprintln!("{error}"),
-                Ok(_) => {
-                    let latency = since.elapsed();
-                    stats.borrow_mut().record(latency, bytes);
-                    if let Some(steady) = steady.borrow_mut().as_mut().filter(|steady| index >= steady.first)
-                    {
-                        steady.record(latency, bytes);
-                    }
+        Ok(())
+    }
+}
+
+/// Prints a report after each interval, and returns the summary. As in Apache Kafka, a failed write does not end the test.
+async fn measure(
+    mut deliveries: mpsc::Receiver<Queued>,
+    warmup: u64,
+    interval: Duration,
+    output: &mut Output,
+) -> String {
+    let began = Instant::now();
+    let (mut stats, mut steady) = (Stats::new(began, "", 0), Stats::new(began, " steady state", warmup));
+    while let Some(Queued { index, since, bytes, delivery }) = deliveries.recv().await {
+        match delivery.outcome().await {
+            Err(error) => sender::note_failure(output, &error.to_string()).await,
+            Ok(_) => {
+                let latency = since.elapsed();
+                stats.record(latency, bytes);
+                if warmup > 0 && index >= warmup {
+                    steady.record(latency, bytes);
                 }
             }
-            stats.borrow_mut().report(interval, out)?;
         }
-        Ok::<(), Failure>(())
-    };
-    tokio::try_join!(send, count)?;
-    stats.into_inner().finish(out)?;
-    steady.into_inner().map_or(Ok(()), |steady| steady.finish(out))
+        if output.signals.received().is_none()
+            && let Some(report) = stats.report(interval)
+        {
+            // If the output keeps failing, the write of the summary reports the error.
+            output.print(Entries::from_line(&report)).await;
+        }
+    }
+    if warmup > 0 { format!("{}\n{}", stats.summary(), steady.summary()) } else { stats.summary() }
 }
 
 fn connect(options: &Options) -> Result<Producer, Failure> {
@@ -211,37 +257,34 @@ impl Stats {
         self.window.record(latency, bytes);
     }
 
-    fn report(&mut self, interval: Duration, out: &mut Out) -> Result<(), Failure> {
+    fn report(&mut self, interval: Duration) -> Option<String> {
         if self.window_began.elapsed() < interval || self.window.ms.is_empty() {
-            return Ok(());
+            return None;
         }
         let (records, megabytes) = self.window.rates(self.window_began);
         let ms = &self.window.ms;
-        writeln!(
-            out,
+        let report = format!(
             "{} records sent, {records:.1} records/sec ({megabytes:.2} MB/sec), {:.1} ms avg latency, {:.1} ms max latency.",
             ms.len(),
             ms.mean(),
             ms.max() as f64
-        )?;
-        out.flush()?;
+        );
         (self.window, self.window_began) = (Latencies::new(), Instant::now());
-        Ok(())
+        Some(report)
     }
 
-    fn finish(self, out: &mut Out) -> Result<(), Failure> {
+    fn summary(&self) -> String {
         let (records, megabytes) = self.all.rates(self.began);
         let ms = &self.all.ms;
         let [median, most, nearly_all, all] =
             [0.5, 0.95, 0.99, 0.999].map(|share| ms.value_at_quantile(share));
-        Ok(writeln!(
-            out,
+        format!(
             "{}{} records sent, {records:.6} records/sec ({megabytes:.2} MB/sec), {:.2} ms avg latency, {:.2} ms max \
              latency, {median} ms 50th, {most} ms 95th, {nearly_all} ms 99th, {all} ms 99.9th.",
             ms.len(),
             self.name,
             ms.mean(),
             ms.max() as f64
-        )?)
+        )
     }
 }
