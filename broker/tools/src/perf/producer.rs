@@ -233,7 +233,8 @@ impl Latencies {
     }
 
     fn record(&mut self, latency: Duration, bytes: usize) {
-        self.ms.saturating_record(u64::try_from(latency.as_millis()).unwrap_or(u64::MAX));
+        let ms = u32::try_from(latency.as_millis()).unwrap_or(u32::MAX);
+        self.ms.record(ms.into()).expect("the histogram grows to hold any 32-bit value");
         self.bytes += bytes;
     }
 
@@ -286,5 +287,17 @@ impl Stats {
             ms.mean(),
             ms.max() as f64
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_latencies_are_recorded() {
+        let mut latencies = Latencies::new();
+        latencies.record(Duration::from_secs(10), 1);
+        assert!(latencies.ms.equivalent(latencies.ms.max(), 10_000));
     }
 }
