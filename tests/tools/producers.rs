@@ -1,0 +1,235 @@
+//! The tools that produce lose no record through signals, unusable output or invalid lines.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use milena_tests::{TestBroker, eventually, paths};
+use tempfile::NamedTempFile;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const PRODUCE: &str = "produce";
+/// Sends a batch only when it is full or flushed.
+const CONSOLE: &str = "kafka-console-producer --timeout 100000 --topic";
+const PERF: &str = "kafka-producer-perf-test --payload-monotonic --reporting-interval 1 --topic";
+const SIGNALS: [(&str, i32); 2] = [("INT", 130), ("TERM", 143)];
+const SINKS: [Sink; 4] = [Sink::File, Sink::ClosedPipe, Sink::FullDisk, Sink::Blocked];
+
+/// The target of both standard output and standard error.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Sink {
+    File,
+    ClosedPipe,
+    FullDisk,
+    /// Every write blocks, as in a full pipe.
+    Blocked,
+}
+
+/// A running tool with a topic of its own.
+struct Tool {
+    child: Child,
+    bootstrap: String,
+    topic: String,
+    log: NamedTempFile,
+    _unread: UnixStream,
+}
+
+fn milena(bootstrap: &str, line: &str) -> Command {
+    let mut command = Command::new(paths::binary("milena"));
+    command.args(line.split_whitespace()).args(["--bootstrap-server", bootstrap]);
+    command
+}
+
+impl Tool {
+    fn start(bootstrap: &str, tool: &str, options: &str, sink: Sink) -> Self {
+        let topic = uuid::Uuid::new_v4().to_string();
+        let created = milena(bootstrap, &format!("topic create {topic} --partitions 1")).output().unwrap();
+        assert!(created.status.success(), "{created:?}");
+        let (log, (mut socket, unread)) = (NamedTempFile::new().unwrap(), UnixStream::pair().unwrap());
+        let output: OwnedFd = match sink {
+            Sink::File => log.reopen().unwrap().into(),
+            Sink::ClosedPipe => io::pipe().unwrap().1.into(),
+            Sink::FullDisk => File::options().write(true).open("/dev/full").unwrap().into(),
+            Sink::Blocked => {
+                socket.set_nonblocking(true).unwrap();
+                while socket.write_all(&[0; 1024]).is_ok() {}
+                socket.set_nonblocking(false).unwrap();
+                socket.into()
+            }
+        };
+        let mut command = milena(bootstrap, &format!("{tool} {topic} {options}"));
+        command.stdin(Stdio::piped()).stdout(output.try_clone().unwrap()).stderr(output);
+        Self { child: command.spawn().unwrap(), bootstrap: bootstrap.to_owned(), topic, log, _unread: unread }
+    }
+
+    fn write(&mut self, input: &str) {
+        self.child.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
+    }
+
+    fn signal(&self, name: &str) {
+        let status = Command::new("kill").args([format!("-{name}"), self.child.id().to_string()]).status();
+        assert!(status.unwrap().success());
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        eventually("the exit of the tool", TIMEOUT, || self.child.try_wait().unwrap()).code()
+    }
+
+    /// Waits until the tool has printed `text`.
+    fn assert_prints(&self, text: &str) {
+        eventually(text, TIMEOUT, || {
+            std::fs::read_to_string(&self.log).unwrap().contains(text).then_some(())
+        });
+    }
+
+    /// Returns the values in the topic, one on each line.
+    fn stored(&self) -> String {
+        let line = format!("consume {} --offset start --exit-at-end", self.topic);
+        String::from_utf8(milena(&self.bootstrap, &line).output().unwrap().stdout).unwrap()
+    }
+
+    fn await_record(&self) {
+        eventually("a stored record", TIMEOUT, || (!self.stored().is_empty()).then_some(()));
+    }
+}
+
+impl Drop for Tool {
+    fn drop(&mut self) {
+        self.child.kill().ok();
+        self.child.wait().ok();
+    }
+}
+
+fn numbers(count: usize) -> String {
+    (0..count).map(|number| number.to_string() + "\n").collect()
+}
+
+/// Runs `check` in parallel for each sink and each signal with its exit code.
+fn for_each_interruption(check: impl Fn(Sink, &str, i32) + Sync) {
+    let check = &check;
+    thread::scope(|scope| {
+        for sink in SINKS {
+            for (signal, code) in SIGNALS {
+                scope.spawn(move || check(sink, signal, code));
+            }
+        }
+    });
+}
+
+#[test]
+fn signal_flushes_every_complete_line_with_any_output() {
+    let broker = TestBroker::start().unwrap();
+    let bootstrap = broker.bootstrap();
+    for_each_interruption(|sink, signal, code| {
+        for name in [PRODUCE, CONSOLE] {
+            let (mut tool, lines) = (Tool::start(&bootstrap, name, "", sink), numbers(500));
+            tool.write(&lines);
+            tool.await_record();
+            tool.write("last\nincomplete");
+            tool.signal(signal);
+            assert_eq!(tool.exit_code(), Some(code), "{name} {sink:?}");
+            assert_eq!(tool.stored(), lines + "last\n", "{name} {sink:?} {signal}");
+            if sink == Sink::File {
+                tool.assert_prints("line 502: not sent");
+            }
+        }
+    });
+}
+
+#[test]
+fn signal_flushes_the_performance_test_with_any_output() {
+    let broker = TestBroker::start().unwrap();
+    let bootstrap = broker.bootstrap();
+    // Each record stays in the producer until the next one arrives, so a stored record shows that another one is queued.
+    let options = "--num-records 1000 --throughput 2 --command-property linger.ms=100000 --command-property batch.size=1";
+    for_each_interruption(|sink, signal, code| {
+        let mut tool = Tool::start(&bootstrap, PERF, options, sink);
+        tool.await_record();
+        let before = tool.stored().lines().count();
+        tool.signal(signal);
+        assert_eq!(tool.exit_code(), Some(code), "{sink:?}");
+        let count = tool.stored().lines().count();
+        assert!(count > before, "{sink:?} {signal}");
+        if sink == Sink::File {
+            tool.assert_prints(&format!("{count} records sent"));
+            tool.assert_prints("99.9th");
+        }
+    });
+}
+
+#[test]
+fn failing_output_does_not_stop_a_producer() {
+    let broker = TestBroker::start().unwrap();
+    for (sink, code) in [(Sink::ClosedPipe, 0), (Sink::FullDisk, 1)] {
+        let mut perf = Tool::start(&broker.bootstrap(), PERF, "--num-records 200 --throughput 1000", sink);
+        assert_eq!((perf.exit_code(), perf.stored()), (Some(code), numbers(200)), "{sink:?}");
+        for name in [PRODUCE, CONSOLE] {
+            let mut tool = Tool::start(&broker.bootstrap(), name, "", sink);
+            tool.write("0\n1");
+            tool.child.stdin = None;
+            assert_eq!((tool.exit_code(), tool.stored()), (Some(0), numbers(2)), "{name} {sink:?}");
+        }
+    }
+}
+
+#[test]
+fn lines_before_a_bad_line_are_stored() {
+    let broker = TestBroker::start().unwrap();
+    let (rejected, endless) =
+        (format!("0\n{}\n", "x".repeat(2 << 20)), format!("0\n{}", "x".repeat((64 << 20) + 2)));
+    for (name, options, input, cause) in [
+        (
+            PRODUCE,
+            "--json",
+            "{\"value\":0}\n{\"payload\":1}\n{\"value\":2}\n",
+            "line 2: unknown field `payload`",
+        ),
+        (PRODUCE, "--separator :", "k:0\n1\nk:2\n", "line 2: missing separator"),
+        (PRODUCE, "", rejected.as_str(), "line 2: record not delivered"),
+        (PRODUCE, "", endless.as_str(), "line 2: longer than the limit of 67108864 bytes"),
+        (CONSOLE, "--reader-property parse.key=true", "k\t0\n1\nk\t2\n", "on line number 2"),
+        (CONSOLE, "--sync", rejected.as_str(), "line 2: record not delivered"),
+    ] {
+        let mut tool = Tool::start(&broker.bootstrap(), name, options, Sink::File);
+        tool.write(input);
+        assert_eq!((tool.exit_code(), tool.stored()), (Some(1), numbers(1)), "{name}: {cause}");
+        tool.assert_prints(cause);
+        if name == PRODUCE {
+            tool.assert_prints(&format!("Wrote 1 record to {}.", tool.topic));
+        }
+    }
+    let mut tool = Tool::start(&broker.bootstrap(), CONSOLE, "", Sink::File);
+    tool.write(&format!("{rejected}1\n"));
+    tool.child.stdin = None;
+    assert_eq!((tool.exit_code(), tool.stored()), (Some(0), numbers(2)), "the tool continues, as in Kafka");
+    tool.assert_prints("line 2: record not delivered");
+}
+
+#[test]
+fn records_without_acknowledgements_are_sent_before_the_exit() {
+    let broker = TestBroker::start().unwrap();
+    let options = "--num-records 40 --record-size 300000 --throughput -1 --command-property acks=0";
+    let mut tool = Tool::start(&broker.bootstrap(), "kafka-producer-perf-test --topic", options, Sink::File);
+    assert_eq!(tool.exit_code(), Some(0));
+    eventually("all records", TIMEOUT, || (tool.stored().lines().count() == 40).then_some(()));
+}
+
+#[test]
+fn second_signal_ends_the_wait_for_a_broker() {
+    let mut broker = TestBroker::start().unwrap();
+    let mut tool = Tool::start(&broker.bootstrap(), PRODUCE, "", Sink::File);
+    tool.write("one\n");
+    tool.await_record();
+    broker.process().signal("STOP");
+    tool.write("two\n");
+    tool.signal("INT");
+    tool.assert_prints("press Ctrl-C again");
+    tool.signal("INT");
+    assert_eq!(tool.exit_code(), Some(130));
+    tool.assert_prints("may be lost");
+    broker.process().signal("CONT");
+}
