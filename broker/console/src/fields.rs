@@ -9,8 +9,9 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{DefaultBodyLimit, FromRequest as _, Multipart, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode, Uri};
-use encoding_rs::UTF_8;
+use encoding_rs::{Encoding, UTF_8};
 use milena_protocol::{STRING_BYTES_MAX, Timestamp};
+use serde_json::value::RawValue;
 use tokio::time::timeout;
 
 use crate::failure::Failure;
@@ -44,14 +45,31 @@ impl Fields {
                 format!("The request is larger than {limit}, or is incomplete."),
             )
         })?;
+        require_utf8(head.uri.query().unwrap_or_default().as_bytes())?;
         if has_type(&head.headers, "multipart/form-data") {
             return self.read_upload(Request::from_parts(head, Body::from(bytes))).await;
         }
-        self.0.extend(if has_type(&head.headers, "application/json") {
-            members(&bytes)?
-        } else {
-            pairs(&bytes)
-        });
+        if has_type(&head.headers, "application/json") {
+            return self.read_json(&bytes);
+        }
+        require_utf8(&bytes)?;
+        self.0.extend(pairs(&bytes));
+        Ok(())
+    }
+
+    /// A member that is not a string keeps its JSON text, so that numbers are not rounded.
+    fn read_json(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        let object: BTreeMap<String, &RawValue> = serde_json::from_slice(bytes)
+            .map_err(|error| Failure::bad_request(format!("The body is not a JSON object: {error}")))?;
+        for (name, value) in object.into_iter().take(FIELDS_MAX) {
+            if value.get().starts_with('"') && serde_json::from_str::<String>(value.get()).is_err() {
+                return Err(Failure::bad_request(format!("The field {name:.100} is not valid Unicode.")));
+            }
+            let field = self.0.entry(name).or_default();
+            if let Some(text) = text::from_json(value) {
+                *field = text;
+            }
+        }
         Ok(())
     }
 
@@ -64,8 +82,10 @@ impl Fields {
             let Some(part) = parts.next_field().await.map_err(|error| upload_error(&error))? else { break };
             let name = part.name().unwrap_or_default().to_owned();
             let bytes = part.bytes().await.map_err(|error| upload_error(&error))?;
-            // Although this calls `UTF_8`, an upload that starts with a UTF-16 byte-order mark is decoded as UTF-16.
-            let (text, _, is_malformed) = UTF_8.decode(&bytes);
+            // A byte-order mark selects the encoding of a file. In other fields, it is part of the text.
+            let (encoding, start) =
+                Encoding::for_bom(&bytes).filter(|_| name == "file").unwrap_or((UTF_8, 0));
+            let (text, is_malformed) = encoding.decode_without_bom_handling(&bytes[start..]);
             if is_malformed {
                 return Err(upload_error(&"it is neither UTF-8 nor UTF-16"));
             }
@@ -123,6 +143,13 @@ impl Fields {
                 .ok_or_else(|| Failure::bad_request(format!("{name}: {line} has no = sign.")))?;
             Ok((key.trim().to_owned(), value.trim().to_owned()))
         };
+        if self.text(name).starts_with(['{', '['])
+            && serde_json::from_str::<&RawValue>(self.text(name)).is_ok()
+        {
+            return Err(Failure::bad_request(format!(
+                "{name} must be a string with one name=value per line."
+            )));
+        }
         let lines = || self.text(name).lines().filter(|line| !line.trim().is_empty());
         if lines().count() > LINES_MAX {
             return Err(Failure::bad_request(format!("{name} has more than {LINES_MAX} lines.")));
@@ -135,6 +162,17 @@ impl Fields {
         match self.text("confirm") == name.trim() {
             true => Ok(()),
             false => Err(Failure::bad_request(format!("Nothing was deleted. Type {name} to confirm."))),
+        }
+    }
+
+    /// Rejects every field except the `known` fields and the form token, so that a misspelt name has no effect.
+    pub(crate) fn reject_unknown(&self, known: &[&str]) -> Result<(), Failure> {
+        match self.0.keys().map(String::as_str).find(|name| *name != "token" && !known.contains(name)) {
+            Some(name) => Err(Failure::bad_request(format!(
+                "The field {name:.100} is unknown. The fields are {}.",
+                known.join(", ")
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -181,9 +219,8 @@ fn pairs(bytes: &[u8]) -> BTreeMap<String, String> {
     form_urlencoded::parse(bytes).into_owned().take(FIELDS_MAX).collect()
 }
 
-fn members(bytes: &[u8]) -> Result<BTreeMap<String, String>, Failure> {
-    let object: BTreeMap<String, &serde_json::value::RawValue> = serde_json::from_slice(bytes)
-        .map_err(|error| Failure::bad_request(format!("The body is not a JSON object: {error}")))?;
-    let member = |(name, value)| Some((name, text::from_json(value)?));
-    Ok(object.into_iter().take(FIELDS_MAX).filter_map(member).collect())
+/// Rejects URL-encoded bytes that [`pairs`] would replace with other characters.
+fn require_utf8(encoded: &[u8]) -> Result<(), Failure> {
+    let decoded = percent_encoding::percent_decode(encoded).decode_utf8();
+    decoded.map(drop).map_err(|_| Failure::bad_request("A field is not valid UTF-8."))
 }

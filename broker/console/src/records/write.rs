@@ -34,6 +34,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<ProducePage, Failure> {
 
 pub(crate) async fn produce(user: ConsoleUser) -> Result<Done, Failure> {
     let fields = &user.fields;
+    fields.reject_unknown(&["topic", "partition", "partitioner", "key", "value", "tombstone", "headers"])?;
     // Browsers send each newline in a form as CR LF, so convert it back to LF. A request without a CSRF token comes from a
     // program, not from a form, so its value is used unchanged.
     let value = if fields.text("token").is_empty() {
@@ -59,6 +60,7 @@ pub(crate) async fn produce(user: ConsoleUser) -> Result<Done, Failure> {
 /// partitioner.
 pub(crate) async fn replay(user: ConsoleUser) -> Result<Done, Failure> {
     let fields = &user.fields;
+    fields.reject_unknown(&["topic", "partition", "offset", "to", "partitioner"])?;
     let target = user.topic(if fields.text("to").is_empty() { "topic" } else { "to" }, Operation::Write)?;
     let original = one::read(&user, true).await?;
     let headers = lines::all_headers(&original)?
@@ -78,6 +80,7 @@ pub(crate) async fn replay(user: ConsoleUser) -> Result<Done, Failure> {
 }
 
 pub(crate) async fn import(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&["topic", "file", "keep", "partitioner"])?;
     let topic = user.topic("topic", Operation::Write)?;
     let mut records =
         lines::parse(user.fields.exact("file")).map_err(|failure| failure.with_context(NOTHING_WRITTEN))?;
