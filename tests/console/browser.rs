@@ -68,10 +68,15 @@ async fn user_journeys_work_in_a_browser() {
     root.wait_for_data("group?id=dashboards", |page| page["state"] == "Stable");
     root.wait_for_data("groups", |page| page["count"] == 3);
 
-    let mut journeys = Command::new("node");
-    journeys.arg(paths::repository().join("tests/console/journeys.mjs"));
-    journeys.envs([("CONSOLE", &*root.address), ("REGISTRY_PORT", &registry_port), ("MARKUP", MARKUP)]);
-    let output = journeys.env("MODULES", paths::cache().join("console/node_modules")).output().unwrap();
+    run_script("journeys.mjs", &fixture, &[("REGISTRY_PORT", &registry_port), ("MARKUP", MARKUP)]);
+}
+
+/// Runs a file of browser tests against the console of `fixture`.
+pub(crate) fn run_script(name: &str, fixture: &Fixture, variables: &[(&str, &str)]) {
+    let mut script = Command::new("node");
+    script.arg(paths::repository().join("tests/console").join(name));
+    script.env("CONSOLE", &fixture.console.address).envs(variables.iter().copied());
+    let output = script.env("MODULES", paths::cache().join("console/node_modules")).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
     println!("{printed}");

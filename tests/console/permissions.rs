@@ -22,6 +22,7 @@ fn changes() -> Vec<(&'static str, Value)> {
         ("import", json!({"topic": "orders", "file": "{}"})),
         ("reset", json!({"id": "shop", "offsets": "orders:0:1"})),
         ("delete-group", json!({"id": "shop", "confirm": "shop"})),
+        ("empty-topic", json!({"name": "orders", "confirm": "orders"})),
         ("delete-topic", json!({"name": "orders", "confirm": "orders"})),
         ("users", json!({"name": "bob", "password": "x"})),
         ("delete-user", json!({"name": "bob"})),

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
 use crate::fields::Fields;
-use crate::form::Forms;
+use crate::form::{Forms, panel};
 use crate::page::{Page, Pagination, link, table};
 use crate::route::Done;
 use crate::user::ConsoleUser;
@@ -66,13 +66,13 @@ pub(crate) async fn add(user: ConsoleUser) -> Result<Done, Failure> {
     let acl = parse_acl(&user.fields, Fields::text)?;
     let see = link("rules", &[("search", &acl.principal)]);
     check_results(user.admin().create_access_rules(&[acl]).await?)?;
-    Ok(Done { see })
+    Ok(Done::new(see))
 }
 
 pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
     user.require_cluster(Operation::Alter)?;
     check_results(user.admin().delete_access_rules(&[parse_acl(&user.fields, Fields::exact)?]).await?)?;
-    Ok(Done { see: link("rules", &[]) })
+    Ok(Done::new(link("rules", &[])))
 }
 
 /// Builds an ACL from the form fields. `text` reads the text fields, so that the caller decides whether to trim them. User input
@@ -126,9 +126,11 @@ impl Page for AclsPage {
         html! {
             @if !self.has_authorizer { p class="notice" { "All operations are allowed: authorizer.class.name is not set." } }
             (forms.search("Part of a principal or name", &[]))
-            (table("ACLs", &columns, &rows))
+            (table("Permissions by principal", &columns, &rows))
             (self.part.links(forms))
-            @if self.has_authorizer { (forms.post("rules", "Add ACL", &controls)) }
+            @if self.has_authorizer {
+                (panel("Add an ACL", "Deny takes precedence over Allow.", &forms.post("rules", "Add ACL", &controls)))
+            }
         }
     }
 }

@@ -10,8 +10,9 @@ use milena_protocol::{NodeId, STRING_BYTES_MAX};
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
-use crate::form::Forms;
+use crate::form::{Forms, panel};
 use crate::page::{Page, Pagination, link, table};
+use crate::quantity::{self, UNLIMITED};
 use crate::route::Done;
 use crate::user::ConsoleUser;
 
@@ -104,12 +105,33 @@ pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
     let change = user.fields.optional("value")?.map_or(ConfigChange::Delete, ConfigChange::Set);
     let changes = [(resource, [(key, change)].into())];
     check_results(user.admin().incremental_alter_configs(&changes, false).await?.into_values())?;
-    Ok(Done { see })
+    Ok(Done::new(see))
+}
+
+/// Renders a value in its unit, with the exact number that a user would type.
+fn readable(key: &str, value: Option<&str>) -> Markup {
+    let value = value.unwrap_or_default();
+    html! {
+        @if let Some(text) = quantity::setting(key, value) {
+            span title=(value) { (text) }
+            @if text != UNLIMITED && text.contains(' ') { small class="note" { (value) } }
+        } @else if !value.is_empty() {
+            code { (value) }
+        }
+    }
 }
 
 impl Page for Configuration {
     fn title(&self) -> String {
         format!("Configuration of {} {}", self.kind, self.name)
+    }
+
+    fn section(&self) -> Option<&'static str> {
+        Some(if self.kind == "topic" { "Topics" } else { "Configuration" })
+    }
+
+    fn heading(&self) -> String {
+        if self.kind == "topic" { self.name.clone() } else { format!("Broker {}", self.name) }
     }
 
     fn body(&self, forms: &Forms) -> Markup {
@@ -122,14 +144,16 @@ impl Page for Configuration {
                             @let value = it.value.as_deref().unwrap_or_default();
                             a href=(forms.fields.link("", &[("key", &it.key), ("value", &value)])) { (it.key) }
                         } @else { (it.key) }
+                        small class="note" {
+                            @for (index, text) in it.meaning.split('`').enumerate() {
+                                @if index % 2 == 1 { code { (text) } } @else { (text) }
+                            }
+                            @if let Some(effect) = it.effect { " In Milena: " (effect) }
+                        }
                     }
-                    td { @if it.is_secret { "hidden" } @else { code { (it.value.as_deref().unwrap_or_default()) } } }
-                    td { code { (it.default.unwrap_or_default()) } }
-                    td { (it.source) }
-                    td {
-                        @for (index, text) in it.meaning.split('`').enumerate() { @if index % 2 == 1 { code { (text) } } @else { (text) } }
-                        @if let Some(effect) = it.effect { " " small { "In Milena: " (effect) } }
-                    }
+                    td class="setting" { @if it.is_secret { "hidden" } @else { (readable(&it.key, it.value.as_deref())) } }
+                    td class="setting" { (readable(&it.key, it.default)) }
+                    td class="setting" { span class=(if it.source == "default" { "badge" } else { "badge set" }) { (it.source) } }
                 }
             }
         };
@@ -138,8 +162,12 @@ impl Page for Configuration {
             (forms.input("New value", "value", "default"))
             @if !is_topic { (forms.checkbox("For all brokers", "all")) }
         };
+        let action =
+            link("configuration", &[(self.kind, &self.name), ("search", &forms.fields.text("search"))]);
+        let set = forms.post(&action, "Set", &controls);
         html! {
-            @if is_topic { (crate::topic::pages(&self.name)) }
+            @if is_topic { (crate::topic::tabs(&self.name, "configuration")) }
+            (panel("Change a key", "Select a key in the list, or type it. An empty value restores the default.", &set))
             form role="search" {
                 @if is_topic { input type="hidden" name="topic" value=(self.name); } @else {
                     label { "Broker" select name="broker" { @for id in &self.brokers { option selected[*id == self.name] { (id) } } } }
@@ -147,8 +175,7 @@ impl Page for Configuration {
                 (forms.input("Part of the key", "search", ""))
                 button { "Find" }
             }
-            (forms.post(&link("configuration", &[(self.kind, &self.name)]), "Set", &controls))
-            (table("Keys", &["Key", "Value", "Default", "Set for", "What it does"], &rows))
+            (table("Keys", &["Key", "Value", "Default", "Set for"], &rows))
             (self.part.links(forms))
         }
     }

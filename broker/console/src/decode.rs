@@ -16,6 +16,7 @@ use crate::{Console, text};
 
 mod avro;
 mod error;
+mod highlight;
 mod internal;
 mod json;
 mod protobuf;
@@ -29,16 +30,18 @@ pub use registry::Registry;
 pub(crate) const FORMATS: [&str; 5] = ["auto", "text", "hex", "integer", "protobuf"];
 /// Maximum size of a key or value that is decoded as Avro or Protobuf. The decoded tree needs many times that size in memory.
 const STRUCTURED_BYTES_MAX: usize = 256 * 1024;
+/// Maximum size of a key or value in a one-line preview.
+const LINE_BYTES_MAX: usize = 240;
 
 /// The text that a page displays for a key, value or header.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct DisplayValue {
-    text: String,
+    pub(crate) text: String,
     /// The format that was used to decode the bytes.
     pub(crate) format: &'static str,
     pub(crate) size_bytes: usize,
     /// Whether the text is truncated.
-    is_cut: bool,
+    pub(crate) is_cut: bool,
     /// Why decoding with the schema failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
@@ -176,8 +179,27 @@ impl DisplayValue {
 
     /// Returns a copy in which JSON text is indented, with one line per member.
     pub(crate) fn indented(&self) -> Self {
-        let is_json = !["text", "hex"].contains(&self.format);
-        Self { text: if is_json { json::indent(&self.text) } else { self.text.clone() }, ..self.clone() }
+        Self {
+            text: if self.is_json() { json::indent(&self.text) } else { self.text.clone() },
+            ..self.clone()
+        }
+    }
+
+    /// Renders the beginning of the text, for one line of a list.
+    pub(crate) fn line(&self) -> Markup {
+        let text = &self.text[..self.text.floor_char_boundary(LINE_BYTES_MAX)];
+        html! {
+            @if self.format == "null" { small { "null" } } @else { (self.coloured(text)) }
+            @if self.is_cut || text.len() < self.text.len() { "…" }
+        }
+    }
+
+    fn is_json(&self) -> bool {
+        !["text", "hex"].contains(&self.format)
+    }
+
+    fn coloured(&self, text: &str) -> Markup {
+        html! { @if self.is_json() { (highlight::json(text)) } @else { (text) } }
     }
 }
 
@@ -191,7 +213,7 @@ impl Render for DisplayValue {
     fn render(&self) -> Markup {
         html! {
             // Browsers drop a newline at the start of a `pre` element. Add one, so that a leading newline of the text is kept.
-            @if self.format == "null" { small { "null" } } @else { pre { "\n" (self.to_string()) } }
+            @if self.format == "null" { small { "null" } } @else { pre { "\n" (self.coloured(&self.to_string())) } }
             @if let Some(note) = &self.note { small { (note) } }
         }
     }

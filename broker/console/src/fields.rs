@@ -94,6 +94,12 @@ impl Fields {
         Ok(())
     }
 
+    /// Returns a copy with the fields whose name satisfies `is_kept`.
+    pub(crate) fn filtered(&self, is_kept: impl Fn(&str) -> bool) -> Self {
+        let kept = self.0.iter().filter(|(name, _)| is_kept(name.as_str()));
+        Self(kept.map(|(name, text)| (name.clone(), text.clone())).collect())
+    }
+
     /// Returns a field without trimming it.
     pub(crate) fn exact(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
@@ -199,7 +205,9 @@ impl Fields {
 
     /// Returns a link to `page` with the current fields, overridden by `changed`.
     pub(crate) fn link(&self, page: &str, changed: &[(&str, &dyn Display)]) -> String {
-        let is_kept = |name: &str| name != "done" && changed.iter().all(|(other, _)| *other != name);
+        let is_kept = |name: &str| {
+            !["done", "imported"].contains(&name) && changed.iter().all(|(other, _)| *other != name)
+        };
         let unchanged = self
             .0
             .iter()

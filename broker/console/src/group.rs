@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 use milena_client::admin::{GroupDescription, OffsetSpec};
 use milena_core::acl::{Kind, Operation};
+use milena_protocol::Offset;
 use serde::Serialize;
 
 use crate::chart::{Chart, Unit};
 use crate::failure::Failure;
-use crate::form::{Forms, confirmation};
-use crate::page::{Page, Pagination, link, number, table, topic_link};
+use crate::form::{Forms, confirmation, panel};
+use crate::page::{Page, Pagination, fact, link, number, table, topic_link};
+use crate::quantity::grouped;
 use crate::route::Done;
 use crate::user::ConsoleUser;
 
@@ -33,6 +35,8 @@ pub(crate) struct Group {
     #[serde(flatten)]
     part: Pagination,
     partitions: Vec<Progress>,
+    /// Total lag in the topics that the user may describe.
+    lag: Option<i64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -86,6 +90,10 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Group, Failure> {
     let lags = stats.groups.get(id).into_iter().flat_map(|group| &group.lags);
     let mut lags: Vec<_> = lags.filter(|it| user.can_describe(Kind::Topic, &it.topic)).collect();
     lags.sort_by_key(|it| std::cmp::Reverse(it.lag));
+    let lag = match partitions.len() == part.count {
+        true => total(partitions.iter().filter(|it| it.committed.is_some()).map(|it| it.lag)),
+        false => total(lags.iter().map(|it| it.lag)),
+    };
     let charts = lags.into_iter().take(CHARTS_MAX).map(|it| Chart {
         title: format!("Lag in {}", it.topic),
         unit: Unit::Number,
@@ -112,7 +120,13 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Group, Failure> {
         members: members.collect(),
         part,
         partitions,
+        lag,
     })
+}
+
+/// Returns `None` if there is no lag to add, or if one is unknown.
+fn total(lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {
+    lags.reduce(|sum, lag| Some(sum?.saturating_add(lag?))).flatten()
 }
 
 /// Returns the progress of each partition that has a committed offset or an assigned member.
@@ -121,7 +135,11 @@ async fn progress(
     group: &GroupDescription,
 ) -> Result<(Pagination, Vec<Progress>), Failure> {
     let id = user.fields.exact("id");
-    let committed = user.admin().any_group_offsets(id).await?;
+    let mut committed = match group.protocol_type.as_str() {
+        "share" => user.admin().any_group_offsets(id).await?,
+        _ => user.admin().group_offsets_at(group.coordinator.id, id).await?,
+    };
+    committed.retain(|_, at| at.offset != Offset::NONE);
     let (mut owners, mut next_owners) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for member in &group.members {
         member.partitions.iter().for_each(|key| owners.entry(key).or_default().push(&member.id));
@@ -166,7 +184,7 @@ pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
     user.require(Operation::Delete, Kind::Group, id)?;
     user.fields.require_confirmation(id)?;
     user.admin().delete_group(id).await?;
-    Ok(Done { see: link("groups", &[]) })
+    Ok(Done::new(link("groups", &[])))
 }
 
 impl Group {
@@ -181,12 +199,13 @@ impl Group {
                         a href=(crate::records::from_offset(&it.topic, it.partition, offset)) { (offset) }
                     } }
                     (number(it.end))
-                    (number(it.lag))
+                    (number(it.lag.map(grouped)))
                     @if is_share {
-                        (number(Some(it.readers))) (number(it.held)) (number(it.released)) (number(it.given_up))
+                        (number(Some(it.readers)))
+                        @for count in [it.held, it.released, it.given_up] { (number(count.map(grouped))) }
                     } @else {
-                        td {
-                            code { (it.member.as_deref().unwrap_or_default()) }
+                        td class="long" {
+                            @if let Some(member) = &it.member { code { (member) } }
                             @if let Some(next) = &it.next_member { " moves to " code { (next) } }
                         }
                     }
@@ -226,7 +245,7 @@ impl Group {
                     td { (member.host) }
                     td { (member.instance.as_deref().unwrap_or_default()) }
                     (number(Some(member.partitions)))
-                    td { code { (member.id) } }
+                    td class="long" { code { (member.id) } }
                     @if self.epoch.is_some() { (number(member.epoch)) }
                     @if has_targets { (number(member.target)) }
                 }
@@ -243,23 +262,41 @@ impl Page for Group {
         format!("Group {}", self.id)
     }
 
+    fn section(&self) -> Option<&'static str> {
+        Some("Groups")
+    }
+
+    fn heading(&self) -> String {
+        self.id.clone()
+    }
+
+    fn actions(&self, _: &Forms) -> Markup {
+        html! { a class="button" href=(link("reset", &[("id", &self.id)])) { "Reset offsets" } }
+    }
+
     fn body(&self, forms: &Forms) -> Markup {
+        let epoch = match self.epoch.zip(self.target_epoch) {
+            Some((epoch, target)) if epoch != target => format!("epoch {epoch}, assigned for {target}"),
+            Some((epoch, _)) => format!("epoch {epoch}"),
+            None => String::new(),
+        };
+        let assignor =
+            if self.assignor.is_empty() { String::new() } else { format!("{} assignor", self.assignor) };
+        let delete =
+            forms.danger(&link("delete-group", &[("id", &self.id)]), "Delete the group", &confirmation());
         html! {
-            dl {
-                dt { "State" } dd { (self.state) }
-                dt { "Type" } dd { (self.kind) }
-                @if let Some((epoch, target)) = self.epoch.zip(self.target_epoch) {
-                    dt { "Epoch" } dd { (epoch) @if target != epoch { ", assigned for " (target) } }
-                }
-                dt { "Coordinator" } dd { "broker " (self.coordinator) }
-                @if !self.assignor.is_empty() { dt { "Assignor" } dd { (self.assignor) } }
+            dl class="facts" {
+                (fact("State", Some(self.state.clone()), &epoch))
+                (fact("Lag", self.lag.map(grouped), ""))
+                (fact("Members", Some(grouped(self.members.len())), ""))
+                (fact("Type", Some(self.kind.clone()), &assignor))
+                (fact("Coordinator", Some(format!("Broker {}", self.coordinator)), ""))
             }
-            p { a href=(link("reset", &[("id", &self.id)])) { "Reset offsets" } }
             div class="charts" { @for chart in &self.charts { (chart) } }
             (self.partitions_table())
             (self.part.links(forms))
             @if self.members.is_empty() {
-                (forms.post(&link("delete-group", &[("id", &self.id)]), "Delete the group and its offsets", &confirmation()))
+                (panel("Delete this group", "Deletes the group and its committed offsets permanently.", &delete))
             } @else {
                 (self.members_table())
             }

@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::page::{Page, Pagination, link, number, table};
+use crate::page::{Page, Pagination, link, number, state_badge, table};
+use crate::quantity::grouped;
 use crate::user::ConsoleUser;
 
 const SORTS: [&str; 2] = ["id", "lag"];
@@ -30,6 +31,7 @@ struct Row {
     topics: usize,
     /// Total lag in those topics, in records.
     lag: Option<i64>,
+    members: Option<usize>,
 }
 
 pub(crate) async fn show(user: ConsoleUser) -> Result<Groups, Failure> {
@@ -46,6 +48,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Groups, Failure> {
             kind: group.kind.clone(),
             topics,
             lag,
+            members: group.members.filter(|_| sees_group),
         })
     });
     let mut rows: Vec<_> = rows.collect();
@@ -66,16 +69,17 @@ impl Page for Groups {
             @for group in &self.groups {
                 tr {
                     td { a href=(link("group", &[("id", &group.id)])) { (group.id) } }
-                    td { (group.state) }
+                    td { (state_badge(&group.state)) }
                     td { (group.kind) }
-                    (number(Some(group.topics)))
-                    (number(group.lag))
+                    (number(group.members.map(grouped)))
+                    (number(Some(grouped(group.topics))))
+                    (number(group.lag.map(grouped)))
                 }
             }
         };
         html! {
             (forms.search("Part of the id", &SORTS))
-            (table("Groups", &["Id", "State", "Type", "#Topics", "#Lag"], &rows))
+            (table("Consumer and share groups", &["Id", "State", "Type", "#Members", "#Topics", "#Lag"], &rows))
             (self.part.links(forms))
             p { small { (self.age) } }
         }

@@ -25,6 +25,7 @@ mod decode;
 mod failure;
 mod fields;
 mod form;
+mod frame;
 mod graphs;
 mod group;
 mod groups;
@@ -33,6 +34,7 @@ mod login;
 mod moves;
 mod overview;
 mod page;
+mod quantity;
 mod quotas;
 mod records;
 mod reset;
@@ -51,7 +53,7 @@ mod users;
 mod view;
 
 pub use decode::Registry;
-use route::{change, file, page};
+use route::{change, file, form, page, search};
 pub use server::serve_connection;
 pub use view::{Permissions, Sample, View};
 
@@ -113,28 +115,29 @@ fn router(console: Arc<Console>) -> Router {
         .route("/graphs", page(graphs::show))
         .route("/topics", page(topics::show))
         .route("/topic", page(topic::show))
-        .route("/create-topic", page(topic::changes::new).merge(change(topic::changes::create)))
-        .route("/grow-topic", change(topic::changes::add_partitions))
-        .route("/delete-topic", change(topic::changes::delete))
-        .route("/records", page(records::list::show))
+        .route("/create-topic", form(topic::changes::new, topic::changes::create))
+        .route("/grow-topic", form(topic::show, topic::changes::add_partitions))
+        .route("/empty-topic", form(topic::show, topic::changes::empty))
+        .route("/delete-topic", form(topic::show, topic::changes::delete))
+        .route("/records", search(records::list::show, "topic"))
         .route("/record", page(records::one::show))
         .route("/download", file(records::one::download))
         .route("/export", file(records::export::start))
-        .route("/produce", page(records::write::show).merge(change(records::write::produce)))
-        .route("/replay", change(records::write::replay))
-        .route("/import", change(records::write::import))
+        .route("/produce", form(records::write::show, records::write::produce))
+        .route("/replay", form(records::one::show, records::write::replay))
+        .route("/import", form(records::write::show, records::write::import))
         .route("/groups", page(groups::show))
         .route("/group", page(group::show))
-        .route("/delete-group", change(group::delete))
-        .route("/reset", page(reset::preview).merge(change(reset::apply)))
+        .route("/delete-group", form(group::show, group::delete))
+        .route("/reset", search(reset::preview, "id").merge(change(reset::preview, reset::apply)))
         .route("/transactions", page(transactions::show))
         .route("/moves", page(moves::show))
-        .route("/configuration", page(configuration::show).merge(change(configuration::set)))
-        .route("/users", page(users::show).merge(change(users::set)))
-        .route("/delete-user", change(users::delete))
-        .route("/rules", page(acls::show).merge(change(acls::add)))
-        .route("/delete-rule", change(acls::delete))
-        .route("/quotas", page(quotas::show).merge(change(quotas::set)))
+        .route("/configuration", form(configuration::show, configuration::set))
+        .route("/users", form(users::show, users::set))
+        .route("/delete-user", form(users::show, users::delete))
+        .route("/rules", form(acls::show, acls::add))
+        .route("/delete-rule", form(acls::show, acls::delete))
+        .route("/quotas", form(quotas::show, quotas::set))
         .route("/login", get(login::show).post(login::log_in))
         .route("/logout", post(login::log_out))
         .route("/style.css", asset("text/css; charset=utf-8", include_str!("style.css")))

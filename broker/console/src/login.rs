@@ -46,7 +46,8 @@ pub(crate) async fn log_in(State(console): State<Arc<Console>>, request: Request
     let (format, next) = (Format::from_headers(request.headers()), next_page(request.uri()));
     let is_https =
         request.headers().get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
-    match start_session(&console, request).await {
+    let mut fields = Fields::default();
+    match start_session(&console, request, &mut fields).await {
         Ok(cookie) => {
             // Omit the `Path` attribute. The cookie then applies to the directory of this page's URL, including any path prefix
             // that a proxy adds.
@@ -56,7 +57,8 @@ pub(crate) async fn log_in(State(console): State<Arc<Console>>, request: Request
         }
         Err(failure) => {
             let page = LoginPage::new(&console, Some(failure.to_string()));
-            (failure.status, format.respond(&page, &Forms::default())).into_response()
+            let forms = Forms { fields: fields.filtered(|name| name == "user"), ..Forms::default() };
+            (failure.status, format.respond(&page, &forms)).into_response()
         }
     }
 }
@@ -66,8 +68,7 @@ pub(crate) async fn log_out(State(console): State<Arc<Console>>, headers: Header
     Redirect::to("login")
 }
 
-async fn start_session(console: &Console, request: Request) -> Result<String, Failure> {
-    let mut fields = Fields::default();
+async fn start_session(console: &Console, request: Request, fields: &mut Fields) -> Result<String, Failure> {
     fields.read(request, BODY_BYTES_MAX).await?;
     let credentials = match fields.optional("access_token")? {
         Some(token) => Credentials::AccessToken(token),
@@ -94,20 +95,20 @@ impl Page for LoginPage {
         "Log in".to_owned()
     }
 
-    fn body(&self, _: &Forms) -> Markup {
+    fn body(&self, forms: &Forms) -> Markup {
         html! {
             @if let Some(error) = &self.error { p role="alert" class="notice bad" { (error) } }
             @if self.takes_passwords {
-                form method="post" {
-                    label { "User" input name="user" autocomplete="username" required autofocus; }
+                form class="panel login" method="post" {
+                    label { "User" input name="user" value=(forms.fields.exact("user")) autocomplete="username" required autofocus; }
                     label { "Password" input name="password" type="password" autocomplete="current-password" required; }
-                    button { "Log in" }
+                    button class="primary" { "Log in" }
                 }
             }
             @if self.takes_access_tokens {
-                form method="post" {
+                form class="panel login" method="post" {
                     label { "Access token" input name="access_token" type="password" autocomplete="off" required; }
-                    button { "Use the token" }
+                    button class="primary" { "Use the token" }
                 }
             }
             @if !self.takes_passwords && !self.takes_access_tokens { p { "This cluster does not require a login." } }

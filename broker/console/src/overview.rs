@@ -14,9 +14,10 @@ use tokio::time::timeout;
 use crate::chart::Chart;
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::page::{Page, link, number, table};
+use crate::page::{Page, fact, link, number, state_badge, table};
+use crate::quantity::grouped;
 use crate::stats::Disk;
-use crate::text::{counted, size};
+use crate::text::size;
 use crate::unavailable;
 use crate::user::ConsoleUser;
 
@@ -37,6 +38,14 @@ pub(crate) struct Overview {
     /// Empty, like `charts`, if the user lacks the Describe permission on the cluster.
     quorum: Vec<Replica>,
     charts: Vec<Chart>,
+    /// The share of internal topics in `topics` and `partitions`.
+    internal_topics: usize,
+    internal_partitions: usize,
+    /// If false, `problems` does not cover disks and the quorum.
+    can_describe_cluster: bool,
+    /// Whether the user may describe every topic.
+    #[serde(skip)]
+    sees_all_topics: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -77,8 +86,13 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Overview, Failure> {
     let mut brokers: BTreeMap<_, _> = brokers.collect();
     let (mut topics, mut partitions, mut unhealthy) = (0, 0, Vec::new());
     let mut unavailable_replicas = problems::UnavailableReplicas::default();
+    let (mut internal_topics, mut internal_partitions) = (0, 0);
     for topic in user.topics() {
         topics += 1;
+        if topic.is_internal() {
+            internal_topics += 1;
+            internal_partitions += topic.partitions().count();
+        }
         for (index, partition) in topic.partitions() {
             partitions += 1;
             brokers.entry(partition.leader).and_modify(|broker| broker.leaders += 1);
@@ -103,7 +117,19 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Overview, Failure> {
         charts = stats.charts();
     }
     let (cluster_id, brokers) = (user.console.settings.cluster_id.clone(), brokers.into_values().collect());
-    Ok(Overview { cluster_id, topics, partitions, problems, brokers, quorum, charts })
+    Ok(Overview {
+        cluster_id,
+        topics,
+        partitions,
+        problems,
+        brokers,
+        quorum,
+        charts,
+        internal_topics,
+        internal_partitions,
+        can_describe_cluster: user.can_describe_cluster(),
+        sees_all_topics: topics == user.image.topics().count(),
+    })
 }
 
 fn broker(user: &ConsoleUser, broker: &BrokerImage, disk: Option<Disk>) -> Broker {
@@ -140,29 +166,52 @@ impl Page for Overview {
         "Overview".to_owned()
     }
 
+    fn actions(&self, _: &Forms) -> Markup {
+        html! { small { "Cluster " code { (self.cluster_id) } } }
+    }
+
     fn body(&self, _: &Forms) -> Markup {
         let brokers = html! {
             @for broker in &self.brokers {
                 tr {
                     td { a href=(link("configuration", &[("broker", &broker.id)])) { "Broker " (broker.id) } }
-                    td class=(if broker.state == "running" { "good" } else { "bad" }) { (broker.state) }
-                    td { @for (listener, address) in &broker.addresses { div { (address) " " small { (listener) } } } }
+                    td { (state_badge(broker.state)) }
+                    td class="long" { @for (listener, address) in &broker.addresses { div { (address) " " small { (listener) } } } }
                     td { (broker.rack.as_deref().unwrap_or_default()) }
-                    (number(Some(broker.leaders)))
-                    (number(Some(broker.replicas)))
+                    (number(Some(grouped(broker.leaders))))
+                    (number(Some(grouped(broker.replicas))))
                     (number(broker.disk.map(|disk| format!("{}, {} %", size(disk.free_bytes), disk.free_percent()))))
                 }
             }
         };
-        let quorum = html! { @for it in &self.quorum { tr { td { (it.id) } td { (it.role) } (number(Some(it.lag))) } } };
+        let quorum = html! {
+            @for it in &self.quorum { tr { td { "Node " (it.id) } td { (it.role) } (number(Some(grouped(it.lag)))) } }
+        };
+        let running = self.brokers.iter().filter(|broker| broker.state == "running").count();
+        let count = |name: &str, all: usize, internal: usize| {
+            let note =
+                if internal > 0 { format!("and {} internal", grouped(internal)) } else { String::new() };
+            fact(name, Some(grouped(all - internal)), &note)
+        };
         html! {
             section aria-label="Health" {
-                @if self.problems.is_empty() { p class="notice good" { "Nothing is wrong." } }
                 @for problem in &self.problems { p class="notice bad" { strong { (problem.what) } " " (problem.advice) } }
+                @if !self.problems.is_empty() { p { a href="topics?sort=health" { "Show the topics by health" } } }
+                @if !self.can_describe_cluster {
+                    p class="notice warning" {
+                        strong { "The health of the cluster is unknown." }
+                        " You need the permission Describe on the cluster to check its disks and its quorum."
+                    }
+                } @else if self.problems.is_empty() {
+                    @if self.sees_all_topics { p class="notice good" { strong { "Nothing is wrong." } } } @else {
+                        p class="notice" { "The brokers, the quorum and the topics that you may describe have no problems." }
+                    }
+                }
             }
-            p {
-                "Cluster " code { (self.cluster_id) } " has "
-                a href="topics?sort=health" { (counted(self.topics, "topic")) } " with " (counted(self.partitions, "partition")) "."
+            dl class="facts" {
+                (fact("Brokers", Some(format!("{running} of {}", self.brokers.len())), "running"))
+                (count("Topics", self.topics, self.internal_topics))
+                (count("Partitions", self.partitions, self.internal_partitions))
             }
             div class="charts" { @for chart in &self.charts { (chart) } }
             (table("Brokers", &["Id", "State", "Clients connect to", "Rack", "#Leaders", "#Replicas", "#Free disk"], &brokers))

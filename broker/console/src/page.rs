@@ -1,79 +1,43 @@
-//! The layout of every page, and shared helpers for tables, links and pagination.
+//! The `Page` trait, and the parts of pages: tables, key figures, links and pagination.
 
 use std::fmt::Display;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{Markup, PreEscaped, html};
 use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::fields::Fields;
 use crate::form::Forms;
-use crate::text;
+use crate::quantity::grouped;
 
 /// Number of rows per page of a list.
 pub(crate) const ROWS_MAX: usize = 50;
-
-const LINKS: [(&str, &str); 10] = [
-    ("./", "Overview"),
-    ("topics", "Topics"),
-    ("groups", "Groups"),
-    ("transactions", "Transactions"),
-    ("moves", "Moves"),
-    ("graphs", "Graphs"),
-    ("configuration", "Configuration"),
-    ("users", "Users"),
-    ("rules", "ACLs"),
-    ("quotas", "Quotas"),
-];
 
 /// A page that can be rendered as HTML or serialized as JSON.
 pub(crate) trait Page: Serialize {
     fn title(&self) -> String;
     fn body(&self, forms: &Forms) -> Markup;
+
+    /// Returns the menu entry above this page, or `None` if the page has its own entry.
+    fn section(&self) -> Option<&'static str> {
+        None
+    }
+
+    fn heading(&self) -> String {
+        self.title()
+    }
+
+    /// Renders the links beside the heading.
+    fn actions(&self, _: &Forms) -> Markup {
+        html! {}
+    }
 }
 
-/// Wraps the body of a page in the full HTML document.
-pub(crate) fn frame(title: &str, body: &Markup, forms: &Forms) -> String {
-    let document = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width";
-                title { (title) " - Milena" }
-                link rel="stylesheet" href="style.css";
-            }
-            body {
-                header {
-                    a class="skip" href="#content" { "Skip to the content" }
-                    strong { "Milena" }
-                    nav aria-label="Pages" {
-                        @for (link, name) in LINKS {
-                            a href=(link) aria-current=[title.starts_with(name).then_some("page")] { (name) }
-                        }
-                    }
-                    @if let Some(user) = &forms.user { (forms.post("logout", "Log out", &html! { span { (user) } })) }
-                }
-                main id="content" {
-                    h1 { (title) }
-                    @if forms.fields.is_on("done") { p role="status" class="notice good" { "Done." } }
-                    (body)
-                }
-            }
-        }
-    };
-    // Replace invisible characters, but only outside tags: attribute values must stay unchanged, because forms submit them back.
-    // Angle brackets in text are already escaped, so every remaining `<` or `>` delimits a tag.
-    let mut is_in_tag = false;
-    let displayed = document.0.chars().map(|letter| {
-        is_in_tag = letter == '<' || is_in_tag && letter != '>';
-        if is_in_tag { letter } else { text::visible(letter) }
-    });
-    displayed.collect()
-}
-
-/// Renders a table that scrolls horizontally if it is wider than the page. A leading `#` in a column name marks a numeric column.
+/// Renders a table. A leading `#` in a column name marks a numeric column. Every row must have one cell for each column.
 pub(crate) fn table(caption: &str, columns: &[&str], rows: &Markup) -> Markup {
+    if rows.0.is_empty() {
+        return html! { div class="panel" { h2 { (caption) } p class="empty" { "There are none." } } };
+    }
     html! {
         div class="wide" tabindex="0" role="region" aria-label=(caption) {
             table {
@@ -81,10 +45,42 @@ pub(crate) fn table(caption: &str, columns: &[&str], rows: &Markup) -> Markup {
                 thead { tr { @for column in columns {
                     th scope="col" class=[column.starts_with('#').then_some("number")] { (column.trim_start_matches('#')) }
                 } } }
-                tbody { (rows) }
+                tbody { (label_cells(columns, rows)) }
             }
         }
     }
+}
+
+/// Adds the column name to each cell, because a narrow screen shows a row as a card with labels. Text and attributes are already
+/// escaped, so `<td` always starts a cell.
+fn label_cells(columns: &[&str], rows: &Markup) -> Markup {
+    let mut parts = rows.0.split("<td");
+    let mut labelled = parts.next().unwrap_or_default().to_owned();
+    for (cell, column) in parts.zip(columns.iter().cycle()) {
+        let label = html! { (column.trim_start_matches('#')) };
+        labelled.extend(["<td data-label=\"", label.0.as_str(), "\"", cell]);
+    }
+    PreEscaped(labelled)
+}
+
+/// Renders one key figure of a `dl` with the class `facts`. Renders nothing if the value is unknown.
+pub(crate) fn fact(name: &str, value: Option<String>, note: &str) -> Markup {
+    html! {
+        @if let Some(value) = value {
+            div { dt { (name) } dd { (value) @if !note.is_empty() { small { (note) } } } }
+        }
+    }
+}
+
+/// Renders the state of a broker, group or transaction as a coloured badge.
+pub(crate) fn state_badge(state: &str) -> Markup {
+    let class = match state {
+        "running" | "Stable" => "badge good",
+        "down" | "Dead" | "Unknown" => "badge bad",
+        "Empty" | "Ongoing" => "badge",
+        _ => "badge warning",
+    };
+    html! { span class=(class) { (state) } }
 }
 
 /// Renders a numeric table cell, which is empty if the value is unknown.
@@ -111,7 +107,7 @@ pub(crate) struct Pagination {
     /// Page number, starting at 1.
     part: usize,
     /// Total number of rows in the list.
-    count: usize,
+    pub(crate) count: usize,
 }
 
 impl Pagination {
@@ -135,12 +131,11 @@ impl Pagination {
         let last = self.count.div_ceil(ROWS_MAX).max(1);
         let to = |part: usize| forms.fields.link("", &[("part", &part)]);
         html! {
-            @if self.count == 0 { p { "There are none." } }
             @if last > 1 || self.part > 1 {
-                nav aria-label="Parts of the list" {
-                    @if self.part > 1 { a href=(to(last.min(self.part - 1))) rel="prev" { "Previous" } }
-                    span { "Part " (self.part) " of " (last) ", " (self.count) " in all" }
-                    @if self.part < last { a href=(to(self.part + 1)) rel="next" { "Next" } }
+                nav class="toolbar" aria-label="Pages of the list" {
+                    @if self.part > 1 { a class="button" href=(to(last.min(self.part - 1))) rel="prev" { "Previous" } }
+                    span { "Page " (self.part) " of " (last) ", " (grouped(self.count)) " in all" }
+                    @if self.part < last { a class="button" href=(to(self.part + 1)) rel="next" { "Next" } }
                 }
             }
         }

@@ -9,8 +9,9 @@ use milena_core::quota::limits::{CLIENT_ID, IP, USER};
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
-use crate::form::Forms;
-use crate::page::{Page, Pagination, link, number, table};
+use crate::form::{Forms, panel};
+use crate::page::{Page, Pagination, link, table};
+use crate::quantity::{grouped, setting};
 use crate::route::Done;
 use crate::user::ConsoleUser;
 
@@ -72,7 +73,7 @@ pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
         [(fields.choice("key", &KEYS)?.to_owned(), limit)].into(),
     );
     check_results(user.admin().alter_client_quotas(&[change], false).await?.into_values())?;
-    Ok(Done { see: link("quotas", &[]) })
+    Ok(Done::new(link("quotas", &[])))
 }
 
 impl Page for Quotas {
@@ -85,8 +86,10 @@ impl Page for Quotas {
             @for it in &self.quotas {
                 @let [user, client, ip] = ENTITY_TYPES.map(|kind| it.entity.get(kind).map_or("", String::as_str));
                 tr {
-                    td { (user) } td { (client) } td { (ip) } td { (it.key) }
-                    (number(Some(it.limit)))
+                    td { (user) } td { (client) } td { (ip) } td class="long" { (it.key) }
+                    td class="number" title=(it.limit) {
+                        (setting(&it.key, &it.limit.to_string()).unwrap_or_else(|| grouped(it.limit)))
+                    }
                     td { (forms.remove(&link("quotas", &[(USER, &user), (CLIENT_ID, &client), (IP, &ip), ("key", &it.key)]))) }
                 }
             }
@@ -102,7 +105,8 @@ impl Page for Quotas {
             (forms.search("Part of a name", &[]))
             (table("Limits on each broker", &["User", "Client id", "Address", "Quota", "#Limit", "Change"], &rows))
             (self.part.links(forms))
-            (forms.post("quotas", "Set the quota", &controls))
+            @let set = forms.post("quotas", "Set the quota", &controls);
+            (panel("Set a quota", "Name a user, a client id, both, or an address. Byte rates are in bytes per second.", &set))
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::failure::Failure;
 use crate::page::link;
 use crate::user::ConsoleUser;
 
+mod condition;
 pub(crate) mod export;
 mod lines;
 pub(crate) mod list;

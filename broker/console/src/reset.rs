@@ -10,9 +10,10 @@ use milena_protocol::PartitionIndex;
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
-use crate::form::Forms;
+use crate::form::{Forms, panel};
 use crate::group;
 use crate::page::{Page, Pagination, link, number, table};
+use crate::quantity::grouped;
 use crate::records::offsets;
 use crate::route::Done;
 use crate::text::counted;
@@ -114,7 +115,7 @@ pub(crate) async fn apply(user: ConsoleUser) -> Result<Done, Failure> {
         return Err(Failure::bad_request(IS_ACTIVE));
     }
     check_results(user.admin().alter_any_group_offsets(id, &offsets).await?.into_values())?;
-    Ok(Done { see: link("group", &[("id", &id)]) })
+    Ok(Done::new(link("group", &[("id", &id)])))
 }
 
 fn parse(item: &str) -> Option<(TopicPartition, i64)> {
@@ -131,7 +132,32 @@ impl Page for Preview {
         format!("Reset the offsets of {}", self.id)
     }
 
+    fn section(&self) -> Option<&'static str> {
+        Some("Groups")
+    }
+
     fn body(&self, forms: &Forms) -> Markup {
+        let takes_no_value = matches!(forms.fields.choice("to", &TARGETS), Ok("earliest" | "latest"));
+        html! {
+            form {
+                input type="hidden" name="id" value=(self.id);
+                (forms.input("Topic", "topic", "all"))
+                (forms.input("Partition", "partition", "all"))
+                (forms.select("Reset to", "to", &TARGETS))
+                (forms.input("Time in UTC, offset or shift", "value", ""))
+                button class="primary" { "Preview" }
+            }
+            @if takes_no_value && !forms.fields.text("value").is_empty() {
+                p role="alert" class="notice bad" { "Choose time, offset or shift to use the value, or clear the value." }
+            } @else if forms.error.is_none() {
+                (self.results(forms))
+            }
+        }
+    }
+}
+
+impl Preview {
+    fn results(&self, forms: &Forms) -> Markup {
         let rows = html! {
             @for it in &self.partitions {
                 tr {
@@ -139,8 +165,8 @@ impl Page for Preview {
                     (number(Some(it.partition)))
                     (number(it.committed))
                     (number(Some(it.new)))
-                    (number(Some(it.lag)))
-                    td { @match it.committed.map(|committed| it.new - committed) {
+                    (number(Some(grouped(it.lag))))
+                    td class="long" { @match it.committed.map(|committed| it.new - committed) {
                         Some(by @ ..=-1) => { "reads " (counted(by.unsigned_abs() as usize, "record")) " again" }
                         Some(by @ 1..) => span class="bad" { "skips " (counted(by as usize, "record")) },
                         _ => {}
@@ -149,20 +175,13 @@ impl Page for Preview {
             }
         };
         html! {
-            form {
-                input type="hidden" name="id" value=(self.id);
-                (forms.input("Topic", "topic", "all"))
-                (forms.input("Partition", "partition", "all"))
-                (forms.select("Reset to", "to", &TARGETS))
-                (forms.input("Time in UTC, offset or shift", "value", ""))
-                button { "Preview" }
-            }
             (table("New offsets", &["Topic", "#Partition", "#Committed", "#New", "#New lag", "Effect"], &rows))
             (self.part.links(forms))
             (forms.read_only_note())
             @if self.is_active { p class="notice bad" { (IS_ACTIVE) } } @else if !self.offsets.is_empty() {
                 @let offsets = html! { input type="hidden" name="offsets" value=(self.offsets); };
-                (forms.post(&link("reset", &[("id", &self.id)]), "Commit these offsets", &offsets))
+                @let commit = forms.danger(&forms.fields.link("reset", &[]), "Commit these offsets", &offsets);
+                (panel("Reset the offsets", "Replaces the committed offsets. Consumers continue at the new offsets.", &commit))
             }
         }
     }

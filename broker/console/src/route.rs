@@ -19,7 +19,8 @@ use crate::Console;
 use crate::failure::Failure;
 use crate::fields::has_type;
 use crate::form::Forms;
-use crate::page::{Page, frame, link};
+use crate::frame::frame;
+use crate::page::{Page, link};
 use crate::user::ConsoleUser;
 
 pub(crate) const READ_ONLY: &str = "Without authentication, the console is read-only. Start the broker with MILENA_CONSOLE_WRITES=true to allow changes.";
@@ -28,12 +29,31 @@ pub(crate) const BODY_BYTES_MAX: usize = 16 << 20;
 
 type Route = MethodRouter<Arc<Console>>;
 type Handler = dyn Fn(ConsoleUser, Format) -> BoxFuture<'static, Result<Response, Failure>> + Send + Sync;
+type Renderer =
+    dyn Fn(ConsoleUser, Format, Forms) -> BoxFuture<'static, Result<Response, Failure>> + Send + Sync;
 
 /// The result of a successful change.
 #[derive(Debug, Serialize)]
 pub(crate) struct Done {
     /// Link to the page that shows the result, built with [`link`].
     pub(crate) see: String,
+    /// Number of records that an import wrote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) imported: Option<usize>,
+}
+
+impl Done {
+    pub(crate) fn new(see: String) -> Self {
+        Self { see, imported: None }
+    }
+
+    fn respond(self, format: Format) -> Response {
+        let imported = self.imported.map(|count| format!("&imported={count}")).unwrap_or_default();
+        match format {
+            Format::Html => Redirect::to(&format!("{}&done=1{imported}", self.see)).into_response(),
+            Format::Json => axum::Json(self).into_response(),
+        }
+    }
 }
 
 /// The response format that the client requested.
@@ -55,7 +75,7 @@ impl Format {
 
     pub(crate) fn respond(self, page: &impl Page, forms: &Forms) -> Response {
         match self {
-            Self::Html => Html(frame(&page.title(), &page.body(forms), forms)).into_response(),
+            Self::Html => Html(frame(page, forms)).into_response(),
             Self::Json => axum::Json(page).into_response(),
         }
     }
@@ -70,9 +90,35 @@ pub(crate) fn page<P: Page, F>(show: fn(ConsoleUser) -> F) -> Route
 where
     F: Future<Output = Result<P, Failure>> + Send + 'static,
 {
+    let render = renderer(show);
     let handler = move |user: ConsoleUser, format: Format| {
         let forms = user.forms();
-        async move { Ok(format.respond(&show(user).await?, &forms)) }.boxed()
+        render(user, format, forms)
+    };
+    route(MethodFilter::GET, Arc::new(handler))
+}
+
+/// Creates a GET route for a page with a search form. If the search fails, the page is loaded with only the field `subject`, to
+/// show the form with the user's input. The page must then omit its results.
+pub(crate) fn search<P: Page, F>(show: fn(ConsoleUser) -> F, subject: &'static str) -> Route
+where
+    F: Future<Output = Result<P, Failure>> + Send + 'static,
+{
+    let render = renderer(show);
+    let handler = move |user: ConsoleUser, format: Format| {
+        let (render, forms) = (render.clone(), user.forms());
+        let viewer = user.with_fields(user.fields.filtered(|name| name == subject));
+        let response = async move {
+            let is_mistake =
+                |status: StatusCode| [StatusCode::BAD_REQUEST, StatusCode::NOT_FOUND].contains(&status);
+            match render(user, format, forms.clone()).await {
+                Err(failure) if format == Format::Html && is_mistake(failure.status) => {
+                    show_rejected(render, viewer, forms, failure).await
+                }
+                response => response,
+            }
+        };
+        response.boxed()
     };
     route(MethodFilter::GET, Arc::new(handler))
 }
@@ -85,17 +131,59 @@ where
     route(MethodFilter::GET, Arc::new(move |user, _| send(user).boxed()))
 }
 
-/// Creates a POST route for a change.
-pub(crate) fn change<F>(apply: fn(ConsoleUser) -> F) -> Route
+/// Creates the routes of a change and of the page that has its form. A browser shows a rejected form at the URL of the change, so
+/// the relative links of that page need a GET route there.
+pub(crate) fn form<P: Page, S, A>(show: fn(ConsoleUser) -> S, apply: fn(ConsoleUser) -> A) -> Route
 where
-    F: Future<Output = Result<Done, Failure>> + Send + 'static,
+    S: Future<Output = Result<P, Failure>> + Send + 'static,
+    A: Future<Output = Result<Done, Failure>> + Send + 'static,
 {
-    let respond = |done: Done, format| match format {
-        Format::Html => Redirect::to(&format!("{}&done=1", done.see)).into_response(),
-        Format::Json => axum::Json(done).into_response(),
+    page(show).merge(change(show, apply))
+}
+
+/// Creates a POST route for a change. If the change fails, a browser gets the page `show` with the user's input.
+pub(crate) fn change<P: Page, S, A>(show: fn(ConsoleUser) -> S, apply: fn(ConsoleUser) -> A) -> Route
+where
+    S: Future<Output = Result<P, Failure>> + Send + 'static,
+    A: Future<Output = Result<Done, Failure>> + Send + 'static,
+{
+    let render = renderer(show);
+    let handler = move |user: ConsoleUser, format: Format| {
+        let posted = (format == Format::Html).then(|| user.fields.filtered(|name| name != "file"));
+        let (render, forms) = (render.clone(), Forms { posted, ..user.forms() });
+        let viewer = user.with_fields(forms.fields.clone());
+        let response = async move {
+            match apply(user).await {
+                Ok(done) => Ok(done.respond(format)),
+                Err(failure) if format == Format::Html => show_rejected(render, viewer, forms, failure).await,
+                Err(failure) => Err(failure),
+            }
+        };
+        response.boxed()
     };
-    let handler = move |user, format| async move { Ok(respond(apply(user).await?, format)) }.boxed();
     route(MethodFilter::POST, Arc::new(handler))
+}
+
+fn renderer<P: Page, F>(show: fn(ConsoleUser) -> F) -> Arc<Renderer>
+where
+    F: Future<Output = Result<P, Failure>> + Send + 'static,
+{
+    Arc::new(move |user: ConsoleUser, format: Format, forms: Forms| {
+        async move { show(user).await.map(|page| format.respond(&page, &forms)) }.boxed()
+    })
+}
+
+/// Renders a page with the reason why its form was rejected. Returns that reason alone if the page fails too.
+async fn show_rejected(
+    render: Arc<Renderer>,
+    user: ConsoleUser,
+    forms: Forms,
+    failure: Failure,
+) -> Result<Response, Failure> {
+    match render(user, Format::Html, Forms { error: Some(failure.to_string()), ..forms }).await {
+        Ok(page) => Ok((failure.status, page).into_response()),
+        Err(_) => Err(failure),
+    }
 }
 
 pub(crate) async fn unknown(headers: HeaderMap) -> Response {

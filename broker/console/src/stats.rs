@@ -64,6 +64,7 @@ pub(crate) struct TopicStats {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PartitionStats {
+    start: Option<i64>,
     end: Option<i64>,
     /// Size of each replica in bytes.
     pub(crate) sizes: Vec<(NodeId, u64)>,
@@ -79,6 +80,7 @@ pub(crate) struct PartitionStats {
 pub(crate) struct GroupStats {
     pub(crate) state: String,
     pub(crate) kind: String,
+    pub(crate) members: Option<usize>,
     /// Sorted by topic name.
     pub(crate) lags: Vec<TopicLag>,
 }
@@ -121,6 +123,11 @@ impl ClusterStats {
 }
 
 impl TopicStats {
+    /// Returns the number of offsets in all partitions, which includes transaction markers and compacted records.
+    pub(crate) fn records(&self) -> Option<i64> {
+        self.partitions.iter().map(|it| Some((it.end? - it.start?).max(0))).sum()
+    }
+
     /// Returns the size of the topic in bytes, counting one replica per partition.
     pub(crate) fn size_bytes(&self) -> Option<u64> {
         self.partitions.iter().map(PartitionStats::size_bytes).sum()

@@ -4,7 +4,7 @@ const ROWS_MAX = 500;
 
 const button = document.getElementById("tail");
 const status = document.getElementById("found");
-const rows = document.querySelector("tbody");
+const rows = document.getElementById("records");
 let tail = null;
 
 /** Shows the records that arrived since the last call. Returns true if there were more than fit on one page. */
@@ -14,7 +14,7 @@ async function update(signal) {
   const next = page.getElementById("tail");
   if (!next) throw new Error(page.querySelector("[role=alert]")?.textContent ?? "Load the page again.");
   button.dataset.newer = next.dataset.newer;
-  rows.prepend(...page.querySelectorAll("tbody tr"));
+  rows.prepend(...page.querySelectorAll("#records > details"));
   while (rows.children.length > ROWS_MAX) rows.lastElementChild.remove();
   return page.querySelector("a[rel=next]") !== null;
 }

@@ -7,6 +7,8 @@ use jiff::tz::TimeZone;
 use milena_protocol::Timestamp;
 use serde_json::value::RawValue;
 
+use crate::quantity::grouped;
+
 pub(crate) fn size(bytes: u64) -> String {
     let mut value = bytes as f64;
     for unit in ["B", "KiB", "MiB", "GiB"] {
@@ -20,12 +22,12 @@ pub(crate) fn size(bytes: u64) -> String {
 
 /// Formats a number with two decimal places. Whole numbers, and numbers of 100 or more, get no decimal places.
 pub(crate) fn amount(value: f64) -> String {
-    if value >= 100.0 || value.fract() == 0.0 { format!("{value:.0}") } else { format!("{value:.2}") }
+    if value >= 100.0 || value.fract() == 0.0 { grouped(value.round()) } else { format!("{value:.2}") }
 }
 
 /// Formats a count with its noun: `1 topic`, `2 topics`.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
 /// Joins the items with commas.

@@ -11,12 +11,16 @@ use serde::Serialize;
 use crate::chart::{Chart, Unit};
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::page::{Page, Pagination, ROWS_MAX, link, number, table};
-use crate::text::{list, size};
+use crate::page::{Page, Pagination, ROWS_MAX, fact, link, number, table};
+use crate::quantity::grouped;
+use crate::text::{counted, list, size};
 use crate::unavailable::{self, UnavailableReplica};
 use crate::user::ConsoleUser;
 
 pub(crate) mod changes;
+mod retention;
+
+use retention::Retention;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Topic {
@@ -29,6 +33,11 @@ pub(crate) struct Topic {
     partitions: Vec<Partition>,
     /// The groups with the largest lag.
     groups: Vec<GroupLag>,
+    /// Number of offsets in all partitions, which includes transaction markers and compacted records.
+    records: Option<i64>,
+    size_bytes: Option<u64>,
+    retention: Option<Retention>,
+    is_internal: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -62,6 +71,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Topic, Failure> {
     // Ignore errors: the metadata is still useful if a leader does not respond.
     let starts = user.admin().list_offsets(&offset_specs[0], false).await.unwrap_or_default();
     let ends = user.admin().list_offsets(&offset_specs[1], false).await.unwrap_or_default();
+    let retention = Retention::for_topic(&user, &name).await;
     let stats = user.console.stats.latest().await;
     let partitions = displayed.into_iter().map(|(index, partition)| {
         let [start, end] =
@@ -89,17 +99,33 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Topic, Failure> {
         stats.topics.get(&topic.id).map(|entry| entry.rates.clone()).filter(|rates| rates.highest() > 0.0);
     let rate =
         rates.map(|points| Chart { title: "Records per second".to_owned(), unit: Unit::Number, points });
-    Ok(Topic { partitions: partitions.collect(), id: topic.id.to_string(), name, rate, part, groups })
+    let (partitions, totals) = (partitions.collect::<Vec<_>>(), stats.topics.get(&topic.id));
+    let records: Option<i64> = match partitions.len() == part.count {
+        true => partitions.iter().map(Partition::records).sum(),
+        false => totals.and_then(|it| it.records()),
+    };
+    let size_bytes = totals.filter(|_| user.can_describe_cluster()).and_then(|it| it.size_bytes());
+    let (id, is_internal) = (topic.id.to_string(), topic.is_internal());
+    Ok(Topic { name, id, rate, part, partitions, groups, records, size_bytes, retention, is_internal })
 }
 
-/// Renders the navigation links between the pages of one topic.
-pub(crate) fn pages(name: &str) -> Markup {
+impl Partition {
+    fn records(&self) -> Option<i64> {
+        Some((self.end? - self.start?).max(0))
+    }
+}
+
+/// Renders the links between the pages of one topic. `current` is the route of the marked link.
+pub(crate) fn tabs(name: &str, current: &str) -> Markup {
+    let tab = |label: &str, page: &str, field: &str| {
+        html! { a href=(link(page, &[(field, &name)])) aria-current=[(page == current).then_some("page")] { (label) } }
+    };
     html! {
-        nav aria-label="This topic" {
-            a href=(link("topic", &[("name", &name)])) { "Partitions and groups" }
-            a href=(link("records", &[("topic", &name)])) { "Records" }
-            a href=(link("produce", &[("topic", &name)])) { "Produce or import" }
-            a href=(link("configuration", &[("topic", &name)])) { "Topic configuration" }
+        nav class="tabs" aria-label="This topic" {
+            (tab("Summary", "topic", "name"))
+            (tab("Records", "records", "topic"))
+            (tab("Produce", "produce", "topic"))
+            (tab("Settings", "configuration", "topic"))
         }
     }
 }
@@ -109,28 +135,48 @@ impl Page for Topic {
         format!("Topic {}", self.name)
     }
 
+    fn section(&self) -> Option<&'static str> {
+        Some("Topics")
+    }
+
+    fn heading(&self) -> String {
+        self.name.clone()
+    }
+
     fn body(&self, forms: &Forms) -> Markup {
         let partitions = html! {
             @for it in &self.partitions {
                 tr {
-                    td { a href=(link("records", &[("topic", &self.name), ("partition", &it.index)])) { (it.index) } }
+                    td { a href=(link("records", &[("topic", &self.name), ("partition", &it.index)])) { "Partition " (it.index) } }
                     td { @match it.leader { Some(leader) => (leader), None => span class="bad" { "none" } } }
                     td { (list(&it.replicas)) }
                     td class=[(it.in_sync.len() < it.replicas.len()).then_some("bad")] { (list(&it.in_sync)) }
                     (number(it.start))
                     (number(it.end))
+                    (number(it.records().map(grouped)))
                     (number(it.size_bytes.map(size)))
                 }
             }
         };
         let groups = html! {
-            @for it in &self.groups { tr { td { a href=(link("group", &[("id", &it.id)])) { (it.id) } } (number(it.lag)) } }
+            @for it in &self.groups {
+                tr { td { a href=(link("group", &[("id", &it.id)])) { (it.id) } } (number(it.lag.map(grouped))) }
+            }
         };
-        let columns =
-            ["Partition", "Leader", "Replicas", "In sync", "#First offset", "#Next offset", "#Size"];
-        let action = |page| link(page, &[("name", &self.name)]);
+        let columns = [
+            "Partition",
+            "Leader",
+            "Replicas",
+            "In sync",
+            "#First offset",
+            "#Next offset",
+            "#Records",
+            "#Size",
+        ];
+        let replicas =
+            self.partitions.first().map(|it| format!("with {}", counted(it.replicas.len(), "replica")));
         html! {
-            (pages(&self.name))
+            (tabs(&self.name, "topic"))
             @for it in &self.partitions {
                 @for replica in &it.unavailable {
                     p class="notice bad" {
@@ -138,12 +184,17 @@ impl Page for Topic {
                     }
                 }
             }
+            dl class="facts" {
+                (fact("Records", self.records.map(grouped), "counted by offsets"))
+                (fact("Size", self.size_bytes.map(size), "of one replica"))
+                (fact("Partitions", Some(grouped(self.part.count)), replicas.as_deref().unwrap_or_default()))
+                @if let Some(retention) = &self.retention { (retention) }
+            }
             @if let Some(rate) = &self.rate { div class="charts" { (rate) } }
             (table("Partitions", &columns, &partitions))
             (self.part.links(forms))
             @if !self.groups.is_empty() { (table("Groups with the largest lag", &["Id", "#Lag"], &groups)) }
-            (forms.post(&action("grow-topic"), "Add partitions", &forms.input("Total partitions", "partitions", "")))
-            (forms.post(&action("delete-topic"), "Delete the topic and its records", &crate::form::confirmation()))
+            (changes::panels(self, forms))
         }
     }
 }

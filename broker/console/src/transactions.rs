@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::form::Forms;
-use crate::page::{Page, Pagination, number, table, topic_link};
+use crate::page::{Page, Pagination, number, state_badge, table, topic_link};
+use crate::quantity::duration;
 use crate::text::{format_time, list};
 use crate::user::ConsoleUser;
 
@@ -85,24 +86,17 @@ impl Page for Transactions {
             @for it in &self.transactions {
                 tr {
                     td { (it.id) }
-                    td { (it.state) }
-                    td { time { (format_time(Timestamp(it.started))) } }
-                    (number(Some(it.timeout_ms)))
+                    td { (state_badge(&it.state)) }
+                    td class="long" { time { (format_time(Timestamp(it.started))) } }
+                    (number(u64::try_from(it.timeout_ms).ok().map(duration)))
                     (number(Some(it.producer_id)))
                     (number(Some(it.epoch)))
-                    td { @for (topic, partitions) in &it.partitions { div { (topic_link(topic)) ": " (list(partitions)) } } }
+                    td class="long" { @for (topic, partitions) in &it.partitions { div { (topic_link(topic)) ": " (list(partitions)) } } }
                 }
             }
         };
-        let columns = [
-            "Transactional id",
-            "State",
-            "Start, UTC",
-            "#Time-out, ms",
-            "#Producer id",
-            "#Epoch",
-            "Partitions",
-        ];
+        let columns =
+            ["Transactional id", "State", "Start, UTC", "#Timeout", "#Producer id", "#Epoch", "Partitions"];
         html! { (forms.search("Part of the id", &[])) (table("Running transactions", &columns, &rows)) (self.part.links(forms)) }
     }
 }

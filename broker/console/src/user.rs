@@ -19,11 +19,14 @@ use crate::{Console, Permissions};
 /// The user and request context that every handler receives.
 pub(crate) struct ConsoleUser {
     pub(crate) console: Arc<Console>,
+    /// The fields of the URL and of the body.
     pub(crate) fields: Fields,
+    /// The fields of the URL.
+    query: Fields,
     /// The metadata image at the time of the request. It is not filtered by the user's permissions.
     pub(crate) image: Arc<MetadataImage>,
     session: Session,
-    permissions: Option<Box<dyn Permissions>>,
+    permissions: Option<Arc<dyn Permissions>>,
 }
 
 impl ConsoleUser {
@@ -35,7 +38,20 @@ impl ConsoleUser {
         let (image, permissions) = (console.view.image(), console.view.permissions(principal, peer));
         let fields = Fields::from_uri(&head.uri);
         fields.check_lengths()?;
-        Ok(Self { console, fields, image, session, permissions })
+        let permissions = permissions.map(Arc::<dyn Permissions>::from);
+        Ok(Self { console, query: fields.clone(), fields, image, session, permissions })
+    }
+
+    /// Returns the context for another page that is rendered in the same request.
+    pub(crate) fn with_fields(&self, fields: Fields) -> Self {
+        Self {
+            console: self.console.clone(),
+            query: fields.clone(),
+            fields,
+            image: self.image.clone(),
+            session: self.session.clone(),
+            permissions: self.permissions.clone(),
+        }
     }
 
     /// Returns an admin client that is authenticated as this user.
@@ -46,7 +62,7 @@ impl ConsoleUser {
     pub(crate) fn forms(&self) -> Forms {
         let writes = self.session.user.is_some() || self.console.settings.anonymous_writes;
         let token = writes.then(|| self.session.token.clone());
-        Forms { fields: self.fields.clone(), user: self.session.user.clone(), token }
+        Forms { fields: self.query.clone(), user: self.session.user.clone(), token, ..Forms::default() }
     }
 
     /// Returns true if the ACLs allow the operation. Does not write to the audit log.

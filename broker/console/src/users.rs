@@ -8,8 +8,9 @@ use milena_core::acl::Operation;
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
-use crate::form::Forms;
+use crate::form::{Forms, panel};
 use crate::page::{Page, Pagination, link, number, table};
+use crate::quantity::grouped;
 use crate::route::Done;
 use crate::user::ConsoleUser;
 
@@ -65,7 +66,7 @@ async fn change(
         Hash::Sha256
     };
     check_results(console_user.admin().alter_passwords(&[(user, change(hash))].into()).await?.into_values())?;
-    Ok(Done { see: link("users", &[]) })
+    Ok(Done::new(link("users", &[])))
 }
 
 impl Page for Users {
@@ -79,7 +80,7 @@ impl Page for Users {
                 tr {
                     td { (it.name) }
                     td { (it.mechanism) }
-                    (number(Some(it.iterations)))
+                    (number(Some(grouped(it.iterations))))
                     td { a href=(link("rules", &[("search", &format!("User:{}", it.name))])) { "ACLs" } }
                     td { (forms.remove(&link("delete-user", &[("name", &it.name), ("mechanism", &it.mechanism)]))) }
                 }
@@ -94,7 +95,8 @@ impl Page for Users {
             (forms.search("Part of the name", &[]))
             (table("Stored passwords", &["Name", "Mechanism", "#Iterations", "Permissions", "Change"], &rows))
             (self.part.links(forms))
-            (forms.post("users", "Set the password", &controls))
+            @let set = forms.post("users", "Set the password", &controls);
+            (panel("Add a user or change a password", "Clients must log in with the mechanism that you choose here.", &set))
         }
     }
 }

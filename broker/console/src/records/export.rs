@@ -85,8 +85,10 @@ async fn write(user: ConsoleUser, search: Search, cells: Option<Decoder>, file: 
     for (index, range) in &search.ranges {
         let mut reader = Reader::new(&user, (search.topic.clone(), *index), range.clone(), mode);
         while let Some(record) = reader.next().await? {
+            if !search.matches(&record).await {
+                continue;
+            }
             match &cells {
-                _ if !search.matches(&record) => {}
                 Some(cells) => {
                     let [key, value] = cells.record(&record).await;
                     text += &lines::csv(*index, &record, &key, &value);

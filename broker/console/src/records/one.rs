@@ -11,7 +11,7 @@ use super::reader::{Mode, Reader};
 use super::{export, from_offset, record_link};
 use crate::decode::{self, Decoder, DisplayValue, FORMATS};
 use crate::failure::Failure;
-use crate::form::Forms;
+use crate::form::{Forms, panel};
 use crate::page::{Page, table};
 use crate::text::{format_time, size};
 use crate::user::ConsoleUser;
@@ -91,29 +91,47 @@ impl Page for Record {
         format!("Record {} in partition {} of {}", self.offset, self.partition, self.topic)
     }
 
+    fn section(&self) -> Option<&'static str> {
+        Some("Topics")
+    }
+
+    fn heading(&self) -> String {
+        self.topic.clone()
+    }
+
     fn body(&self, forms: &Forms) -> Markup {
         let headers = html! { @for [name, value] in &self.headers { tr { td { (name) } td { (value) } } } };
         let replay = record_link("replay", &self.topic, self.partition, self.offset);
+        let replay =
+            forms.post(&replay, "Replay", &forms.input("Write it again to the topic", "to", &self.topic));
         html! {
-            (crate::topic::pages(&self.topic))
-            p {
-                time { (format_time(Timestamp(self.timestamp))) } " UTC. "
-                a href=(from_offset(&self.topic, self.partition, self.offset)) { "Records from here on" }
+            (crate::topic::tabs(&self.topic, "records"))
+            div class="toolbar" {
+                h2 { "Record " (self.offset) " in partition " (self.partition) }
+                span { time { (format_time(Timestamp(self.timestamp))) } " UTC" }
+                a class="button" href=(from_offset(&self.topic, self.partition, self.offset)) { "Records from here on" }
             }
             @for (name, part, displayed) in [("Key", "key", &self.key), ("Value", "value", &self.value)] {
-                section aria-label=(name) {
-                    h2 { (name) }
-                    nav aria-label={ "Formats of the " (part) } {
-                        span { (size(displayed.size_bytes as u64)) ", read as " (displayed.format) "." }
-                        @for format in FORMATS { a href=(forms.fields.link("", &[(&format!("{part}_as"), &format)])) { (format) } }
-                        a href=(forms.fields.link("download", &[("part", &part)])) { "Download the " (part) }
+                @let field = format!("{part}_as");
+                @let chosen = forms.fields.choice(&field, &FORMATS).ok();
+                section class="panel" aria-label=(name) {
+                    div class="toolbar" {
+                        h2 { (name) }
+                        span { (size(displayed.size_bytes as u64)) ", read as " (displayed.format) }
+                        nav class="choices" aria-label={ "Formats of the " (part) } {
+                            @for format in FORMATS {
+                                @let target = forms.fields.link("record", &[(field.as_str(), &format)]);
+                                a href=(target) aria-current=[(chosen == Some(format)).then_some("true")] { (format) }
+                            }
+                        }
+                        a class="button" href=(forms.fields.link("download", &[("part", &part)])) { "Download the " (part) }
                     }
                     (displayed.indented())
                 }
             }
             @if !self.headers.is_empty() { (table("Headers", &["Name", "Value"], &headers)) }
             @if self.headers.len() < self.header_count { p { "The record has " (self.header_count) " headers in all." } }
-            (forms.post(&replay, "Replay", &forms.input("Write it again to the topic", "to", &self.topic)))
+            (panel("Replay the record", "Writes a copy with the same key, value and headers.", &replay))
         }
     }
 }

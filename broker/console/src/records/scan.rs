@@ -27,6 +27,9 @@ const WINDOW_TIME: Duration = Duration::from_millis(50);
 /// The size of the first window, and the maximum number of rows kept from one window. It is one more than a page holds, so that
 /// the scan can detect that the partition has more rows.
 const WINDOW_ROWS: usize = ROWS_MAX + 1;
+/// Maximum number of headers that a row keeps, and the maximum size of each name and value.
+const HEADERS_MAX: usize = 20;
+const HEADER_BYTES_MAX: usize = 256;
 
 /// Sort key of a row: timestamp, partition and offset. Timestamp and offset are negated in a backward search.
 type Rank = (i64, PartitionIndex, i64);
@@ -70,7 +73,7 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// Returns the rows of the page, without record headers.
+    /// Returns the rows of the page, with the beginning of their first headers.
     pub(super) fn rows(&self) -> Vec<(PartitionIndex, &Excerpt)> {
         self.rows.iter().map(|((_, partition, _), record)| (*partition, record)).collect()
     }
@@ -99,7 +102,7 @@ impl<'a> Scan<'a> {
                 return Ok(());
             }
             self.searched += 1;
-            if !search.matches(&record) {
+            if !search.matches(&record).await {
                 continue;
             }
             if search.is_backward {
@@ -146,16 +149,19 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// Copies the key and value, because a slice would keep the whole batch in memory.
+/// Copies the key, value and headers, because a slice would keep the whole batch in memory.
 fn detached(record: &Excerpt) -> Excerpt {
-    let copy = |field: &Field| Field {
-        bytes: Bytes::copy_from_slice(&field.bytes[..field.bytes.len().min(FIELD_BYTES_MAX)]),
+    let copy = |field: &Field, bytes_max: usize| Field {
+        bytes: Bytes::copy_from_slice(&field.bytes[..field.bytes.len().min(bytes_max)]),
         ..*field
     };
+    let headers = record.headers.iter().take(HEADERS_MAX).map(|(name, value)| {
+        (copy(name, HEADER_BYTES_MAX), value.as_ref().map(|value| copy(value, HEADER_BYTES_MAX)))
+    });
     Excerpt {
-        key: record.key.as_ref().map(copy),
-        value: record.value.as_ref().map(copy),
-        headers: Vec::new(),
+        key: record.key.as_ref().map(|key| copy(key, FIELD_BYTES_MAX)),
+        value: record.value.as_ref().map(|value| copy(value, FIELD_BYTES_MAX)),
+        headers: headers.collect(),
         ..*record
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use memchr::memmem::Finder;
 use milena_client::admin::OffsetSpec;
@@ -10,12 +11,15 @@ use milena_core::acl::Operation;
 use milena_protocol::records::{Excerpt, Field};
 use milena_protocol::{Bytes, NodeId, PartitionIndex};
 
+use super::condition::Condition;
 use super::offsets;
+use super::reader::FIELD_BYTES_MAX;
+use crate::decode::Decoder;
 use crate::failure::Failure;
 use crate::fields::Fields;
 use crate::user::ConsoleUser;
 
-pub(super) const STARTS: [&str; 4] = ["newest", "oldest", "offset", "time"];
+const STARTS: [&str; 4] = ["newest", "oldest", "offset", "time"];
 
 pub(super) type Ranges = BTreeMap<PartitionIndex, Range<i64>>;
 
@@ -33,6 +37,10 @@ pub(super) struct Search {
     text: Option<Finder<'static>>,
     /// The header name to match, and optionally its value.
     header: Option<(String, Option<String>)>,
+    /// The condition on a field of the value, which `decoder` converts to JSON.
+    field: Option<Condition>,
+    decoder: Decoder,
+    oversized: AtomicUsize,
 }
 
 impl Search {
@@ -58,9 +66,12 @@ impl Search {
             ranges: Ranges::new(),
             offline: offline.iter().map(|(index, _)| index.0).collect(),
             likely_partitions: likely.into_iter().flatten().collect(),
-            is_backward: fields.choice("from", &STARTS)? == "newest",
+            is_backward: start_kind(fields)? == "newest",
             read_committed: !fields.is_on("uncommitted"),
             key: keyed.key,
+            field: fields.optional::<String>("field")?.as_deref().map(Condition::parse).transpose()?,
+            decoder: Decoder::from_request(user, FIELD_BYTES_MAX)?,
+            oversized: AtomicUsize::new(0),
             text: non_empty("text").map(|text| Finder::new(text).into_owned()),
             header: non_empty("header").map(|header| match header.split_once('=') {
                 Some((name, value)) => (name.trim().to_owned(), Some(value.trim().to_owned())),
@@ -79,7 +90,7 @@ impl Search {
         partitions: Vec<PartitionIndex>,
     ) -> Result<Ranges, Failure> {
         let keys: Vec<_> = partitions.iter().map(|index| (self.topic.clone(), *index)).collect();
-        let (spec, lowest) = match user.fields.choice("from", &STARTS)? {
+        let (spec, lowest) = match start_kind(&user.fields)? {
             "time" => (OffsetSpec::At(user.fields.time("start")?), 0),
             "offset" => (OffsetSpec::Earliest, user.fields.required("start")?),
             _ => (OffsetSpec::Earliest, 0),
@@ -109,7 +120,25 @@ impl Search {
         self.text.is_some()
     }
 
-    pub(super) fn matches(&self, record: &Excerpt) -> bool {
+    /// Returns the number of values so far that were too large for the field filter.
+    pub(super) fn oversized(&self) -> usize {
+        self.oversized.load(Ordering::Relaxed)
+    }
+
+    pub(super) async fn matches(&self, record: &Excerpt) -> bool {
+        if !self.matches_bytes(record) {
+            return false;
+        }
+        let Some(condition) = &self.field else { return true };
+        let [_, value] = self.decoder.record(record).await;
+        if value.is_cut || value.size_bytes > FIELD_BYTES_MAX {
+            self.oversized.fetch_add(1, Ordering::Relaxed);
+            return false;
+        }
+        condition.matches(&value.text)
+    }
+
+    fn matches_bytes(&self, record: &Excerpt) -> bool {
         let is = |field: Option<&Field>, expected: &[u8]| {
             field.is_some_and(|it| it.is_whole() && it.bytes == expected)
         };
@@ -130,6 +159,15 @@ impl Search {
             && self.header.as_ref().is_none_or(has_header)
             && self.text.as_ref().is_none_or(has_text)
     }
+}
+
+/// Returns one of [`STARTS`]. A `start` field always takes effect: unless `from` names its kind, an integer is an offset.
+fn start_kind(fields: &Fields) -> Result<&'static str, Failure> {
+    Ok(match (fields.choice("from", &STARTS)?, fields.text("start")) {
+        (kind @ ("offset" | "time"), _) | (kind, "") => kind,
+        (_, start) if start.parse::<i64>().is_ok() => "offset",
+        _ => "time",
+    })
 }
 
 /// Formats positions as `partition-offset`, separated by dots. Neither separator needs percent-encoding in a URL.

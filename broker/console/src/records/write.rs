@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{lines, one, record_link};
 use crate::failure::Failure;
-use crate::form::{Forms, textarea};
+use crate::form::{Forms, panel};
 use crate::page::{Page, link};
 use crate::route::{BODY_BYTES_MAX, Done};
 use crate::text::size;
@@ -90,7 +90,8 @@ pub(crate) async fn import(user: ConsoleUser) -> Result<Done, Failure> {
     if !user.fields.is_on("keep") {
         records.iter_mut().for_each(|record| (record.partition, record.timestamp) = (None, None));
     }
-    send(&user, topic, records).await
+    let imported = Some(records.len());
+    Ok(Done { imported, ..send(&user, topic, records).await? })
 }
 
 async fn send(user: &ConsoleUser, topic: &TopicImage, records: Vec<ProducerRecord>) -> Result<Done, Failure> {
@@ -130,15 +131,23 @@ async fn send(user: &ConsoleUser, topic: &TopicImage, records: Vec<ProducerRecor
             delivered.len()
         ))),
         (None, [Delivered { partition, offset: Some(offset) }]) => {
-            Ok(Done { see: record_link("record", &topic.name, partition.0, offset.0) })
+            Ok(Done::new(record_link("record", &topic.name, partition.0, offset.0)))
         }
-        (None, _) => Ok(Done { see: link("records", &[("topic", &topic.name)]) }),
+        (None, _) => Ok(Done::new(link("records", &[("topic", &topic.name)]))),
     }
 }
 
 impl Page for ProducePage {
     fn title(&self) -> String {
         format!("Write to {}", self.topic)
+    }
+
+    fn section(&self) -> Option<&'static str> {
+        Some("Topics")
+    }
+
+    fn heading(&self) -> String {
+        self.topic.clone()
     }
 
     fn body(&self, forms: &Forms) -> Markup {
@@ -148,8 +157,8 @@ impl Page for ProducePage {
             (forms.input("Partition", "partition", "chosen by key"))
             (partitioner)
             (forms.checkbox("Tombstone", "tombstone"))
-            (textarea("Value", "value"))
-            (textarea("Headers, one name=value per line", "headers"))
+            (forms.textarea("Value", "value"))
+            (forms.textarea("Headers, one name=value per line", "headers"))
         };
         let file = html! {
             label { "File of JSON Lines, up to " (size(BODY_BYTES_MAX as u64)) input type="file" name="file" required; }
@@ -157,11 +166,13 @@ impl Page for ProducePage {
             (forms.checkbox("Keep the file's partitions and times", "keep"))
         };
         let action = |page| link(page, &[("topic", &self.topic)]);
+        let produce = forms.post(&action("produce"), "Produce", &record);
+        let import = forms.post(&action("import"), "Import", &file);
         html! {
-            (crate::topic::pages(&self.topic))
+            (crate::topic::tabs(&self.topic, "produce"))
             (forms.read_only_note())
-            (forms.post(&action("produce"), "Produce", &record))
-            (forms.post(&action("import"), "Import", &file))
+            (panel("Produce a record", "The key and the value are written as UTF-8 text. A tombstone has no value.", &produce))
+            (panel("Import a file", "Use an export of the console, or the JSON output of milena consume.", &import))
         }
     }
 }

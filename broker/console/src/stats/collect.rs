@@ -82,13 +82,32 @@ impl Collector<'_> {
                     offset_specs.insert(key.clone(), OffsetSpec::Latest);
                 }
             }
-            for (key, found) in self.admin.list_offsets(&offset_specs, false).await? {
-                if let (Some(partition), Ok(found)) = (self.partition(&key), found) {
-                    partition.end = Some(found.offset.0);
-                }
-            }
+            self.offsets(&offset_specs).await?;
         }
         self.find_logs_missing_on(broker);
+        Ok(())
+    }
+
+    /// Reads the end offsets, and then the start offsets of the partitions that have ever had a record.
+    async fn offsets(&mut self, latest: &BTreeMap<TopicPartition, OffsetSpec>) -> Result<(), ClientError> {
+        let mut earliest = BTreeMap::new();
+        for (key, found) in self.admin.list_offsets(latest, false).await? {
+            let (Some(partition), Ok(found)) = (self.partition(&key), found) else { continue };
+            partition.end = Some(found.offset.0);
+            if found.offset.0 == 0 {
+                partition.start = Some(0);
+            } else {
+                earliest.insert(key, OffsetSpec::Earliest);
+            }
+        }
+        if earliest.is_empty() {
+            return Ok(());
+        }
+        for (key, found) in self.admin.list_offsets(&earliest, false).await? {
+            if let (Some(partition), Ok(found)) = (self.partition(&key), found) {
+                partition.start = Some(found.offset.0);
+            }
+        }
         Ok(())
     }
 
@@ -113,9 +132,17 @@ impl Collector<'_> {
                 "share" => self.admin.any_group_offsets(&group.id).await?,
                 _ => self.admin.group_offsets_at(broker, &group.id).await?,
             };
+            // The count stays unknown if the group was deleted or has moved since it was listed.
+            let members = match (&*group.state, &*group.kind) {
+                ("Empty", _) => Some(0),
+                (_, "share") => {
+                    self.admin.describe_share_group(&group.id).await.ok().map(|it| it.members.len())
+                }
+                _ => self.admin.describe_group(&group.id).await.ok().map(|it| it.members.len()),
+            };
             let id = ByteString::from(group.id);
             let lags = self.lags(&id, committed);
-            self.next.groups.insert(id, GroupStats { state: group.state, kind: group.kind, lags });
+            self.next.groups.insert(id, GroupStats { state: group.state, kind: group.kind, members, lags });
         }
         Ok(())
     }
@@ -156,6 +183,7 @@ impl Collector<'_> {
             self.next.groups.entry(id.clone()).or_insert_with(|| GroupStats {
                 state: "Unknown".to_owned(),
                 kind: group.kind.clone(),
+                members: None,
                 lags: group.lags.iter().map(unknown).collect(),
             });
         }

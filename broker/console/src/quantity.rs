@@ -1,0 +1,83 @@
+//! Formats counts, durations and configuration values for people. Offsets and ids stay plain, because users copy them.
+
+use std::fmt::Display;
+
+use crate::text::size;
+
+pub(crate) const UNLIMITED: &str = "unlimited";
+
+/// Formats a number with commas between groups of three digits.
+pub(crate) fn grouped(number: impl Display) -> String {
+    let mut text = number.to_string();
+    let (start, mut end) = (usize::from(text.starts_with('-')), text.find('.').unwrap_or(text.len()));
+    while end > start + 3 {
+        end -= 3;
+        text.insert(end, ',');
+    }
+    text
+}
+
+/// Formats a duration without rounding: `1 day 12 hours`.
+pub(crate) fn duration(ms: u64) -> String {
+    let (mut parts, mut rest) = (Vec::new(), ms);
+    for (unit, unit_ms) in [("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000), ("second", 1000)] {
+        match rest / unit_ms {
+            0 => {}
+            1 => parts.push(format!("1 {unit}")),
+            count => parts.push(format!("{} {unit}s", grouped(count))),
+        }
+        rest %= unit_ms;
+    }
+    if rest > 0 || ms == 0 {
+        parts.push(format!("{rest} ms"));
+    }
+    parts.join(" ")
+}
+
+/// Formats the value of a configuration key or quota in the unit that the key names. Returns `None` if the value needs no change.
+pub(crate) fn setting(key: &str, value: &str) -> Option<String> {
+    if value.parse::<f64>() == Ok(f64::MAX) {
+        return Some(UNLIMITED.to_owned());
+    }
+    let number: i64 = value.parse().ok()?;
+    let has = |word: &str| key.split(['.', '_']).any(|part| part == word);
+    if number == i64::MAX || number == -1 && has("retention") {
+        return Some(UNLIMITED.to_owned());
+    }
+    let number = u64::try_from(number).ok()?;
+    let units = [("ms", 1), ("seconds", 1000), ("minutes", 60_000), ("hours", 3_600_000)];
+    if let Some((_, unit_ms)) = units.into_iter().find(|&(unit, _)| has(unit)) {
+        return number.checked_mul(unit_ms).map(duration);
+    }
+    if has("bytes") || has("byte") {
+        return Some(size(number) + if has("rate") || has("second") { "/s" } else { "" });
+    }
+    (number >= 10_000 && !has("id") && !has("port")).then(|| grouped(number))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_shown_in_the_unit_of_their_key() {
+        for (key, value, expected) in [
+            ("retention.ms", "86400000", Some("1 day")),
+            ("segment.ms", "7201005", Some("2 hours 1 second 5 ms")),
+            ("log.retention.hours", "168", Some("7 days")),
+            ("log.retention.hours", "9223372036854775806", None),
+            ("retention.bytes", "-1", Some(UNLIMITED)),
+            ("flush.messages", "9223372036854775807", Some(UNLIMITED)),
+            ("log.cleaner.io.max.bytes.per.second", "1.7976931348623157E308", Some(UNLIMITED)),
+            ("local.retention.ms", "-2", None),
+            ("socket.send.buffer.bytes", "-1", None),
+            ("producer_byte_rate", "1048576", Some("1.0 MiB/s")),
+            ("max.connections", "2147483647", Some("2,147,483,647")),
+            ("node.id", "100000", None),
+            ("cleanup.policy", "delete", None),
+        ] {
+            assert_eq!(setting(key, value).as_deref(), expected, "{key}");
+        }
+        assert_eq!([-100.0, -1000.0, 1234.5678].map(grouped), ["-100", "-1,000", "1,234.5678"]);
+    }
+}
