@@ -9,6 +9,8 @@ mod groups;
 mod permissions;
 mod records;
 mod storage;
+mod usability;
+mod writes;
 
 use std::time::Duration;
 

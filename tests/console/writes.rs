@@ -1,0 +1,43 @@
+//! Tests that the console writes exactly the bytes of a request, or nothing.
+
+use serde_json::json;
+
+use crate::fixture::{Fixture, WRITES};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn produce_rejects_unknown_fields_and_keeps_the_bytes_of_a_value() {
+    let fixture = Fixture::open(1, &[WRITES]);
+    fixture.topic("orders", 1, 1).await;
+    let (console, script) = (&fixture.console, fixture.console.with("Content-Type: application/json"));
+    for (route, body, cause) in [
+        ("produce", r#"{"key":"a","payload":"x"}"#, "payload is unknown"),
+        ("produce", r#"{"payload":null}"#, "payload is unknown"),
+        ("produce", r#"{"value":"\ud800"}"#, "value is not valid Unicode"),
+        ("produce", r#"{"headers":[{"key":"a","value":"b=c"}]}"#, "one name=value per line"),
+        ("import", r#"{"file":"{}","partition":0}"#, "partition is unknown"),
+        ("replay", r#"{"partition":0,"offset":0,"target":"other"}"#, "target is unknown"),
+    ] {
+        let response = script.request(&format!("POST /{route}?topic=orders"), body);
+        assert!(response.status == 400 && response.body.contains(cause), "{body}: {response:?}");
+    }
+    let form = console.request("GET /produce?topic=orders", "").body;
+    let token = &form.split("name=\"token\" value=\"").nth(1).unwrap()[..64];
+    let submit = format!("POST /produce?topic=orders&token={token}");
+    assert_eq!(console.request(&submit, "value=%FF").status, 400);
+    assert_eq!(console.data("topic?name=orders")["records"], 0);
+
+    let value = r#"{"z": 12345678901234567890123, "a":1.10,"a":"\u00e4"}"#;
+    assert_eq!(script.request("POST /produce?topic=orders", format!(r#"{{"value":{value}}}"#)).status, 200);
+    let upload = "--x\r\nContent-Disposition: form-data; name=\"value\"\r\n\r\n\u{feff}a\r\n--x--\r\n";
+    assert_eq!(
+        console.with("Content-Type: multipart/form-data; boundary=x").request(&submit, upload).status,
+        303
+    );
+    let stored =
+        [0, 1].map(|offset| console.get(&format!("download?topic=orders&partition=0&offset={offset}")).body);
+    assert_eq!(stored, [value, "\u{feff}a"]);
+
+    let imported =
+        console.post("import", &json!({"topic": "orders", "file": "{\"value\":1}\n{\"value\":2}"}));
+    assert_eq!(imported.body, r#"{"see":"records?topic=orders","imported":2}"#);
+}
