@@ -20,6 +20,7 @@ use crate::server::{Server, free_port};
 
 const TOPICS: usize = 20_000;
 const GROUPS: usize = 2000;
+const JSON_RECORDS: usize = 1000;
 const LARGE_BYTES: usize = 60_000_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Shorter than the interval of a human user.
@@ -27,13 +28,17 @@ const CLICK_INTERVAL: Duration = Duration::from_millis(500);
 const ROUNDS: usize = 3;
 const LOAD: OpenLoop =
     OpenLoop { duration: Duration::from_secs(20), warm_up: Duration::from_secs(1), ..OPEN_LOOP };
-const PAGES: [&str; 17] = [
+const PAGES: [&str; 21] = [
     "",
     "graphs",
+    "topics",
     "topics?sort=size",
+    "topics?sort=records",
     "topics?search=1999",
     "topic?name=topic-7",
     "records?topic=load",
+    "records?topic=topic-7",
+    "records?topic=topic-7&field=customer.id%3D7",
     "records?topic=large",
     "record?topic=large&partition=0&offset=0",
     "groups?sort=lag",
@@ -57,9 +62,9 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
     broker.create_topic("load", LOAD.partitions)?;
     tokio::runtime::Runtime::new()?.block_on(fill(&broker.address))?;
     let lists_all_groups = || {
-        http::send_request(&address, "GET /groups", "", b"")
+        http::send_request(&address, "GET /groups", "Accept: application/json\r\n", b"")
             .ok()
-            .filter(|it| it.body.contains(&format!("{GROUPS} in all")))
+            .filter(|it| it.body.contains(&format!("\"count\":{GROUPS},")))
     };
     within(TIMEOUT, lists_all_groups).context("the console does not list all groups")?;
 
@@ -140,7 +145,19 @@ async fn fill(address: &str) -> anyhow::Result<()> {
         value: Some("x".repeat(LARGE_BYTES).into()),
         ..Default::default()
     };
-    producer.send(large).await?.outcome().await?;
+    let mut deliveries = vec![producer.send(large).await?];
+    for number in 0..JSON_RECORDS {
+        let value = format!(
+            r#"{{"order":{number},"paid":true,"customer":{{"id":{},"country":"DE"}}}}"#,
+            number % 100
+        );
+        let record =
+            ProducerRecord { topic: "topic-7".to_owned(), value: Some(value.into()), ..Default::default() };
+        deliveries.push(producer.send(record).await?);
+    }
+    for delivery in deliveries {
+        delivery.outcome().await?;
+    }
     Ok(())
 }
 
