@@ -13,6 +13,7 @@ use milena_protocol::{ErrorCode, STRING_BYTES_MAX};
 
 use super::{Controller, ControllerReply, Decision, Rejection};
 use crate::config::broker::{log, security};
+use crate::config::effect::{self, Effect};
 use crate::config::effective::Values;
 use crate::config::{Key, Type, Update, broker, client_metrics, group, list, topic};
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
@@ -351,12 +352,13 @@ fn check_changeable(name: &str, is_default: bool) -> Result<(), Rejection> {
     let Some(key) = broker::key(name).or_else(|| broker::listener_key(name).map(|(_, _, key)| key)) else {
         return invalid(format!("Unknown broker config name: {name}"));
     };
+    let has_no_effect = matches!(effect::for_broker_key(key), Effect::Unimplemented | Effect::Unneeded);
     match key.update {
         Update::ReadOnly => invalid(format!("Cannot update these configs dynamically: [{name}]")),
         Update::PerBroker if is_default => invalid(format!(
             "Cannot update these configs at default cluster level, broker id must be specified: [{name}]"
         )),
-        Update::PerBroker if key.name == log::CORDONED_LOG_DIRS.name => Ok(()),
+        Update::PerBroker if has_no_effect || key.name == log::CORDONED_LOG_DIRS.name => Ok(()),
         Update::PerBroker if is_listener_security_key(key) && key.name != name => Ok(()),
         Update::PerBroker if is_listener_security_key(key) => invalid(format!(
             "These security configs can be dynamically updated only per-listener using the listener prefix: {name}"
