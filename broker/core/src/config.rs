@@ -194,6 +194,21 @@ impl Key {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigError(pub String);
 
+impl ConfigError {
+    /// Fails with one line that contains all `messages`, if there are any.
+    pub fn check_all(messages: &[String]) -> Result<(), Self> {
+        match messages {
+            [] => Ok(()),
+            [only] => Err(Self(only.clone())),
+            _ => {
+                let numbered: Vec<_> =
+                    (1..).zip(messages).map(|(number, it)| format!("({number}) {it}")).collect();
+                Err(Self(format!("{} configuration errors: {}", messages.len(), numbered.join("; "))))
+            }
+        }
+    }
+}
+
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

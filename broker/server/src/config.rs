@@ -3,7 +3,7 @@
 //! It is read once at startup from `server.properties`, `KAFKA_*` environment variables and `--override` flags, in increasing
 //! order of priority. Without any of them, the process is a broker on localhost:9092 with its data in `./data`. No setting is
 //! ignored silently. A value that Apache Kafka rejects, or a key that enables an unimplemented feature, stops the startup with a
-//! one-line error. An unknown key causes a warning.
+//! one-line error that lists all such keys. An unknown key causes a warning.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use bytestring::ByteString;
 use milena_client::security::jaas::Sections;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
-use milena_core::config::{Properties, constraints, unsupported};
+use milena_core::config::{ConfigError, Properties};
 use milena_core::controller::TopicNames;
 use milena_protocol::NodeId;
 
@@ -115,19 +115,22 @@ impl Config {
         environment: impl Iterator<Item = (String, String)>,
     ) -> anyhow::Result<Self> {
         let source_config = source::read(file, overrides, environment)?;
-        unsupported::check(&source_config.properties)?;
-        constraints::check(&source_config.properties)?;
-        let mut properties = source_config.properties;
+        let (mut properties, mut errors) = (source_config.properties, source_config.errors);
+        let voters = voters::parse(&properties);
+        let log_dirs = directories::parse_log_dirs(&properties);
+        let topic_names = source_config.topic_names.parse();
+        let failed = [voters.as_ref().err(), log_dirs.as_ref().err(), topic_names.as_ref().err()];
+        errors.extend(failed.into_iter().flatten().map(|error| format!("{error:#}")));
+        ConfigError::check_all(&errors)?;
+        let (voters, log_dirs, topic_names) = (voters?, log_dirs?, topic_names?);
         let roles = roles::parse(&properties)?;
         let node_id = node_id(&properties)?;
         // `node.id` and `broker.id` are synonyms, so set both.
         for key in [&quorum::NODE_ID, &quorum::BROKER_ID] {
             properties.set(key.name, &node_id.to_string())?;
         }
-        let voters = voters::parse(&properties)?;
         let parsed = listeners::parse(&properties, voters.address_of(node_id), source_config.is_sample)?;
         roles::check(roles, &properties, node_id, &voters, &parsed)?;
-        let log_dirs = directories::parse_log_dirs(&properties)?;
         let metadata_dir = directories::parse_metadata_dir(&properties, &log_dirs);
         Ok(Self {
             node_id,
@@ -138,7 +141,7 @@ impl Config {
             create_users: source_config.create_users,
             addresses: source_config.addresses,
             tls_optional: source_config.tls_optional,
-            topic_names: source_config.topic_names.parse()?,
+            topic_names,
             rebuilds_aborted_indexes: source_config.rebuilds_aborted_indexes,
             listeners: parsed,
             metadata_dir,

@@ -11,12 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use milena_client::security::jaas::Sections;
 use milena_client::security::{Certificate, SecurityError, Tls, fingerprint};
 use milena_core::config::broker::security;
-use milena_core::config::{Properties, SecurityProtocol};
+use milena_core::config::{ConfigError, Properties, SecurityProtocol};
 use milena_core::principal::Principal;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
@@ -122,14 +121,17 @@ impl Security {
         specs: Vec<ListenerSpec>,
         sections: Sections,
     ) -> anyhow::Result<Self> {
-        let mut listeners = BTreeMap::new();
+        let (mut listeners, mut errors) = (BTreeMap::new(), Vec::new());
         let is_open =
             |specs: &ListenerSpec| specs.protocol == SecurityProtocol::Plaintext && !specs.has_tls();
         for specs in specs.into_iter().filter(|specs| !is_open(specs)) {
             let name = specs.name.clone();
-            let settings = ListenerSecurity::load(properties, specs, &sections);
-            listeners.insert(name.clone(), settings.with_context(|| format!("listener {name}"))?);
+            match ListenerSecurity::load(properties, specs, &sections) {
+                Ok(settings) => drop(listeners.insert(name, settings)),
+                Err(error) => errors.push(format!("listener {name}: {error:#}")),
+            }
         }
+        ConfigError::check_all(&errors)?;
         let key = properties.text(&security::DELEGATION_TOKEN_SECRET_KEY).filter(|key| !key.is_empty());
         Ok(Self(Arc::new(Inner { listeners, sections, tokens: key.map(TokenSecrets::new) })))
     }

@@ -56,13 +56,12 @@ pub fn is_security(name: &str) -> bool {
 
 /// Returns an error if an unsupported key has a non-default value, or if a key names an unsupported class.
 pub fn check(properties: &Properties) -> Result<(), ConfigError> {
-    let changed = changed(properties);
-    let rejected = changed.iter().find(|(_, key, _)| effect::for_broker_key(key) == Effect::Rejected);
-    if let Some((name, key, value)) = rejected {
-        let value = if key.is_sensitive() { "[hidden]".to_owned() } else { key.display_value(value) };
-        return Err(ConfigError(format!("{name}={value} is not built yet: remove this line")));
-    }
-    check_classes(&changed)
+    ConfigError::check_all(&errors(properties))
+}
+
+/// Returns a message for each key that [`check`] rejects.
+pub fn errors(properties: &Properties) -> Vec<String> {
+    changed(properties).iter().filter_map(|(name, key, value)| error(name, key, value)).collect()
 }
 
 /// Returns the keys that have a non-default value, including per-listener keys.
@@ -80,12 +79,11 @@ fn changed(properties: &Properties) -> Vec<(ByteString, &'static Key, &str)> {
     set.filter(|(_, key, value)| !is_default(key, value)).collect()
 }
 
-fn check_classes(changed: &[(ByteString, &'static Key, &str)]) -> Result<(), ConfigError> {
-    for (name, key, class) in changed {
-        let known = CLASSES.iter().find(|(of, _)| *of == key.name).map(|(_, known)| *known);
-        if let Some(known) = known.filter(|known| !known.contains(class)) {
-            return Err(ConfigError(format!("{name}={class} is not one of {}", known.join(", "))));
-        }
+fn error(name: &str, key: &Key, value: &str) -> Option<String> {
+    if effect::for_broker_key(key) == Effect::Rejected {
+        let value = if key.is_sensitive() { "[hidden]".to_owned() } else { key.display_value(value) };
+        return Some(format!("{name}={value} is not built yet: remove this line"));
     }
-    Ok(())
+    let (_, known) = CLASSES.iter().find(|(of, _)| *of == key.name)?;
+    (!known.contains(&value)).then(|| format!("{name}={value} is not one of {}", known.join(", ")))
 }

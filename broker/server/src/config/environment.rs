@@ -18,7 +18,6 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::bail;
 use milena_core::config::{broker, unsupported};
 
 use super::source::{
@@ -93,13 +92,15 @@ pub(super) struct Environment {
     pub(super) jaas_file: Option<String>,
     /// The variables that are specific to Bitnami's images.
     pub(super) bitnami: bitnami::Variables,
+    /// A message for each rejected variable, such as a misspelled key.
+    pub(super) errors: Vec<String>,
 }
 
 /// The JVM option that sets the path of the JAAS file.
 const JAAS_FILE_OPTION: &str = "-Djava.security.auth.login.config=";
 
 /// # Errors
-/// Fails if two variables set the same key to different values, or if a variable name is a misspelled key.
+/// Fails if a file that a variable names cannot be read.
 pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow::Result<Environment> {
     let mut environment = Environment::default();
     for (variable, value) in variables {
@@ -119,20 +120,12 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
                 options.next_back().map(|path| path.trim_matches(['"', '\'', '=']).to_owned());
         }
         match setting(&variable) {
-            Setting::Key(name) => {
-                let setting_value = EnvValue { variable: variable.clone(), value: value.clone() };
-                if let Some(previous) =
-                    environment.keys.insert(name, setting_value).filter(|previous| previous.value != value)
-                {
-                    let other = previous.variable;
-                    bail!("{other} and {variable} set the same key to different values: remove one of them");
-                }
-            }
+            Setting::Key(name) => environment.add(name, variable, value),
             Setting::Misspelled(key) => {
                 let name = key.replace('.', "_").to_uppercase();
-                bail!(
+                environment.errors.push(format!(
                     "the environment variable {variable} would be ignored: write KAFKA_{name} to set {key}"
-                );
+                ));
             }
             Setting::Removed(name) => drop(environment.removed.insert(name, EnvValue { variable, value })),
             Setting::Foreign => {
@@ -145,6 +138,16 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
 }
 
 impl Environment {
+    fn add(&mut self, name: String, variable: String, value: String) {
+        if let Some(previous) = self.keys.get(&name).filter(|previous| previous.value != value) {
+            let other = &previous.variable;
+            self.errors.push(format!(
+                "{other} and {variable} set the same key to different values: remove one of them"
+            ));
+        }
+        self.keys.insert(name, EnvValue { variable, value });
+    }
+
     pub(super) fn value(&self, key: &str) -> Option<&str> {
         self.keys.get(key).map(|setting_value| setting_value.value.as_str())
     }

@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use milena_client::security::jaas::{self, Sections};
 use milena_core::config::broker::security;
 use milena_core::config::file::{entries, line};
-use milena_core::config::{Properties, broker, unsupported};
+use milena_core::config::{ConfigError, Properties, broker, constraints, unsupported};
 use milena_core::controller::TopicNames;
 
 use super::environment::{self, Environment};
@@ -74,8 +74,16 @@ impl RawTopicNames {
     }
 }
 
+/// A key and its unparsed value.
+struct Entry {
+    name: String,
+    value: String,
+    /// The file, variable or option that sets the key, for error messages.
+    origin: String,
+}
+
 /// The merged settings from all sources.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct MergedSettings {
     pub(super) properties: Properties,
     pub(super) cluster_id: Option<ByteString>,
@@ -96,9 +104,31 @@ pub(super) struct MergedSettings {
     pending_access: AccessSettings,
     /// True if no roles or node id were configured.
     pub(super) is_sample: bool,
+    /// A message for each rejected setting. The node must not start if there are any.
+    pub(super) errors: Vec<String>,
 }
 
 impl MergedSettings {
+    /// Sets and validates all entries. The last entry of a key replaces the earlier ones.
+    fn set_all(&mut self, entries: &[Entry]) {
+        let last: BTreeMap<&str, usize> = entries.iter().map(|entry| &*entry.name).zip(0..).collect();
+        let mut rejected = Vec::new();
+        for (_, entry) in entries.iter().enumerate().filter(|(at, entry)| last[&*entry.name] == *at) {
+            if let Err(error) = self.set(&entry.name, &entry.value) {
+                self.errors.push(format!("{}: {error:#}", entry.origin));
+                rejected.push(&*entry.name);
+            }
+        }
+        if let Err(error) = self.resolve_access() {
+            self.errors.push(format!("{error:#}"));
+        }
+        self.errors.extend(unsupported::errors(&self.properties));
+        // A rejected key has its default value here, so a conflict with it would be misleading.
+        let conflicts = constraints::conflicts(&self.properties)
+            .filter(|conflict| !conflict.keys.iter().any(|key| rejected.contains(&key.name)));
+        self.errors.extend(conflicts.map(|conflict| conflict.error.0));
+    }
+
     fn set(&mut self, name: &str, value: &str) -> anyhow::Result<()> {
         if name == CLUSTER_ID {
             self.cluster_id = Some(ByteString::from(value.trim())).filter(|id| !id.is_empty());
@@ -174,39 +204,35 @@ pub(super) fn read(
     let has_node_id = ["broker.id", "node.id"].iter().any(|key| environment.keys.contains_key(*key));
     environment.warn();
     let mut merged = MergedSettings {
-        properties: Properties::default(),
-        cluster_id: None,
-        initial_controllers: Vec::new(),
-        addresses: None,
-        tls_optional: Vec::new(),
-        topic_names: RawTopicNames::default(),
-        rebuilds_aborted_indexes: false,
-        create_topics: Vec::new(),
-        create_users: Vec::new(),
         jaas_sections: environment.jaas_file.as_deref().map(read_jaas_file).transpose()?.unwrap_or_default(),
-        access: None,
-        pending_access: AccessSettings::default(),
         is_sample: is_standalone && !has_node_id,
+        errors: std::mem::take(&mut environment.errors),
+        ..MergedSettings::default()
     };
-    for (name, value) in defaults(&mut environment, is_standalone) {
-        merged.set(name, &value)?;
-    }
+    let default = |(name, value): (&str, String)| Entry {
+        name: name.to_owned(),
+        value,
+        origin: format!("the default of {name}"),
+    };
+    let mut entries: Vec<Entry> =
+        defaults(&mut environment, is_standalone).into_iter().map(default).collect();
     if let Some(file) = file {
-        let path = file.display();
         for (name, value) in read_properties_file(file)? {
-            merged.set(&name, &value).with_context(|| format!("{path}: {name}"))?;
+            entries.push(Entry { origin: format!("{}: {name}", file.display()), name, value });
         }
     }
-    for (name, environment::EnvValue { variable, value }) in &environment.keys {
-        merged.set(name, value).with_context(|| format!("environment variable {variable}"))?;
+    for (name, environment::EnvValue { variable, value }) in environment.keys {
+        entries.push(Entry { name, value, origin: format!("environment variable {variable}") });
     }
     for entry in overrides {
-        let (name, value) =
-            entry.split_once('=').with_context(|| format!("--override {entry}: expected key=value"))?;
-        let name = name.trim();
-        merged.set(name, value).with_context(|| format!("--override {name}"))?;
+        let Some((name, value)) = entry.split_once('=') else {
+            merged.errors.push(format!("--override {entry}: expected key=value"));
+            continue;
+        };
+        let (name, value) = (name.trim().to_owned(), value.to_owned());
+        entries.push(Entry { origin: format!("--override {name}"), name, value });
     }
-    merged.resolve_access()?;
+    merged.set_all(&entries);
     Ok(merged)
 }
 
@@ -229,6 +255,7 @@ pub(super) fn properties_from_environment(
     variables: impl Iterator<Item = (String, String)>,
 ) -> anyhow::Result<String> {
     let mut environment = environment::read(variables)?;
+    ConfigError::check_all(&environment.errors)?;
     let is_standalone = image::complete(&mut environment)?;
     bitnami::complete(&mut environment)?;
     let mut entries: BTreeMap<_, _> = defaults(&mut environment, is_standalone).into_iter().collect();
