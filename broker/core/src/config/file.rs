@@ -32,6 +32,35 @@ pub fn entries(file: &[u8]) -> Result<BTreeMap<String, String>, FileError> {
     Ok(entries)
 }
 
+/// Applies the escapes and continuation lines of a properties file to one value. A line end without a backslash stays in the
+/// value. Returns `None` if a `\u` escape is not a character.
+pub fn unescape(value: &str) -> Option<String> {
+    let text = join_surrogates(value.replace("\r\n", "\n"));
+    let (mut unescaped, mut rest) = (String::new(), text.as_str());
+    while let Some((before, escape)) = rest.split_once('\\') {
+        unescaped.push_str(before);
+        let mut characters = escape.chars();
+        let escaped = characters.next();
+        rest = characters.as_str();
+        match escaped {
+            None | Some('\n' | '\r') => rest = rest.trim_start_matches([' ', '\t', '\x0c']),
+            Some('t') => unescaped.push('\t'),
+            Some('n') => unescaped.push('\n'),
+            Some('r') => unescaped.push('\r'),
+            Some('f') => unescaped.push('\x0c'),
+            Some('u') => {
+                let (digits, after) = rest.split_at_checked(4)?;
+                let code =
+                    digits.chars().try_fold(0, |code: u32, digit| Some(code * 16 + digit.to_digit(16)?))?;
+                unescaped.push(char::from_u32(code)?);
+                rest = after;
+            }
+            Some(other) => unescaped.push(other),
+        }
+    }
+    Some(unescaped + rest)
+}
+
 /// Replaces escaped surrogate pairs with the character. Java writes a character above U+FFFF as two `\u` escapes, which the
 /// parser would treat as two invalid escapes.
 fn join_surrogates(text: String) -> String {

@@ -12,13 +12,15 @@
 //! | `KAFKA_CREATE_TOPICS` | topics that the broker creates when it starts serving |
 //! | `KAFKA_CREATE_USERS` | users that are created in a new cluster |
 //!
+//! Kafka's images write the variables into a properties file, so the escapes of that format apply to the values of Kafka's keys.
+//!
 //! Many variables have the prefix `KAFKA_` but are not meant for the broker: Kubernetes injects KAFKA_PORT, and applications use
 //! KAFKA_BOOTSTRAP_SERVERS. Such variables are ignored with a warning. Java variables ([`JAVA_PREFIXES`]) are ignored silently. A
 //! misspelled variable for a broker key, such as `KAFKA_NODEID` or `MILENA_LOG_DIRS`, is rejected.
 
 use std::collections::BTreeMap;
 
-use milena_core::config::{broker, unsupported};
+use milena_core::config::{broker, file, unsupported};
 
 use super::source::{
     ADDRESSES, CLUSTER_ID, CREATE_TOPICS, CREATE_USERS, DEFAULT_LOG_DIRS, INITIAL_CONTROLLERS, TOPIC_NAMES,
@@ -138,7 +140,16 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
 }
 
 impl Environment {
-    fn add(&mut self, name: String, variable: String, value: String) {
+    fn add(&mut self, name: String, variable: String, mut value: String) {
+        if is_kafka_key(&name) && value.contains('\\') {
+            match file::unescape(&value).filter(|_| has_escapes(&value)) {
+                Some(unescaped) => value = unescaped,
+                None => tracing::warn!(
+                    variable,
+                    "keeping backslashes that are not escapes; Kafka's images need them doubled"
+                ),
+            }
+        }
         if let Some(previous) = self.keys.get(&name).filter(|previous| previous.value != value) {
             let other = &previous.variable;
             self.errors.push(format!(
@@ -196,9 +207,18 @@ fn setting(variable: &str) -> Setting {
 fn is_key(name: &str) -> bool {
     [CLUSTER_ID, INITIAL_CONTROLLERS, CREATE_TOPICS, CREATE_USERS, ADDRESSES, TOPIC_NAMES, TOPIC_NAMES_WORDS]
         .contains(&name)
-        || broker::key(name).is_some()
-        || broker::listener_key(name).is_some()
-        || unsupported::is_security(name)
+        || is_kafka_key(name)
+}
+
+fn is_kafka_key(name: &str) -> bool {
+    broker::key(name).is_some() || broker::listener_key(name).is_some() || unsupported::is_security(name)
+}
+
+/// Returns true if `value` was written for a properties file. Other values, such as the pattern `\w+`, lose their meaning in
+/// Kafka's images. Milena 0.2 reads them literally, so they keep their backslashes.
+fn has_escapes(value: &str) -> bool {
+    let is_escape = |pair: &[u8]| pair[0] == b'\\' && b"\\\n\r tnrfu:=#!$".contains(&pair[1]);
+    value.contains("=\\\"") || value.as_bytes().windows(2).any(is_escape)
 }
 
 /// Returns the key that differs from `name` only in its separators, such as `node.id` for `nodeid`.
