@@ -32,7 +32,8 @@ struct Arguments {
     audit_exclude: String,
     #[command(flatten)]
     console: ConsoleSettings,
-    /// Address of /metrics, /livez and /readyz [default: 0.0.0.0:9644, or another port if 9644 is in use]
+    /// Address of /metrics, /livez and /readyz [default: 0.0.0.0:9644, or 127.0.0.1:9644 for a broker without any configuration;
+    /// another port if 9644 is in use]
     #[arg(long, env = "MILENA_HTTP_LISTEN")]
     http_listen: Option<String>,
     /// Milliseconds to keep serving requests after a stop signal while `/readyz` reports not ready. This gives load balancers
@@ -60,11 +61,12 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
         config.audit = AuditLog::open(&target, &arguments.audit_exclude)?;
     }
     config.console = arguments.console;
-    if config.is_sample && arguments.properties.is_none() && arguments.overrides.is_empty() {
+    if config.has_default_console {
         config.console.listen.get_or_insert_with(|| "localhost:8080".to_owned());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("broker").build()?;
-    let http_listen = arguments.http_listen.map_or(HttpListen::Anywhere, HttpListen::At);
+    let default_listen = if config.is_local { HttpListen::Local } else { HttpListen::Anywhere };
+    let http_listen = arguments.http_listen.map_or(default_listen, HttpListen::At);
     let audit = config.audit.clone();
     let result = runtime.block_on(run(config, &http_listen, Duration::from_millis(arguments.linger_ms)));
     // Do not wait for a log recovery that may still be running. The log directories are no longer locked, so the process must

@@ -87,9 +87,10 @@ pub struct Config {
     pub audit: AuditLog,
     /// Console settings. The console is disabled if it has no address.
     pub console: ConsoleSettings,
-    /// True if neither roles nor a node id were configured. The node then uses the values from Kafka's sample
-    /// `server.properties`.
-    pub(crate) is_sample: bool,
+    /// True if no address was configured, so that the node accepts connections only from this machine.
+    pub(crate) is_local: bool,
+    /// True for a standalone broker without a properties file. It serves the console unless the user disables it.
+    pub(crate) has_default_console: bool,
     /// Keys and certificates. Empty until [`Config::load_security`] has read them.
     pub(crate) security: Security,
 }
@@ -154,7 +155,8 @@ impl Config {
             jaas_sections: source_config.jaas_sections,
             audit: AuditLog::default(),
             console: ConsoleSettings::default(),
-            is_sample: source_config.is_sample,
+            is_local: source_config.is_local,
+            has_default_console: source_config.has_default_console,
             security: Security::default(),
         })
     }

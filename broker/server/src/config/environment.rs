@@ -7,6 +7,7 @@
 //! | `CLUSTER_ID`, `KAFKA_CLUSTER_ID`, `KAFKA_KRAFT_CLUSTER_ID` | the cluster id |
 //! | `MILENA_INITIAL_CONTROLLERS` | the initial voters of a new quorum |
 //! | `MILENA_DEFAULT_LOG_DIRS` | the log directories if no other setting defines them |
+//! | `MILENA_ALL_INTERFACES` | `true` makes the default listeners bind all interfaces |
 //! | `KAFKA_SSL_KEYSTORE_FILENAME` and similar | `ssl.keystore.location`: see [`secrets`] |
 //! | `KAFKA_CLIENT_USERS` and similar | see [`bitnami`] |
 //! | `KAFKA_CREATE_TOPICS` | topics that the broker creates when it starts serving |
@@ -94,6 +95,8 @@ pub(super) struct Environment {
     pub(super) jaas_file: Option<String>,
     /// The variables that are specific to Bitnami's images.
     pub(super) bitnami: bitnami::Variables,
+    /// `MILENA_ALL_INTERFACES`, which the container images set.
+    pub(super) binds_all_interfaces: bool,
     /// A message for each rejected variable, such as a misspelled key.
     pub(super) errors: Vec<String>,
 }
@@ -120,6 +123,13 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
                 value.split_whitespace().filter_map(|option| option.strip_prefix(JAAS_FILE_OPTION));
             environment.jaas_file =
                 options.next_back().map(|path| path.trim_matches(['"', '\'', '=']).to_owned());
+        }
+        if variable == "MILENA_ALL_INTERFACES" {
+            match value.trim().to_lowercase().as_str() {
+                "true" => environment.binds_all_interfaces = true,
+                "false" | "" => {}
+                _ => environment.errors.push(format!("{variable} must be true or false")),
+            }
         }
         match setting(&variable) {
             Setting::Key(name) => environment.add(name, variable, value),

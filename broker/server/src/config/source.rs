@@ -58,6 +58,16 @@ const SAMPLE: [(&str, &str); 10] = [
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
+/// The listeners of a standalone broker that no other machine needs to reach.
+const LOCAL: [(&str, &str); 2] = [
+    ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
+    ("advertised.listeners", "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093"),
+];
+/// Keys that name the addresses of this node.
+const ADDRESS_KEYS: [&str; 3] = ["listeners", "advertised.listeners", ADDRESSES];
+/// Keys that name the controllers of a cluster.
+const QUORUM_KEYS: [&str; 3] =
+    ["controller.quorum.voters", "controller.quorum.bootstrap.servers", INITIAL_CONTROLLERS];
 
 /// The unparsed naming policy for new topics.
 #[derive(Debug, Default)]
@@ -104,6 +114,9 @@ pub(super) struct MergedSettings {
     pending_access: AccessSettings,
     /// True if no roles or node id were configured.
     pub(super) is_sample: bool,
+    /// True if the node uses the listeners in [`LOCAL`].
+    pub(super) is_local: bool,
+    pub(super) has_default_console: bool,
     /// A message for each rejected setting. The node must not start if there are any.
     pub(super) errors: Vec<String>,
 }
@@ -216,6 +229,7 @@ pub(super) fn read(
     };
     let mut entries: Vec<Entry> =
         defaults(&mut environment, is_standalone).into_iter().map(default).collect();
+    let default_count = entries.len();
     if let Some(file) = file {
         for (name, value) in read_properties_file(file)? {
             entries.push(Entry { origin: format!("{}: {name}", file.display()), name, value });
@@ -231,6 +245,13 @@ pub(super) fn read(
         };
         let (name, value) = (name.trim().to_owned(), value.to_owned());
         entries.push(Entry { origin: format!("--override {name}"), name, value });
+    }
+    let sets_any = |keys: &[&str]| entries[default_count..].iter().any(|entry| keys.contains(&&*entry.name));
+    let is_alone = merged.is_sample && !sets_any(&QUORUM_KEYS);
+    merged.has_default_console = is_alone;
+    merged.is_local = is_alone && !sets_any(&ADDRESS_KEYS) && !environment.binds_all_interfaces;
+    if merged.is_local {
+        entries.extend(LOCAL.map(|(name, value)| default((name, value.to_owned()))));
     }
     merged.set_all(&entries);
     Ok(merged)
