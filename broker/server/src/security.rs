@@ -217,6 +217,18 @@ impl Security {
         self.0.listeners.values().filter_map(|listener| listener.tls.as_ref()?.certificate_info())
     }
 
+    /// Checks that `listener` could reload its settings from `properties`. Reads files, and changes nothing.
+    pub(crate) fn check_change(&self, listener: &str, properties: &Properties) -> anyhow::Result<()> {
+        let Some(settings) = self.0.listeners.get(listener) else { return Ok(()) };
+        if let Some(tls) = &settings.tls {
+            tls.check_change(properties)?;
+        }
+        if let Some(sasl) = &settings.sasl {
+            SaslConfig::read(properties, &settings.spec, &self.0.sections, Some(&sasl.load_full()))?;
+        }
+        Ok(())
+    }
+
     /// Reloads the settings whenever the configuration or the files change. Runs until the process exits.
     pub(crate) async fn watch_for_changes(self, mut properties: watch::Receiver<Arc<Properties>>) {
         if self.0.listeners.is_empty() {

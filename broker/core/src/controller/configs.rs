@@ -94,12 +94,9 @@ impl Controller {
     fn alter(&self, requested: &AlterConfigsResource) -> Result<Vec<MetadataRecord>, Rejection> {
         let logger = requested.configs.first().map_or("", |config| &config.name);
         let resource = self.check_resource(requested.resource_type, &requested.resource_name, logger)?;
-        check_shape(&requested.configs)?;
+        check_config_operations(&requested.configs)?;
         let before = self.image.config(&resource).cloned().unwrap_or_default();
-        let mut after = before.clone();
-        for config in &requested.configs {
-            apply(&resource, config, &mut after)?;
-        }
+        let after = altered_values(&resource, &before, &requested.configs)?;
         let touched: BTreeSet<&ByteString> = requested.configs.iter().map(|config| &config.name).collect();
         check_sizes(touched.iter().filter_map(|name| after.get(*name)))?;
         self.validate(&resource, &after, &touched)?;
@@ -254,7 +251,7 @@ fn decide<R>(
 }
 
 /// Checks that names are unique, operations are known, and every operation except DELETE has a value.
-fn check_shape(configs: &[AlterableConfig]) -> Result<(), Rejection> {
+pub fn check_config_operations(configs: &[AlterableConfig]) -> Result<(), Rejection> {
     check_names(configs.iter().map(|config| &config.name))?;
     let null = |c: &&AlterableConfig| {
         Operation::from_code(c.config_operation) != Some(Operation::Delete) && c.value.is_none()
@@ -306,6 +303,19 @@ fn key(resource: &ConfigResource, name: &str) -> Option<&'static Key> {
         ResourceType::ClientMetrics => client_metrics::key(name),
         ResourceType::BrokerLogger => None,
     }
+}
+
+/// Returns the values that `resource` has after the operations in `configs`. The values are not validated.
+pub fn altered_values(
+    resource: &ConfigResource,
+    before: &Values,
+    configs: &[AlterableConfig],
+) -> Result<Values, Rejection> {
+    let mut after = before.clone();
+    for config in configs {
+        apply(resource, config, &mut after)?;
+    }
+    Ok(after)
 }
 
 fn apply(resource: &ConfigResource, config: &AlterableConfig, values: &mut Values) -> Result<(), Rejection> {

@@ -17,7 +17,7 @@ use milena_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::incremental_alter_configs::precheck;
+use super::incremental_alter_configs::{listeners, precheck};
 use crate::api::forward::forward;
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -32,7 +32,14 @@ pub(crate) async fn handle(
     for resource in std::mem::take(&mut request.resources) {
         let set = resource.configs.iter();
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
-        match precheck(broker, context, resource.resource_type, &resource.resource_name, set) {
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let rejection = precheck(broker, context, kind, name, set).or_else(|| {
+            let keys = resource.configs.iter().map(|config| &config.name);
+            let values =
+                resource.configs.iter().map(|config| Some((config.name.clone(), config.value.clone()?)));
+            listeners::check(broker, kind, name, keys, |_, _| values.collect())
+        });
+        match rejection {
             None => resources.push(resource),
             Some(rejection) => {
                 responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));

@@ -7,15 +7,16 @@
 //! - The resulting set of configs is validated as a whole. As in Apache Kafka, the error is INVALID_CONFIG for topics and groups,
 //!   and INVALID_REQUEST for brokers.
 //! - One request can at most double or halve the size of a thread pool.
-//! - Read-only broker keys, listeners and security keys cannot change while a broker runs. Unknown broker keys are rejected;
+//! - Read-only broker keys and the list of listeners cannot change while a broker runs. Unknown broker keys are rejected;
 //!   Apache Kafka stores them for plugins.
+//! - TLS and SASL settings that a listener cannot load are rejected; see [`listeners`].
 //! - The response is sent when the change is in this broker's metadata image and is applied to its logs.
 
 use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_core::config::broker;
-use milena_core::controller::{IncrementalAlterConfigs, Rejection};
+use milena_core::controller::{IncrementalAlterConfigs, Rejection, altered_values};
 use milena_core::metadata::ResourceType;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::incremental_alter_configs::{
@@ -25,6 +26,8 @@ use milena_protocol::messages::incremental_alter_configs::{
 use crate::api::forward::forward;
 use crate::broker::Broker;
 use crate::request::RequestContext;
+
+pub(super) mod listeners;
 
 /// The operation that sets a value.
 const SET: i8 = 0;
@@ -39,7 +42,14 @@ pub(crate) async fn handle(
     for resource in std::mem::take(&mut request.resources) {
         let set = resource.configs.iter().filter(|config| config.config_operation == SET);
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
-        match precheck(broker, context, resource.resource_type, &resource.resource_name, set) {
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let rejection = precheck(broker, context, kind, name, set).or_else(|| {
+            let keys = resource.configs.iter().map(|config| &config.name);
+            listeners::check(broker, kind, name, keys, |id, before| {
+                altered_values(id, before, &resource.configs).ok()
+            })
+        });
+        match rejection {
             None => resources.push(resource),
             Some(rejection) => {
                 responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));
