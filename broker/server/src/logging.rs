@@ -11,9 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 mod audit_log;
 mod file;
+pub(crate) mod levels;
 mod output;
 
 pub use audit_log::AuditLog;
@@ -47,22 +50,24 @@ pub struct FlushGuard(());
 pub fn install(format: LogFormat) -> io::Result<FlushGuard> {
     let output = Output::to(StandardError)?;
     OUTPUT.set(output.clone()).ok();
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(log4j_level()));
+    let root_level = std::env::var("KAFKA_LOG4J_ROOT_LOGLEVEL").unwrap_or_default();
+    let filter =
+        EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(tracing_level(&root_level)));
     FORMAT.set(format).ok();
     let writer = move || output.clone();
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_target(false);
+    let filtered = tracing_subscriber::registry().with(levels::install(filter));
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer).with_target(false);
     match format {
-        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).init(),
-        LogFormat::Json => builder.json().flatten_event(true).with_span_list(false).init(),
+        LogFormat::Text => filtered.with(lines.with_ansi(io::stderr().is_terminal())).init(),
+        LogFormat::Json => filtered.with(lines.json().flatten_event(true).with_span_list(false)).init(),
     }
     std::panic::set_hook(Box::new(log_panic));
     Ok(FlushGuard(()))
 }
 
-/// Converts the log4j level variable of Confluent's images to a tracing level.
-fn log4j_level() -> &'static str {
-    let level = std::env::var("KAFKA_LOG4J_ROOT_LOGLEVEL").unwrap_or_default().to_uppercase();
-    match level.as_str() {
+/// Converts a log4j level to a tracing level.
+fn tracing_level(level: &str) -> &'static str {
+    match level.to_uppercase().as_str() {
         "TRACE" | "ALL" => "trace",
         "DEBUG" => "debug",
         "WARN" => "warn",

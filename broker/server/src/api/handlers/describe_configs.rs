@@ -8,7 +8,7 @@
 //! - Passwords are marked as sensitive, and their values are null.
 //! - A response contains at most [`ENTRIES_MAX`] configs. Further resources get POLICY_VIOLATION. This is a deliberate
 //!   difference: Apache Kafka has no limit, although a response can be a hundred times larger than its request.
-//! - Broker logger resources are empty, because this broker has no configurable loggers.
+//! - A broker logger resource lists the effective level of each logger of this node.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -25,10 +25,13 @@ use milena_protocol::messages::describe_configs::{
 };
 
 use crate::broker::Broker;
+use crate::logging::levels;
 use crate::request::RequestContext;
 
 /// Maximum number of configs in one response. This is enough for 10,000 topics.
 const ENTRIES_MAX: usize = 400_000;
+/// The config source of a log level.
+const LOGGER_SOURCE: i8 = 6;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -38,12 +41,12 @@ pub(crate) async fn handle(
     let image = broker.image_at(&context.listener);
     let mut entries_left = ENTRIES_MAX;
     let describe = |resource: &DescribeConfigsResource| {
-        let described = describe(broker, &image, resource).and_then(|described| {
+        let described = describe(broker, &image, &request, resource).and_then(|described| {
             entries_left = entries_left.checked_sub(described.len()).ok_or_else(too_many)?;
             Ok(described)
         });
         let (configs, rejection) = match described {
-            Ok(described) => (described.into_iter().map(|entry| entry.into_result(&request)).collect(), None),
+            Ok(described) => (described, None),
             Err(rejection) => (Vec::new(), Some(rejection)),
         };
         DescribeConfigsResult {
@@ -128,8 +131,9 @@ impl Entry {
 fn describe(
     broker: &Broker,
     image: &MetadataImage,
+    request: &DescribeConfigsRequest,
     requested: &DescribeConfigsResource,
-) -> Result<Vec<Entry>, Rejection> {
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     let name = &requested.resource_name;
     let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     let Some(kind) = ResourceType::from_code(requested.resource_type) else {
@@ -137,6 +141,8 @@ fn describe(
     };
     let resource = ConfigResource::new(kind, name.clone());
     let layers = image.layers(broker.node_id, Some(&resource), &broker.config.properties);
+    let keys: BTreeSet<&ByteString> = requested.configuration_keys.iter().flatten().collect();
+    let is_requested = |name: &ByteString| keys.is_empty() || keys.contains(name);
     let mut entries = match kind {
         ResourceType::Topic => {
             topic_name::validate(name)
@@ -155,13 +161,21 @@ fn describe(
         ResourceType::Broker => broker_entries(broker, name, &layers)?,
         ResourceType::BrokerLogger => {
             check_broker(broker, name)?;
-            Vec::new()
+            return Ok(loggers().filter(|logger| is_requested(&logger.name)).collect());
         }
     };
-    let keys: BTreeSet<&ByteString> = requested.configuration_keys.iter().flatten().collect();
-    entries.retain(|entry| keys.is_empty() || keys.contains(&entry.name));
+    entries.retain(|entry| is_requested(&entry.name));
     entries.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(entries)
+    Ok(entries.into_iter().map(|entry| entry.into_result(request)).collect())
+}
+
+fn loggers() -> impl Iterator<Item = DescribeConfigsResourceResult> {
+    levels::current().into_iter().map(|(name, level)| DescribeConfigsResourceResult {
+        name: name.into(),
+        value: Some(level.into()),
+        config_source: LOGGER_SOURCE,
+        ..Default::default()
+    })
 }
 
 fn table_entries(keys: &[&'static Key], found: impl Fn(&'static Key) -> Vec<ConfigEntry>) -> Vec<Entry> {

@@ -10,6 +10,7 @@
 //! - Read-only broker keys and the list of listeners cannot change while a broker runs. Unknown broker keys are rejected;
 //!   Apache Kafka stores them for plugins.
 //! - TLS and SASL settings that a listener cannot load are rejected; see [`listeners`].
+//! - Broker logger resources change only the node that receives the request; see [`loggers`].
 //! - The response is sent when the change is in this broker's metadata image and is applied to its logs.
 
 use std::sync::Arc;
@@ -28,18 +29,27 @@ use crate::broker::Broker;
 use crate::request::RequestContext;
 
 pub(super) mod listeners;
+mod loggers;
 
 /// The operation that sets a value.
 const SET: i8 = 0;
+/// The operation that removes a value.
+const DELETE: i8 = 1;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let mut responses = Vec::with_capacity(request.resources.len());
-    let mut resources = Vec::with_capacity(request.resources.len());
-    for resource in std::mem::take(&mut request.resources) {
+    let (levels, stored): (Vec<_>, Vec<_>) = std::mem::take(&mut request.resources)
+        .into_iter()
+        .partition(|resource| resource.resource_type == ResourceType::BrokerLogger as i8);
+    let mut responses = loggers::alter_all(broker.node_id, &levels, request.validate_only);
+    if stored.is_empty() {
+        return IncrementalAlterConfigsResponse { responses, ..Default::default() };
+    }
+    let mut resources = Vec::with_capacity(stored.len());
+    for resource in stored {
         let set = resource.configs.iter().filter(|config| config.config_operation == SET);
         let set = set.filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
         let (kind, name) = (resource.resource_type, &resource.resource_name);

@@ -8,9 +8,6 @@
 //!
 //! Version 0 is ListClientMetricsResources (KIP-714), which supports only client metrics subscriptions. Version 1 adds the other
 //! types (KIP-1142).
-//!
-//! Deliberate difference from Apache Kafka's `KafkaApis.handleListConfigResources`: no broker logger resources are listed,
-//! because this broker has no configurable loggers.
 
 use std::sync::Arc;
 
@@ -56,12 +53,11 @@ pub(crate) async fn handle(
 fn names(image: &MetadataImage, kind: ResourceType, listener: &str) -> Vec<ByteString> {
     match kind {
         ResourceType::Topic => image.topics().map(|topic| topic.name.clone()).collect(),
-        ResourceType::Broker => {
+        ResourceType::Broker | ResourceType::BrokerLogger => {
             let brokers = image.brokers();
             let live = brokers.filter(|broker| !broker.fenced && broker.endpoint(listener).is_some());
             live.map(|broker| broker.id.to_string().into()).collect()
         }
-        ResourceType::BrokerLogger => Vec::new(),
         ResourceType::ClientMetrics | ResourceType::Group => {
             let set = image.configs().map(|(resource, _)| resource);
             set.filter(|resource| resource.resource_type == kind)
