@@ -12,7 +12,7 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 /// The parent of all loggers.
 pub(crate) const ROOT: &str = "root";
 /// The loggers that always exist. Each target in `RUST_LOG` is a logger too.
-const LOGGERS: [&str; 16] = [
+const LOGGERS: [&str; 12] = [
     "milena_broker",
     "milena_broker.api",
     "milena_broker.coordinator",
@@ -22,13 +22,9 @@ const LOGGERS: [&str; 16] = [
     "milena_broker.quorum",
     "milena_broker.replica",
     "milena_broker.replication",
-    "milena_broker.rpc",
     "milena_broker.security",
     "milena_broker.share",
     "milena_broker.transactions",
-    "milena_client",
-    "milena_console",
-    "milena_storage",
 ];
 
 static INSTALLED: OnceLock<Installed> = OnceLock::new();
@@ -118,14 +114,14 @@ mod tests {
 
     #[test]
     fn loggers_inherit_from_their_nearest_parent() {
-        let filter = EnvFilter::new("warn,milena_c=trace,milena_broker=info,[connection]=debug");
+        let filter = EnvFilter::new("warn,milena_broker::s=trace,milena_broker=info,[connection]=debug");
         let mut levels = Levels::from_filter(&filter);
         levels.own.insert("milena_broker.replica".into(), Some("FATAL".into()));
         let directives = levels.directives();
         for expected in [
             "warn",
-            "milena_storage=warn",
-            "milena_client=trace",
+            "milena_broker::api=info",
+            "milena_broker::share=trace",
             "milena_broker::replica=error",
             "milena_broker::replication=info",
             "[connection]=debug",
