@@ -89,7 +89,7 @@ pub struct Config {
     pub console: ConsoleSettings,
     /// True if no address was configured, so that the node accepts connections only from this machine.
     pub(crate) is_local: bool,
-    /// True for a standalone broker without a properties file. It serves the console unless the user disables it.
+    /// True if no file, roles, node id or quorum were configured. The node then serves the console unless the user disables it.
     pub(crate) has_default_console: bool,
     /// Keys and certificates. Empty until [`Config::load_security`] has read them.
     pub(crate) security: Security,

@@ -3,7 +3,7 @@
 /// The console's address and permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct ConsoleSettings {
-    /// Address of the web console; empty disables it [default: localhost:8080 for a standalone broker without a file, otherwise
+    /// Address of the web console; empty disables it [default: localhost:8080 for a broker without a file or a node id, otherwise
     /// disabled]
     #[arg(long = "console-listen", env = "MILENA_CONSOLE_LISTEN", value_name = "HOST:PORT")]
     pub listen: Option<String>,

@@ -248,7 +248,7 @@ pub(super) fn read(
     }
     let sets_any = |keys: &[&str]| entries[default_count..].iter().any(|entry| keys.contains(&&*entry.name));
     let is_alone = merged.is_sample && !sets_any(&QUORUM_KEYS);
-    merged.has_default_console = is_alone;
+    merged.has_default_console = is_alone && !sets_any(&["process.roles", "node.id", "broker.id"]);
     merged.is_local = is_alone && !sets_any(&ADDRESS_KEYS) && !environment.binds_all_interfaces;
     if merged.is_local {
         entries.extend(LOCAL.map(|(name, value)| default((name, value.to_owned()))));
