@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 
 use bytestring::ByteString;
+use milena_client::admin::BrokerDescription;
 use milena_client::{Connection, Refused};
 use milena_protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
@@ -30,7 +31,11 @@ const SPECS: &[Spec] = &[
     ("alter", Takes::Nothing, "change the configuration"),
     ("describe", Takes::Nothing, "show the configuration"),
     ("all", Takes::Nothing, "show defaults and static values too"),
-    ("entity-type", Takes::Values, "topics, brokers, groups, client-metrics, users, clients or ips"),
+    (
+        "entity-type",
+        Takes::Values,
+        "topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips",
+    ),
     ("entity-name", Takes::Values, "name of the entity"),
     ("entity-default", Takes::Nothing, "the default of all brokers, users, clients or ips"),
     ("add-config", Takes::Value, "values to set: k1=v1,k2=[v1,v2]"),
@@ -84,6 +89,8 @@ struct Entity {
     kind: &'static str,
     /// Empty for the default entity. `None` selects all entities of the type.
     name: Option<String>,
+    /// True if a node id names a controller, because the tool connects to controllers.
+    is_controller: bool,
 }
 
 impl Entity {
@@ -120,7 +127,7 @@ impl Entity {
     }
 
     fn check(&self, action: &str) -> Result<(), Failure> {
-        let Self { kind, name } = self;
+        let Self { kind, name, .. } = self;
         let name = name.as_deref();
         if kind.starts_with("broker")
             && name.is_some_and(|name| !name.is_empty() && name.parse::<i32>().is_err())
@@ -159,11 +166,12 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     };
     options.exclude("describe", &["add-config", "delete-config"])?;
     options.exclude("bootstrap-server", &["bootstrap-controller"])?;
-    let servers = options.value("bootstrap-server").or(options.value("bootstrap-controller"));
-    let missing = "Either --bootstrap-server or --bootstrap-controller must be specified.";
-    let servers = servers.ok_or_else(|| Failure::Usage(missing.to_owned()))?;
+    if !options.has("bootstrap-server") && !options.has("bootstrap-controller") {
+        let message = "Either --bootstrap-server or --bootstrap-controller must be specified.";
+        return Err(Failure::Usage(message.to_owned()));
+    }
     let entities = entities(&options, action)?;
-    let cluster = Cluster::new(servers, &connect::properties(&options)?, "kafka-configs")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-configs")?;
     if action == "alter" {
         alter(&options, &cluster, &entities, out).await
     } else {
@@ -202,8 +210,12 @@ fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, Failure> {
     let by_flag = flags.iter().map(|(flag, _)| options.value(flag));
     let mut names = by_type.chain(by_flag).map(|name| name.unwrap_or_default().to_owned());
     let known = |kind: &&str| TYPES.into_iter().find(|known| known == kind);
-    let entities: Vec<Entity> =
-        kinds.iter().filter_map(known).map(|kind| Entity { kind, name: names.next() }).collect();
+    let is_controller = options.has("bootstrap-controller");
+    let entities: Vec<Entity> = kinds
+        .iter()
+        .filter_map(known)
+        .map(|kind| Entity { kind, name: names.next(), is_controller })
+        .collect();
     if names.next().is_some() {
         return usage_error("More entity names specified than entity types".to_owned());
     }
@@ -283,6 +295,14 @@ fn additions(text: &str) -> Result<Vec<(String, String)>, Failure> {
 /// Returns the connection to use. A broker's configuration must be requested from that broker.
 async fn connection_for(cluster: &Cluster, entity: &Entity, name: &str) -> Result<Connection, Failure> {
     let broker = name.parse().ok().filter(|_| entity.kind.starts_with("broker")).map(NodeId);
+    if let Some(id) = broker.filter(|_| entity.is_controller) {
+        let node = cluster.describe(false).await?.brokers.into_iter().find(|node| node.broker_id == id.0);
+        let address = node.and_then(|node| Some((node.host, u16::try_from(node.port).ok()?)));
+        let (host, port) =
+            address.ok_or_else(|| Failure::Failed(format!("Controller {id} is not registered.")))?;
+        let controller = BrokerDescription { id, host, port, rack: None, fenced: false };
+        return Ok(cluster.retry(async || cluster.admin.dial(&controller).await).await?);
+    }
     let connection = cluster.retry(async || match broker {
         Some(broker) => cluster.admin.broker(broker).await,
         None => cluster.admin.connection().await,
@@ -335,6 +355,10 @@ async fn existing(cluster: &Cluster, entity: &Entity) -> Result<BTreeSet<String>
     match entity.kind {
         "topics" => {
             names.extend(cluster.retry(async || cluster.admin.list_topics().await).await?.into_keys())
+        }
+        "brokers" | "broker-loggers" if entity.is_controller => {
+            names
+                .extend(cluster.describe(false).await?.brokers.iter().map(|node| node.broker_id.to_string()));
         }
         "brokers" | "broker-loggers" => {
             let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
