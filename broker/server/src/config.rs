@@ -33,6 +33,7 @@ mod initial_topics;
 mod initial_users;
 mod limits;
 mod listeners;
+mod providers;
 mod roles;
 mod secrets;
 mod source;
@@ -44,6 +45,7 @@ pub(crate) use dynamic::LiveProperties;
 pub(crate) use initial_topics::InitialTopic;
 pub(crate) use initial_users::InitialUser;
 pub(crate) use listeners::Listener;
+pub use providers::ConfigProviders;
 pub(crate) use roles::Roles;
 pub(crate) use voters::{InitialController, Voters};
 

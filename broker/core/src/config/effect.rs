@@ -97,6 +97,7 @@ const SUPPORTED: &[&str] = &[
     "broker.id",
     "broker.rack",
     "broker.session.timeout.ms",
+    "config.providers",
     "connections.max.idle.ms",
     "controlled.shutdown.enable",
     "controller.listener.names",
@@ -315,7 +316,6 @@ const MECHANISM_PREFIXES: &[&str] = &["sasl.kerberos.", "sasl.login.", "sasl.oau
 const REJECTED: &[&str] = &[
     "alter.config.policy.class.name",
     "client.quota.callback.class",
-    "config.providers",
     "create.topic.policy.class.name",
     "remote.log.storage.system.enable",
     "unstable.api.versions.enable",

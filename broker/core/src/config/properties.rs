@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 
-use super::broker::log;
+use super::broker::{log, server};
 use super::effective::Values;
 use super::{ConfigError, Key, Update, Value, broker, constraints, parse};
 
@@ -100,8 +100,21 @@ impl Properties {
         if !is_allowed(key.update) {
             return Err(ConfigError(format!("Cannot update these configs dynamically: [{name}]")));
         }
+        self.check_no_reference(name, value)?;
         key.parse_change(value)?;
         self.set(name, value)
+    }
+
+    /// Rejects a dynamic value that refers to a config provider. Resolving it would let a client read the broker's files, and using
+    /// its text could make the reference a password.
+    pub fn check_no_reference(&self, name: &str, value: &str) -> Result<(), ConfigError> {
+        let providers = self.list(&server::CONFIG_PROVIDERS);
+        if providers.iter().any(|provider| value.contains(&format!("${{{provider}:"))) {
+            return Err(ConfigError(format!(
+                "{name} refers to a config provider, which works only in the static configuration"
+            )));
+        }
+        Ok(())
     }
 
     /// Copies the value of `key` from `other`, or removes it if `other` has none.

@@ -27,7 +27,7 @@ use super::source::{
     ADDRESSES, CLUSTER_ID, CREATE_TOPICS, CREATE_USERS, DEFAULT_LOG_DIRS, INITIAL_CONTROLLERS, TOPIC_NAMES,
     TOPIC_NAMES_WORDS,
 };
-use super::{bitnami, secrets};
+use super::{bitnami, providers, secrets};
 
 /// Prefixes, after `KAFKA_`, of variables for the JVM, its logging and metrics, or Confluent's extensions.
 const JAVA_PREFIXES: [&str; 10] = [
@@ -221,7 +221,10 @@ fn is_key(name: &str) -> bool {
 }
 
 fn is_kafka_key(name: &str) -> bool {
-    broker::key(name).is_some() || broker::listener_key(name).is_some() || unsupported::is_security(name)
+    name.starts_with(providers::PREFIX)
+        || broker::key(name).is_some()
+        || broker::listener_key(name).is_some()
+        || unsupported::is_security(name)
 }
 
 /// Returns true if `value` was written for a properties file. Other values, such as the pattern `\w+`, lose their meaning in

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use bytestring::ByteString;
 use milena_client::security::jaas::{self, Sections};
 use milena_core::config::broker::security;
@@ -16,6 +16,7 @@ use milena_core::config::{ConfigError, Properties, broker, constraints, unsuppor
 use milena_core::controller::TopicNames;
 
 use super::environment::{self, Environment};
+use super::providers::{self, ConfigProviders};
 use super::{
     AccessSettings, InitialController, InitialTopic, InitialUser, authorizer, bitnami, image, initial_topics,
     initial_users, voters,
@@ -44,6 +45,20 @@ const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
 /// Keys of the authorizer. In Apache Kafka they are not broker keys.
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
+/// The keys that are not in the table of broker keys.
+const OTHER_KEYS: [&str; 11] = [
+    CLUSTER_ID,
+    INITIAL_CONTROLLERS,
+    CREATE_TOPICS,
+    CREATE_USERS,
+    ADDRESSES,
+    TLS_OPTIONAL,
+    TOPIC_NAMES,
+    TOPIC_NAMES_WORDS,
+    REBUILD_ABORTED_INDEXES,
+    SUPER_USERS,
+    ALLOW_IF_NO_ACL,
+];
 /// Defaults for a standalone broker, as in Kafka's sample file.
 const SAMPLE: [(&str, &str); 10] = [
     ("process.roles", "broker,controller"),
@@ -125,9 +140,10 @@ impl MergedSettings {
     /// Sets and validates all entries. The last entry of a key replaces the earlier ones.
     fn set_all(&mut self, entries: &[Entry]) {
         let last: BTreeMap<&str, usize> = entries.iter().map(|entry| &*entry.name).zip(0..).collect();
+        let providers = ConfigProviders::new(entries.iter().map(|entry| (&entry.name, &entry.value)));
         let mut rejected = Vec::new();
         for (_, entry) in entries.iter().enumerate().filter(|(at, entry)| last[&*entry.name] == *at) {
-            if let Err(error) = self.set(&entry.name, &entry.value) {
+            if let Err(error) = self.resolve_and_set(&providers, &entry.name, &entry.value) {
                 self.errors.push(format!("{}: {error:#}", entry.origin));
                 rejected.push(&*entry.name);
             }
@@ -140,6 +156,23 @@ impl MergedSettings {
         let conflicts = constraints::conflicts(&self.properties)
             .filter(|conflict| !conflict.keys.iter().any(|key| rejected.contains(&key.name)));
         self.errors.extend(conflicts.map(|conflict| conflict.error.0));
+    }
+
+    fn resolve_and_set(
+        &mut self,
+        providers: &ConfigProviders,
+        name: &str,
+        value: &str,
+    ) -> anyhow::Result<()> {
+        if name.starts_with(providers::PREFIX) {
+            return Ok(());
+        }
+        // The key of a plugin is ignored, so its references do not need to resolve.
+        let is_known =
+            broker::key(name).is_some() || broker::listener_key(name).is_some() || OTHER_KEYS.contains(&name);
+        let resolved = if is_known { providers.resolve(name, value)? } else { value.to_owned() };
+        let result = self.set(name, &resolved);
+        if resolved == value { result } else { result.map_err(|error| without_value(&error)) }
     }
 
     fn set(&mut self, name: &str, value: &str) -> anyhow::Result<()> {
@@ -203,6 +236,14 @@ impl MergedSettings {
         );
         tracing::warn!("ignoring {name}, which is not a broker key");
         Ok(())
+    }
+}
+
+/// Describes an invalid value without quoting it, because a provided value may be a secret.
+fn without_value(error: &anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref::<ConfigError>().and_then(|error| error.0.rsplit_once(" for configuration ")) {
+        Some((_, reason)) => anyhow!("Invalid value [hidden] for configuration {reason}"),
+        None => anyhow!("the value from the config provider does not have the format of this key"),
     }
 }
 

@@ -81,8 +81,8 @@ pub(crate) async fn handle(
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-/// Runs the broker's checks before it forwards a request. Rejects configs of another broker, and thread pool sizes that change
-/// too much.
+/// Runs the broker's checks before it forwards a request. Rejects configs of another broker, references to config
+/// providers, and thread pool sizes that change too much.
 pub(super) fn precheck<'a>(
     broker: &Broker,
     context: &RequestContext,
@@ -95,14 +95,18 @@ pub(super) fn precheck<'a>(
         return None;
     }
     let properties = broker.live.current();
-    let resize = |(name, value): (&str, &str)| {
+    let check = |(name, value): (&str, &str)| {
+        if let Err(error) = properties.check_no_reference(name, value) {
+            return Some(error);
+        }
         let key = broker::key(name).filter(|key| broker::is_pool(key))?;
         let (current, next) = (properties.integer(key)?, value.trim().parse().ok()?);
         broker::check_resize(key, current, next).err()
     };
-    let mut resizes = || set.find_map(resize).map(|error| Rejection::new(ErrorCode::InvalidRequest, error.0));
+    let mut check_all =
+        || set.find_map(check).map(|error| Rejection::new(ErrorCode::InvalidRequest, error.0));
     reject_other_broker(broker, resource_type, name)
-        .or_else(|| if resource_type == ResourceType::Broker as i8 { resizes() } else { None })
+        .or_else(|| if resource_type == ResourceType::Broker as i8 { check_all() } else { None })
 }
 
 /// Rejects a resource that belongs to another broker. Clients must send a broker's configs to that broker.
