@@ -117,7 +117,12 @@ impl Config {
         overrides: &[String],
         environment: impl Iterator<Item = (String, String)>,
     ) -> anyhow::Result<Self> {
-        let source_config = source::read(file, overrides, environment)?;
+        let mut merged = source::read(file, overrides, environment)?;
+        let provided = std::mem::take(&mut merged.provided);
+        Self::from_merged(merged).map_err(|error| providers::hide(&provided, &error))
+    }
+
+    fn from_merged(source_config: source::MergedSettings) -> anyhow::Result<Self> {
         let (mut properties, mut errors) = (source_config.properties, source_config.errors);
         let voters = voters::parse(&properties);
         let log_dirs = directories::parse_log_dirs(&properties);

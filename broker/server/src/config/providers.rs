@@ -25,6 +25,8 @@ const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 /// The option in `KAFKA_OPTS` that lists the allowed provider classes.
 const ALLOWED_CLASSES_OPTION: &str = "-Dorg.apache.kafka.automatic.config.providers=";
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// A shorter value, such as a node id, would also match unrelated parts of a message.
+const HIDDEN_BYTES_MIN: usize = 4;
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// The providers of one configuration.
@@ -122,6 +124,14 @@ impl ConfigProviders {
         let value = std::env::var_os(name).context("the variable is not set")?;
         value.into_string().ok().context("the variable is not UTF-8")
     }
+}
+
+/// Removes provided values from the message of a check that involves several keys.
+pub(super) fn hide(provided: &[String], error: &anyhow::Error) -> anyhow::Error {
+    let secrets = provided.iter().filter(|value| value.len() >= HIDDEN_BYTES_MIN);
+    anyhow::Error::msg(
+        secrets.fold(format!("{error:#}"), |message, value| message.replace(value.as_str(), "[hidden]")),
+    )
 }
 
 fn check_class(class: &str) -> anyhow::Result<()> {

@@ -132,6 +132,8 @@ pub(super) struct MergedSettings {
     /// True if the node uses the listeners in [`LOCAL`].
     pub(super) is_local: bool,
     pub(super) has_default_console: bool,
+    /// The values that contain text from a config provider.
+    pub(super) provided: Vec<String>,
     /// A message for each rejected setting. The node must not start if there are any.
     pub(super) errors: Vec<String>,
 }
@@ -171,8 +173,11 @@ impl MergedSettings {
         let is_known =
             broker::key(name).is_some() || broker::listener_key(name).is_some() || OTHER_KEYS.contains(&name);
         let resolved = if is_known { providers.resolve(name, value)? } else { value.to_owned() };
-        let result = self.set(name, &resolved);
-        if resolved == value { result } else { result.map_err(|error| without_value(&error)) }
+        if resolved == value {
+            return self.set(name, value);
+        }
+        self.provided.push(resolved.trim().to_owned());
+        self.set(name, &resolved).map_err(|error| without_value(&error))
     }
 
     fn set(&mut self, name: &str, value: &str) -> anyhow::Result<()> {

@@ -397,6 +397,8 @@ fn controller_advertises_its_static_voter_address() {
 }
 
 mod kafka;
+mod providers;
 mod sasl;
+mod sources;
 #[path = "../../../../tests/reference/verdicts.rs"]
 mod verdicts;

@@ -1,0 +1,72 @@
+//! Tests for escapes in variables, the defaults that depend on other settings, and the list of errors.
+
+use super::{Config, load, load_error};
+
+#[test]
+fn variables_have_the_escapes_of_a_properties_file() {
+    for (written, expected) in [
+        ("a.B required \\\n  x=\"1\" \\\r\n\ty=\"2\";\n", r#"a.B required x="1" y="2";"#),
+        (r#"a.B required \ x=\"1\";"#, r#"a.B required  x="1";"#),
+        (r#"x=\"1\""#, r#"x="1""#),
+        (r"\\w\:\n\u00e4\ud834\udd1e\q\", "\\w:\nä𝄞q"),
+        ("first\n  sécond", "first\n  sécond"),
+        (r"^CN=(\w+)\.a$", r"^CN=(\w+)\.a$"),
+        (r#"x="a\"b""#, r#"x="a\"b""#),
+        (r"a\uäx€", r"a\uäx€"),
+    ] {
+        for variable in ["KAFKA_SASL_JAAS_CONFIG", "KAFKA_CFG_SASL_JAAS_CONFIG"] {
+            let config = load(&[], &[(variable, written)]).unwrap();
+            assert_eq!(config.properties.text_for("a", "sasl.jaas.config"), Some(expected));
+            let file = Config::properties_from_environment([(variable.into(), written.into())].into_iter());
+            let entries = milena_core::config::file::entries(file.unwrap().as_bytes()).unwrap();
+            assert_eq!(entries["sasl.jaas.config"].trim(), expected);
+        }
+    }
+    let config = load(&[], &[("KAFKA_CREATE_USERS", r"alice:a\nb")]).unwrap();
+    assert_eq!(config.create_users[0].password, r"a\nb");
+}
+
+#[test]
+fn default_listeners_are_local_unless_other_machines_need_them() {
+    let is_local = |overrides: &[&str], environment: &[(&str, &str)]| {
+        let config = load(overrides, environment).unwrap();
+        assert_eq!(config.listeners[0].bind_host, if config.is_local { "127.0.0.1" } else { "" });
+        config.is_local
+    };
+    assert!(is_local(&["num.partitions=6"], &[("KAFKA_LOG_DIRS", "/data")]));
+    assert!(!is_local(&[], &[("MILENA_ALL_INTERFACES", "true")]));
+    assert!(!is_local(&[], &[("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://kafka:9092")]));
+    assert!(!is_local(&["advertised.listeners=PLAINTEXT://kafka:9092"], &[]));
+    assert!(!is_local(&["controller.quorum.voters=1@a:9093,2@b:9093"], &[]));
+}
+
+#[test]
+fn overrides_keep_the_default_console_unless_they_define_the_node() {
+    assert!(load(&["num.partitions=6"], &[]).unwrap().has_default_console);
+    assert!(!load(&["node.id=3"], &[]).unwrap().has_default_console);
+}
+
+#[test]
+fn one_start_reports_all_rejected_keys() {
+    let overrides = [
+        "num.partitions=0",
+        "listener.name.a.ssl.typo=1",
+        "create.topic.policy.class.name=a.B",
+        "remote.log.storage.system.enable=true",
+        "authorizer.class.name=a.B",
+        "log.retention.hours=0",
+        "log.dirs=/data,/data/",
+    ];
+    let error = load_error(&overrides, &[("KAFKA_NODEID", "1"), ("KAFKA_NUM_IO_THREADS", "x")]);
+    assert!(error.starts_with("9 configuration errors"), "{error}");
+    let keys = overrides.iter().map(|entry| entry.split_once('=').unwrap().0);
+    for key in keys.chain(["KAFKA_NODEID", "KAFKA_NUM_IO_THREADS"]) {
+        assert!(error.contains(key), "{key}: {error}");
+    }
+    let listeners = [
+        "listeners=PLAINTEXT://:1,A://:2,B://:3,CONTROLLER://:4",
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,A:SSL,B:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    ];
+    let error = load(&listeners, &[]).unwrap().load_security().unwrap_err().to_string();
+    assert!(error.contains("listener A: ") && error.contains("listener B: "), "{error}");
+}
