@@ -74,10 +74,7 @@ const SAMPLE: [(&str, &str); 10] = [
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
 /// The listeners of a standalone broker that no other machine needs to reach.
-const LOCAL: [(&str, &str); 2] = [
-    ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
-    ("advertised.listeners", "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093"),
-];
+const LOCAL_LISTENERS: &str = "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093";
 /// Keys that name the addresses of this node.
 const ADDRESS_KEYS: [&str; 3] = ["listeners", "advertised.listeners", ADDRESSES];
 /// Keys that name the controllers of a cluster.
@@ -129,7 +126,7 @@ pub(super) struct MergedSettings {
     pending_access: AccessSettings,
     /// True if no roles or node id were configured.
     pub(super) is_sample: bool,
-    /// True if the node uses the listeners in [`LOCAL`].
+    /// True if the node uses [`LOCAL_LISTENERS`].
     pub(super) is_local: bool,
     pub(super) has_default_console: bool,
     /// The values that contain text from a config provider.
@@ -297,7 +294,7 @@ pub(super) fn read(
     merged.has_default_console = is_alone && !sets_any(&["process.roles", "node.id", "broker.id"]);
     merged.is_local = is_alone && !sets_any(&ADDRESS_KEYS) && !environment.binds_all_interfaces;
     if merged.is_local {
-        entries.extend(LOCAL.map(|(name, value)| default((name, value.to_owned()))));
+        entries.push(default(("listeners", LOCAL_LISTENERS.to_owned())));
     }
     merged.set_all(&entries);
     Ok(merged)

@@ -62,7 +62,7 @@ fn no_configuration_is_a_broker_on_localhost() {
             listener("PLAINTEXT", 9092, ("localhost", 9092), false),
             listener("CONTROLLER", 9093, ("localhost", 9093), true)
         ]
-        .map(|listener| Listener { bind_host: "127.0.0.1".into(), ..listener })
+        .map(|listener| Listener { bind_host: "localhost".into(), ..listener })
     );
     assert_eq!((config.node_id, config.voters), (NodeId(1), Voters::Dynamic { bootstrap: Vec::new() }));
     assert_eq!(config.log_dirs, [Path::new("./data")]);

@@ -30,7 +30,7 @@ fn variables_have_the_escapes_of_a_properties_file() {
 fn default_listeners_are_local_unless_other_machines_need_them() {
     let is_local = |overrides: &[&str], environment: &[(&str, &str)]| {
         let config = load(overrides, environment).unwrap();
-        assert_eq!(config.listeners[0].bind_host, if config.is_local { "127.0.0.1" } else { "" });
+        assert_eq!(config.listeners[0].bind_host, if config.is_local { "localhost" } else { "" });
         config.is_local
     };
     assert!(is_local(&["num.partitions=6"], &[("KAFKA_LOG_DIRS", "/data")]));
