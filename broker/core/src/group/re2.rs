@@ -47,7 +47,7 @@ pub enum PatternError {
 pub fn compile_pattern(pattern: &str) -> Result<Regex, PatternError> {
     let build = |pattern: &str| RegexBuilder::new(pattern).octal(true).size_limit(COMPILED_BYTES_MAX).build();
     let translated = translate(pattern)?;
-    let classes = translated.split('\\').skip(1).filter(|escaped| escaped.starts_with(['p', 'P', 'W', 'D']));
+    let classes = pattern.split('\\').skip(1).filter(|escaped| escaped.starts_with(['p', 'P', 'W', 'D']));
     let classes = classes.count();
     let ignores_case = pattern.split('(').any(|group| flags(group).any(|flag| flag == 'i'));
     if classes > UNICODE_CLASSES_MAX
@@ -66,7 +66,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
         let after = &rest[next.len_utf8()..];
         let copied_bytes = match next {
             '\\' => {
-                rest = escape(after, &mut out)?;
+                rest = escape(after, is_in_class, &mut out)?;
                 continue;
             }
             '[' if !is_in_class => {
@@ -97,7 +97,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
 }
 
 /// Translates one escape sequence into `out`, and returns the text after the sequence. `text` starts after the backslash.
-fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, PatternError> {
+fn escape<'a>(text: &'a str, is_in_class: bool, out: &mut String) -> Result<&'a str, PatternError> {
     let letter = text.chars().next().ok_or(PatternError::TrailingBackslash)?;
     let mut rest = &text[letter.len_utf8()..];
     match letter {
@@ -111,12 +111,20 @@ fn escape<'a>(text: &'a str, out: &mut String) -> Result<&'a str, PatternError> 
             return Err(PatternError::InvalidEscape);
         }
         '<' | '>' => out.push(letter),
-        // As in RE2, `\w` and `\d` match only ASCII. This also keeps the compiled size of their repetitions small.
+        // As in RE2, these classes and `\b` know only ASCII. This also keeps the compiled size of their repetitions small.
         'w' => out.push_str("[[:word:]]"),
+        'W' => out.push_str("[[:^word:]]"),
         'd' => out.push_str("[0-9]"),
+        'D' => out.push_str("[^0-9]"),
+        's' => out.push_str(r"[\t\n\f\r ]"),
+        'S' => out.push_str(r"[^\t\n\f\r ]"),
+        'b' | 'B' if !is_in_class => out.push_str(&format!(r"(?-u:\{letter})")),
         'p' | 'P' | 'x' if rest.starts_with('{') => {
             let (name, remainder) = rest.split_once('}').ok_or(PatternError::InvalidEscape)?;
-            out.push_str(&format!("\\{letter}{name}}}"));
+            out.push_str(&match name.strip_prefix("{^").filter(|_| letter != 'x') {
+                Some(negated) => format!("[^\\{letter}{{{negated}}}]"),
+                None => format!("\\{letter}{name}}}"),
+            });
             rest = remainder;
         }
         _ => out.extend(['\\', letter]),
