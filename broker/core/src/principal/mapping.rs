@@ -2,13 +2,13 @@
 //!
 //! A rule is `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by `L` or `U` to convert the result to lower or upper
 //! case. Rules are separated by commas, and patterns may contain commas too. The first rule whose pattern matches the whole
-//! subject is used. A backslash escapes a slash.
+//! subject is used. It then replaces every match that a search finds in the subject, so a pattern without `^` and `$` can insert
+//! its replacement more than once. A backslash escapes a slash.
 //!
 //! Source: `SslPrincipalMapper` of Apache Kafka.
 
-use regex::{Captures, Regex};
-
 use crate::config::ConfigError;
+use crate::java_regex::{Pattern, RegexError, Replacement};
 
 const DEFAULT: &str = "DEFAULT";
 const KEY: &str = "ssl.principal.mapping.rules";
@@ -20,7 +20,12 @@ pub struct MappingRules(Vec<Rule>);
 #[derive(Debug, Clone)]
 enum Rule {
     Default,
-    Mapping { pattern: Regex, replacement: String, case: Case },
+    Mapping {
+        pattern: Pattern,
+        /// As in Apache Kafka, a malformed replacement fails only for the subjects that the pattern matches.
+        replacement: Result<Replacement, RegexError>,
+        case: Case,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +41,7 @@ enum RuleError {
     #[error("Value must be DEFAULT, or rules of the form RULE:pattern/replacement/[LU]")]
     Malformed,
     #[error(transparent)]
-    Pattern(#[from] regex::Error),
+    Pattern(#[from] RegexError),
 }
 
 impl MappingRules {
@@ -46,7 +51,8 @@ impl MappingRules {
     /// Fails if a rule is malformed or its pattern is not a valid regular expression.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let mut rules = Vec::new();
-        let mut rest = text.trim();
+        let is_separator = |letter: char| letter == ',' || letter.is_whitespace();
+        let mut rest = text.trim_start_matches(is_separator);
         while !rest.is_empty() {
             let (rule, after) = if let Some(after) = rest.strip_prefix(DEFAULT) {
                 (Rule::Default, after)
@@ -56,25 +62,30 @@ impl MappingRules {
                 })?
             };
             rules.push(rule);
-            let after = after.trim_start();
-            rest = after.strip_prefix(',').unwrap_or(after).trim_start();
+            rest = after.trim_start_matches(is_separator);
         }
         Ok(Self(rules))
     }
 
     /// Returns the user name for a subject, or `None` if no rule matches.
-    pub fn apply(&self, subject: &str) -> Option<String> {
-        self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Mapping { pattern, replacement, case } => {
-                let name = replaced(replacement, &pattern.captures(subject)?);
-                Some(match case {
+    ///
+    /// # Errors
+    /// Fails if a rule cannot be applied. Later rules are not tried, because they could name another user.
+    pub fn apply(&self, subject: &str) -> Result<Option<String>, RegexError> {
+        for rule in &self.0 {
+            let Rule::Mapping { pattern, replacement, case } = rule else {
+                return Ok(Some(subject.to_owned()));
+            };
+            if pattern.matches(subject)? {
+                let name = pattern.replace_all(subject, replacement.as_ref().map_err(RegexError::clone)?)?;
+                return Ok(Some(match case {
                     Case::Unchanged => name,
                     Case::Lower => name.to_lowercase(),
                     Case::Upper => name.to_uppercase(),
-                })
+                }));
             }
-        })
+        }
+        Ok(None)
     }
 }
 
@@ -91,44 +102,36 @@ fn rule(text: &str) -> Result<(Rule, &str), RuleError> {
     if !rest.trim_start().is_empty() && !rest.trim_start().starts_with(',') {
         return Err(RuleError::Malformed);
     }
-    // The whole subject has to match.
-    let pattern = Regex::new(&format!("^(?:{pattern})$"))?;
-    Ok((Rule::Mapping { pattern, replacement, case }, rest))
+    let pattern = Pattern::new(pattern)?;
+    match Replacement::new(&escape_unknown_groups(replacement, pattern.group_count()), &pattern) {
+        Err(error @ RegexError::Unsupported(_)) => Err(error.into()),
+        replacement => Ok((Rule::Mapping { pattern, replacement, case }, rest)),
+    }
 }
 
 /// Splits `text` at the first unescaped slash.
-fn until_slash(text: &str) -> Option<(String, &str)> {
-    let mut before = String::new();
-    let mut chars = text.char_indices().peekable();
-    while let Some((at, character)) = chars.next() {
-        match character {
-            '/' => return Some((before, &text[at + 1..])),
-            '\\' if chars.peek().is_some_and(|(_, next)| *next == '/') => {
-                chars.next();
-                before.push('/');
-            }
-            character => before.push(character),
-        }
-    }
-    None
+fn until_slash(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|letter: char| {
+        let is_end = letter == '/' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        is_end
+    })
 }
 
-/// Replaces references such as `$1` with the captured groups. A backslash escapes the next character.
-fn replaced(replacement: &str, groups: &Captures<'_>) -> String {
-    let mut text = String::new();
-    let mut chars = replacement.chars().peekable();
-    while let Some(character) = chars.next() {
-        let digit = chars.peek().and_then(|next| next.to_digit(10)).filter(|_| character == '$');
-        match (character, digit) {
-            (_, Some(number)) => {
-                chars.next();
-                text.push_str(groups.get(number as usize).map_or("", |group| group.as_str()));
-            }
-            ('\\', None) => text.extend(chars.next()),
-            (character, None) => text.push(character),
+/// Makes a reference such as `$4` literal text if the pattern has groups, but not that one.
+///
+/// Apache Kafka inserts each backslash at the position of the `$` in the original text. After the first insertion, that position
+/// is too early. This function does the same, so that a rule gives the same name or fails in both.
+fn escape_unknown_groups(replacement: &str, group_count: usize) -> String {
+    let mut escaped: Vec<char> = replacement.chars().collect();
+    for (position, (letter, next)) in replacement.chars().zip(replacement.chars().skip(1)).enumerate() {
+        let is_unknown = next.to_digit(10).is_some_and(|digit| (1..digit as usize).contains(&group_count));
+        if letter == '$' && is_unknown {
+            escaped.insert(position, '\\');
         }
     }
-    text
+    escaped.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -136,7 +139,7 @@ mod tests {
     use super::*;
 
     fn mapped(rules: &str, subject: &str) -> Option<String> {
-        MappingRules::parse(rules).expect("valid rules").apply(subject)
+        MappingRules::parse(rules).expect("valid rules").apply(subject).expect("applicable rules")
     }
 
     /// The examples from Kafka's documentation, and cases that other implementations got wrong.
@@ -160,8 +163,15 @@ mod tests {
     }
 
     #[test]
+    fn rule_that_exceeds_the_step_limit_does_not_fall_through_to_the_next() {
+        let rules = MappingRules::parse(r"RULE:^CN=(?!(a+)+\1b).*$/guest/,RULE:^.*$/admin/").unwrap();
+        assert_eq!(rules.apply("CN=aaa"), Ok(Some("guest".to_owned())));
+        assert_eq!(rules.apply(&format!("CN={}", "a".repeat(60))), Err(RegexError::TooManySteps));
+    }
+
+    #[test]
     fn malformed_rules_are_rejected() {
-        for rules in ["RULE:^CN=(.*)$", "RULE:^CN=(.*)$/$1/X", "CN=a", "RULE:(/a/", "RULE:(?=a)/a/"] {
+        for rules in ["RULE:^CN=(.*)$", "RULE:^CN=(.*)$/$1/X", "CN=a", "RULE:(/a/", "RULE:a)(b/a/"] {
             let error = MappingRules::parse(rules).expect_err(rules);
             assert!(error.0.contains(KEY), "{error}");
         }
