@@ -1,10 +1,11 @@
 //! Reproduces Java's behaviour for Kafka's tools: exception messages, number formatting and topic name patterns.
 
+use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_client::{ClientError, Refused};
+use milena_core::java_regex::Pattern;
 use milena_protocol::{ErrorCode, Timestamp};
-use regex::Regex;
 
 use crate::failure::Failure;
 
@@ -125,20 +126,29 @@ pub(crate) fn double(value: f64) -> String {
     format!("{digits}{point}E{exponent}")
 }
 
-/// A topic filter as in Kafka's tools: a regular expression that must match the whole name. A comma means "or".
+/// A topic filter as in Kafka's tools: a Java regular expression that must match the whole name. A comma means "or", except in a
+/// count such as `{1,3}`.
 #[derive(Debug)]
-pub(crate) struct TopicPattern(Regex);
+pub(crate) struct TopicPattern(Pattern);
 
 impl TopicPattern {
     pub(crate) fn new(pattern: &str) -> Result<Self, Failure> {
-        let text = pattern.trim().replace(',', "|").replace(' ', "");
-        let text = text.trim_matches(['"', '\'']);
+        let mut text = String::new();
+        for letter in pattern.trim().chars().filter(|letter| *letter != ' ') {
+            let is_or =
+                letter == ',' && !text.trim_end_matches(|it: char| it.is_ascii_digit()).ends_with('{');
+            text.push(if is_or { '|' } else { letter });
+        }
         let invalid = |error| Failure::Failed(format!("{pattern} is an invalid regex: {error}"));
-        Regex::new(&format!("^(?:{text})$")).map(Self).map_err(invalid)
+        Pattern::new(text.trim_matches(['"', '\''])).map(Self).map_err(invalid)
     }
 
+    /// If the match exceeds its limit, prints a warning and does not select the topic.
     pub(crate) fn matches(&self, topic: &str) -> bool {
-        self.0.is_match(topic)
+        self.0.matches(topic).unwrap_or_else(|error| {
+            writeln!(std::io::stderr(), "Warning: skipping the topic {topic}: {error}").ok();
+            false
+        })
     }
 }
 
@@ -192,5 +202,13 @@ mod tests {
         let names = ["a", "ab", "b", "bb", "ca"];
         assert_eq!(names.map(|name| pattern.matches(name)), [true, true, true, false, false]);
         assert!(TopicPattern::new("(").is_err());
+    }
+
+    #[test]
+    fn patterns_have_the_syntax_of_java() {
+        let pattern = TopicPattern::new(r"(?!__)[\w-.]{2,3},\Qa.b.c\E").unwrap();
+        let names = ["a-b", "__a", "abcd", "a.b.c", "a-b-c"];
+        assert_eq!(names.map(|name| pattern.matches(name)), [true, false, false, true, false]);
+        assert!(TopicPattern::new("a)|(b").is_err());
     }
 }
