@@ -245,7 +245,9 @@ impl ServerExchange {
         let mut parts = without_proof.split(',');
         let binding = BASE64_STANDARD.decode(attribute(&mut parts, 'c')?).ok()?;
         let nonce = attribute(&mut parts, 'r')?;
-        if binding != self.first.header.as_bytes() || nonce != self.nonce {
+        // librdkafka before 2.6.1 repeats its own nonce before the combined one, and Apache Kafka 3.9 accepts that. The proof still
+        // covers the server's random nonce, so it cannot be replayed.
+        if binding != self.first.header.as_bytes() || !nonce.ends_with(&self.nonce) {
             return None;
         }
         let signed = format!("{},{},{without_proof}", self.first.bare, self.server_first);
@@ -368,6 +370,24 @@ mod tests {
             assert_eq!((accepted, changed), (Some(expected), None));
             assert_eq!(authenticate("wrong").0, None);
         }
+    }
+
+    #[test]
+    fn final_nonce_must_end_with_the_whole_nonce_of_the_server() {
+        let hash = Hash::Sha256;
+        let first = ClientFirst::parse(b"n,,n=user,r=abc").unwrap();
+        let server = ServerExchange::new(hash, first, hash.credential("pencil", b"salt".to_vec(), 1));
+        let client_key = hash.hmac(&hash.salted_password("pencil", b"salt", 1), b"Client Key");
+        let accepts = |nonce: &str| {
+            let signed = format!("n=user,r=abc,{},c=biws,r={nonce}", server.answer());
+            let proof = xor(&client_key, &hash.hmac(&server.credential.stored_key, signed.as_bytes()));
+            server
+                .finish(format!("c=biws,r={nonce},p={}", BASE64_STANDARD.encode(proof)).as_bytes())
+                .is_some()
+        };
+        let nonce = server.nonce.as_str();
+        assert!(accepts(nonce) && accepts(&format!("abc{nonce}")));
+        assert!(!accepts("abc") && !accepts(&nonce[1..]) && !accepts(&format!("{nonce}abc")));
     }
 
     #[test]
