@@ -6,33 +6,24 @@
 //!
 //! Source: RFC 7515, 7517 and 7519; `BrokerJwtValidator` and `OAuthBearerUnsecuredValidatorCallbackHandler` of Apache Kafka.
 
+mod signing_key;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header, Validation};
-use serde::Deserialize as _;
 use serde_json::{Map, Value};
+use signing_key::{Header, SigningKey};
 
 /// Maximum number of keys of one provider. Real providers have only a few.
 pub const KEYS_MAX: usize = 1000;
-/// Maximum number of characters of a key id that an error message includes.
+/// Maximum number of characters of a key id or an algorithm name that an error message includes.
 const KEY_ID_CHARS_MAX: usize = 100;
 
 /// The keys of an identity provider.
 #[derive(Debug, Default)]
 pub struct KeySet(Vec<SigningKey>);
-
-#[derive(Debug)]
-struct SigningKey {
-    id: Option<String>,
-    /// The algorithm that the key is restricted to. `None` allows every algorithm of its key type.
-    algorithm: Option<KeyAlgorithm>,
-    key: DecodingKey,
-}
 
 /// The requirements that a token must meet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +78,7 @@ impl KeySet {
     /// # Errors
     /// Fails if the document is not a JWKS, has too many keys, or has no signing key.
     pub fn parse(document: &[u8]) -> Result<Self, String> {
+        let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
         let document: Value = serde_json::from_slice(document)
             .map_err(|error| format!("not a set of keys in JSON: {error}"))?;
         let listed = document.get("keys").and_then(Value::as_array);
@@ -109,29 +101,43 @@ impl KeySet {
     /// Returns whether the set has the key that `token` refers to. Also returns true for a malformed token, because a missing key
     /// is not the reason why such a token fails.
     pub fn has_key_of(&self, token: &str) -> bool {
-        jsonwebtoken::decode_header(token).map_or(true, |header| self.find_key(&header).is_some())
+        SignedToken::parse(token).is_none_or(|token| self.find_key(&token.header).is_some())
     }
 
-    fn find_key(&self, header: &Header) -> Option<&DecodingKey> {
-        let token_algorithm = KeyAlgorithm::from(header.alg);
-        let found = self.0.iter().find(|known| {
-            (header.kid.is_none() || header.kid == known.id)
-                && known.key.family() == header.alg.family()
-                && known.algorithm.is_none_or(|algorithm| algorithm == token_algorithm)
-        });
-        found.map(|found| &found.key)
+    fn find_key(&self, header: &Header) -> Option<&SigningKey> {
+        let candidates = Vec::from_iter(self.0.iter().filter(|key| key.is_selected_by(header)));
+        match candidates[..] {
+            // As in jose4j, a provider may publish a key for RS256 and use it for RS512.
+            [only] if only.is_for_rsa_signatures() => Some(only),
+            _ => candidates.into_iter().find(|key| key.allows(&header.alg)),
+        }
     }
 }
 
-impl SigningKey {
-    fn read(listed: &Value) -> Option<Self> {
-        let listed = Jwk::deserialize(listed).ok()?;
-        let key = DecodingKey::from_jwk(&listed).ok()?;
-        let signs = listed.common.public_key_use.is_none_or(|it| it == PublicKeyUse::Signature);
-        let is_public = key.family() != AlgorithmFamily::Hmac;
-        let (id, algorithm) = (listed.common.key_id, listed.common.key_algorithm);
-        (signs && is_public).then_some(Self { id, algorithm, key })
+/// The parts of a token whose signature is not verified yet.
+struct SignedToken<'a> {
+    header: Header,
+    /// The encoded header and claims, which the signature covers.
+    message: &'a str,
+    claims: &'a str,
+    signature: &'a str,
+}
+
+impl<'a> SignedToken<'a> {
+    fn parse(token: &'a str) -> Option<Self> {
+        let (message, signature) = token.rsplit_once('.')?;
+        let (header, claims) = message.split_once('.')?;
+        let header: Header = serde_json::from_value(Value::Object(decode_object(header)?)).ok()?;
+        (header.alg != "none" && !claims.contains('.')).then_some(Self { header, message, claims, signature })
     }
+}
+
+fn decode(part: &str) -> Option<Vec<u8>> {
+    BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).ok()
+}
+
+fn decode_object(part: &str) -> Option<Map<String, Value>> {
+    serde_json::from_slice(&decode(part)?).ok()
 }
 
 impl TokenRules {
@@ -140,13 +146,20 @@ impl TokenRules {
     /// # Errors
     /// Returns the first validation failure.
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a signed JWT")?;
+        let SignedToken { header, message, claims, signature } =
+            SignedToken::parse(token).ok_or("the token is not a signed JWT")?;
         let key = keys.find_key(&header).ok_or_else(|| {
-            let id: String = header.kid.iter().flat_map(|id| id.chars()).take(KEY_ID_CHARS_MAX).collect();
-            format!("the identity provider has no key {id:?} for the algorithm {:?}", header.alg)
+            let shorten = |text: &str| text.escape_debug().take(KEY_ID_CHARS_MAX).collect::<String>();
+            let (id, algorithm) = (shorten(header.kid.as_deref().unwrap_or_default()), shorten(&header.alg));
+            format!("the identity provider has no key \"{id}\" for the algorithm {algorithm}")
         })?;
-        let claims = jsonwebtoken::decode::<Map<String, Value>>(token, key, &self.validation(header.alg));
-        let claims = Claims(claims.map_err(|error| self.reason(error.kind()))?.claims);
+        if header.needs_extension() {
+            return Err("the header of the token requires an unsupported extension".into());
+        }
+        key.verify(&header.alg, message.as_bytes(), &decode(signature).ok_or(UNREADABLE)?)?;
+        let claims = Claims(decode_object(claims).ok_or(UNREADABLE)?);
+        self.check_validity(&claims)?;
+        self.check_issuer_and_audience(&claims)?;
         if claims.time("iat")?.is_none() {
             return Err(missing("iat"));
         }
@@ -160,12 +173,10 @@ impl TokenRules {
     pub fn check_unsigned(&self, token: &str) -> Result<AccessToken, Invalid> {
         let parts: Vec<&str> = token.split('.').collect();
         let [header, claims, ""] = parts[..] else { return Err("the token is not an unsigned JWT".into()) };
-        let read = |part: &str| {
-            let bytes = BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).ok()?;
-            serde_json::from_slice::<Map<String, Value>>(&bytes).ok()
-        };
-        let is_unsigned = read(header).is_some_and(|header| header.get("alg") == Some(&"none".into()));
-        let claims = read(claims).filter(|_| is_unsigned).ok_or("the token is not an unsigned JWT")?;
+        let is_unsigned =
+            decode_object(header).is_some_and(|header| header.get("alg") == Some(&"none".into()));
+        let claims =
+            decode_object(claims).filter(|_| is_unsigned).ok_or("the token is not an unsigned JWT")?;
         let claims = Claims(claims);
         let now = SystemTime::now();
         let (earliest, latest) = (now.checked_sub(self.clock_skew), now.checked_add(self.clock_skew));
@@ -178,34 +189,46 @@ impl TokenRules {
         self.check_claims(&claims)
     }
 
-    fn validation(&self, algorithm: Algorithm) -> Validation {
-        let mut validation = Validation::new(algorithm);
-        // `jsonwebtoken` subtracts the leeway from the current Unix time. Cap the leeway so that this cannot underflow.
-        validation.leeway = self.clock_skew.as_secs().min(jsonwebtoken::get_current_timestamp());
-        validation.validate_nbf = true;
-        if !self.audiences.is_empty() {
-            validation.set_audience(&self.audiences);
-            validation.required_spec_claims.insert("aud".to_owned());
+    fn check_validity(&self, claims: &Claims) -> Result<(), Invalid> {
+        let now = SystemTime::now();
+        let end = claims
+            .time("exp")
+            .ok()
+            .flatten()
+            .ok_or("the token has no exp, or its exp is not a valid time")?;
+        if now.duration_since(end).is_ok_and(|since| since >= self.clock_skew) {
+            return Err(EXPIRED.into());
         }
-        if let Some(issuer) = &self.issuer {
-            validation.set_issuer(&[issuer]);
-            validation.required_spec_claims.insert("iss".to_owned());
+        let wait = claims.time("nbf")?.and_then(|start| start.duration_since(now).ok());
+        if wait.is_some_and(|wait| wait > self.clock_skew) {
+            return Err("the token is not valid yet".into());
         }
-        validation
+        Ok(())
     }
 
-    fn reason(&self, kind: &ErrorKind) -> Invalid {
-        match kind {
-            ErrorKind::InvalidSignature => "the signature of the token is wrong".into(),
-            ErrorKind::ExpiredSignature => EXPIRED.into(),
-            ErrorKind::ImmatureSignature => "the token is not valid yet".into(),
-            ErrorKind::InvalidIssuer => "the token has an unexpected issuer".into(),
-            ErrorKind::InvalidAudience if self.audiences.is_empty() => {
-                "the token names an audience, and sasl.oauthbearer.expected.audience is not set".into()
+    fn check_issuer_and_audience(&self, claims: &Claims) -> Result<(), Invalid> {
+        if let Some(issuer) = self.issuer.as_deref()
+            && claims.value("iss").ok_or_else(|| missing("iss"))?.as_str() != Some(issuer)
+        {
+            return Err("the token has an unexpected issuer".into());
+        }
+        let audiences = match (claims.value("aud"), self.audiences.is_empty()) {
+            (None, true) => return Ok(()),
+            (None, false) => return Err(missing("aud")),
+            (Some(_), true) => {
+                return Err(
+                    "the token names an audience, and sasl.oauthbearer.expected.audience is not set".into()
+                );
             }
-            ErrorKind::InvalidAudience => "the token is for another audience".into(),
-            ErrorKind::MissingRequiredClaim(name) => missing(name),
-            _ => "the token cannot be read".into(),
+            (Some(Value::Array(audiences)), false) => audiences.as_slice(),
+            (Some(audience), false) => std::slice::from_ref(audience),
+        };
+        let is_expected =
+            |audience: &Value| self.audiences.iter().any(|it| audience.as_str() == Some(it.as_str()));
+        if audiences.iter().all(Value::is_string) && audiences.iter().any(is_expected) {
+            Ok(())
+        } else {
+            Err("the token is for another audience".into())
         }
     }
 
@@ -238,6 +261,7 @@ pub fn subject(token: &str) -> Option<String> {
 }
 
 const EXPIRED: &str = "the token has expired";
+const UNREADABLE: &str = "the token cannot be read";
 
 fn missing(claim: &str) -> Invalid {
     format!("the token has no {claim}").into()
@@ -247,12 +271,16 @@ struct Claims(Map<String, Value>);
 
 impl Claims {
     fn unchecked(token: &str) -> Option<Self> {
-        jsonwebtoken::dangerous::insecure_decode_claims(token).ok().map(Self)
+        decode_object(token.rsplit_once('.')?.0.split_once('.')?.1).map(Self)
+    }
+
+    fn value(&self, name: &str) -> Option<&Value> {
+        self.0.get(name).filter(|value| !value.is_null())
     }
 
     /// Reads a time claim, in seconds since the Unix epoch.
     fn time(&self, name: &str) -> Result<Option<SystemTime>, Invalid> {
-        let Some(value) = self.0.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
+        let Some(value) = self.value(name) else { return Ok(None) };
         let seconds = value.as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let time = seconds.and_then(|seconds| UNIX_EPOCH.checked_add(seconds));
         time.map(Some).ok_or_else(|| format!("the claim {name} of the token is not a valid time").into())

@@ -2,7 +2,8 @@
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
-use jsonwebtoken::EncodingKey;
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::json;
 
 use super::*;
@@ -85,6 +86,21 @@ fn signatures_of_the_rfc_are_verified() {
         assert_eq!(strict.check(&token, &keys), Err(EXPIRED.into()), "{header}");
         let changed = format!("{header}.{claims}.A{}", &signature[1..]);
         assert_eq!(lenient.check(&changed, &keys), Err("the signature of the token is wrong".into()));
+    }
+}
+
+/// `tests/reference/Tokens.java` signed the tokens, and recorded whether jose4j accepts them.
+#[test]
+fn keys_and_tokens_get_the_verdicts_of_jose4j() {
+    for line in include_str!("../../../../../tests/reference/tokens.tsv").lines() {
+        let cells: Vec<&str> = line.split('\t').collect();
+        let [name, verdict, keys, token] = cells[..] else { panic!("{line}") };
+        let keys = KeySet::parse(format!("\u{feff}{keys} \r\n").as_bytes()).unwrap_or_default();
+        let checked = mk_rules().check(token, &keys);
+        assert_eq!(checked.is_ok(), verdict == "accepted", "{name}: {checked:?}");
+        let other_claims = BASE64_URL_SAFE_NO_PAD.encode(mk_claims(&json!({})).to_string());
+        let forged = token.replace(token.split('.').nth(1).unwrap(), &other_claims);
+        assert!(mk_rules().check(&forged, &keys).is_err(), "{name}");
     }
 }
 
