@@ -1,13 +1,20 @@
 //! Parses JAAS configuration: `class flag option=value ... ;`, either alone in `sasl.jaas.config` or in the sections of a file.
 //!
 //! A value is either in single or double quotes, with backslash escapes, or a bare word of letters, digits and `. - _ $`. `//`
-//! and `/* */` are comments. Error messages contain the position but never a value.
+//! and `/* */` are comments. Only in a file, a bare word may also contain `*`, and `${name}` is a system property. Error messages
+//! contain the position but never a value.
 //!
 //! Source: `JaasConfig` of Apache Kafka, `StreamTokenizer` and `ConfigFile` of OpenJDK.
+
+mod system_properties;
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
+
+pub(super) use system_properties::SystemProperties;
+
+use super::SecurityError;
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
@@ -60,7 +67,16 @@ pub fn module(text: &str) -> Result<Module, String> {
     }
 }
 
-/// Parses a JAAS file.
+/// Reads the file that `-Djava.security.auth.login.config` names in `jvm_options`, the value of `KAFKA_OPTS`. Replaces each
+/// `${name}` with the value of `-Dname`. Returns no sections if the options name no file.
+///
+/// # Errors
+/// Fails if the file is unreadable or malformed, or refers to a property that is not set.
+pub fn load(jvm_options: &str) -> Result<Sections, SecurityError> {
+    SystemProperties::parse(jvm_options).jaas_sections()
+}
+
+/// Parses a JAAS file. Unlike [`load`], it does not replace system properties.
 ///
 /// # Errors
 /// Returns a description of the syntax error, with its line and column.
@@ -69,7 +85,7 @@ pub fn sections(text: &str) -> Result<Sections, String> {
 }
 
 fn read_sections(text: &str) -> Result<Sections, SyntaxError> {
-    let mut reader = Reader::new(text);
+    let mut reader = Reader { is_file: true, ..Reader::new(text.trim_start_matches('\u{feff}')) };
     let mut sections = Sections::new();
     while let Some(token) = reader.next()? {
         let Token::Word(name) = token else { return reader.syntax_error("the name of a section is missing") };
@@ -91,6 +107,9 @@ fn read_sections(text: &str) -> Result<Sections, SyntaxError> {
         if reader.next()? != Some(Token::Symbol(';')) {
             return reader.syntax_error("a section is not terminated by a semicolon");
         }
+        if sections.contains_key(&name) {
+            return reader.syntax_error(&format!("the section {name} appears twice"));
+        }
         sections.insert(name, modules);
     }
     Ok(sections)
@@ -100,15 +119,26 @@ struct Reader<'a> {
     chars: Peekable<Chars<'a>>,
     line: usize,
     column: usize,
+    is_file: bool,
+    /// The line and column at which a line end first closed a quote. Java allows this, but it is the likely cause of a later error.
+    open_quote: Option<(usize, usize)>,
 }
 
 impl<'a> Reader<'a> {
     fn new(text: &'a str) -> Self {
-        Self { chars: text.chars().peekable(), line: 1, column: 0 }
+        Self { chars: text.chars().peekable(), line: 1, column: 0, is_file: false, open_quote: None }
     }
 
     fn syntax_error<T>(&self, reason: &str) -> Result<T, SyntaxError> {
-        Err(SyntaxError { reason: reason.to_owned(), line: self.line, column: self.column })
+        let reason = if self.open_quote.is_some() { "a quote is not closed" } else { reason };
+        let (line, column) = self.open_quote.unwrap_or((self.line, self.column));
+        Err(SyntaxError { reason: reason.to_owned(), line, column })
+    }
+
+    fn is_word_char(&self, letter: char) -> bool {
+        letter.is_alphanumeric()
+            || matches!(letter, '.' | '-' | '_' | '$' | '\u{a0}'..)
+            || (self.is_file && letter == '*')
     }
 
     fn next_char(&mut self) -> Option<char> {
@@ -152,13 +182,13 @@ impl<'a> Reader<'a> {
         self.skip_blanks();
         let Some(letter) = self.next_char() else { return Ok(None) };
         if letter == '"' || letter == '\'' {
-            return self.quoted(letter).map(Some);
+            return Ok(Some(Token::Word(self.quoted(letter))));
         }
-        if !is_word_char(letter) {
+        if !self.is_word_char(letter) {
             return Ok(Some(Token::Symbol(letter)));
         }
         let mut word = String::from(letter);
-        while let Some(next) = self.chars.peek().copied().filter(|next| is_word_char(*next)) {
+        while let Some(next) = self.chars.peek().copied().filter(|next| self.is_word_char(*next)) {
             word.push(next);
             self.next_char();
         }
@@ -169,17 +199,20 @@ impl<'a> Reader<'a> {
         Ok(Some(Token::Word(word)))
     }
 
-    fn quoted(&mut self, quote: char) -> Result<Token, SyntaxError> {
+    fn quoted(&mut self, quote: char) -> String {
         let mut word = String::new();
-        while let Some(letter) = self.next_char() {
-            match letter {
-                letter if letter == quote => return Ok(Token::Word(word)),
-                '\n' | '\r' => break,
-                '\\' => word.extend(self.escaped()),
-                letter => word.push(letter),
+        loop {
+            let position = (self.line, self.column);
+            match self.next_char() {
+                Some(letter) if letter == quote => return word,
+                None | Some('\n' | '\r') => {
+                    self.open_quote = self.open_quote.or(Some(position));
+                    return word;
+                }
+                Some('\\') => word.extend(self.escaped()),
+                Some(letter) => word.push(letter),
             }
         }
-        self.syntax_error("a quote is not closed")
     }
 
     /// Decodes the escape sequence after a backslash.
@@ -239,10 +272,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn is_word_char(letter: char) -> bool {
-    letter.is_alphanumeric() || matches!(letter, '.' | '-' | '_' | '$') || letter >= '\u{a0}'
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -283,6 +312,15 @@ mod tests {
             let error = module(text).expect_err(text);
             assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn files_and_config_values_have_different_grammars() {
+        let file = sections("\u{feff}A { \r\n a.B required x=a*b y=\"open\r\n; };").unwrap();
+        assert_eq!(Vec::from_iter(file["A"][0].options.values()), ["a*b", "open"]);
+        assert!(module("a.B required x=a*b;").is_err());
+        assert_eq!(module("a.B required x=\"${p}\";").unwrap().options["x"], "${p}");
+        assert!(sections("A { }; A { };").unwrap_err().contains("the section A appears twice"));
     }
 
     #[test]

@@ -96,7 +96,8 @@ impl Login {
         }
     }
 
-    /// Reads `sasl.mechanism`, `sasl.jaas.config` and the `sasl.oauthbearer.*` keys of a client.
+    /// Reads `sasl.mechanism`, `sasl.jaas.config` and the `sasl.oauthbearer.*` keys of a client. Without `sasl.jaas.config`, it
+    /// uses the section `KafkaClient` of the JAAS file that the environment variable `KAFKA_OPTS` names.
     ///
     /// # Errors
     /// Fails if a key is missing or invalid.
@@ -106,17 +107,30 @@ impl Login {
         let mechanism = Mechanism::from_name(name.trim());
         let mechanism =
             mechanism.ok_or_else(|| SecurityError(format!("sasl.mechanism={name} is not one of {known}")))?;
-        let config = key("sasl.jaas.config");
-        let has_config = config.is_some() || mechanism != Mechanism::OAuthBearer;
-        let module = has_config.then(|| jaas::module(&config.unwrap_or_default())).transpose();
-        let module = module.map_err(|error| SecurityError(format!("sasl.jaas.config: {error}")))?;
+        let mut modules = match key("sasl.jaas.config") {
+            Some(config) => {
+                vec![
+                    jaas::module(&config)
+                        .map_err(|error| SecurityError(format!("sasl.jaas.config: {error}")))?,
+                ]
+            }
+            None => {
+                let mut sections = jaas::SystemProperties::from_environment().jaas_sections()?;
+                sections.remove("KafkaClient").unwrap_or_default()
+            }
+        };
         if mechanism == Mechanism::OAuthBearer {
-            let tokens = AccessTokens::read(key, module.as_ref())?;
+            modules.sort_by_key(|module| module.class != mechanism.login_module());
+            let tokens = AccessTokens::read(key, modules.first())?;
             return Ok(Self { mechanism, credentials: Credentials::Token(tokens) });
         }
-        module
-            .and_then(|module| Self::of_module(mechanism, &module))
-            .ok_or_else(|| SecurityError("sasl.jaas.config: username and password are required".to_owned()))
+        let reason = if modules.is_empty() {
+            "Login module not specified in JAAS config, and KAFKA_OPTS names no JAAS file with a KafkaClient section"
+        } else {
+            "username and password are required"
+        };
+        let login = modules.iter().find_map(|module| Self::of_module(mechanism, module));
+        login.ok_or_else(|| SecurityError(format!("sasl.jaas.config: {reason}")))
     }
 
     /// Reads the user name and password from a JAAS login module. Returns `None` if either is missing.

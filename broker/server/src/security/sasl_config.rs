@@ -116,7 +116,10 @@ impl SaslConfig {
             mechanism.name()
         );
         let module = module(properties, name, mechanism, sections)?;
-        let login = module.and_then(|module| Login::of_module(mechanism, &module));
+        // In Java, all modules of a section add their credentials to one login, whichever mechanism it uses.
+        let uses_file = mechanism_config(properties, name, mechanism, "sasl.jaas.config").is_none();
+        let others = section(name, sections).iter().filter(|_| uses_file);
+        let login = module.iter().chain(others).find_map(|module| Login::of_module(mechanism, module));
         login.with_context(|| {
             let set = missing(name, mechanism);
             format!("{set}, with the username and password that this node uses to authenticate")
@@ -209,7 +212,8 @@ fn mechanism_config<'a>(
     properties.listener_value(listener, &format!("{}.{key}", mechanism.name().to_lowercase()))
 }
 
-/// Returns a mechanism's JAAS entry from its `sasl.jaas.config` key, or otherwise from the JAAS file.
+/// Returns a mechanism's JAAS entry from its `sasl.jaas.config` key, or otherwise from the JAAS file. The modules of a
+/// section that have the same class are merged, and the first value of each option is used.
 fn module(
     properties: &Properties,
     listener: &str,
@@ -227,8 +231,17 @@ fn module(
         );
         return Ok(Some(module));
     }
+    let modules =
+        section(listener, sections).iter().filter(|module| module.class == mechanism.login_module());
+    Ok(modules.cloned().reduce(|earlier, mut later| {
+        later.options.extend(earlier.options);
+        later
+    }))
+}
+
+/// Returns a listener's modules in the JAAS file. Java treats an empty section as a missing one.
+fn section<'a>(listener: &str, sections: &'a Sections) -> &'a [Module] {
     let names = [format!("{}.{SECTION}", listener.to_lowercase()), SECTION.to_owned()];
-    let modules = names.iter().find_map(|name| sections.get(name));
-    let found = modules.into_iter().flatten().find(|module| module.class == mechanism.login_module());
-    Ok(found.cloned())
+    let modules = names.iter().filter_map(|name| sections.get(name)).find(|modules| !modules.is_empty());
+    modules.map(Vec::as_slice).unwrap_or_default()
 }
