@@ -170,10 +170,10 @@ test-clients: kafka binaries ## real clients of six families against a broker pr
 	$(NEXTEST) --test clients --test tools --test-threads=2
 
 .PHONY: test-console
-test-console: kafka binaries ## the console over HTTP and in Chromium; PICTURE=file saves a screenshot
+test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHOTS=dir saves every page, PICTURE=file the manual's picture
 	@tests/clients/install.sh
 	@tests/console/install.sh
-	$(if $(PICTURE),PICTURE=$(abspath $(PICTURE))) $(NEXTEST) --test console --test-threads=3
+	PICTURE=$(abspath $(PICTURE)) SCREENSHOTS=$(abspath $(SCREENSHOTS)) $(NEXTEST) --test console --test-threads=3
 
 .PHONY: test-docs
 test-docs: binaries ## the shell examples of README.md and docs/user, as written

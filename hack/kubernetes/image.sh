@@ -23,6 +23,7 @@ umoci new --image "$work/image:tag" > /dev/null
 umoci insert --rootless --image "$work/image:tag" "$root" / > /dev/null
 entry=()
 for word in "$@"; do entry+=(--config.entrypoint "$word"); done
+[[ $1 != */milena-broker ]] || entry+=(--config.env MILENA_ALL_INTERFACES=true)
 umoci config --image "$work/image:tag" --config.user "$user:$user" --clear=config.cmd "${entry[@]}" \
   --config.env PATH=/usr/bin --config.env SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt > /dev/null
 mkdir -p "$(dirname "$archive")"

@@ -193,9 +193,7 @@ fn resources_are_listed_by_type() {
     });
     assert_eq!(client.list(0, &[]).unwrap(), std::slice::from_ref(&metrics));
     assert_eq!(client.list(1, &[TOPICS, BROKERS, TOPICS]).unwrap(), [topic.clone(), node.clone()]);
-    let mut all = client.list(1, &[]).unwrap();
-    all.retain(|(kind, _)| *kind != BROKER_LOGGERS);
-    assert_eq!(all, [topic, node, metrics, group]);
+    assert_eq!(client.list(1, &[]).unwrap(), [topic, node, named(BROKER_LOGGERS, "1"), metrics, group]);
     assert_eq!(client.list(1, &[TOPICS, 1]), Err(ErrorCode::UnsupportedVersion));
 }
 

@@ -30,6 +30,7 @@ mod never_reads;
 mod pitfalls;
 mod principals;
 mod quotas;
+mod reconfiguration;
 mod records;
 mod replicas;
 mod replication;

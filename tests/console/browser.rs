@@ -79,5 +79,5 @@ pub(crate) fn run_script(name: &str, fixture: &Fixture, variables: &[(&str, &str
     let output = script.env("MODULES", paths::cache().join("console/node_modules")).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
-    println!("{printed}");
+    eprintln!("{printed}");
 }

@@ -8,6 +8,7 @@ mod fixture;
 mod groups;
 mod permissions;
 mod records;
+mod round_trip;
 mod storage;
 mod usability;
 mod writes;

@@ -217,12 +217,9 @@ const DIFFERENCES: &[Difference] = &[
             exchange.api == "ListOffsets" && exchange.differs_in("ListOffsetsPartitionResponse", is_missed)
         },
     ),
-    ("Apache Kafka exposes Java loggers as config resources: Milena has none", |exchange| {
+    ("Apache Kafka's loggers are Java classes: Milena's loggers are its modules", |exchange| {
         let is_logger = |response: &str| response.contains("resource_type: 8,");
         match exchange.api {
-            "ListConfigResources" => {
-                exchange.lacks("ConfigResource", |theirs| theirs.contains("resource_type: 8"))
-            }
             "DescribeConfigs" => exchange.differs_in("DescribeConfigsResult", |theirs, _| is_logger(theirs)),
             "AlterConfigs" => {
                 exchange.differs_in("AlterConfigsResourceResponse", |theirs, _| is_logger(theirs))

@@ -29,7 +29,7 @@ inside() {
   echo "127.0.0.1 localhost $(hostname)" > "$image/etc/hosts"
   printf '%s\n' "$script" > "$image$at"
   chmod 755 "$image$at"
-  run() { env -i PATH=/opt/kafka/bin:/usr/bin:/bin:/usr/sbin "MILENA_READY_LINE=$(cat "$image/ready-line")" "$@"; }
+  run() { env -i MILENA_ALL_INTERFACES=true PATH=/opt/kafka/bin:/usr/bin:/bin:/usr/sbin "MILENA_READY_LINE=$(cat "$image/ready-line")" "$@"; }
   (cd / && run "$@" chroot "--userspec=$user" "$image" /bin/sh -c "cd /home/appuser; $command $at") > "$log" 2>&1 &
   for _ in $(seq 600); do
     ! grep -qF "$ready" "$log" || break

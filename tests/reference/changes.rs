@@ -16,7 +16,7 @@ const TOPIC: &str = "truck_gps";
 
 const DIFFERENCES: &[Difference] = &[
     Difference {
-        keys: &["listener.security.protocol.map", "listeners", "principal.builder.class", "sasl.*"],
+        keys: &["listener.security.protocol.map", "listeners", "principal.builder.class", "sasl.mechanism.*"],
         kafka_accepts: true,
         reason: "listeners and settings that need a Java class cannot be changed dynamically",
     },

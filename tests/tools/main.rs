@@ -11,11 +11,15 @@ use milena_tests::{Flavor, TestBroker};
 mod acls;
 mod calls;
 mod commands;
+mod consumers;
 mod delegation_tokens;
 mod members;
+mod producers;
+mod program;
 mod security_page;
 mod sides;
 mod state;
+mod system_properties;
 
 use calls::Call;
 use sides::{Kafka, Ours, Side};

@@ -1,4 +1,5 @@
-//! The first example of docs/operations/tls-and-authentication.md, run as it is written but for its ports.
+//! The first example of docs/operations/tls-and-authentication.md, run as it is written but for its ports. The later
+//! examples for that broker run too: delegation tokens, and those of docs/operations/acls-and-quotas.md.
 
 use std::fs;
 use std::path::Path;
@@ -48,9 +49,10 @@ fn documented_example_secures_a_broker() {
     let page =
         fs::read_to_string(paths::repository().join("docs/operations/tls-and-authentication.md")).unwrap();
     let section = page.split_once(SECTION).unwrap().1.split("\n## ").next().unwrap();
-    let section = PORTS
-        .iter()
-        .fold(section.to_owned(), |text, port| text.replace(port, &free_port().unwrap().to_string()));
+    let ports = PORTS.map(|port| (format!(":{port}"), format!(":{}", free_port().unwrap())));
+    let with_ports =
+        |text: &str| ports.iter().fold(text.to_owned(), |text, (old, new)| text.replace(old, new));
+    let section = with_ports(section);
     let mut broker = None;
     let mut parts = section.split("```");
     let mut count = 0;
@@ -66,6 +68,13 @@ fn documented_example_secures_a_broker() {
         count += 1;
     }
     assert!(count >= 5 && broker.is_some(), "{section}");
+    let tokens = page.split_once("## Use delegation tokens").unwrap().1.split("\n## ").next().unwrap();
+    let acls = fs::read_to_string(paths::repository().join("docs/operations/acls-and-quotas.md")).unwrap();
+    for block in with_ports(&format!("{tokens}{acls}")).split("```sh\n").skip(1) {
+        let script = format!("set -e\n{}", block.split_once("```").unwrap().0);
+        let output = shell(&script, dir.path()).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+    }
     let port = section.split_once("CLIENTS://:").unwrap().1.split(',').next().unwrap();
     let mut unauthenticated = frame::connect(&format!("localhost:{port}")).unwrap();
     assert!(

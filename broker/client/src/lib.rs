@@ -9,6 +9,7 @@ pub mod connection;
 pub mod consumer;
 mod dialer;
 mod error;
+pub mod json_lines;
 mod net;
 pub mod producer;
 mod retry;

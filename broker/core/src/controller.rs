@@ -72,6 +72,7 @@ mod view;
 
 pub use acls::AclFilter;
 pub use activation::{bootstrap_records, feature_records};
+pub use configs::{altered_values, check_config_operations};
 pub use request::{
     AllocateProducerIds, AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, BrokerRegistration,
     Client, ControllerReply, ControllerRequest, CreateAcls, CreatePartitions, CreateToken, CreateTopics,

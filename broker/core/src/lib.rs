@@ -8,6 +8,7 @@ pub mod controller;
 pub mod fetch_session;
 pub mod fetcher;
 pub mod group;
+pub mod java_regex;
 pub mod lifecycle;
 pub mod machine;
 pub mod metadata;

@@ -12,6 +12,7 @@ pub mod catalogue;
 pub mod error_code;
 pub mod frames;
 pub mod ids;
+pub mod inspect;
 pub mod messages;
 pub mod metadata_record;
 pub mod primitives;

@@ -11,6 +11,7 @@
 
 use bytes::Bytes;
 
+use crate::inspect::{Inspect, Value};
 use crate::messages::metadata_records::*;
 use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder};
 use crate::wire::{Message, Record};
@@ -49,6 +50,15 @@ macro_rules! metadata_records {
                 }
             }
         )*
+
+        impl Inspect for MetadataRecord {
+            fn to_value(&self, version: i16) -> Value {
+                match self {
+                    $(Self::$name(record) => record.to_value(version),)*
+                    Self::Unknown(record) => record.body.to_value(version),
+                }
+            }
+        }
 
         impl MetadataRecord {
             /// The number of the record's type.

@@ -42,6 +42,11 @@ struct Arguments {
     linger_ms: u64,
 }
 
+/// Describes the arguments of [`command`], for help and shell completion.
+pub fn command_line() -> clap::Command {
+    <Arguments as clap::CommandFactory>::command()
+}
+
 /// Runs a broker until it receives a stop signal. The first argument is the program name.
 pub fn command(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments = Arguments::parse_from(arguments);

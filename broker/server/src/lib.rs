@@ -58,8 +58,8 @@ use crate::network::listener;
 use crate::network::listener::BoundListener;
 use crate::runtime::task;
 
-pub use crate::command::command;
-pub use crate::config::{Config, ConsoleSettings};
+pub use crate::command::{command, command_line};
+pub use crate::config::{Config, ConfigProviders, ConsoleSettings};
 pub use crate::http::HttpListen;
 pub use crate::logging::{AuditLog, LogFormat, install as install_telemetry};
 

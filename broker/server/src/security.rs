@@ -16,6 +16,7 @@ use milena_client::security::jaas::Sections;
 use milena_client::security::{Certificate, SecurityError, Tls, fingerprint};
 use milena_core::config::broker::security;
 use milena_core::config::{ConfigError, Properties, SecurityProtocol};
+use milena_core::java_regex::RegexError;
 use milena_core::principal::Principal;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
@@ -112,6 +113,8 @@ pub(crate) enum PrincipalError {
     UnreadableCertificate,
     #[error("no rule of ssl.principal.mapping.rules matches the subject {subject}")]
     NoMatchingRule { subject: String },
+    #[error("a rule of ssl.principal.mapping.rules fails for the subject {subject}: {reason}")]
+    FailedRule { subject: String, reason: RegexError },
 }
 
 impl Security {
@@ -206,6 +209,7 @@ impl Security {
         let subject = &certificate.subject;
         let name = listener
             .user(subject)
+            .map_err(|reason| PrincipalError::FailedRule { subject: subject.clone(), reason })?
             .ok_or_else(|| PrincipalError::NoMatchingRule { subject: subject.clone() })?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let end = Duration::from_secs(certificate.expires_at.max(0).unsigned_abs());

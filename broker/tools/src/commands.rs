@@ -109,7 +109,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
         Command::Acl(command) => acl::run(&cluster()?, command, output, out).await,
         Command::Cluster => cluster::brokers(&cluster()?, output, out).await,
         Command::Quorum => cluster::quorum(&cluster()?, output, out).await,
-        Command::Produce(arguments) => produce::run(&cluster()?, arguments).await,
+        Command::Produce(arguments) => produce::run(&cluster()?, arguments, out).await,
         Command::Consume(arguments) => consume::run(&cluster()?, arguments, output, out).await,
         Command::Ready { wait } => {
             let (target, wait) = (target()?, std::time::Duration::from_secs(wait.min(u32::MAX.into())));

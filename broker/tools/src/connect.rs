@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_broker::ConfigProviders;
 use milena_client::{Admin, ClientError, Refused, Security, patiently};
 use milena_core::config::file;
 use milena_protocol::ErrorCode;
@@ -49,7 +50,23 @@ pub(crate) fn properties(options: &Options) -> Result<Properties, Failure> {
     let mut properties =
         options.value("command-config").map_or_else(|| properties_from_env(bootstrap), read)?;
     properties.extend(pairs(options.values("command-property")));
-    Ok(properties)
+    resolve(&properties)
+}
+
+/// Replaces the references to config providers. Only those in security keys must resolve, because the file may also have keys
+/// for other programs.
+fn resolve(properties: &Properties) -> Result<Properties, Failure> {
+    let (providers, mut resolved) = (ConfigProviders::new(properties.iter()), properties.clone());
+    for (name, value) in &mut resolved {
+        match providers.resolve(name, value) {
+            Ok(text) => *value = text,
+            Err(error) if ["ssl.", "sasl.", "security."].iter().any(|prefix| name.starts_with(prefix)) => {
+                return Err(Failure::Failed(format!("{name}: {error:#}")));
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(resolved)
 }
 
 /// Parses `name=value` entries. A missing value is empty.
@@ -111,6 +128,8 @@ impl Cluster {
         client_id: &str,
         report: fn(&ClientError),
     ) -> Result<Self, Failure> {
+        // Profiles and the options of single tools add properties that are not resolved yet.
+        let properties = &resolve(properties)?;
         let security = Security::read(&|key| properties.get(key).cloned());
         let security = security.map_err(|error| Failure::Failed(error.to_string()))?;
         let client_id = properties.get("client.id").map_or(client_id, String::as_str);

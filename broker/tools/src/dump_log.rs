@@ -12,7 +12,7 @@ use crate::Out;
 use crate::failure::Failure;
 use crate::options::{Options, Spec, Takes};
 
-mod decode;
+pub(crate) mod decode;
 mod index;
 
 use decode::{Contents, DECODERS};

@@ -1,4 +1,4 @@
-//! Standard output and standard error of the tools that consume records.
+//! Standard output and standard error of the tools that consume or produce records.
 //!
 //! Threads do the writes, so a full pipe stops neither heartbeats nor signal handling. The writes are not buffered, so the caller
 //! knows which records the operating system has accepted, and commits only those.

@@ -13,7 +13,7 @@ use crate::releases::{self, METADATA_VERSION};
 
 mod scram;
 
-const ABOUT: &str = "Commands: format, info, random-uuid, version-mapping, feature-dependencies.";
+const ABOUT: &str = "Format and inspect log directories.\nCommands: format, info, random-uuid, version-mapping, feature-dependencies.";
 const SPECS: &[Spec] = &[
     ("config", Takes::Value, "-c: the broker's configuration file"),
     ("cluster-id", Takes::Value, "-t, format: the cluster id"),

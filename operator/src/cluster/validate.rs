@@ -431,6 +431,11 @@ fn check_replicas(config: &BTreeMap<String, String>, brokers: i32) -> Result<(),
 /// Rejects a configuration with which a broker would fail to start. A rejected configuration is never applied to running brokers.
 fn check_keys(config: &BTreeMap<String, String>) -> Result<(), ValidationError> {
     let mut properties = Properties::default();
+    // The operator cannot validate values that only a pod can resolve.
+    if config.get("config.providers").is_some_and(|value| !value.trim().is_empty()) {
+        let message = "config.providers is not built yet for a KafkaCluster: remove this key";
+        return Err(ValidationError::InvalidConfig(message.to_owned()));
+    }
     if config.get(REBUILD_KEY).is_some_and(|value| value.trim().to_lowercase().parse::<bool>().is_err()) {
         return Err(ValidationError::InvalidConfig(format!("{REBUILD_KEY} must be true or false")));
     }

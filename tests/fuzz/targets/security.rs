@@ -63,7 +63,7 @@ pub(super) fn run(bytes: &[u8]) {
         b'c' => drop(bounded(BYTES + bytes.len() * BYTES_PER_BYTE, || Certificate::parse(&bytes.into()))),
         b'r' => {
             if let Ok(rules) = MappingRules::parse(&text) {
-                rules.apply("CN=alice,OU=staff,O=example");
+                rules.apply("CN=alice,OU=staff,O=example").ok();
             }
         }
         _ => {

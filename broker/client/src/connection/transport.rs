@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::CloseSignal;
+use crate::security::explain_tls_error;
 
 /// Limit on the first allocation for a response. If the previous response was larger, its size is the limit. Responses on one
 /// connection have similar sizes, so most fit without reallocation.
@@ -63,7 +64,7 @@ pub(super) async fn run(
 }
 
 fn describe(result: io::Result<()>, clean_reason: &str) -> String {
-    result.map_or_else(|error| error.to_string(), |()| clean_reason.to_owned())
+    result.map_or_else(|error| explain_tls_error(error).to_string(), |()| clean_reason.to_owned())
 }
 
 async fn write(

@@ -10,6 +10,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ResolvesServerCert;
 use rustls::{ClientConfig, SupportedProtocolVersion, version};
 
+use super::jaas::SystemProperties;
 use super::key_selector::{self, KeySelector};
 use super::stores::{self, Purpose, Source, StoreError};
 use super::{Identity, SecurityError, Trust, tls_error};
@@ -249,10 +250,19 @@ fn key_store(key: Lookup<'_>) -> Result<Option<Source>, SecurityError> {
 fn trust_store(key: Lookup<'_>) -> Result<Option<Source>, SecurityError> {
     let name = "ssl.truststore.certificates";
     let Some(text) = key(name).filter(|value| !value.trim().is_empty()) else {
-        return read_store_file(&TRUST_STORE, key, None);
+        return read_store_file(&TRUST_STORE, key, None)?.map_or_else(default_trust_store, |it| Ok(Some(it)));
     };
     check_inline(&TRUST_STORE, key)?;
     Ok(Some(Source { name: name.to_owned(), bytes: text.into_bytes(), password: None, key_password: None }))
+}
+
+/// Reads the store that replaces the system's CAs, if `KAFKA_OPTS` names one.
+fn default_trust_store() -> Result<Option<Source>, SecurityError> {
+    let properties = SystemProperties::from_environment();
+    let rename = |text: &str| text.replacen(TRUST_STORE.location, "KAFKA_OPTS: javax.net.ssl.trustStore", 1);
+    let source = read_store_file(&TRUST_STORE, &|key| properties.trust_store_config(key), None);
+    let source = source.map_err(|error| SecurityError(rename(&error.0)))?;
+    Ok(source.map(|source| Source { name: rename(&source.name), ..source }))
 }
 
 /// Checks a store whose contents are given directly in a config value. Such a store is PEM, so it must have no location and no

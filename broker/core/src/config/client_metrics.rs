@@ -5,6 +5,7 @@
 use milena_protocol::ErrorCode;
 
 use super::{ConfigError, Key, Valid, Value, table::keys};
+use crate::java_regex::{Pattern, RegexError};
 
 /// Bounds of `interval.ms`, in milliseconds.
 const INTERVAL_MS: std::ops::RangeInclusive<i64> = 100..=3_600_000;
@@ -25,7 +26,7 @@ const MATCH_PROPERTIES: &[&str] = &[
 ];
 
 /// Validates the complete configuration of a subscription. As in Apache Kafka, a value of the wrong type is `INVALID_CONFIG`, and
-/// an unknown name or an interval out of range is `INVALID_REQUEST`. The regular expressions of `match` are not compiled.
+/// an unknown name or an interval out of range is `INVALID_REQUEST`.
 pub fn validate<'a>(
     values: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), (ErrorCode, ConfigError)> {
@@ -52,7 +53,13 @@ fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
     let known = pattern.split_once('=').filter(|(name, regex)| {
         MATCH_PROPERTIES.contains(&name.trim()) && !regex.is_empty() && !regex.contains('=')
     });
-    known.map(drop).ok_or_else(|| ConfigError(format!("Illegal client matching pattern: {pattern}")))
+    match known.map(|(_, regex)| Pattern::new(regex.trim())) {
+        Some(Ok(_)) => Ok(()),
+        None | Some(Err(RegexError::Syntax(_))) => {
+            Err(ConfigError(format!("Illegal client matching pattern: {pattern}")))
+        }
+        Some(Err(error)) => Err(ConfigError(format!("Illegal client matching pattern: {pattern}: {error}"))),
+    }
 }
 
 keys! {

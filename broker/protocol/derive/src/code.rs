@@ -49,6 +49,31 @@ pub(crate) fn wire(name: &Ident, fields: &[Field]) -> TokenStream {
     }
 }
 
+/// Generates `Inspect`. The function is inline, so that machine code is generated only for the messages that a program prints.
+pub(crate) fn inspect(name: &Ident, fields: &[Field]) -> TokenStream {
+    let pushes = fields.iter().map(|field| {
+        let (name, default) = (&field.name, default(field));
+        let text = syn::ext::IdentExt::unraw(name).to_string();
+        let mut push = quote!(fields.push((#text, ::milena_protocol::inspect::Inspect::to_value(&self.#name, version))););
+        if field.tag.is_some() {
+            push = quote!(if ::milena_protocol::wire::differs(&self.#name, &#default) { #push });
+        }
+        when(field, push)
+    });
+    quote! {
+        #[automatically_derived]
+        #[allow(unused_variables, unused_mut)]
+        impl ::milena_protocol::inspect::Inspect for #name {
+            #[inline]
+            fn to_value(&self, version: i16) -> ::milena_protocol::inspect::Value {
+                let mut fields = ::std::vec::Vec::new();
+                #(#pushes)*
+                ::milena_protocol::inspect::Value::Struct(fields)
+            }
+        }
+    }
+}
+
 /// Generates `Message`, and also `Request` or `Record` if the message has a key.
 pub(crate) fn outermost(name: &Ident, outermost: &MessageAttributes, fields: &[Field]) -> TokenStream {
     let MessageAttributes { key, response, versions, flexible } = outermost;

@@ -11,8 +11,8 @@ mod attributes;
 mod code;
 mod versions;
 
-/// Implements `Wire`, `Struct` and `Default`. With a `#[message(..)]` attribute, also implements `Message`. If that attribute has
-/// a `key`, also implements either `Request` or `Record`.
+/// Implements `Wire`, `Struct`, `Inspect` and `Default`. With a `#[message(..)]` attribute, also implements `Message`. If that
+/// attribute has a `key`, also implements either `Request` or `Record`.
 #[proc_macro_derive(Message, attributes(message, field))]
 pub fn derive_message(input: TokenStream) -> TokenStream {
     let input = syn::parse_macro_input!(input as DeriveInput);
@@ -35,5 +35,6 @@ fn derive(input: &DeriveInput) -> syn::Result<proc_macro2::TokenStream> {
         Some(outermost) => code::outermost(&input.ident, &outermost, &fields),
         None => quote!(),
     };
-    Ok(quote!(#wire #outermost))
+    let inspect = code::inspect(&input.ident, &fields);
+    Ok(quote!(#wire #inspect #outermost))
 }

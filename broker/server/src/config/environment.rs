@@ -91,8 +91,8 @@ pub(super) struct Environment {
     pub(super) keys: BTreeMap<String, EnvValue>,
     /// Settings that are meant for a broker but are not valid broker keys.
     pub(super) removed: BTreeMap<String, EnvValue>,
-    /// The path of the JAAS file in `KAFKA_OPTS`.
-    pub(super) jaas_file: Option<String>,
+    /// The value of `KAFKA_OPTS`.
+    pub(super) jvm_options: String,
     /// The variables that are specific to Bitnami's images.
     pub(super) bitnami: bitnami::Variables,
     /// `MILENA_ALL_INTERFACES`, which the container images set.
@@ -100,9 +100,6 @@ pub(super) struct Environment {
     /// A message for each rejected variable, such as a misspelled key.
     pub(super) errors: Vec<String>,
 }
-
-/// The JVM option that sets the path of the JAAS file.
-const JAAS_FILE_OPTION: &str = "-Djava.security.auth.login.config=";
 
 /// # Errors
 /// Fails if a file that a variable names cannot be read.
@@ -119,10 +116,7 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
             continue;
         }
         if variable == "KAFKA_OPTS" {
-            let mut options =
-                value.split_whitespace().filter_map(|option| option.strip_prefix(JAAS_FILE_OPTION));
-            environment.jaas_file =
-                options.next_back().map(|path| path.trim_matches(['"', '\'', '=']).to_owned());
+            environment.jvm_options.clone_from(&value);
         }
         if variable == "MILENA_ALL_INTERFACES" {
             match value.trim().to_lowercase().as_str() {

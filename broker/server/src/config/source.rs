@@ -260,7 +260,7 @@ pub(super) fn read(
     let has_node_id = ["broker.id", "node.id"].iter().any(|key| environment.keys.contains_key(*key));
     environment.warn();
     let mut merged = MergedSettings {
-        jaas_sections: environment.jaas_file.as_deref().map(read_jaas_file).transpose()?.unwrap_or_default(),
+        jaas_sections: jaas::load(&environment.jvm_options)?,
         is_sample: is_standalone && !has_node_id,
         errors: std::mem::take(&mut environment.errors),
         ..MergedSettings::default()
@@ -298,11 +298,6 @@ pub(super) fn read(
     }
     merged.set_all(&entries);
     Ok(merged)
-}
-
-fn read_jaas_file(path: &str) -> anyhow::Result<Sections> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("KAFKA_OPTS: open {path}"))?;
-    jaas::sections(&text).map_err(anyhow::Error::msg).with_context(|| format!("KAFKA_OPTS: {path}"))
 }
 
 /// Returns the default values, which any other source overrides.

@@ -22,6 +22,9 @@ const NICENESS: i32 = 10;
 /// the broker continues without it.
 pub(crate) fn start(broker: &Arc<Broker>, stop: &CancellationToken) {
     let listen = broker.config.console.listen.as_deref().map(str::trim).filter(|listen| !listen.is_empty());
+    if listen.is_none() {
+        tracing::info!("the console is disabled; --console-listen or MILENA_CONSOLE_LISTEN enables it");
+    }
     if let Some(Err(error)) = listen.map(|listen| serve(broker, listen, stop.clone())) {
         tracing::warn!("cannot start the console: {error:#}");
     }

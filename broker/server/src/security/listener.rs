@@ -10,6 +10,7 @@ use anyhow::ensure;
 use arc_swap::ArcSwap;
 use milena_client::security::{self, Purpose, SecurityError, Tls, TlsSettings};
 use milena_core::config::Properties;
+use milena_core::java_regex::RegexError;
 use milena_core::principal::mapping::MappingRules;
 use rustls::ServerConfig;
 use rustls::server::ServerSessionMemoryCache;
@@ -80,7 +81,7 @@ impl ListenerTls {
     }
 
     /// Returns the user name for a certificate subject.
-    pub(super) fn user(&self, subject: &str) -> Option<String> {
+    pub(super) fn user(&self, subject: &str) -> Result<Option<String>, RegexError> {
         self.users.apply(subject)
     }
 
@@ -115,6 +116,14 @@ impl ListenerTls {
             trusted: current.tls.trusted.iter().flatten().filter_map(LoadedCertificate::from_der).collect(),
             is_stale: self.is_stale.load(Ordering::Relaxed),
         })
+    }
+
+    /// Checks that a reload from `properties` would succeed.
+    pub(super) fn check_change(&self, properties: &Properties) -> anyhow::Result<()> {
+        let next = Self::load(properties, self.spec.clone())?;
+        let next = next.current.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        check_names(properties, &self.spec.name, &current.tls, &next.tls)
     }
 
     /// Reloads the settings if a config or a file has changed, or if the last reload failed.

@@ -40,7 +40,7 @@ pub(super) async fn alter(
         return fail("An entity name must be specified for every entity type".to_owned());
     }
     let keys: Vec<&str> = added.iter().map(|(key, _)| key).chain(deleted).map(String::as_str).collect();
-    if let [Entity { kind: "users", name: Some(user) }] = entities
+    if let [Entity { kind: "users", name: Some(user), .. }] = entities
         && keys.iter().any(|key| users::is_mechanism(key))
     {
         if user.is_empty() {
@@ -107,7 +107,7 @@ pub(super) async fn describe(cluster: &Cluster, entities: &[Entity], out: &mut O
         writeln!(out, "Quota configs for {} are {}", names.join(", "), values.join(", "))?;
     }
     match entities {
-        [Entity { kind: "users", name }] if name.as_deref() != Some("") => {
+        [Entity { kind: "users", name, .. }] if name.as_deref() != Some("") => {
             users::describe(cluster, name.as_deref(), out).await
         }
         _ => Ok(()),

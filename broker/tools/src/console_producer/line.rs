@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use milena_client::ProducerRecord;
+use milena_core::java_regex::{Pattern, RegexError};
 
 use crate::connect::Properties;
 use crate::failure::Failure;
@@ -16,6 +17,8 @@ pub(super) struct LineFormat {
     key_separator: String,
     headers_delimiter: String,
     headers_separator: String,
+    /// `None` if the separator is literal text.
+    headers_pattern: Option<Pattern>,
     headers_key_separator: String,
     /// The text that represents null.
     null: Option<String>,
@@ -34,6 +37,7 @@ impl LineFormat {
             key_separator: text("key.separator", "\t"),
             headers_delimiter: text("headers.delimiter", "\t"),
             headers_separator: text("headers.separator", ","),
+            headers_pattern: separator_pattern(&text("headers.separator", ","))?,
             headers_key_separator: text("headers.key.separator", ":"),
             null: properties.get("null.marker").cloned(),
         };
@@ -111,8 +115,26 @@ impl LineFormat {
                 "No header key separator found in pair '{pair}' on line number {number}"
             ))),
         };
-        text.split(self.headers_separator.as_str()).map(header).collect()
+        let pairs = match &self.headers_pattern {
+            Some(pattern) => pattern.split(&text).map_err(invalid_separator)?,
+            None => text.split(self.headers_separator.as_str()).collect(),
+        };
+        pairs.into_iter().map(header).collect()
     }
+}
+
+/// Kafka reads `headers.separator` as a regular expression. Returns `None` for separators such as `|`, `+` and `.`, which are
+/// useful only as literal text.
+fn separator_pattern(separator: &str) -> Result<Option<Pattern>, Failure> {
+    match Pattern::new(separator) {
+        Ok(pattern) => Ok((separator != "." && pattern.matches("") == Ok(false)).then_some(pattern)),
+        Err(RegexError::Syntax(_)) => Ok(None),
+        Err(error) => Err(invalid_separator(error)),
+    }
+}
+
+fn invalid_separator(error: RegexError) -> Failure {
+    Failure::Failed(format!("headers.separator: {error}"))
 }
 
 fn find(text: &[u8], separator: &[u8]) -> Option<usize> {
@@ -139,6 +161,14 @@ mod tests {
         let record = read(&["parse.key=true", "key.separator=::"], "k::").unwrap();
         assert_eq!((record.key.as_deref(), record.value.as_deref()), (Some(&b"k"[..]), Some(&b""[..])));
         assert_eq!(read(&[], "a\tb").unwrap().value.as_deref(), Some(&b"a\tb"[..]));
+    }
+
+    #[test]
+    fn headers_separator_is_a_pattern_or_literal_text() {
+        for separator in [r"headers.separator=\|", "headers.separator=[;|]", "headers.separator=|"] {
+            let record = read(&["parse.headers=true", separator], "a:1|b:2\tv").unwrap();
+            assert_eq!(record.headers.len(), 2, "{separator}");
+        }
     }
 
     #[test]

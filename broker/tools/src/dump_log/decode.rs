@@ -31,10 +31,10 @@ type Decode = fn(&mut Decoder, i16) -> Result<Value, DecodeError>;
 
 /// A type of record in a coordinator's topic.
 #[derive(Debug)]
-pub(super) struct RecordType {
-    id: i16,
-    key: Decode,
-    value: Decode,
+pub(crate) struct RecordType {
+    pub(crate) id: i16,
+    pub(crate) key: Decode,
+    pub(crate) value: Decode,
 }
 
 macro_rules! record_types {
@@ -47,7 +47,7 @@ macro_rules! record_types {
     };
 }
 
-const GROUPS: &[RecordType] = record_types! { group_records:
+pub(crate) const GROUPS: &[RecordType] = record_types! { group_records:
     ConsumerGroupCurrentMemberAssignmentKey ConsumerGroupCurrentMemberAssignmentValue,
     ConsumerGroupMemberMetadataKey ConsumerGroupMemberMetadataValue,
     ConsumerGroupMetadataKey ConsumerGroupMetadataValue,
@@ -71,10 +71,10 @@ const GROUPS: &[RecordType] = record_types! { group_records:
     StreamsGroupTargetAssignmentMetadataKey StreamsGroupTargetAssignmentMetadataValue,
     StreamsGroupTopologyKey StreamsGroupTopologyValue,
 };
-const TRANSACTIONS: &[RecordType] = record_types! { transaction_records:
+pub(crate) const TRANSACTIONS: &[RecordType] = record_types! { transaction_records:
     TransactionLogKey TransactionLogValue,
 };
-const SHARES: &[RecordType] = record_types! { share_records:
+pub(crate) const SHARES: &[RecordType] = record_types! { share_records:
     ShareSnapshotKey ShareSnapshotValue,
     ShareUpdateKey ShareUpdateValue,
 };
@@ -190,7 +190,7 @@ pub(super) fn control(kind: ControlRecordType, value: Bytes) -> Result<String, D
 }
 
 /// Formats a value as JSON, with the fields in the order of the schema.
-fn json(value: &Value) -> String {
+pub(crate) fn json(value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),
         Value::Bool(value) => value.to_string(),

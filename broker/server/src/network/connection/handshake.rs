@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use milena_client::security::explain_tls_error;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -50,7 +51,7 @@ pub(super) async fn open(
             Ok(stream) => Ok(stream),
             Err((error, stream)) => {
                 drain_and_close(stream).await;
-                Err(Some(format!("TLS handshake failed: {error}")))
+                Err(Some(format!("TLS handshake failed: {}", explain_tls_error(error))))
             }
         }
     });
