@@ -1,0 +1,1 @@
+def expectation(n, v): return v, []
