@@ -1,1 +1,52 @@
-def expectation(n, v): return v, []
+"""The deliberate differences from Kafka's verdicts. docs/reference/differences.md gives their reasons."""
+
+from probes import REJECTED
+
+FAILS = {"start": "fails"}
+ALICE = "User:CN=alice"
+STORE_WORKS = {"start": "starts", "valid": ALICE, "self-signed": REJECTED}
+
+
+def both_versions(verdict, *clients):
+    return {f"{client}, TLS {version}": verdict for client in clients for version in ("1.2", "1.3")}
+
+
+# Milena's verdicts, by row. The other verdicts of the row are still Kafka's.
+DIFFERENCES = {
+    # Weak or unsupported algorithms.
+    "certificates/unusual": both_versions(REJECTED, "RSA 1024", "SHA-1", "RSA-PSS"),
+    "certificates/inter-broker RSA 1024": FAILS,
+    # Java does not check the validity of a certificate that is itself trusted.
+    "certificates/trusted self-signed expired": both_versions(REJECTED, "itself"),
+    # Java 17 decodes these as UTF-8, so different names can become one principal.
+    "principals/subjects in old string types": {"/CN=Jürgen": "User:CN=Jürgen", "/CN=東京": "User:CN=東京"},
+    # Kafka 3.9 accepts this, and librdkafka before 2.6.1 needs it.
+    "jaas/SCRAM": {"repeated nonce": "User:alice"},
+    # Kafka uses the text of the reference as the password.
+    "providers/unresolved ${file:secrets/all:missing}": FAILS,
+    "providers/unresolved ${env:MISSING}": FAILS,
+    "providers/unresolved ${dir:secrets:missing}": FAILS,
+    "providers/unresolved ${dir:secrets:../secrets-other/password}": FAILS,
+    "providers/unresolved variable that is not allowed": FAILS,
+    "providers/unresolved sibling": FAILS,
+    "providers/unresolved parent": FAILS,
+    # Released versions of Milena accept these.
+    "certificates/inter-broker serverAuth only": {"start": "starts"} | both_versions(ALICE, "valid"),
+    "stores/PKCS12 with a wrong key password": STORE_WORKS,
+    "stores/PKCS12 of Java 8 with a wrong key password": STORE_WORKS,
+    "stores/PKCS12 trust with the CA only in a key's chain": {"valid": ALICE},
+    "stores/PEM -v2 aes-256-cbc": STORE_WORKS,
+    "stores/PEM PKCS #1": STORE_WORKS,
+    "stores/PEM inline with no separators": STORE_WORKS,
+    "jaas/file: quotes": {"start": "starts", "a:x y;": "User:a", "b:y": "User:b", "a:x": REJECTED, "b:'y'": REJECTED, "A:x y;": REJECTED},
+}
+
+# Text that the error of a rejected form must contain: the file, the cause and a command.
+ERRORS = {"certificates/inter-broker RSA 1024": ["/file-", "RSA", "openssl"]}
+
+
+def expectation(row, recorded):
+    """Returns the verdicts that Milena must give."""
+    own = DIFFERENCES.get(row, {})
+    assert not own.items() & recorded.items(), f"{row}: Kafka gives the same verdict"
+    return own if "start" in own else recorded | own

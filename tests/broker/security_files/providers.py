@@ -48,7 +48,8 @@ def rows():
     yield row("unknown class", variable, {"config.providers.env.class": "test.example.Provider"})
     yield row("unknown provider", {"${other:PASSWORD}": []})
     yield row("provider that is not listed", variable, {"config.providers": "file"})
-    for reference in ("${file:secrets/all:missing}", "${env:MISSING}", "${dir:secrets:missing}", "${dir:secrets:../secrets-other/password}"):
+    missing = ["${file:secrets/all:missing}", "${env:MISSING}", "${dir:secrets:missing}", "${dir:secrets:../secrets-other/password}"]
+    for reference in missing:
         yield row(f"unresolved {reference}", {reference: []})
     allowlist = "config.providers.env.param.allowlist.pattern"
     yield row("allowed variable", variable, {allowlist: r"(?!KAFKA)\p{Upper}+"})

@@ -10,12 +10,13 @@ import argparse
 import importlib
 import json
 import os
+import signal
 import sys
 import tempfile
 from pathlib import Path
 
 from brokers import Kafka, Milena, Ports
-from differences import expectation
+from differences import ERRORS, expectation
 
 TABLES = ["certificates", "stores", "principals", "jaas", "jwks", "providers"]
 VERDICTS = Path(__file__).resolve().with_name("verdicts")
@@ -42,13 +43,13 @@ def compare(milena, table, arguments):
     recorded = json.loads((VERDICTS / f"{table}.json").read_bytes())
     for row in importlib.import_module(table).rows():
         name = f"{table}/{row.name}"
-        expected, words = expectation(name, recorded.pop(row.name, {"start": "not recorded"}))
+        expected = expectation(name, recorded.pop(row.name, {"start": "not recorded"}))
         if not name.startswith(arguments.rows):
             continue
         actual = observe(milena, row, Ports(*arguments.ports))
         probes = expected | actual if expected["start"] == actual["start"] else ["start"]
         faults = [f"{it}: expected {expected.get(it)!r}, got {actual.get(it)!r}" for it in probes if expected.get(it) != actual.get(it)]
-        faults += [f"the error does not mention {word!r}" for word in words if word not in milena.output()]
+        faults += [f"the error does not mention {word!r}" for word in ERRORS.get(name, []) if word not in milena.output()]
         if faults:
             cause = milena.output().splitlines()[-2:] if actual["start"] != "starts" else []
             print(name, *faults, *cause, sep="\n    ", flush=True)
@@ -66,6 +67,8 @@ def main():
     tables = [table for table in TABLES if table.startswith(arguments.rows.split("/")[0])]
     if not tables:
         parser.error(f"the tables are {', '.join(TABLES)}")
+    # An exception stops the running broker and removes the files.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory() as directory:
         os.chdir(directory)
         if arguments.record:

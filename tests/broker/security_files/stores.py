@@ -52,7 +52,7 @@ def import_key(kind, options, password=PASSWORD):
 
 
 def import_ca(path, kind, options=""):
-    keytool(f"-importcert -alias clients -file {client_ca().certificate} -keystore {path} -storetype {kind} -storepass {PASSWORD} {options}")
+    keytool(f"-importcert -alias root -file {client_ca().certificate} -keystore {path} -storetype {kind} -storepass {PASSWORD} {options}")
     return path
 
 
