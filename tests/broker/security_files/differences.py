@@ -41,8 +41,17 @@ DIFFERENCES = {
     "jaas/file: quotes": {"start": "starts", "a:x y;": "User:a", "b:y": "User:b", "a:x": REJECTED, "b:'y'": REJECTED, "A:x y;": REJECTED},
 }
 
-# Text that the error of a rejected form must contain: the file, the cause and a command.
-ERRORS = {"certificates/inter-broker RSA 1024": ["/file-", "RSA", "openssl"]}
+# Text that the error must contain, so that a start which fails for another reason does not pass.
+ERRORS = {
+    "certificates/inter-broker RSA 1024": ["/file-", "RSA", "openssl"],
+    "providers/unresolved ${file:secrets/all:missing}": ["secrets/all"],
+    "providers/unresolved ${env:MISSING}": ["MISSING"],
+    "providers/unresolved ${dir:secrets:missing}": ["missing"],
+    "providers/unresolved ${dir:secrets:../secrets-other/password}": ["secrets-other"],
+    "providers/unresolved variable that is not allowed": ["PASSWORD", "allowlist.pattern"],
+    "providers/unresolved sibling": ["secrets-other", "allowed.paths"],
+    "providers/unresolved parent": ["secrets-other", "allowed.paths"],
+}
 
 
 def expectation(row, recorded):
