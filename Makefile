@@ -235,6 +235,10 @@ golden: kafka ## regenerate the golden vectors and Kafka's verdicts on its keys
 	tests/golden/regenerate.sh
 	tests/reference/regenerate.sh
 
+.PHONY: security-verdicts
+security-verdicts: kafka ## record Kafka's verdicts on certificates, stores, JAAS, JWKS and config providers: ROWS=stores/JKS
+	tests/broker/security_files/run.py --record $(CACHE)/kafka/libs '$(ROWS)'
+
 .PHONY: fuzz
 fuzz: ## fuzz every target in turn, FUZZ_SECONDS=600 in all, on one core
 	@tests/fuzz/run.sh $(FUZZ_SECONDS) $(TARGET)

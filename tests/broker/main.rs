@@ -34,6 +34,7 @@ mod reconfiguration;
 mod records;
 mod replicas;
 mod replication;
+mod security_files;
 mod sessions;
 mod storage;
 mod tls;
