@@ -142,7 +142,7 @@ impl Page for Configuration {
                     td {
                         @if it.is_dynamic && forms.token.is_some() {
                             @let value = it.value.as_deref().unwrap_or_default();
-                            a href=(forms.fields.link("", &[("key", &it.key), ("value", &value)])) { (it.key) }
+                            div { a href=(forms.fields.link("", &[("key", &it.key), ("value", &value)])) { (it.key) } }
                         } @else { (it.key) }
                         small class="note" {
                             @for (index, text) in it.meaning.split('`').enumerate() {
