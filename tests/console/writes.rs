@@ -41,3 +41,20 @@ async fn produce_rejects_unknown_fields_and_keeps_the_bytes_of_a_value() {
         console.post("import", &json!({"topic": "orders", "file": "{\"value\":1}\n{\"value\":2}"}));
     assert_eq!(imported.body, r#"{"see":"records?topic=orders","imported":2}"#);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unknown_field_neither_resets_nor_deletes_anything() {
+    let fixture = Fixture::open(1, &[WRITES]);
+    fixture.topic("orders", 2, 1).await;
+    for (route, fields) in [
+        ("configuration", json!({"topic": "orders", "key": "retention.ms", "new_value": -1})),
+        ("quotas", json!({"user": "alice", "value": 1000})),
+        ("create-topic", json!({"name": "archive", "configs": "retention.ms=-1"})),
+        ("delete-topic", json!({"name": "orders", "confirm": "orders", "partition": 1})),
+        ("delete-group", json!({"id": "shop", "confirm": "shop", "topic": "orders"})),
+    ] {
+        let response = fixture.console.post(route, &fields);
+        assert!(response.status == 400 && response.body.contains("is unknown"), "{route}: {response:?}");
+    }
+    assert_eq!(fixture.console.data("topic?name=orders")["retention"]["ms"], -1);
+}

@@ -93,6 +93,7 @@ fn setting(kind: ConfigKind, key: String, entry: ConfigEntry) -> Setting {
 }
 
 pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&["topic", "broker", "all", "key", "value", "search"])?;
     let (kind, mut resource) = resource(&user, Operation::AlterConfigs)?;
     let key: String = user.fields.required("key")?;
     let see = link("configuration", &[(kind, &resource.name), ("search", &key)]);

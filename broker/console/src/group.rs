@@ -180,6 +180,7 @@ async fn progress(
 }
 
 pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&["id", "confirm"])?;
     let id = user.fields.exact("id");
     user.require(Operation::Delete, Kind::Group, id)?;
     user.fields.require_confirmation(id)?;

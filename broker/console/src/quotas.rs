@@ -61,6 +61,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Quotas, Failure> {
 
 /// Sets a quota, or removes it if the `limit` field is empty.
 pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&[USER, CLIENT_ID, IP, "key", "limit"])?;
     user.require_cluster(Operation::AlterConfigs)?;
     let fields = &user.fields;
     let limit: Option<f64> = fields.optional("limit")?;

@@ -37,6 +37,7 @@ pub(crate) async fn new(user: ConsoleUser) -> Result<CreateTopicPage, Failure> {
 }
 
 pub(crate) async fn create(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&["name", "partitions", "replicas", "configuration"])?;
     let fields = &user.fields;
     let topic = NewTopic {
         name: fields.required("name")?,
@@ -58,6 +59,7 @@ pub(crate) async fn add_partitions(user: ConsoleUser) -> Result<Done, Failure> {
 }
 
 pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&["name", "confirm"])?;
     let name: String = user.fields.required("name")?;
     require_on_cluster_or_topic(&user, Operation::Delete, &name)?;
     user.fields.require_confirmation(&name)?;
