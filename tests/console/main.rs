@@ -4,6 +4,7 @@
 
 mod browser;
 mod cluster;
+mod field_filter;
 mod fixture;
 mod groups;
 mod permissions;

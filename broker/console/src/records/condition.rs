@@ -12,6 +12,8 @@ use crate::failure::Failure;
 
 /// An operator comes before the operators that are a prefix of it.
 const OPERATORS: [&str; 8] = ["==", "!=", "<=", ">=", "=", "<", ">", "~"];
+const OPERATOR_LETTERS: [char; 5] = ['=', '!', '<', '>', '~'];
+const CONJUNCTIONS: [&str; 4] = ["&&", "||", " and ", " or "];
 const DEPTH_MAX: usize = 24;
 
 #[derive(Debug)]
@@ -24,7 +26,7 @@ pub(super) struct Condition {
 
 impl Condition {
     pub(super) fn parse(text: &str) -> Result<Self, Failure> {
-        let (path, rest) = text.split_at(text.find(['=', '!', '<', '>', '~']).unwrap_or(text.len()));
+        let (path, rest) = text.split_at(text.find(OPERATOR_LETTERS).unwrap_or(text.len()));
         let path = path.trim().trim_start_matches("$.").trim_start_matches('.');
         let operator = OPERATORS.into_iter().find(|operator| rest.starts_with(*operator)).unwrap_or_default();
         if path.is_empty() || operator.is_empty() != rest.is_empty() {
@@ -32,7 +34,12 @@ impl Condition {
                 "{text} is not a valid field filter: use a path, one of = != < <= > >= ~, and a value, as in customer.country=DE."
             )));
         }
-        Ok(Self { path: path.to_owned(), operator, operand: unquoted(rest[operator.len()..].trim()) })
+        let operand = parse_operand(rest[operator.len()..].trim()).ok_or_else(|| {
+            Failure::bad_request(format!(
+                "{text} is not a valid field filter: use one comparison with = != < <= > >= or ~, and put the value in double quotes."
+            ))
+        })?;
+        Ok(Self { path: with_dotted_indexes(path), operator, operand })
     }
 
     pub(super) fn matches(&self, json: &str) -> bool {
@@ -82,6 +89,35 @@ impl Condition {
     }
 }
 
+/// Returns `None` if the text looks like the rest of a mistyped operator, or contains a second condition.
+fn parse_operand(text: &str) -> Option<String> {
+    if let Ok(quoted) = serde_json::from_str::<String>(text) {
+        return Some(quoted);
+    }
+    let lowercase = text.to_lowercase();
+    let has_conjunction = CONJUNCTIONS.into_iter().any(|word| lowercase.contains(word));
+    if text.starts_with(OPERATOR_LETTERS) || has_conjunction && text.contains(OPERATOR_LETTERS) {
+        return None;
+    }
+    // The keyboards of phones type curved quotes.
+    let quoted = text.strip_prefix(['\'', '‘', '“']).and_then(|rest| rest.strip_suffix(['\'', '’', '”']));
+    Some(quoted.unwrap_or(text).to_owned())
+}
+
+/// Converts `items[0].sku` to `items.0.sku`, and `items[].sku` to `items.sku`. Other brackets are part of a name.
+fn with_dotted_indexes(path: &str) -> String {
+    let mut parts = path.split('[');
+    let mut dotted = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.split_once(']') {
+            Some(("" | "*", rest)) => dotted.push_str(rest),
+            Some((index, rest)) if index.parse::<usize>().is_ok() => dotted.extend([".", index, rest]),
+            _ => dotted.extend(["[", part]),
+        }
+    }
+    dotted.trim_start_matches('.').to_owned()
+}
+
 fn unquoted(text: &str) -> String {
     serde_json::from_str(text).unwrap_or_else(|_| text.to_owned())
 }
@@ -112,6 +148,11 @@ mod tests {
             "e",
             "e.f=null",
             "e.0.f>=7",
+            "e[0].f>=7",
+            "e[*].f=null",
+            "a.b='x y'",
+            "a.b=“x y”",
+            "a.b!=\"<x> or y\"",
         ] {
             assert!(matches(text), "{text}");
         }
@@ -124,7 +165,9 @@ mod tests {
 
     #[test]
     fn malformed_conditions_fail_and_malformed_values_do_not_match() {
-        assert!(Condition::parse("=1").is_err() && Condition::parse("a!1").is_err());
+        for text in ["=1", "a!1", "a=>1", "a<>1", "a===1", "a=1 && b=2", "a='x' OR b='y'"] {
+            assert!(Condition::parse(text).is_err(), "{text}");
+        }
         let deep = "[".repeat(50_000) + &"]".repeat(50_000);
         for value in ["", "a", "{\"a\":", deep.as_str()] {
             assert!(!Condition::parse("a").unwrap().matches(value));

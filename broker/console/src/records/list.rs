@@ -104,7 +104,7 @@ impl Page for Records {
 impl Records {
     fn search_form(&self, forms: &Forms) -> Markup {
         let is_set = |name: &str| !forms.fields.text(name).is_empty();
-        let has_options = ["header", "partition", "uncommitted"].into_iter().any(is_set)
+        let has_options = ["header", "partition", "uncommitted", "skip_large"].into_iter().any(is_set)
             || forms.fields.text("from") == "oldest"
             || FORMATS[1..].contains(&forms.fields.text("value_as"));
         html! {
@@ -123,6 +123,7 @@ impl Records {
                         (forms.select("From", "from", &["newest", "oldest"]))
                         (forms.select("Read values as", "value_as", &FORMATS))
                         (forms.checkbox("With open and aborted transactions", "uncommitted"))
+                        (forms.checkbox("Export without values too large for the field filter", "skip_large"))
                     }
                 }
             }
@@ -151,6 +152,12 @@ impl Records {
                 }
                 a class="button" href=(export("jsonl")) { "Export JSON Lines" }
                 a class="button" href=(export("csv")) { "Export CSV" }
+            }
+            @if !forms.fields.text("field").is_empty() && !forms.fields.is_on("skip_large") {
+                p { small {
+                    "An export fails if the field filter finds a value larger than " (size(FIELD_BYTES_MAX as u64))
+                    ". You can omit such values under More options."
+                } }
             }
             section class="records" aria-label="Records" {
                 div class="columns" aria-hidden="true" {

@@ -10,6 +10,7 @@ use milena_client::{Partitioner, ProducerRecord};
 use milena_core::acl::Operation;
 use milena_protocol::records::{Excerpt, Field};
 use milena_protocol::{Bytes, NodeId, PartitionIndex};
+use serde::de::IgnoredAny;
 
 use super::condition::Condition;
 use super::offsets;
@@ -130,6 +131,10 @@ impl Search {
             return false;
         }
         let Some(condition) = &self.field else { return true };
+        // The decoder does not treat text with a byte-order mark or invisible characters as JSON.
+        if let Some(json) = record.value.as_ref().and_then(stored_json) {
+            return condition.matches(json);
+        }
         let [_, value] = self.decoder.record(record).await;
         if value.is_cut || value.size_bytes > FIELD_BYTES_MAX {
             self.oversized.fetch_add(1, Ordering::Relaxed);
@@ -159,6 +164,15 @@ impl Search {
             && self.header.as_ref().is_none_or(has_header)
             && self.text.as_ref().is_none_or(has_text)
     }
+}
+
+/// Returns the text of a value that is a JSON object or array, and is small enough for the field filter.
+fn stored_json(value: &Field) -> Option<&str> {
+    if value.size_bytes > FIELD_BYTES_MAX {
+        return None;
+    }
+    let text = str::from_utf8(&value.bytes).ok()?.trim_start_matches('\u{feff}').trim_start();
+    (text.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok()).then_some(text)
 }
 
 /// Returns one of [`STARTS`]. A `start` field always takes effect: unless `from` names its kind, an integer is an offset.
