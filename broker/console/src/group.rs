@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 use milena_client::admin::{GroupDescription, OffsetSpec};
 use milena_core::acl::{Kind, Operation};
-use milena_protocol::Offset;
 use serde::Serialize;
 
 use crate::chart::{Chart, Unit};
@@ -135,11 +134,10 @@ async fn progress(
     group: &GroupDescription,
 ) -> Result<(Pagination, Vec<Progress>), Failure> {
     let id = user.fields.exact("id");
-    let mut committed = match group.protocol_type.as_str() {
+    let committed = match group.protocol_type.as_str() {
         "share" => user.admin().any_group_offsets(id).await?,
         _ => user.admin().group_offsets_at(group.coordinator.id, id).await?,
     };
-    committed.retain(|_, at| at.offset != Offset::NONE);
     let (mut owners, mut next_owners) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for member in &group.members {
         member.partitions.iter().for_each(|key| owners.entry(key).or_default().push(&member.id));
