@@ -1,12 +1,14 @@
 //! Collects cluster statistics. Each broker is queried with small requests, so that its other clients are not delayed.
+//! Long loops yield regularly, because pages are rendered on the same thread.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
 use milena_client::{Admin, ClientError};
-use milena_core::metadata::MetadataImage;
+use milena_core::metadata::{MetadataImage, TopicImage};
 use milena_protocol::{ByteString, NodeId};
+use tokio::task::consume_budget;
 
 use super::{ClusterStats, Disk, GroupStats, PartitionStats, TopicLag, TopicStats};
 use crate::series::{self, Series};
@@ -30,12 +32,13 @@ pub(super) async fn cluster_stats(
     previous: &ClusterStats,
 ) -> ClusterStats {
     let started_at = Instant::now();
-    let topics = image.topics().map(|topic| {
+    let mut next = ClusterStats { started_at: Some(started_at), ..ClusterStats::default() };
+    next.topics.reserve(previous.topics.len());
+    for topic in image.topics() {
+        consume_budget().await;
         let partitions = topic.partitions().map(|_| PartitionStats::default()).collect();
-        (topic.id, TopicStats { partitions, ..TopicStats::default() })
-    });
-    let next =
-        ClusterStats { started_at: Some(started_at), topics: topics.collect(), ..ClusterStats::default() };
+        next.topics.insert(topic.id, TopicStats { partitions, ..TopicStats::default() });
+    }
     let mut collector = Collector { admin, image, previous, next, now: series::now(), lag_series: 0 };
     let brokers: Vec<_> = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
     for &broker in &brokers {
@@ -49,7 +52,7 @@ pub(super) async fn cluster_stats(
         }
     }
     if let Some(earlier) = previous.started_at {
-        collector.rates(started_at.duration_since(earlier).as_secs_f64());
+        collector.rates(started_at.duration_since(earlier).as_secs_f64()).await;
     }
     collector.keep_missed_groups();
     collector.totals();
@@ -84,7 +87,7 @@ impl Collector<'_> {
             }
             self.offsets(&offset_specs).await?;
         }
-        self.find_logs_missing_on(broker);
+        self.find_logs_missing_on(broker).await;
         Ok(())
     }
 
@@ -113,8 +116,9 @@ impl Collector<'_> {
 
     /// Finds the partitions that `broker` leads but has no log for. The metadata is not enough for this: it shows no failure if
     /// the only replica of a partition cannot create its log.
-    fn find_logs_missing_on(&mut self, broker: NodeId) {
+    async fn find_logs_missing_on(&mut self, broker: NodeId) {
         for topic in self.image.topics() {
+            consume_budget().await;
             let Some(stats) = self.next.topics.get_mut(&topic.id) else { continue };
             for ((index, partition), stats) in topic.partitions().zip(&mut stats.partitions) {
                 if partition.leader == broker && stats.sizes.iter().all(|(node, _)| *node != broker) {
@@ -189,9 +193,10 @@ impl Collector<'_> {
         }
     }
 
-    fn rates(&mut self, seconds: f64) {
+    async fn rates(&mut self, seconds: f64) {
         let mut series = 0;
-        for id in self.image.topics().map(|topic| topic.id) {
+        for &TopicImage { id, .. } in self.image.topics() {
+            consume_budget().await;
             let (Some(topic), Some(previous)) =
                 (self.next.topics.get_mut(&id), self.previous.topics.get(&id))
             else {
