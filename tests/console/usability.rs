@@ -17,11 +17,11 @@ const MORNING_MS: i64 = 1_777_885_200_000;
 fn order(number: i32) -> ProducerRecord {
     let pick = |choices: &[&'static str]| choices[number as usize % choices.len()];
     let value = format!(
-        r#"{{"id":{number},"status":"{}","cents":{},"express":{},"customer":{{"name":"{}","country":"{}"}},"item":"{}"}}"#,
+        r#"{{"id":{number},"status":"{}","cents":{},"express":{},"customer":{{"city":"{}","country":"{}"}},"item":"{}"}}"#,
         pick(&["paid", "shipped", "paid", "placed"]),
         990 + number * 7919 % 20_000,
         number % 7 == 0,
-        pick(&["Ada Okafor", "Jonas Weber", "Mei Tanaka"]),
+        pick(&["Lagos", "Leipzig", "Osaka"]),
         pick(&["NG", "DE", "JP"]),
         pick(&["desk lamp", "kettle", "backpack", "headphones", "notebook"]),
     );

@@ -56,7 +56,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Moves, Failure> {
 
 impl Page for Moves {
     fn title(&self) -> String {
-        "Moves".to_owned()
+        "Reassignments".to_owned()
     }
 
     fn body(&self, forms: &Forms) -> Markup {
