@@ -1,12 +1,14 @@
 """Starts Milena or Apache Kafka with the configuration of a row. The listener under test is CLIENT."""
 
+import atexit
 import http.client
 import json
 import os
 import shutil
+import socket
 import subprocess
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -32,6 +34,18 @@ class Row:
     probes: dict
     protocol: str = "SSL"
     environment: dict = field(default_factory=dict)
+
+
+def reserve_ports():
+    """Returns four free ports. A UDP socket on the first one keeps other runs from choosing them."""
+    for first in range(64400, 64800, 4):
+        with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as udp:
+            udp.bind(("127.0.0.1", first))
+            for port in range(first, first + 4):
+                socket.create_server(("127.0.0.1", port)).close()
+            atexit.register(udp.dup().close)
+            return range(first, first + 4)
+    raise RuntimeError("no free ports: use --ports")
 
 
 def wait_until(condition):

@@ -15,7 +15,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from brokers import Kafka, Milena, Ports
+from brokers import Kafka, Milena, Ports, reserve_ports
 from differences import ERRORS, expectation
 
 TABLES = ["certificates", "stores", "principals", "jaas", "jwks", "providers"]
@@ -62,8 +62,9 @@ def main():
     parser.add_argument("broker", type=os.path.abspath, help="the milena-broker binary, or with --record the directory of Kafka's jars")
     parser.add_argument("rows", nargs="?", default="", help="the start of TABLE/ROW, such as stores/JKS")
     parser.add_argument("--record", action="store_true", help="record the verdicts of Apache Kafka")
-    parser.add_argument("--ports", nargs=4, type=int, default=range(64210, 64214), help="four free ports on 127.0.0.1")
+    parser.add_argument("--ports", nargs=4, type=int, help="four free ports on 127.0.0.1")
     arguments = parser.parse_args()
+    arguments.ports = arguments.ports or reserve_ports()
     tables = [table for table in TABLES if table.startswith(arguments.rows.split("/")[0])]
     if not tables:
         parser.error(f"the tables are {', '.join(TABLES)}")
