@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use rustls::pki_types::CertificateDer;
 
+use super::asn1;
 use super::stores::{Contents, KeyEntry, Purpose, Source, StoreError};
 
 pub(super) const BEGIN: &str = "-BEGIN";
@@ -18,6 +19,9 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Contents, StoreE
         let label = label.split_whitespace().collect::<Vec<_>>().join(" ");
         if label.ends_with("CERTIFICATE") {
             let der = decode(label, rest)?;
+            if asn1::sequence(&der).is_none() {
+                return Err(StoreError::PemCertificate { number: trusted.len() + 1 });
+            }
             // OpenSSL appends its own settings to a TRUSTED CERTIFICATE.
             let appended = x509_parser::parse_x509_certificate(&der).map_or(0, |(rest, _)| rest.len());
             trusted.push(CertificateDer::from(der[..der.len() - appended].to_vec()));

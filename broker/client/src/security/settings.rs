@@ -34,6 +34,8 @@ pub struct TlsSettings {
     alternatives: Vec<Identity>,
     /// The config key and the file of the key store, for error messages.
     key_store: String,
+    /// Why the trust store has no certificates. This is an error only where a peer must be verified.
+    trust_error: Option<String>,
 }
 
 impl TlsSettings {
@@ -47,13 +49,18 @@ impl TlsSettings {
             text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
         };
         let checked = key("ssl.endpoint.identification.algorithm");
-        let keys = key_store(key)?;
-        let mut identities = load(keys.as_ref(), Source::identities)?.into_iter().flatten();
+        let (keys, trust) = match (load_keys(key), load_trust(key)) {
+            (Err(first), Err(second)) => return Err(SecurityError(format!("{first}; {second}"))),
+            (keys, trust) => (keys?, trust?),
+        };
+        let (key_store, identities) = keys;
+        let mut identities = identities.into_iter();
         let settings = Self {
             identity: identities.next(),
             alternatives: identities.collect(),
-            key_store: keys.map_or_else(|| "ssl.keystore".to_owned(), |source| source.name),
-            trusted: load(trust_store(key)?.as_ref(), Source::trusted)?,
+            key_store,
+            trusted: trust.certificates,
+            trust_error: trust.error,
             checks_names: checked.is_none_or(|algorithm| !algorithm.trim().is_empty()),
             protocols: list("ssl.enabled.protocols"),
             suites: list("ssl.cipher.suites"),
@@ -107,15 +114,15 @@ impl TlsSettings {
     /// Returns the verifier for the peer's certificate.
     ///
     /// # Errors
-    /// Fails if no trust store is configured and the system has no CA certificates.
+    /// Fails if the trust store has no readable certificates, or if none is configured and the system has no CA certificates.
     pub fn trust(&self) -> Result<Trust, SecurityError> {
         let trusted = match &self.trusted {
             Some(trusted) => trusted.clone(),
             None => rustls_native_certs::load_native_certs().certs,
         };
         if trusted.is_empty() {
-            let reason = "is not set, and the system has no CA certificates";
-            return Err(SecurityError(format!("ssl.truststore.location {reason}")));
+            let unset = "ssl.truststore.location is not set, and the system has no CA certificates";
+            return Err(SecurityError(self.trust_error.as_deref().unwrap_or(unset).to_owned()));
         }
         Trust::new(&trusted)
     }
@@ -216,14 +223,32 @@ const TRUST_STORE: StoreKeys = StoreKeys {
     purpose: Purpose::Trust,
 };
 
-/// Reads a store if it is configured, and names it in an error.
-fn load<T>(
-    source: Option<&Source>,
-    read: fn(&Source) -> Result<T, StoreError>,
-) -> Result<Option<T>, SecurityError> {
-    source
-        .map(|source| read(source).map_err(|error| config_error(&source.name, &error.to_string())))
-        .transpose()
+/// Returns the name of the key store for error messages, and its entries.
+fn load_keys(key: Lookup<'_>) -> Result<(String, Vec<Identity>), SecurityError> {
+    let Some(source) = key_store(key)? else { return Ok(("ssl.keystore".to_owned(), Vec::new())) };
+    let identities = source.identities().map_err(|error| config_error(&source.name, &error.to_string()))?;
+    Ok((source.name, identities))
+}
+
+#[derive(Default)]
+struct LoadedTrust {
+    certificates: Option<Vec<CertificateDer<'static>>>,
+    error: Option<String>,
+}
+
+fn load_trust(key: Lookup<'_>) -> Result<LoadedTrust, SecurityError> {
+    let Some(source) = trust_store(key)? else { return Ok(LoadedTrust::default()) };
+    let named = |error: StoreError| config_error(&source.name, &error.to_string());
+    match source.trusted() {
+        Ok(certificates) => Ok(LoadedTrust { certificates: Some(certificates), error: None }),
+        // Java reads such a store as empty, so a listener that requests no certificates works.
+        Err(error @ (StoreError::NoCertificate | StoreError::NoPassword))
+            if !stores::is_pem(&source.bytes) =>
+        {
+            Ok(LoadedTrust { certificates: Some(Vec::new()), error: Some(named(error).0) })
+        }
+        Err(error) => Err(named(error)),
+    }
 }
 
 fn key_store(key: Lookup<'_>) -> Result<Option<Source>, SecurityError> {

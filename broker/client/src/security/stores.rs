@@ -63,6 +63,8 @@ pub(super) enum StoreError {
     PemEnd { label: String },
     #[error("{label} cannot be read: it is not valid Base64")]
     PemSection { label: String },
+    #[error("certificate {number} is truncated or damaged")]
+    PemCertificate { number: usize },
     #[error(
         "{label} has OpenSSL's traditional encryption: convert it with `openssl pkcs8 -topk8 -in FILE -out new.pem`"
     )]

@@ -4,6 +4,7 @@
 use std::process::Command;
 
 use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier as _;
 use tempfile::TempDir;
 use tokio_rustls::TlsAcceptor;
 
@@ -126,6 +127,52 @@ async fn client_verifies_the_server_and_names_the_cause() {
         let client = files.settings("client.pem", &format!("{trusted}.crt")).unwrap();
         let result = handshake(&server, &client, host).await;
         assert!(result.contains(expected), "{host} with {trusted}: {result}");
+    }
+}
+
+#[tokio::test]
+async fn server_checks_the_subject_of_a_client_like_java() {
+    let files = Files::new(
+        r#"
+        issue limited ca "$CA\nnameConstraints=permitted;DNS:test"
+        issue svc_orders limited; issue alice limited
+        SUBJECT=/ issue unnamed ca subjectAltName=DNS:a.test
+        SUBJECT=/ issue critical ca subjectAltName=critical,DNS:a.test
+        "#,
+    );
+    let settings = |name: &str| files.settings(&format!("{name}.pem"), "ca.crt").unwrap();
+    for (client, subject) in [("svc_orders", "CN=svc_orders"), ("critical", "")] {
+        assert_eq!(handshake(&settings("host"), &settings(client), "host").await, subject);
+    }
+    for (client, cause) in [("alice", "do not permit"), ("unnamed", "neither a subject")] {
+        let chain = settings(client).identity.unwrap().chain;
+        let trust = settings("host").trust().unwrap();
+        let error = trust.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).unwrap_err();
+        assert!(tls_error::describe(&error).contains(cause), "{client}: {error}");
+    }
+    let as_server = handshake(&settings("svc_orders"), &settings("host"), "svc_orders").await;
+    assert!(as_server.contains("do not permit"), "{as_server}");
+}
+
+#[test]
+fn damaged_certificates_of_both_stores_are_reported_together() {
+    let files = Files::new("sed 4d ca.crt > cut; cat host.pem cut > keys; cat ca.crt host.crt cut > trust");
+    let error = files.settings("keys", "trust").unwrap_err();
+    for part in ["keys: certificate 2 is truncated", "trust: certificate 3 is truncated"] {
+        assert!(error.0.contains(part), "{error}");
+    }
+}
+
+#[test]
+fn trust_store_without_readable_certificates_fails_only_when_it_is_used() {
+    let files = Files::new(
+        "export_store ca; openssl pkcs12 -export -nocerts -inkey ca.key -passout pass:secret -out key.p12",
+    );
+    for (file, cause) in [("ca.p12", "ssl.truststore.password"), ("key.p12", "holds no certificate")] {
+        let path = files.0.path().join(file).display().to_string();
+        let settings = TlsSettings::read(&|key| (key == "ssl.truststore.location").then(|| path.clone()));
+        let error = settings.unwrap().trust().unwrap_err();
+        assert!(error.0.contains(file) && error.0.contains(cause), "{error}");
     }
 }
 

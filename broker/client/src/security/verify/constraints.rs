@@ -54,6 +54,16 @@ pub(super) fn check(
     Ok(())
 }
 
+/// Returns whether Java treats the common name as a host. It does not for a user name such as `svc_orders`.
+pub(super) fn has_host_as_common_name(certificate: &X509Certificate<'_>) -> bool {
+    let is_label = |label: &str| {
+        label.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    common_name(certificate)
+        .is_some_and(|name| name.parse::<IpAddr>().is_ok() || name.split('.').all(is_label))
+}
+
 /// Counts the fields of all subtrees of an encoded extension.
 fn count_fields(extension: &[u8]) -> Option<usize> {
     let mut count = 0;

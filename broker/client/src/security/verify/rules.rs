@@ -41,6 +41,7 @@ pub(super) fn check_path(
     if anchor.version() == X509Version::V3 || !anchor.extensions().is_empty() {
         check_ca(anchor)?;
     }
+    let checks_common_name = role == Role::Server || constraints::has_host_as_common_name(path[0]);
     for (index, certificate) in path.iter().enumerate().rev() {
         check_certificate(certificate, now)?;
         let issued = &path[..index];
@@ -49,7 +50,7 @@ pub(super) fn check_path(
         } else {
             check_ca(certificate)?;
             check_length(certificate, issued)?;
-            constraints::check(certificate, issued, true)?;
+            constraints::check(certificate, issued, checks_common_name)?;
         }
         if requires_policy(certificate, index) && !has_common_policy(path) {
             return Err(violation(
@@ -144,6 +145,11 @@ fn check_length(ca: &X509Certificate<'_>, issued: &[&X509Certificate<'_>]) -> Re
 
 /// Checks that the leaf may be used for `role`. Every supported cipher suite uses its key for a signature.
 fn check_usage(leaf: &X509Certificate<'_>, role: Role) -> Result<(), CertificateError> {
+    let has_identity = leaf.subject().iter().next().is_some()
+        || leaf.subject_alternative_name().ok().flatten().is_some_and(|names| names.critical);
+    if role == Role::Client && !has_identity {
+        return Err(rejection("it has neither a subject nor a critical subjectAltName".to_owned()));
+    }
     for extension in extensions(leaf) {
         let (is_allowed, needed) = match (extension, role) {
             (ParsedExtension::KeyUsage(usage), _) => (usage.digital_signature(), "keyUsage=digitalSignature"),
