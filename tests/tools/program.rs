@@ -3,8 +3,12 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::net::TcpListener;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
 use milena_tests::ca::{Format, TestCa};
@@ -199,6 +203,23 @@ fn failing_connection_prints_its_cause_while_it_retries() {
             assert_eq!(tool.lines().iter().filter(|other| **other == line).count(), 1);
         }
     }
+}
+
+#[test]
+fn blocked_warning_does_not_stop_a_tool() {
+    let (mut full, _unread) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write_all(&[0; 4096]).is_ok() {}
+    full.set_nonblocking(false).unwrap();
+    let (shell, listener) = (Shell::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut command = shell.command(&format!("topic list -b {}", listener.local_addr().unwrap()));
+    let mut tool = command.stderr(OwnedFd::from(full)).spawn().unwrap();
+    let (sender, attempts) = mpsc::channel();
+    thread::spawn(move || sender.send(listener.incoming().take(3).count()));
+    let attempts = attempts.recv_timeout(TIMEOUT);
+    tool.kill().unwrap();
+    tool.wait().unwrap();
+    assert_eq!(attempts, Ok(3));
 }
 
 #[test]
