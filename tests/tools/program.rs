@@ -230,8 +230,13 @@ fn tools_in_a_broker_pod_reach_listeners_with_and_without_tls() {
         for tool in ["kafka-topics --list", "topic list"] {
             let mut command = shell.command(&format!("{tool} --bootstrap-server {address}"));
             command.env("MILENA_BROKERS", free_address()).env("MILENA_CLIENT_CONFIG", "ssl.properties");
-            let output = command.output().unwrap();
+            let output = command.env("KUBERNETES_SERVICE_HOST", "unused").output().unwrap();
             assert!(output.status.success(), "{tool} {address}: {output:?}");
+            if address != secured.ssl {
+                // Outside a pod, a tool never drops TLS.
+                command.env_remove("KUBERNETES_SERVICE_HOST");
+                Process::start(command).unwrap().line_with("may not use TLS", TIMEOUT);
+            }
         }
     }
 }

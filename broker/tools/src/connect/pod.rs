@@ -1,7 +1,8 @@
 //! Detects a plaintext listener of the broker in whose pod a tool runs.
 //!
 //! In a broker pod, `MILENA_BROKERS` names the local listener for nodes, and `MILENA_CLIENT_CONFIG` has its TLS settings. The
-//! broker's other listeners may or may not use TLS. Only local addresses are tested, so a remote host cannot disable TLS.
+//! broker's other listeners may or may not use TLS. Only local addresses in a pod are tested, so a remote host cannot disable TLS.
+//! On a workstation, a local port is often a tunnel to another host.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -19,7 +20,8 @@ pub(super) fn is_other_plaintext_listener(bootstrap: &str) -> bool {
     let own = std::env::var("MILENA_BROKERS").ok().and_then(|own| addresses(&own).ok());
     let other = addresses(bootstrap).ok();
     let (Some([own]), Some([other])) = (own.as_deref(), other.as_deref()) else { return false };
-    is_local(own)
+    std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
+        && is_local(own)
         && is_local(other)
         && own.rsplit(':').next() != other.rsplit(':').next()
         && responds(other).unwrap_or(false)
