@@ -9,6 +9,7 @@ use crate::failure::Failure;
 
 /// The bootstrap server to use if `--zookeeper` is passed without a bootstrap option.
 pub(super) const LOCAL: &str = "localhost:9092";
+const HOST_NAME_PATH: &str = "/proc/sys/kernel/hostname";
 /// The options with which a tool deletes something. `kafka-delete-records` requires `offset-json-file`.
 const DELETING_OPTIONS: [&str; 6] =
     ["delete", "delete-config", "delete-offsets", "expire", "offset-json-file", "remove"];
@@ -24,8 +25,7 @@ pub(super) fn replace(options: &mut Options) -> Result<(), Failure> {
     }
     let deletes = DELETING_OPTIONS.iter().any(|name| options.has(name))
         || options.rest.first().is_some_and(|command| DELETING_COMMANDS.contains(&command.as_str()));
-    if deletes && let Some(remote) = options.values("zookeeper").find(|hosts| !is_local(without_path(hosts)))
-    {
+    if deletes && let Some(remote) = options.values("zookeeper").find(|hosts| !is_this_machine(hosts)) {
         return Err(Failure::Usage(format!(
             "Nothing was deleted: --zookeeper {remote} names another host, but this command would run on {LOCAL}. \
              Select the cluster with --bootstrap-server HOST:PORT"
@@ -36,9 +36,13 @@ pub(super) fn replace(options: &mut Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes the path from `HOST:PORT,HOST:PORT/PATH`.
-fn without_path(hosts: &str) -> &str {
-    hosts.split_once('/').map_or(hosts, |(hosts, _)| hosts)
+/// Returns whether each host of `HOST:PORT,HOST:PORT/PATH` is a loopback address or the name of this machine.
+fn is_this_machine(hosts: &str) -> bool {
+    let own_name = std::fs::read_to_string(HOST_NAME_PATH).ok();
+    hosts.split_once('/').map_or(hosts, |(hosts, _)| hosts).split(',').all(|entry| {
+        let host = entry.rsplit_once(':').map_or(entry, |(host, _)| host).trim();
+        is_local(entry) || own_name.as_deref().is_some_and(|name| name.trim().eq_ignore_ascii_case(host))
+    })
 }
 
 #[cfg(test)]
@@ -50,6 +54,12 @@ mod tests {
         let specs = [CLUSTER.as_slice(), &DELETING_OPTIONS.map(|name| (name, Takes::Nothing, ""))].concat();
         let options = Options::parse(line.split(' ').map(ToOwned::to_owned).collect(), "", &specs).ok()?;
         options.value("bootstrap-server").map(ToOwned::to_owned)
+    }
+
+    #[test]
+    fn name_of_this_machine_is_local() {
+        let name = std::fs::read_to_string(HOST_NAME_PATH).unwrap();
+        assert_eq!(server(&format!("--delete --zookeeper {}:2181", name.trim())).as_deref(), Some(LOCAL));
     }
 
     #[test]
