@@ -256,6 +256,12 @@ fn user_logs_in_with_a_profile_and_has_the_permissions_of_its_acls() {
         "",
     );
     shell.check(&format!("profile set file {} --client-config ssl.properties", secured.ssl), 0, "");
+    shell.write(
+        "provided.properties",
+        "config.providers=f\nconfig.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+         security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=${f:ssl.properties:ssl.truststore.location}",
+    );
+    shell.check(&format!("profile set provided {} --client-config provided.properties", secured.ssl), 0, "");
     shell.check("profile set wrong a:1 --ca missing.pem", 1, "missing.pem");
     let profiles = fs::metadata(shell.0.path().join("milena/profiles.toml")).unwrap();
     assert_eq!(profiles.permissions().mode() & 0o077, 0);

@@ -55,7 +55,7 @@ pub(crate) fn properties(options: &Options) -> Result<Properties, Failure> {
 
 /// Replaces the references to config providers. Only those in security keys must resolve, because the file may also have keys
 /// for other programs.
-fn resolve(properties: &Properties) -> Result<Properties, Failure> {
+pub(crate) fn resolve(properties: &Properties) -> Result<Properties, Failure> {
     let (providers, mut resolved) = (ConfigProviders::new(properties.iter()), properties.clone());
     for (name, value) in &mut resolved {
         match providers.resolve(name, value) {

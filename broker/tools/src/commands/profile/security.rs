@@ -43,7 +43,7 @@ impl Settings {
     ) -> Result<Option<Self>, Failure> {
         let mut settings =
             Self { client_config: client_config.map(absolute).transpose()?, properties: Properties::new() };
-        let file = settings.read()?;
+        let file = connect::resolve(&settings.read()?)?;
         let has =
             |part: &str| file.get("security.protocol").is_some_and(|name| name.to_uppercase().contains(part));
         let mut set = |key: &str, value: &str| settings.properties.insert(key.to_owned(), value.to_owned());
@@ -66,7 +66,7 @@ impl Settings {
             set("sasl.mechanism", &name);
             set("sasl.jaas.config", &format!("{module} required username={user} password={password};"));
         }
-        let properties = settings.read()?;
+        let properties = connect::resolve(&settings.read()?)?;
         Security::read(&|key| properties.get(key).cloned())
             .map_err(|error| Failure::Failed(error.to_string()))?;
         Ok(Some(settings))
