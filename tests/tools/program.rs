@@ -278,13 +278,14 @@ fn user_logs_in_with_a_profile_and_has_the_permissions_of_its_acls() {
         ["alice", "bob"].map(|user| shell.check(&format!("acl list {user}"), 0, "").lines().count()),
         [3, 1]
     );
+    shell.check("acl create alice --deny --operation read --topic * --prefix", 1, "not a wildcard");
     shell.check("acl delete alice --operation read --yes", 2, "--topic");
     shell.check("acl delete alice --operation read --topic t --yes", 1, "no ACL matches");
     shell.check("acl delete alice --operation read,write --topic t --prefix", 1, "add --yes");
     shell.check("acl delete alice --operation read,write --topic t --prefix --yes", 0, "Deleted ACL");
     assert!(!sees_topic());
 
-    shell.check(&format!("topic list -p alice -b {}", secured.broker.bootstrap()), 0, "");
+    shell.check(&format!("topic list -p alice -b {}", secured.broker.bootstrap()), 0, "alice is not used");
     shell.check("user password alice << other", 0, "Changed the password");
     shell.check("topic list -p alice", 1, "credentials");
     shell.check("user delete alice --yes", 0, "Deleted user alice.");

@@ -128,6 +128,11 @@ pub(super) async fn run(
         }
         Command::Create(selection) => {
             let acls = Vec::from_iter(selection.acls());
+            if selection.prefix && acls.iter().any(|acl| acl.name.ends_with('*')) {
+                return Err(Failure::Usage(
+                    "* is not a wildcard with --prefix: remove one of them".to_owned(),
+                ));
+            }
             let results = cluster.retry(async || cluster.admin.create_access_rules(&acls).await).await?;
             report("Created ACL", &acls, results)
         }

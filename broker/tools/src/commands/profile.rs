@@ -114,6 +114,11 @@ impl Target {
     /// used only with the brokers of that profile.
     pub(super) fn select(brokers: Option<&str>, profile: Option<&str>) -> Result<Self, Failure> {
         let direct = Self { brokers: brokers.unwrap_or(LOCAL).to_owned(), settings: None };
+        if let (Some(brokers), Some(profile)) = (brokers, profile) {
+            eprintln!(
+                "warning: profile {profile} is not used, because --brokers or MILENA_BROKERS selects {brokers}"
+            );
+        }
         if brokers.is_some() || profile.is_none() && path().is_err() {
             return Ok(direct);
         }
