@@ -136,9 +136,12 @@ fn help_and_completion_show_every_tool() {
             assert!(text.contains(part), "{line} lacks {part}");
         }
     }
-    for (command, part) in
-        [("kafka-topics", "--create"), ("kafka-cluster", "unregister"), ("broker", "--override")]
-    {
+    for (command, part) in [
+        ("kafka-topics", "--create"),
+        ("kafka-cluster", "unregister"),
+        ("broker", "--override"),
+        ("kafka-server-start", "--override"),
+    ] {
         let text = shell.check(&format!("help {command}"), 0, "");
         assert!(text.contains(part) && !text.contains("--profile"), "{text}");
     }

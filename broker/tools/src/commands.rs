@@ -52,6 +52,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Start a broker
+    #[command(visible_alias = "kafka-server-start")]
     Broker,
     /// Manage topics and their partitions
     #[command(subcommand)]
