@@ -216,27 +216,39 @@ fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMap<String, O
         if line.trim().is_empty() {
             continue;
         }
-        let cells: Vec<&str> = line.split(',').map(|cell| cell.trim().trim_matches('"')).collect();
-        let (group, cells) = match (&*cells, groups.first()) {
-            ([_, _, _], Some(group)) if groups.len() == 1 => (group.as_str(), &*cells),
-            ([group, rest @ ..], _) => (*group, rest),
-            ([], _) => continue,
-        };
-        let parsed = || {
-            let [topic, index, offset] = *cells else { return None };
-            Some(((topic.to_owned(), PartitionIndex(index.parse().ok()?)), offset.parse().ok()?))
-        };
         let invalid =
             || Failure::Usage(format!("{path}: line {number} is not topic,partition,offset: {line}"));
-        let (partition, offset) = parsed().ok_or_else(invalid)?;
-        plan.entry(group.to_owned()).or_default().insert(partition, offset);
+        let only_group = groups.first().filter(|_| groups.len() == 1).map(String::as_str);
+        let (group, partition, offset) = parse_line(line, only_group).ok_or_else(invalid)?;
+        plan.entry(group).or_default().insert(partition, offset);
     }
     Ok(plan)
 }
 
+/// Parses a line from its end, because only the group can contain a comma.
+fn parse_line(line: &str, default_group: Option<&str>) -> Option<(String, TopicPartition, i64)> {
+    let mut cells = line.rsplitn(4, ',').map(unquote);
+    let (offset, index, topic) = (cells.next()??, cells.next()??, cells.next()??);
+    let group = cells.next().unwrap_or_else(|| default_group.map(ToOwned::to_owned))?;
+    Some((group, (topic, PartitionIndex(index.parse().ok()?)), offset.parse().ok()?))
+}
+
+/// Returns the value of a CSV cell, or `None` if it has a comma but no quotes.
+fn unquote(cell: &str) -> Option<String> {
+    let cell = cell.trim();
+    match cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(quoted) => Some(quoted.replace("\"\"", "\"")),
+        None => (!cell.contains(',')).then(|| cell.to_owned()),
+    }
+}
+
+fn quote(cell: &str) -> String {
+    if cell.contains([',', '"']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell.to_owned() }
+}
+
 fn export(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(), Failure> {
     for (group, offsets) in resets {
-        let group = if resets.len() == 1 { String::new() } else { format!("{group},") };
+        let group = if resets.len() == 1 { String::new() } else { format!("{},", quote(group)) };
         for ((topic, index), offset) in offsets {
             writeln!(out, "{group}{topic},{index},{offset}")?;
         }
@@ -257,4 +269,21 @@ pub(super) fn print(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(
         }
     }
     Ok(writeln!(out)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comma_in_quotes_does_not_separate_cells() {
+        let row = |group: &str| Some((group.to_owned(), ("t".to_owned(), PartitionIndex(0)), 5_i64));
+        assert_eq!(parse_line(r#""t", 0,"5" "#, Some("g")), row("g"));
+        for group in ["a", r#"a,"b""#] {
+            assert_eq!(parse_line(&format!("{},t,0,5", quote(group)), None), row(group));
+        }
+        for line in [r#"t,0,"1,500""#, "g,t,0,1,500", "t,0"] {
+            assert_eq!(parse_line(line, Some("g")), None, "{line}");
+        }
+    }
 }
