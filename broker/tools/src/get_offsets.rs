@@ -47,7 +47,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         let message = "Could not match any topic-partitions with the specified filters";
         return Err(Failure::Failed(message.to_owned()));
     }
-    let found = cluster.admin.list_offsets(&requested, false).await?;
+    let found = cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await?;
     let mut lines: Vec<(String, String)> = Vec::new();
     for ((topic, index), found) in found {
         match found {
