@@ -129,16 +129,14 @@ impl Config {
         let topic_names = source_config.topic_names.parse();
         let failed = [voters.as_ref().err(), log_dirs.as_ref().err(), topic_names.as_ref().err()];
         errors.extend(failed.into_iter().flatten().map(|error| format!("{error:#}")));
-        ConfigError::check_all(&errors)?;
-        let (voters, log_dirs, topic_names) = (voters?, log_dirs?, topic_names?);
-        let roles = roles::parse(&properties)?;
-        let node_id = node_id(&properties)?;
-        // `node.id` and `broker.id` are synonyms, so set both.
-        for key in [&quorum::NODE_ID, &quorum::BROKER_ID] {
-            properties.set(key.name, &node_id.to_string())?;
+        if source_config.has_rejected_node_key || voters.is_err() {
+            ConfigError::check_all(&errors)?;
         }
-        let parsed = listeners::parse(&properties, voters.address_of(node_id), source_config.is_sample)?;
-        roles::check(roles, &properties, node_id, &voters, &parsed)?;
+        let voters = voters?;
+        let node = parse_node(&mut properties, &voters, source_config.is_sample);
+        errors.extend(node.as_ref().err().map(|error| format!("{error:#}")));
+        ConfigError::check_all(&errors)?;
+        let ((roles, node_id, parsed), log_dirs, topic_names) = (node?, log_dirs?, topic_names?);
         let metadata_dir = directories::parse_metadata_dir(&properties, &log_dirs);
         Ok(Self {
             node_id,
@@ -251,6 +249,23 @@ fn node_id(properties: &Properties) -> anyhow::Result<NodeId> {
     let id = node.or(broker.filter(|id| *id >= 0));
     let id = id.context("Missing required configuration \"node.id\" which has no default value.")?;
     Ok(NodeId(i32::try_from(id)?))
+}
+
+/// Parses the roles, the id and the listeners of this node, which depend on each other.
+fn parse_node(
+    properties: &mut Properties,
+    voters: &Voters,
+    is_sample: bool,
+) -> anyhow::Result<(Roles, NodeId, Vec<Listener>)> {
+    let roles = roles::parse(properties)?;
+    let node_id = node_id(properties)?;
+    // `node.id` and `broker.id` are synonyms, so set both.
+    for key in [&quorum::NODE_ID, &quorum::BROKER_ID] {
+        properties.set(key.name, &node_id.to_string())?;
+    }
+    let parsed = listeners::parse(properties, voters.address_of(node_id), is_sample)?;
+    roles::check(roles, properties, node_id, voters, &parsed)?;
+    Ok((roles, node_id, parsed))
 }
 
 #[cfg(test)]

@@ -80,6 +80,15 @@ const ADDRESS_KEYS: [&str; 3] = ["listeners", "advertised.listeners", ADDRESSES]
 /// Keys that name the controllers of a cluster.
 const QUORUM_KEYS: [&str; 3] =
     ["controller.quorum.voters", "controller.quorum.bootstrap.servers", INITIAL_CONTROLLERS];
+/// Keys that give a node its place in a cluster.
+const IDENTITY_KEYS: [&str; 3] = ["process.roles", "node.id", "broker.id"];
+/// Keys that assign protocols and purposes to the listeners.
+const LISTENER_KEYS: [&str; 4] = [
+    "listener.security.protocol.map",
+    "controller.listener.names",
+    "inter.broker.listener.name",
+    "security.inter.broker.protocol",
+];
 
 /// The unparsed naming policy for new topics.
 #[derive(Debug, Default)]
@@ -133,6 +142,8 @@ pub(super) struct MergedSettings {
     pub(super) provided: Vec<String>,
     /// A message for each rejected setting. The node must not start if there are any.
     pub(super) errors: Vec<String>,
+    /// True if a key that the roles or listeners depend on was rejected. Further errors about them would be misleading.
+    pub(super) has_rejected_node_key: bool,
 }
 
 impl MergedSettings {
@@ -147,6 +158,9 @@ impl MergedSettings {
                 rejected.push(&*entry.name);
             }
         }
+        let mut node_keys =
+            IDENTITY_KEYS.iter().chain(&LISTENER_KEYS).chain(&ADDRESS_KEYS).chain(&QUORUM_KEYS);
+        self.has_rejected_node_key = node_keys.any(|key| rejected.contains(key));
         if let Err(error) = self.resolve_access() {
             self.errors.push(format!("{error:#}"));
         }
@@ -260,11 +274,14 @@ pub(super) fn read(
     let has_node_id = ["broker.id", "node.id"].iter().any(|key| environment.keys.contains_key(*key));
     environment.warn();
     let mut merged = MergedSettings {
-        jaas_sections: jaas::load(&environment.jvm_options)?,
         is_sample: is_standalone && !has_node_id,
         errors: std::mem::take(&mut environment.errors),
         ..MergedSettings::default()
     };
+    match jaas::load(&environment.jvm_options) {
+        Ok(sections) => merged.jaas_sections = sections,
+        Err(error) => merged.errors.push(error.to_string()),
+    }
     let default = |(name, value): (&str, String)| Entry {
         name: name.to_owned(),
         value,
@@ -291,7 +308,7 @@ pub(super) fn read(
     }
     let sets_any = |keys: &[&str]| entries[default_count..].iter().any(|entry| keys.contains(&&*entry.name));
     let is_alone = merged.is_sample && !sets_any(&QUORUM_KEYS);
-    merged.has_default_console = is_alone && !sets_any(&["process.roles", "node.id", "broker.id"]);
+    merged.has_default_console = is_alone && !sets_any(&IDENTITY_KEYS);
     merged.is_local = is_alone && !sets_any(&ADDRESS_KEYS) && !environment.binds_all_interfaces;
     if merged.is_local {
         entries.push(default(("listeners", LOCAL_LISTENERS.to_owned())));

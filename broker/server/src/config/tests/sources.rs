@@ -70,3 +70,13 @@ fn one_start_reports_all_rejected_keys() {
     let error = load(&listeners, &[]).unwrap().load_security().unwrap_err().to_string();
     assert!(error.contains("listener A: ") && error.contains("listener B: "), "{error}");
 }
+
+#[test]
+fn the_report_includes_listeners_and_the_jaas_file_but_no_consequences() {
+    let options = [("KAFKA_OPTS", "-Djava.security.auth.login.config=/missing/jaas")];
+    let error = load_error(&["num.partitions=0", "listeners=nowhere"], &options);
+    for part in ["3 configuration errors", "/missing/jaas", "num.partitions", "nowhere"] {
+        assert!(error.contains(part), "{part}: {error}");
+    }
+    assert!(load_error(&["node.id=x"], &[]).starts_with("--override node.id"));
+}
