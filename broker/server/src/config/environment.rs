@@ -21,6 +21,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use milena_core::config::{broker, file, unsupported};
 
 use super::source::{
@@ -165,6 +166,14 @@ impl Environment {
 
     pub(super) fn value(&self, key: &str) -> Option<&str> {
         self.keys.get(key).map(|setting_value| setting_value.value.as_str())
+    }
+
+    /// Returns the value of `key` with its references to config providers replaced.
+    pub(super) fn resolved(&self, key: &str) -> anyhow::Result<Option<String>> {
+        let Some(EnvValue { variable, value }) = self.keys.get(key) else { return Ok(None) };
+        let entries = self.keys.iter().map(|(name, setting_value)| (name, &setting_value.value));
+        let resolved = providers::ConfigProviders::new(entries).resolve(key, value);
+        resolved.map(Some).with_context(|| format!("environment variable {variable}"))
     }
 
     /// Sets a key whose value is derived from other variables.

@@ -23,9 +23,9 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
     advertise_host(environment);
     let has = |environment: &Environment, key: &str| environment.keys.contains_key(key);
     if !has(environment, "listeners")
-        && let Some(advertised) = environment.value("advertised.listeners")
+        && let Some(advertised) = environment.resolved("advertised.listeners")?
     {
-        let bound = bound(advertised)?;
+        let bound = bound(&advertised)?;
         environment.set("listeners", &bound);
     }
     let others = ["process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
@@ -57,11 +57,12 @@ fn advertise_host(environment: &mut Environment) {
 /// Returns a `listeners` value that binds each advertised listener to all interfaces.
 fn bound(advertised: &str) -> anyhow::Result<String> {
     let mut bound = Vec::new();
-    for entry in advertised.split(',').map(str::trim) {
+    for (number, entry) in (1..).zip(advertised.split(',').map(str::trim)) {
         let named =
             entry.split_once("://").and_then(|(name, address)| Some((name, address.rsplit_once(':')?.1)));
         let Some((name, port)) = named else {
-            bail!("advertised.listeners: {entry} is not NAME://host:port");
+            // The text may come from a config provider, so do not quote it.
+            bail!("advertised.listeners: entry {number} is not NAME://host:port");
         };
         bound.push(format!("{name}://:{port}"));
     }
@@ -71,7 +72,8 @@ fn bound(advertised: &str) -> anyhow::Result<String> {
 /// Sets `node.id` from `broker.id`. Ignores `broker.id=-1`, which asks Kafka to generate an id.
 fn derive_node_id(environment: &mut Environment) -> anyhow::Result<()> {
     let id = environment.value("node.id").or(environment.value("broker.id")).unwrap_or("1").trim();
-    let number: Option<i32> = id.parse().ok();
+    let resolved = environment.resolved("node.id")?.or(environment.resolved("broker.id")?);
+    let number: Option<i32> = resolved.as_deref().unwrap_or(id).trim().parse().ok();
     ensure!(
         number.is_some_and(|id| id <= 1),
         "broker {id} cannot find the other brokers because ZooKeeper is not supported. On every broker, set \

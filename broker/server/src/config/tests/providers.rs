@@ -83,3 +83,20 @@ fn errors_name_the_cause_and_hide_provided_values() {
         assert!(error.contains(expected) && !error.contains("same"), "{line}: {error}");
     }
 }
+
+#[test]
+fn derived_settings_use_provided_values() {
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("node");
+    fs::write(&file, "id=0\nport=9095\n").unwrap();
+    let reference = |key: &str| format!("${{file:{}:{key}}}", file.display());
+    let (id, advertised) = (reference("id"), format!("PLAINTEXT://kafka:{}", reference("port")));
+    let variables = [
+        ("KAFKA_CONFIG_PROVIDERS", "file"),
+        ("KAFKA_CONFIG_PROVIDERS_FILE_CLASS", "org.apache.kafka.common.config.provider.FileConfigProvider"),
+        ("KAFKA_NODE_ID", id.as_str()),
+        ("KAFKA_ADVERTISED_LISTENERS", advertised.as_str()),
+    ];
+    let config = load(&[], &variables).unwrap();
+    assert_eq!((config.node_id.0, config.listeners[0].port), (0, 9095));
+}
