@@ -75,9 +75,42 @@ fn a_store_that_the_listener_cannot_use_is_not_stored() {
             frame::exchange(&mut frame::connect(&broker.bootstrap()).unwrap(), 2, &request).unwrap();
         assert_eq!(response.responses[0].error_code, ErrorCode::InvalidRequest.code());
     }
+    let class = format!("{node} --alter --add-config listener.name.safe.ssl.engine.factory.class=a.B");
+    assert_contains(&configs(&class).unwrap_err(), "ssl.engine.factory.class=a.B");
     assert!(!configs(&format!("{node} --describe")).unwrap().contains(key));
     configs(&format!("{node} --alter --add-config {key}={}", store("next", "broker", "localhost"))).unwrap();
     broker.process().line_with("reloaded keys and certificates", TIMEOUT);
+}
+
+#[test]
+fn the_ca_between_brokers_changes_only_in_steps() {
+    let dir = TempDir::new().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let certificates = ["old", "new"].map(|name| {
+        let ca = TestCa::new(name).unwrap();
+        ca.issue("broker", &["127.0.0.1"]).unwrap().key_store(dir.path(), name, Format::Pem).unwrap();
+        fs::write(path(&format!("{name}.crt")), &ca.certificate).unwrap();
+        ca.certificate
+    });
+    fs::write(path("both.crt"), certificates.concat()).unwrap();
+    let (mut broker, _) = start(
+        "SSL",
+        &[
+            ("inter.broker.listener.name", "SAFE"),
+            ("ssl.keystore.location", &path("old")),
+            ("ssl.truststore.location", &path("old.crt")),
+        ],
+    );
+    let alter = format!("--bootstrap-server {} --broker 1 --alter --add-config", broker.bootstrap());
+    let change = |keys: &str, trust: &str| {
+        let (prefix, keys, trust) = ("listener.name.safe.ssl", path(keys), path(trust));
+        configs(&format!("{alter} {prefix}.keystore.location={keys},{prefix}.truststore.location={trust}"))
+    };
+    assert_contains(&change("new", "both.crt").unwrap_err(), "would not trust each other");
+    change("old", "both.crt").unwrap();
+    broker.process().line_with("reloaded keys and certificates", TIMEOUT);
+    assert_contains(&change("new", "new.crt").unwrap_err(), "would not trust each other");
+    change("new", "both.crt").unwrap();
 }
 
 #[test]

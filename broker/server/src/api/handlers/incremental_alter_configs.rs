@@ -16,7 +16,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::config::broker;
+use milena_core::config::{Properties, broker, unsupported};
 use milena_core::controller::{IncrementalAlterConfigs, Rejection, altered_values};
 use milena_core::metadata::ResourceType;
 use milena_protocol::ErrorCode;
@@ -82,7 +82,7 @@ pub(crate) async fn handle(
 }
 
 /// Runs the broker's checks before it forwards a request. Rejects configs of another broker, references to config
-/// providers, and thread pool sizes that change too much.
+/// providers, unsupported listener settings, and thread pool sizes that change too much.
 pub(super) fn precheck<'a>(
     broker: &Broker,
     context: &RequestContext,
@@ -97,6 +97,14 @@ pub(super) fn precheck<'a>(
     let properties = broker.live.current();
     let check = |(name, value): (&str, &str)| {
         if let Err(error) = properties.check_no_reference(name, value) {
+            return Some(error);
+        }
+        // The controller reports unknown keys, invalid values and security keys without a listener.
+        let mut alone = Properties::default();
+        if broker::listener_key(name).is_some()
+            && alone.set(name, value).is_ok()
+            && let Err(error) = unsupported::check(&alone)
+        {
             return Some(error);
         }
         let key = broker::key(name).filter(|key| broker::is_pool(key))?;
