@@ -25,7 +25,8 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
     if !has(environment, "listeners")
         && let Some(advertised) = environment.resolved("advertised.listeners")?
     {
-        let bound = bound(&advertised)?;
+        let is_provided = environment.value("advertised.listeners") != Some(advertised.as_str());
+        let bound = bound(&advertised, is_provided)?;
         environment.set("listeners", &bound);
     }
     let others = ["process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
@@ -55,14 +56,14 @@ fn advertise_host(environment: &mut Environment) {
 }
 
 /// Returns a `listeners` value that binds each advertised listener to all interfaces.
-fn bound(advertised: &str) -> anyhow::Result<String> {
+fn bound(advertised: &str, is_provided: bool) -> anyhow::Result<String> {
     let mut bound = Vec::new();
-    for (number, entry) in (1..).zip(advertised.split(',').map(str::trim)) {
+    for entry in advertised.split(',').map(str::trim) {
         let named =
             entry.split_once("://").and_then(|(name, address)| Some((name, address.rsplit_once(':')?.1)));
         let Some((name, port)) = named else {
-            // The text may come from a config provider, so do not quote it.
-            bail!("advertised.listeners: entry {number} is not NAME://host:port");
+            let entry = if is_provided { "[hidden]" } else { entry };
+            bail!("advertised.listeners: {entry} is not NAME://host:port");
         };
         bound.push(format!("{name}://:{port}"));
     }

@@ -158,17 +158,23 @@ impl MergedSettings {
                 rejected.push(&*entry.name);
             }
         }
-        let mut node_keys =
-            IDENTITY_KEYS.iter().chain(&LISTENER_KEYS).chain(&ADDRESS_KEYS).chain(&QUORUM_KEYS);
-        self.has_rejected_node_key = node_keys.any(|key| rejected.contains(key));
         if let Err(error) = self.resolve_access() {
             self.errors.push(format!("{error:#}"));
         }
         self.errors.extend(unsupported::errors(&self.properties));
         // A rejected key has its default value here, so a conflict with it would be misleading.
-        let conflicts = constraints::conflicts(&self.properties)
-            .filter(|conflict| !conflict.keys.iter().any(|key| rejected.contains(&key.name)));
-        self.errors.extend(conflicts.map(|conflict| conflict.error.0));
+        let conflicts: Vec<_> = constraints::conflicts(&self.properties)
+            .filter(|conflict| !conflict.keys.iter().any(|key| rejected.contains(&key.name)))
+            .collect();
+        for conflict in conflicts {
+            for key in conflict.keys {
+                rejected.push(key.name);
+            }
+            self.errors.push(conflict.error.0);
+        }
+        let mut node_keys =
+            IDENTITY_KEYS.iter().chain(&LISTENER_KEYS).chain(&ADDRESS_KEYS).chain(&QUORUM_KEYS);
+        self.has_rejected_node_key = node_keys.any(|key| rejected.contains(key));
     }
 
     fn resolve_and_set(
