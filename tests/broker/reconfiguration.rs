@@ -181,6 +181,8 @@ fn provided_passwords_authenticate_and_stay_hidden() {
     run("admin", "--broker-logger 1 --alter --add-config root=TRACE").unwrap();
     let set = |entry: &str| run("admin", &format!("--broker 1 --alter --add-config {entry}"));
     assert_contains(&set(&format!("sasl.kerberos.service.name={reference}")).unwrap_err(), "config provider");
+    set("config.providers=other").unwrap();
+    assert_contains(&set(&format!("sasl.kerberos.service.name={reference}")).unwrap_err(), "config provider");
     assert_contains(&set("listener.name.safe.sasl.enabled.mechanisms=GSSAPI").unwrap_err(), "not supported");
     set("sasl.kerberos.min.time.before.relogin=5").unwrap();
     let described = run("admin", "--broker 1 --describe --all").unwrap();

@@ -96,7 +96,9 @@ pub(super) fn precheck<'a>(
     }
     let properties = broker.live.current();
     let check = |(name, value): (&str, &str)| {
-        if let Err(error) = properties.check_no_reference(name, value) {
+        // A dynamic `config.providers` hides the static list, so check both.
+        let checked = broker.config.properties.check_no_reference(name, value);
+        if let Err(error) = checked.and(properties.check_no_reference(name, value)) {
             return Some(error);
         }
         // The controller reports unknown keys, invalid values and security keys without a listener.
