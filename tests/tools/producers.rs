@@ -141,6 +141,24 @@ fn signal_flushes_every_complete_line_with_any_output() {
 }
 
 #[test]
+fn signal_that_also_ends_the_input_stores_no_partial_line() {
+    let broker = TestBroker::start().unwrap();
+    let bootstrap = broker.bootstrap();
+    for_each_interruption(|sink, signal, code| {
+        let mut tool = Tool::start(&bootstrap, PRODUCE, "", sink);
+        tool.write("whole\npart");
+        tool.await_record();
+        // The tool sees the signal and the end of its input at the same time.
+        tool.signal("STOP");
+        tool.signal(signal);
+        tool.child.stdin = None;
+        tool.signal("CONT");
+        assert_eq!(tool.exit_code(), Some(code), "{sink:?}");
+        assert_eq!(tool.stored(), "whole\n", "{sink:?} {signal}");
+    });
+}
+
+#[test]
 fn signal_flushes_the_performance_test_with_any_output() {
     let broker = TestBroker::start().unwrap();
     let bootstrap = broker.bootstrap();

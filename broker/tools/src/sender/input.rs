@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{ioctl_fionread, retry_on_intr};
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use crate::failure::Failure;
 use crate::signals::Signals;
@@ -23,13 +24,16 @@ pub(crate) const LINE_BYTES_MAX: usize = 64 << 20;
 const CHUNK_BYTES: usize = 64 << 10;
 /// How often the thread checks for a signal while no input arrives.
 const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
-/// Ctrl-C also reaches the program that writes to the pipe, which gets this time to finish.
-const PIPE_GRACE_PERIOD: Duration = Duration::from_millis(500);
+/// Ctrl-C also reaches the program that writes to the pipe, which gets this time to finish. A consumer of this program stops
+/// writing sooner, so it commits no line that arrives later.
+const PIPE_GRACE_PERIOD: Duration = Duration::from_millis(750);
+/// If Ctrl-C kills the program that writes to the pipe, the input can end just before this process sees the signal.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(50);
 
 pub(crate) struct Lines {
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
     buffer: BytesMut,
-    signal_time: Arc<OnceLock<Instant>>,
+    signals: Signals,
     line_bytes_max: usize,
     number: u64,
 }
@@ -46,13 +50,15 @@ impl Lines {
             signals.wait().await;
             time.get_or_init(Instant::now);
         });
-        let source = Source { file, prompt, chunks: sender, signal_time: signal_time.clone() };
+        let source = Source { file, prompt, chunks: sender, signal_time };
+        let lines =
+            Self { chunks, buffer: BytesMut::new(), signals: Signals::new()?, line_bytes_max, number: 0 };
         thread::Builder::new().spawn(move || {
             if let Err(error) = source.run() {
                 source.chunks.blocking_send(Err(error)).ok();
             }
         })?;
-        Ok(Self { chunks, buffer: BytesMut::new(), signal_time, line_bytes_max, number: 0 })
+        Ok(lines)
     }
 
     /// Returns the number of the current line. The first line has number 1.
@@ -79,8 +85,12 @@ impl Lines {
                 Some(Ok(chunk)) => self.buffer.extend_from_slice(&chunk),
                 Some(Err(error)) => return Err(failed(&format!("cannot read standard input: {error}"))),
                 None if searched == 0 => return Ok(None),
-                None if self.signal_time.get().is_none() => break searched,
-                None => return Err(failed("not sent, because a signal arrived before the end of the line")),
+                None => {
+                    if self.signals.cancel(sleep(SIGNAL_DELAY_MAX)).await.is_some() {
+                        break searched;
+                    }
+                    return Err(failed("not sent, because a signal arrived before the end of the line"));
+                }
             }
         };
         let mut line = self.buffer.split_to(length).freeze();
@@ -156,7 +166,7 @@ mod tests {
         let mut lines = Lines {
             chunks,
             buffer: BytesMut::new(),
-            signal_time: Arc::default(),
+            signals: Signals::new().unwrap(),
             line_bytes_max: 3,
             number: 0,
         };
