@@ -16,7 +16,7 @@ const PRODUCE: &str = "produce";
 /// Sends a batch only when it is full or flushed.
 const CONSOLE: &str = "kafka-console-producer --timeout 100000 --topic";
 const PERF: &str = "kafka-producer-perf-test --payload-monotonic --reporting-interval 1 --topic";
-const SIGNALS: [(&str, i32); 2] = [("INT", 130), ("TERM", 143)];
+const SIGNALS: [(&str, i32); 3] = [("INT", 130), ("TERM", 143), ("HUP", 129)];
 const SINKS: [Sink; 4] = [Sink::File, Sink::ClosedPipe, Sink::FullDisk, Sink::Blocked];
 
 /// The target of both standard output and standard error.
@@ -39,7 +39,9 @@ struct Tool {
 }
 
 fn milena(bootstrap: &str, line: &str) -> Command {
-    let mut command = Command::new(paths::binary("milena"));
+    // The tests may run under `nohup`.
+    let mut command = Command::new("env");
+    command.arg("--default-signal=HUP").arg(paths::binary("milena"));
     command.args(line.split_whitespace()).args(["--bootstrap-server", bootstrap]);
     command
 }
