@@ -59,6 +59,8 @@ pub(crate) struct Output {
     pub(crate) signals: Signals,
     stdout: Writer,
     stderr: Writer,
+    /// Zero after a commit has used it up, so that further commits do not delay the exit.
+    commit_grace_period: Duration,
 }
 
 impl Output {
@@ -69,6 +71,7 @@ impl Output {
             stdout: Writer::start(io::stdout())?,
             stderr: Writer::start(io::stderr())?,
             signals: Signals::new()?,
+            commit_grace_period: COMMIT_GRACE_PERIOD,
         })
     }
 
@@ -87,10 +90,13 @@ impl Output {
         &mut self,
         call: impl Future<Output = Result<(), ClientError>>,
     ) -> Result<(), Failure> {
-        let cause = match self.signals.cancel_after(COMMIT_GRACE_PERIOD, call).await {
+        let cause = match self.signals.cancel_after(self.commit_grace_period, call).await {
             Some(Ok(())) => return Ok(()),
             Some(Err(error)) => error.to_string(),
-            None => format!("no broker confirmed the commit within {} s", COMMIT_GRACE_PERIOD.as_secs()),
+            None => {
+                self.commit_grace_period = Duration::ZERO;
+                format!("no broker confirmed the commit within {} s", COMMIT_GRACE_PERIOD.as_secs())
+            }
         };
         Err(Failure::Failed(format!("records may be delivered again: {cause}")))
     }

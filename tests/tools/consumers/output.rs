@@ -140,6 +140,23 @@ fn blocked_output_keeps_the_membership_and_the_locks() {
 }
 
 #[test]
+fn signal_ends_a_blocked_tool_whose_broker_does_not_respond() {
+    let mut fixture = fixture();
+    let mut tools = TOOLS.map(|(group, line)| Tool::start(&fixture, line, group));
+    fixture.broker.process().signal("STOP");
+    // The share consumer starts to renew its locks in this time.
+    assert!(within(Duration::from_secs(1), || tools[1].child.try_wait().unwrap()).is_none());
+    for tool in &tools {
+        tool.signal("INT");
+    }
+    for mut tool in tools {
+        let status = eventually("the tool exits", TIMEOUT / 2, || tool.child.try_wait().unwrap());
+        assert_eq!(status.code(), Some(1));
+    }
+    fixture.broker.process().signal("CONT");
+}
+
+#[test]
 fn record_that_cannot_be_formatted_is_not_committed() {
     let fixture = Fixture::new(&["ab", "too long", "ab"]);
     for (group, line) in [TOOLS[0], TOOLS[1]] {

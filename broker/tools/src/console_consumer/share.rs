@@ -13,6 +13,7 @@ use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::{Options, Spec, Takes};
 use crate::output::Output;
+use crate::signals::Signals;
 
 const ABOUT: &str = "Print the records of a topic as a member of a share group.";
 /// The options of `kafka-console-consumer` that this tool lacks.
@@ -62,7 +63,7 @@ async fn print(
     member: &mut ShareConsumer,
     acknowledge_type: AcknowledgeType,
 ) -> Result<(), Failure> {
-    let mut last = Instant::now();
+    let (mut last, mut signals) = (Instant::now(), Signals::new()?);
     while printer.records_left() > 0
         && printer.limits.idle_timeout.is_none_or(|idle_timeout| last.elapsed() < idle_timeout)
     {
@@ -71,7 +72,7 @@ async fn print(
             break;
         };
         let records = polled.iter().flat_map(|acquired| &acquired.records);
-        let (outcomes, result) = renew_during(printer.write(records), member, &polled).await;
+        let (outcomes, result) = renew_during(printer.write(records), member, &polled, &mut signals).await;
         let mut all_types = outcomes.into_iter().map(|outcome| match outcome {
             Outcome::Printed => acknowledge_type,
             Outcome::Skipped => AcknowledgeType::Reject,
@@ -96,15 +97,19 @@ async fn renew_during<T>(
     work: impl Future<Output = T>,
     member: &mut ShareConsumer,
     polled: &[Acquired],
+    signals: &mut Signals,
 ) -> T {
     let mut work = pin!(work);
     loop {
         if let Ok(result) = timeout(RENEW_INTERVAL, &mut work).await {
             return result;
         }
-        for acquired in polled {
-            // A group can disable renewals. If a lock expires, the acknowledgement fails and reports it.
-            member.renew(acquired).await.ok();
-        }
+        let renew = async {
+            for acquired in polled {
+                // A group can disable renewals. If a lock expires, the acknowledgement fails and reports it.
+                member.renew(acquired).await.ok();
+            }
+        };
+        signals.cancel_after(RENEW_INTERVAL, renew).await;
     }
 }
