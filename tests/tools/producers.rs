@@ -239,6 +239,21 @@ fn records_without_acknowledgements_are_sent_before_the_exit() {
 }
 
 #[test]
+fn payload_delimiter_is_a_pattern_or_literal_text() {
+    let (broker, file) = (TestBroker::start().unwrap(), NamedTempFile::new().unwrap());
+    for (delimiter, text) in [(r"\r?\n", "0\r\n1\n"), (r"\|", "0|1"), ("|", "0|1|")] {
+        std::fs::write(&file, text).unwrap();
+        let path = file.path().display();
+        let options =
+            format!("--num-records 3 --throughput -1 --payload-file {path} --payload-delimiter {delimiter}");
+        let mut tool =
+            Tool::start(&broker.bootstrap(), "kafka-producer-perf-test --topic", &options, Sink::File);
+        assert_eq!(tool.exit_code(), Some(0), "{delimiter}");
+        assert_eq!(tool.stored(), "0\n1\n0\n", "{delimiter}");
+    }
+}
+
+#[test]
 fn second_signal_ends_the_wait_for_a_broker() {
     let mut broker = TestBroker::start().unwrap();
     let mut tool = Tool::start(&broker.bootstrap(), PRODUCE, "", Sink::File);

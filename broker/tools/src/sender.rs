@@ -18,8 +18,10 @@ use crate::output::Output;
 use crate::signals::Signals;
 
 mod input;
+mod separator;
 
 pub(crate) use input::{LINE_BYTES_MAX, Lines};
+pub(crate) use separator::Separator;
 
 /// Sending pauses while this many delivery results are unread. The default producer buffer holds fewer records.
 pub(crate) const DELIVERIES_MAX: usize = 400_000;

@@ -4,10 +4,11 @@
 
 use bytes::Bytes;
 use milena_client::ProducerRecord;
-use milena_core::java_regex::{Pattern, RegexError};
+use milena_core::java_regex::RegexError;
 
 use crate::connect::Properties;
 use crate::failure::Failure;
+use crate::sender::Separator;
 
 #[derive(Debug)]
 pub(super) struct LineFormat {
@@ -17,8 +18,7 @@ pub(super) struct LineFormat {
     key_separator: String,
     headers_delimiter: String,
     headers_separator: String,
-    /// `None` if the separator is literal text.
-    headers_pattern: Option<Pattern>,
+    headers_pattern: Separator,
     headers_key_separator: String,
     /// The text that represents null.
     null: Option<String>,
@@ -37,7 +37,7 @@ impl LineFormat {
             key_separator: text("key.separator", "\t"),
             headers_delimiter: text("headers.delimiter", "\t"),
             headers_separator: text("headers.separator", ","),
-            headers_pattern: separator_pattern(&text("headers.separator", ","))?,
+            headers_pattern: Separator::new(&text("headers.separator", ",")).map_err(invalid_separator)?,
             headers_key_separator: text("headers.key.separator", ":"),
             null: properties.get("null.marker").cloned(),
         };
@@ -115,21 +115,8 @@ impl LineFormat {
                 "No header key separator found in pair '{pair}' on line number {number}"
             ))),
         };
-        let pairs = match &self.headers_pattern {
-            Some(pattern) => pattern.split(&text).map_err(invalid_separator)?,
-            None => text.split(self.headers_separator.as_str()).collect(),
-        };
+        let pairs = self.headers_pattern.split(&text).map_err(invalid_separator)?;
         pairs.into_iter().map(header).collect()
-    }
-}
-
-/// Kafka reads `headers.separator` as a regular expression. Returns `None` for separators such as `|`, `+` and `.`, which are
-/// useful only as literal text.
-fn separator_pattern(separator: &str) -> Result<Option<Pattern>, Failure> {
-    match Pattern::new(separator) {
-        Ok(pattern) => Ok((separator != "." && pattern.matches("") == Ok(false)).then_some(pattern)),
-        Err(RegexError::Syntax(_)) => Ok(None),
-        Err(error) => Err(invalid_separator(error)),
     }
 }
 

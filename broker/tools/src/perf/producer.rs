@@ -15,7 +15,7 @@ use crate::connect::{self, Cluster};
 use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
 use crate::output::{Entries, Output};
-use crate::sender::{self, DELIVERIES_MAX};
+use crate::sender::{self, DELIVERIES_MAX, Separator};
 use crate::signals::Signals;
 
 const ABOUT: &str = "Measure how fast records are written.";
@@ -191,11 +191,13 @@ impl Payloads {
                 let text = std::fs::read_to_string(path)
                     .map_err(|error| Failure::Failed(format!("{path}: {error}")))?;
                 let delimiter = options.value("payload-delimiter").filter(|it| *it != "\\n").unwrap_or("\n");
-                let text = text.strip_suffix(delimiter).unwrap_or(&text);
-                if text.is_empty() {
+                let payloads = Separator::new(delimiter)
+                    .and_then(|separator| separator.split(&text))
+                    .map_err(|error| Failure::Failed(format!("--payload-delimiter: {error}")))?;
+                if matches!(payloads.as_slice(), [] | [""]) {
                     return Err(Failure::Failed("File does not exist or empty file provided.".to_owned()));
                 }
-                Ok(Self::Some(text.split(delimiter).map(|payload| payload.to_owned().into()).collect()))
+                Ok(Self::Some(payloads.into_iter().map(|payload| payload.to_owned().into()).collect()))
             }
         }
     }
