@@ -184,6 +184,9 @@ impl<'a> Reader<'a> {
         if letter == '"' || letter == '\'' {
             return Ok(Some(Token::Word(self.quoted(letter))));
         }
+        if letter == '#' {
+            return self.syntax_error("# is allowed only in quotes (a comment starts with //)");
+        }
         if !self.is_word_char(letter) {
             return Ok(Some(Token::Symbol(letter)));
         }
@@ -307,6 +310,8 @@ mod tests {
             ("a.B required x=1secret;", "needs quotes"),
             ("a.B required x=+secret;", "Value not specified for key 'x'"),
             ("a.B required x=\"secret;", "a quote is not closed"),
+            ("a.B required x=a#secret;", "# is allowed only in quotes"),
+            ("# users\na.B required;", "a comment starts with //"),
             ("a.B required; a.C required;", "more than one login module"),
         ] {
             let error = module(text).expect_err(text);

@@ -21,6 +21,8 @@ enum FileError {
     Read(#[from] io::Error),
     #[error("the file is larger than {max} bytes", max = FILE_BYTES_MAX)]
     TooLarge,
+    #[error("the file is in UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`")]
+    Utf16,
     #[error(transparent)]
     Syntax(#[from] SyntaxError),
     #[error("the system property {0} is not set: add -D{0}=VALUE to KAFKA_OPTS")]
@@ -77,7 +79,7 @@ impl SystemProperties {
         if fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
             return Err(FileError::TooLarge);
         }
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        decode(&bytes)
     }
 
     fn expand_sections(&self, text: &str) -> Result<Sections, FileError> {
@@ -126,6 +128,14 @@ impl SystemProperties {
     }
 }
 
+/// As in Java, bytes that are not UTF-8 become U+FFFD.
+fn decode(bytes: &[u8]) -> Result<String, FileError> {
+    match bytes {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err(FileError::Utf16),
+        _ => Ok(String::from_utf8_lossy(bytes).into_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -149,6 +159,12 @@ mod tests {
             };
             assert_eq!(actual, expected);
         }
+    }
+
+    #[test]
+    fn utf16_is_named_as_the_cause() {
+        assert!(matches!(decode(b"\xff\xfeK\0"), Err(FileError::Utf16)));
+        assert_eq!(decode(b"// \xfc").unwrap(), "// \u{fffd}");
     }
 
     #[test]
