@@ -73,7 +73,7 @@ impl Pattern {
         Matcher::new(self, text).matches()
     }
 
-    /// Returns the parts of the text between matches. As in Java, empty parts at the end are dropped.
+    /// Returns the parts of the text between matches. As in Java, empty parts at the end are dropped. Each part has its own step limit.
     ///
     /// # Errors
     /// Fails if the result cannot be determined within the limits.
@@ -84,6 +84,7 @@ impl Pattern {
                 parts.push(&text[start..found.start]);
             }
             start = found.end;
+            matcher.reset_steps();
         }
         parts.push(&text[start..]);
         while start > 0 && parts.last() == Some(&"") {

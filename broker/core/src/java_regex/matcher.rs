@@ -163,6 +163,10 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
+    pub(super) fn reset_steps(&mut self) {
+        self.steps = 0;
+    }
+
     pub(super) fn group(&self, number: usize) -> Option<&'a str> {
         self.captures.get(number)?.text
     }

@@ -60,6 +60,13 @@ fn long_texts_need_no_recursion() {
 }
 
 #[test]
+fn step_limit_does_not_bound_the_number_of_parts() {
+    let count = STEPS_MAX / 1000;
+    let text = format!("a{}", ",".repeat(300)).repeat(count);
+    assert_eq!(Pattern::new(",+").unwrap().split(&text).unwrap().len(), count);
+}
+
+#[test]
 fn nested_repetitions_handle_the_longest_topic_name() {
     assert_eq!(Pattern::new(r"([a-z]+\.?)+-v1").unwrap().matches(&"a".repeat(249)), Ok(false));
 }
@@ -68,6 +75,7 @@ fn nested_repetitions_handle_the_longest_topic_name() {
 fn client_metrics_subscriptions_need_java_patterns() {
     let is_valid = |value: &str| client_metrics::validate([("match", value)].into_iter()).is_ok();
     assert!(is_valid(r"client_id=(?!test)[\w-.]+"));
+    assert!(is_valid(r"client_id=\p{InBasicLatin}+"));
     assert!(!is_valid("client_id=*"));
 }
 
