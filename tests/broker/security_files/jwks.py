@@ -58,7 +58,7 @@ def token(algorithm="RS256", owner="provider", header=None, **claims):
 
 
 def tokens(*algorithms):
-    defects = {"valid": {}, "forged": {"owner": "other"}, "expired": {"exp": 1_600_000_000}}
+    defects = {"valid": {}, "forged": {"owner": "other"}, "expired": {"iat": 1_599_999_000, "exp": 1_600_000_000}}
     return {f"{algorithm} {name}": token(algorithm, **fields) for algorithm in algorithms for name, fields in defects.items()}
 
 

@@ -140,9 +140,17 @@ impl TlsSettings {
     /// # Errors
     /// Fails if the configured trust store does not trust the configured certificate.
     pub fn check_among_equals(&self) -> Result<(), SecurityError> {
+        self.check_trusted_by(self)
+    }
+
+    /// Checks that a node with the settings `peer` trusts this node's certificate.
+    ///
+    /// # Errors
+    /// Fails if that node would reject the certificate.
+    pub fn check_trusted_by(&self, peer: &Self) -> Result<(), SecurityError> {
         let chain = self.identity.as_ref().and_then(|identity| identity.chain.split_first());
         let Some((own, intermediates)) = chain else { return Ok(()) };
-        let trust = self.trust()?.checking_names(false);
+        let trust = peer.trust()?.checking_names(false);
         let checked =
             trust.verify_server_cert(own, intermediates, &super::server_name(""), &[], UnixTime::now());
         let untrusted = |error: rustls::Error| {

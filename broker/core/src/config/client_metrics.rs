@@ -54,11 +54,11 @@ fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
         MATCH_PROPERTIES.contains(&name.trim()) && !regex.is_empty() && !regex.contains('=')
     });
     match known.map(|(_, regex)| Pattern::new(regex.trim())) {
-        Some(Ok(_)) => Ok(()),
         None | Some(Err(RegexError::Syntax(_))) => {
             Err(ConfigError(format!("Illegal client matching pattern: {pattern}")))
         }
-        Some(Err(error)) => Err(ConfigError(format!("Illegal client matching pattern: {pattern}: {error}"))),
+        // Milena only stores the pattern, so it accepts constructs that it cannot match.
+        Some(_) => Ok(()),
     }
 }
 

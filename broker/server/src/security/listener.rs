@@ -118,11 +118,20 @@ impl ListenerTls {
         })
     }
 
-    /// Checks that a reload from `properties` would succeed.
+    /// Checks that a reload from `properties` would succeed, and would not disconnect nodes that keep the current settings.
     pub(super) fn check_change(&self, properties: &Properties) -> anyhow::Result<()> {
         let next = Self::load(properties, self.spec.clone())?;
         let next = next.current.into_inner().unwrap_or_else(PoisonError::into_inner);
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        // Settings that no longer work, such as an expired certificate, may be replaced completely.
+        if self.spec.is_served && self.spec.is_outbound && current.tls.check_among_equals().is_ok() {
+            ensure!(
+                next.tls.check_trusted_by(&current.tls).is_ok()
+                    && current.tls.check_trusted_by(&next.tls).is_ok(),
+                "nodes with the old and the new stores would not trust each other: add the new CA to the trust stores of all \
+                 nodes, then replace the keys, then remove the old CA"
+            );
+        }
         check_names(properties, &self.spec.name, &current.tls, &next.tls)
     }
 
