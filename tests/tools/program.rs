@@ -319,3 +319,18 @@ fn changes_are_confirmed_on_standard_error() {
     shell.check("group delete g --yes", 0, "Deleted group g.");
     shell.check("topic delete t missing --yes", 1, "Deleted topic t.\nmissing: ");
 }
+
+#[test]
+fn ready_prints_why_it_waits() {
+    let (shell, listener) = (Shell::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let silent = listener.local_addr().unwrap();
+    let tools = [
+        (format!("ready -b {silent}"), "no response within 1500 ms"),
+        (format!("cub kafka-ready -b {silent} 1 60"), "no response within 1500 ms"),
+        (format!("ready --wait 60 -b {}", free_address()), "no broker listens"),
+    ];
+    for (mut tool, cause) in tools.map(|(line, cause)| (Process::start(shell.command(&line)).unwrap(), cause))
+    {
+        assert!(tool.line_with(cause, TIMEOUT).starts_with("warning: "));
+    }
+}

@@ -1,6 +1,7 @@
 //! Checks whether a cluster is ready: `milena ready` for health checks, and `cub kafka-ready` as in Confluent's images.
 
-use std::time::Duration;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 use milena_client::ClientError;
 
@@ -10,6 +11,10 @@ use crate::failure::Failure;
 const CUB_USAGE: &str = "usage: cub kafka-ready -b HOST:PORT [-c FILE] BROKERS SECONDS";
 /// The default request and connection timeout. A slower broker counts as not ready.
 const RESPONSE_TIMEOUT_MS: u64 = 5_000;
+/// Failed connections are normal while a broker starts, so they cause no warning at first.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
+
+static STARTED_AT: OnceLock<Instant> = OnceLock::new();
 
 pub(crate) async fn cub(arguments: &[String]) -> Result<(), Failure> {
     let usage = || Failure::Usage(CUB_USAGE.to_owned());
@@ -31,10 +36,8 @@ pub(crate) async fn cub(arguments: &[String]) -> Result<(), Failure> {
     wait_for(bootstrap, &properties, *brokers, Duration::from_secs(u64::from(*seconds))).await
 }
 
-/// Warns about a failed connection, except for the causes that are normal while a broker starts.
-fn warn_unless_starting(error: &ClientError) {
-    let text = error.to_string();
-    if !text.contains("no broker listens") && !text.contains("no response") {
+fn warn_after_quiet_period(error: &ClientError) {
+    if STARTED_AT.get().is_some_and(|start| start.elapsed() >= QUIET_PERIOD) {
         warn(error);
     }
 }
@@ -50,16 +53,17 @@ pub(crate) async fn wait_for(
     for name in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {
         properties.entry(name.to_owned()).or_insert_with(|| RESPONSE_TIMEOUT_MS.to_string());
     }
-    let report: fn(&ClientError) = if timeout.is_zero() { |_| {} } else { warn_unless_starting };
-    let cluster = Cluster::for_report(bootstrap, &properties, "ready", report)?.with_retry_timeout(timeout);
-    let end = tokio::time::Instant::now() + timeout;
+    STARTED_AT.get_or_init(Instant::now);
+    let cluster = Cluster::for_report(bootstrap, &properties, "ready", warn_after_quiet_period)?
+        .with_retry_timeout(timeout);
+    let end = Instant::now() + timeout;
     loop {
         let described = cluster.retry(async || cluster.admin.describe_cluster().await).await?;
         let serving = described.brokers.iter().filter(|broker| !broker.fenced).count();
         if u32::try_from(serving).is_ok_and(|serving| serving >= brokers) {
             return Ok(());
         }
-        if tokio::time::Instant::now() >= end {
+        if Instant::now() >= end {
             return Err(Failure::Failed(format!("{serving} of {brokers} brokers are ready")));
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
