@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use crate::failure::Failure;
 
-mod zookeeper;
+pub(crate) mod zookeeper;
 
 /// Whether an option takes a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use std::process::Command;
 use clap::Parser;
 
 use crate::failure::Failure;
+use crate::options::zookeeper;
 use crate::{Out, tool_name};
 
 mod console;
@@ -76,7 +77,7 @@ pub(super) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         }
         Action::Topics { arguments } => [words(&["milena", "topic", "describe"]), arguments.clone()].concat(),
         Action::Lag { group } => words(&["milena", "group", "describe", "--", group]),
-        Action::Run { arguments } => pod_command(arguments, &brokers),
+        Action::Run { arguments } => pod_command(arguments, &brokers)?,
     };
     // Without a terminal in the pod, a command cannot ask a question, and Ctrl-C leaves it running.
     let is_interactive =
@@ -89,7 +90,7 @@ pub(super) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 }
 
 /// Returns the command line for `run`. A Kafka tool connects to `brokers`, unless its arguments select a server.
-fn pod_command(arguments: &[String], brokers: &str) -> Vec<String> {
+fn pod_command(arguments: &[String], brokers: &str) -> Result<Vec<String>, Failure> {
     let mut words = vec!["milena".to_owned()];
     words.extend(arguments.iter().skip_while(|word| *word == "milena").cloned());
     let tool = words.get(1).map(|word| tool_name(word)).unwrap_or_default();
@@ -100,9 +101,10 @@ fn pod_command(arguments: &[String], brokers: &str) -> Vec<String> {
     let is_offline = OFFLINE_TOOLS.iter().any(|offline| name.ends_with(offline));
     let has_server = words.iter().any(|word| word.starts_with("--bootstrap-"));
     if tool.starts_with("kafka-") && !is_offline && !has_server {
+        zookeeper::check_for_plugin(&words)?;
         words.insert(start, format!("--bootstrap-server={brokers}"));
     }
-    words
+    Ok(words)
 }
 
 fn cannot_run(error: io::Error) -> Failure {
@@ -172,6 +174,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn deletion_with_only_a_remote_zookeeper_is_rejected() {
+        for line in [
+            "kafka-topics --zookeeper other:2181 --delete --topic t",
+            "milena kafka-configs.sh -delete-config=a -zookeeper=other",
+            "kafka-cluster unregister --zookeeper other --zookeeper localhost",
+        ] {
+            let typed: Vec<String> = line.split(' ').map(ToOwned::to_owned).collect();
+            assert!(
+                pod_command(&typed, "pod:1").unwrap_err().message().contains("Nothing was deleted"),
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
     fn bootstrap_server_is_added_only_where_a_tool_needs_it() {
         for expected in [
             "kafka-topics.sh --bootstrap-server=pod:1 --list",
@@ -180,12 +197,15 @@ mod tests {
             "kafka-dump-log --files a.log",
             "kafka-run-class kafka.tools.GetOffsetShell --bootstrap-server=pod:1 --topic t",
             "topic list",
+            "kafka-topics --bootstrap-server=pod:1 --zookeeper other:2181 --list",
+            "kafka-topics --bootstrap-server=pod:1 --zookeeper localhost:2181 --delete",
+            "kafka-topics --bootstrap-server other:1 --zookeeper other:2181 --delete",
         ] {
             let expected = format!("milena {expected}");
             let typed: Vec<String> =
                 expected.split(' ').filter(|word| !word.ends_with("pod:1")).map(ToOwned::to_owned).collect();
-            assert_eq!(pod_command(&typed, "pod:1").join(" "), expected);
-            assert_eq!(pod_command(&typed[1..], "pod:1").join(" "), expected);
+            assert_eq!(pod_command(&typed, "pod:1").unwrap().join(" "), expected);
+            assert_eq!(pod_command(&typed[1..], "pod:1").unwrap().join(" "), expected);
         }
     }
 }

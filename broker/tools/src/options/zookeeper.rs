@@ -25,15 +25,35 @@ pub(super) fn replace(options: &mut Options) -> Result<(), Failure> {
     }
     let deletes = DELETING_OPTIONS.iter().any(|name| options.has(name))
         || options.rest.first().is_some_and(|command| DELETING_COMMANDS.contains(&command.as_str()));
-    if deletes && let Some(remote) = options.values("zookeeper").find(|hosts| !is_this_machine(hosts)) {
-        return Err(Failure::Usage(format!(
-            "Nothing was deleted: --zookeeper {remote} names another host, but this command would run on {LOCAL}. \
-             Select the cluster with --bootstrap-server HOST:PORT"
-        )));
+    if deletes {
+        require_local(options.values("zookeeper"), LOCAL)?;
     }
     eprintln!("--zookeeper has no effect: there is no ZooKeeper. Use --bootstrap-server (now {LOCAL})");
     options.entries.push(("bootstrap-server", Some(LOCAL.to_owned())));
     Ok(())
+}
+
+/// Applies the rule for deletions to unparsed arguments, before the kubectl plugin adds a bootstrap option to them.
+pub(crate) fn check_for_plugin(arguments: &[String]) -> Result<(), Failure> {
+    let (mut deletes, mut hosts) = (false, Vec::new());
+    let mut words = arguments.iter().map(String::as_str);
+    while let Some(word) = words.next() {
+        let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
+        match name.strip_prefix("--").or(name.strip_prefix('-')) {
+            Some("zookeeper") => hosts.extend(value.or_else(|| words.next())),
+            Some(option) => deletes |= DELETING_OPTIONS.contains(&option),
+            None => deletes |= DELETING_COMMANDS.contains(&word),
+        }
+    }
+    if deletes { require_local(hosts.into_iter(), "the cluster that kubectl selects") } else { Ok(()) }
+}
+
+fn require_local<'a>(mut values: impl Iterator<Item = &'a str>, target: &str) -> Result<(), Failure> {
+    let Some(remote) = values.find(|hosts| !is_this_machine(hosts)) else { return Ok(()) };
+    Err(Failure::Usage(format!(
+        "Nothing was deleted: --zookeeper {remote} names another host, but this command would run on {target}. \
+         Select the cluster with --bootstrap-server HOST:PORT"
+    )))
 }
 
 /// Returns whether each host of `HOST:PORT,HOST:PORT/PATH` is a loopback address or the name of this machine.
