@@ -306,6 +306,7 @@ fn changes_are_confirmed_on_standard_error() {
     ] {
         assert_eq!(shell.check(line, 0, note), "");
     }
+    shell.check("topic config t retention.ms", 2, "KEY= to reset it");
     shell.check("topic add-partitions t --total 2", 1, "t: ");
     shell.check(
         "produce t --partition 2 --json << {\"value\":\"old\",\"timestamp\":1}\n{\"value\":\"new\"}",

@@ -47,6 +47,7 @@ pub(super) enum Command {
     Config {
         topic: String,
         /// KEY=VALUE sets a key, KEY= resets it to its default
+        #[arg(value_parser = assignment)]
         changes: Vec<String>,
     },
     /// Delete topics and their records
@@ -56,6 +57,13 @@ pub(super) enum Command {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
+}
+
+/// Rejects a key without `=`, which looks like a query. Resetting a key such as `retention.ms` can delete records.
+fn assignment(text: &str) -> Result<String, &'static str> {
+    text.contains('=')
+        .then(|| text.to_owned())
+        .ok_or("use KEY=VALUE to set a key, KEY= to reset it, or no key to show all")
 }
 
 pub(super) async fn run(
