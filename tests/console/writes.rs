@@ -51,6 +51,12 @@ async fn unknown_field_neither_resets_nor_deletes_anything() {
         ("quotas", json!({"user": "alice", "value": 1000})),
         ("create-topic", json!({"name": "archive", "configs": "retention.ms=-1"})),
         ("delete-topic", json!({"name": "orders", "confirm": "orders", "partition": 1})),
+        ("rules", json!({"principal": "User:a", "operation": "Read", "name": "a", "type": "Deny"})),
+        ("delete-rule", json!({"principal": "User:a", "operation": "Read", "name": "a", "type": "Deny"})),
+        ("users", json!({"name": "a", "password": "b", "iterations": 8192})),
+        ("delete-user", json!({"name": "a", "type": "SCRAM-SHA-256"})),
+        ("grow-topic", json!({"name": "orders", "partitions": 3, "validate_only": true})),
+        ("reset", json!({"id": "shop", "offsets": "orders:0:0", "dry_run": true})),
         ("delete-group", json!({"id": "shop", "confirm": "shop", "topic": "orders"})),
     ] {
         let response = fixture.console.post(route, &fields);

@@ -78,6 +78,15 @@ pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
 /// Builds an ACL from the form fields. `text` reads the text fields, so that the caller decides whether to trim them. User input
 /// is trimmed, but the names in a stored ACL must keep their whitespace.
 fn parse_acl<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result<AccessRule, Failure> {
+    fields.reject_unknown(&[
+        "principal",
+        "permission",
+        "operation",
+        "resource",
+        "pattern",
+        "name",
+        "host",
+    ])?;
     let number = |field, choices, table: &[&str]| {
         let chosen = fields.choice(field, choices)?;
         Ok::<i8, Failure>((1..).zip(table).find(|(_, name)| **name == chosen).map_or(0, |(number, _)| number))

@@ -97,6 +97,8 @@ pub(crate) async fn preview(user: ConsoleUser) -> Result<Preview, Failure> {
 }
 
 pub(crate) async fn apply(user: ConsoleUser) -> Result<Done, Failure> {
+    // The form repeats the fields of its preview, so that the preview can be shown again after an error.
+    user.fields.reject_unknown(&["id", "offsets", "topic", "partition", "to", "value", "part"])?;
     let id = user.fields.exact("id");
     user.require(Operation::Read, Kind::Group, id)?;
     let mut offsets = BTreeMap::new();

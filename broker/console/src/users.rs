@@ -44,6 +44,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Users, Failure> {
 }
 
 pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&["name", "password", "mechanism"])?;
     user.fields.required::<String>("password")?;
     let salted =
         |hash| PasswordChange::Set(SaltedPassword::new(hash, user.fields.exact("password"), ITERATIONS_MIN));
@@ -51,6 +52,7 @@ pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
 }
 
 pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&["name", "mechanism"])?;
     change(&user, user.fields.exact("name").to_owned(), PasswordChange::Delete).await
 }
 

@@ -52,6 +52,7 @@ pub(crate) async fn create(user: ConsoleUser) -> Result<Done, Failure> {
 }
 
 pub(crate) async fn add_partitions(user: ConsoleUser) -> Result<Done, Failure> {
+    user.fields.reject_unknown(&["name", "partitions"])?;
     let name = user.topic("name", Operation::Alter)?.name.to_string();
     let counts = [(name.clone(), user.fields.required("partitions")?)].into();
     check_results(user.admin().create_partitions(&counts).await?.into_values())?;
