@@ -64,3 +64,15 @@ async fn unknown_field_neither_resets_nor_deletes_anything() {
     }
     assert_eq!(fixture.console.data("topic?name=orders")["retention"]["ms"], -1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_user_keeps_no_password() {
+    let fixture = Fixture::open(1, &[WRITES]);
+    let console = &fixture.console;
+    for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
+        console.change("users", &json!({"name": "alice", "password": "x", "mechanism": mechanism}));
+    }
+    console.wait_for_data("users", |page| page["users"][1].is_object());
+    console.change("delete-user", &json!({"name": "alice"}));
+    console.wait_for_data("users", |page| page["users"] == json!([]));
+}

@@ -46,29 +46,42 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Users, Failure> {
 pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
     user.fields.reject_unknown(&["name", "password", "mechanism"])?;
     user.fields.required::<String>("password")?;
-    let salted =
-        |hash| PasswordChange::Set(SaltedPassword::new(hash, user.fields.exact("password"), ITERATIONS_MIN));
-    change(&user, user.fields.required("name")?, salted).await
+    user.require_cluster(Operation::Alter)?;
+    let salted = SaltedPassword::new(chosen_hash(&user)?, user.fields.exact("password"), ITERATIONS_MIN);
+    change(&user, user.fields.required("name")?, PasswordChange::Set(salted)).await?;
+    Ok(Done::new(link("users", &[])))
 }
 
+/// Deletes the password for one mechanism, or all passwords of the user if the request names no mechanism.
 pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
     user.fields.reject_unknown(&["name", "mechanism"])?;
-    change(&user, user.fields.exact("name").to_owned(), PasswordChange::Delete).await
+    user.require_cluster(Operation::Alter)?;
+    let name = user.fields.exact("name");
+    let mut hashes: Vec<Hash> = user
+        .image
+        .credentials()
+        .filter(|it| *it.name == *name)
+        .filter_map(|it| Hash::from_code(it.mechanism))
+        .collect();
+    if hashes.is_empty() || !user.fields.text("mechanism").is_empty() {
+        hashes = vec![chosen_hash(&user)?];
+    }
+    for hash in hashes {
+        change(&user, name.to_owned(), PasswordChange::Delete(hash)).await?;
+    }
+    Ok(Done::new(link("users", &[])))
 }
 
-async fn change(
-    console_user: &ConsoleUser,
-    user: String,
-    change: impl FnOnce(Hash) -> PasswordChange,
-) -> Result<Done, Failure> {
-    console_user.require_cluster(Operation::Alter)?;
-    let hash = if console_user.fields.choice("mechanism", &MECHANISMS)? == MECHANISMS[0] {
+fn chosen_hash(user: &ConsoleUser) -> Result<Hash, Failure> {
+    Ok(if user.fields.choice("mechanism", &MECHANISMS)? == MECHANISMS[0] {
         Hash::Sha512
     } else {
         Hash::Sha256
-    };
-    check_results(console_user.admin().alter_passwords(&[(user, change(hash))].into()).await?.into_values())?;
-    Ok(Done::new(link("users", &[])))
+    })
+}
+
+async fn change(user: &ConsoleUser, name: String, change: PasswordChange) -> Result<(), Failure> {
+    check_results(user.admin().alter_passwords(&[(name, change)].into()).await?.into_values())
 }
 
 impl Page for Users {
@@ -98,7 +111,8 @@ impl Page for Users {
             (table("Stored passwords", &["Name", "Mechanism", "#Iterations", "Permissions", "Change"], &rows))
             (self.part.links(forms))
             @let set = forms.post("users", "Set the password", &controls);
-            (panel("Add a user or change a password", "Clients must log in with the mechanism that you choose here.", &set))
+            @let effect = "Applies only to the mechanism that you choose. A password for the other mechanism stays valid.";
+            (panel("Add a user or change a password", effect, &set))
         }
     }
 }
