@@ -44,7 +44,7 @@ pub(crate) struct DisplayValue {
     pub(crate) is_cut: bool,
     /// Why decoding with the schema failed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    note: Option<String>,
+    pub(crate) note: Option<String>,
 }
 
 /// The format name and the decoded text. The text may be slightly longer than the requested limit.

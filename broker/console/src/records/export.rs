@@ -86,8 +86,8 @@ async fn write(user: ConsoleUser, search: Search, cells: Option<Decoder>, file: 
         let mut reader = Reader::new(&user, (search.topic.clone(), *index), range.clone(), mode);
         while let Some(record) = reader.next().await? {
             if !search.matches(&record).await {
-                if search.oversized() > 0 && !user.fields.is_on("skip_large") {
-                    return Err(Failure::bad_request("A value is too large for the field filter."));
+                if search.oversized() + search.undecoded() > 0 && !user.fields.is_on("skip_unreadable") {
+                    return Err(Failure::bad_request("The field filter cannot read a value."));
                 }
                 continue;
             }

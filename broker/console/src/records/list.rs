@@ -27,6 +27,8 @@ pub(crate) struct Records {
     searched: usize,
     /// Number of values that were too large for the field filter.
     oversized: usize,
+    /// Number of values that the field filter could not decode with their schema.
+    undecoded: usize,
     offline_partitions: Vec<i32>,
     records: Vec<Row>,
     /// Value of the `at` field for the next page. `None` on the last page.
@@ -70,6 +72,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Records, Failure> {
     Ok(Records {
         searched: scan.searched,
         oversized: search.oversized(),
+        undecoded: search.undecoded(),
         records,
         next: Some(format_positions(scan.next_positions())).filter(|next| !next.is_empty()),
         after: is_newest
@@ -104,7 +107,7 @@ impl Page for Records {
 impl Records {
     fn search_form(&self, forms: &Forms) -> Markup {
         let is_set = |name: &str| !forms.fields.text(name).is_empty();
-        let has_options = ["header", "partition", "uncommitted", "skip_large"].into_iter().any(is_set)
+        let has_options = ["header", "partition", "uncommitted", "skip_unreadable"].into_iter().any(is_set)
             || forms.fields.text("from") == "oldest"
             || FORMATS[1..].contains(&forms.fields.text("value_as"));
         html! {
@@ -123,7 +126,7 @@ impl Records {
                         (forms.select("From", "from", &["newest", "oldest"]))
                         (forms.select("Read values as", "value_as", &FORMATS))
                         (forms.checkbox("With open and aborted transactions", "uncommitted"))
-                        (forms.checkbox("Export without values too large for the field filter", "skip_large"))
+                        (forms.checkbox("Export without values that the filter cannot read", "skip_unreadable"))
                     }
                 }
             }
@@ -135,6 +138,12 @@ impl Records {
         html! {
             @if !self.offline_partitions.is_empty() {
                 p class="notice bad" { "Partitions without a leader are left out: " (list(&self.offline_partitions)) "." }
+            }
+            @if self.undecoded > 0 {
+                p class="notice warning" {
+                    "The field filter skipped " (counted(self.undecoded, "value"))
+                    " that it could not decode. Check the schema registry."
+                }
             }
             @if self.oversized > 0 {
                 p class="notice warning" {
@@ -153,10 +162,10 @@ impl Records {
                 a class="button" href=(export("jsonl")) { "Export JSON Lines" }
                 a class="button" href=(export("csv")) { "Export CSV" }
             }
-            @if !forms.fields.text("field").is_empty() && !forms.fields.is_on("skip_large") {
+            @if !forms.fields.text("field").is_empty() && !forms.fields.is_on("skip_unreadable") {
                 p { small {
                     "An export fails if the field filter finds a value larger than " (size(FIELD_BYTES_MAX as u64))
-                    ". You can omit such values under More options."
+                    " or cannot use its schema. You can omit such values under More options."
                 } }
             }
             section class="records" aria-label="Records" {

@@ -42,6 +42,7 @@ pub(super) struct Search {
     field: Option<Condition>,
     decoder: Decoder,
     oversized: AtomicUsize,
+    undecoded: AtomicUsize,
 }
 
 impl Search {
@@ -73,6 +74,7 @@ impl Search {
             field: fields.optional::<String>("field")?.as_deref().map(Condition::parse).transpose()?,
             decoder: Decoder::from_request(user, FIELD_BYTES_MAX)?,
             oversized: AtomicUsize::new(0),
+            undecoded: AtomicUsize::new(0),
             text: non_empty("text").map(|text| Finder::new(text).into_owned()),
             header: non_empty("header").map(|header| match header.split_once('=') {
                 Some((name, value)) => (name.trim().to_owned(), Some(value.trim().to_owned())),
@@ -126,6 +128,11 @@ impl Search {
         self.oversized.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of values so far that the field filter could not decode with their schema.
+    pub(super) fn undecoded(&self) -> usize {
+        self.undecoded.load(Ordering::Relaxed)
+    }
+
     pub(super) async fn matches(&self, record: &Excerpt) -> bool {
         if !self.matches_bytes(record) {
             return false;
@@ -138,6 +145,11 @@ impl Search {
         let [_, value] = self.decoder.record(record).await;
         if value.is_cut || value.size_bytes > FIELD_BYTES_MAX {
             self.oversized.fetch_add(1, Ordering::Relaxed);
+            return false;
+        }
+        // JSON after a schema id is readable without its schema.
+        if value.note.is_some() && value.format != "json" {
+            self.undecoded.fetch_add(1, Ordering::Relaxed);
             return false;
         }
         condition.matches(&value.text)
