@@ -268,3 +268,20 @@ fn second_signal_ends_the_wait_for_a_broker() {
     tool.assert_prints("may be lost");
     broker.process().signal("CONT");
 }
+
+#[test]
+fn input_is_closed_before_the_wait_for_a_broker() {
+    let mut broker = TestBroker::start().unwrap();
+    let mut tool = Tool::start(&broker.bootstrap(), PRODUCE, "", Sink::File);
+    tool.write("one\n");
+    tool.await_record();
+    broker.process().signal("STOP");
+    tool.write("two\n");
+    tool.signal("INT");
+    // A consumer would commit each record that the pipe accepts.
+    let mut input = tool.child.stdin.take().unwrap();
+    eventually("a closed pipe", TIMEOUT, || input.write_all(b"x").err());
+    broker.process().signal("CONT");
+    assert_eq!(tool.exit_code(), Some(130));
+    assert_eq!(tool.stored(), "one\ntwo\n");
+}

@@ -1,10 +1,11 @@
 //! Reads lines from standard input, until its end or a signal.
 //!
 //! A signal does not discard input that cannot be read again. The lines that wait in a pipe or a terminal are still returned,
-//! because their writer may be a consumer that has committed them. A line that the signal cuts short is an error.
+//! because their writer may be a consumer that has committed them. A line that the signal cuts short is an error. The input
+//! is then closed, so that later writes fail while the tool still waits for a broker.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read, Write as _};
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -13,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{ioctl_fionread, retry_on_intr};
+use rustix::stdio::dup2_stdin;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -24,8 +26,7 @@ pub(crate) const LINE_BYTES_MAX: usize = 64 << 20;
 const CHUNK_BYTES: usize = 64 << 10;
 /// How often the thread checks for a signal while no input arrives.
 const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
-/// Ctrl-C also reaches the program that writes to the pipe, which gets this time to finish. A consumer of this program stops
-/// writing sooner, so it commits no line that arrives later.
+/// Ctrl-C also reaches the program that writes to the pipe, which gets this time to finish.
 const PIPE_GRACE_PERIOD: Duration = Duration::from_millis(750);
 /// If Ctrl-C kills the program that writes to the pipe, the input can end just before this process sees the signal.
 const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(50);
@@ -42,6 +43,8 @@ impl Lines {
     /// Starts to read. On a terminal, `prompt` is printed before each line.
     pub(crate) fn from_stdin(line_bytes_max: usize, prompt: &'static str) -> io::Result<Self> {
         let file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        // Dropping `file` must close the pipe, so it has to be the only descriptor.
+        dup2_stdin(File::open("/dev/null")?)?;
         let prompt = if file.is_terminal() && io::stdout().is_terminal() { prompt } else { "" };
         let (sender, chunks) = mpsc::channel(1);
         let signal_time = Arc::new(OnceLock::new());
@@ -50,13 +53,13 @@ impl Lines {
             signals.wait().await;
             time.get_or_init(Instant::now);
         });
-        let source = Source { file, prompt, chunks: sender, signal_time };
+        let source = Source { file, prompt, chunks: sender.clone(), signal_time };
         let lines =
             Self { chunks, buffer: BytesMut::new(), signals: Signals::new()?, line_bytes_max, number: 0 };
         thread::Builder::new().spawn(move || {
-            if let Err(error) = source.run() {
-                source.chunks.blocking_send(Err(error)).ok();
-            }
+            let rest = source.run();
+            drop(source);
+            sender.blocking_send(rest).ok();
         })?;
         Ok(lines)
     }
@@ -115,7 +118,8 @@ struct Source {
 }
 
 impl Source {
-    fn run(&self) -> io::Result<()> {
+    /// Passes on chunks until the end of the input or a signal. Returns the bytes that still waited after a signal.
+    fn run(&self) -> io::Result<Vec<u8>> {
         let is_file = self.file.metadata()?.is_file();
         let grace_period =
             if is_file || self.file.is_terminal() { Duration::ZERO } else { PIPE_GRACE_PERIOD };
@@ -124,24 +128,25 @@ impl Source {
             if retry_on_intr(|| poll(&mut [PollFd::new(&self.file, PollFlags::IN)], Some(&POLL_INTERVAL)))?
                 > 0
             {
-                if !self.forward(&self.file)? {
-                    return Ok(());
+                if !self.forward()? {
+                    return Ok(Vec::new());
                 }
                 self.print_prompt();
             }
         }
+        let mut rest = Vec::new();
         // The call fails for a device without a queue, such as `/dev/urandom`.
         if !is_file && let Ok(waiting) = ioctl_fionread(&self.file) {
-            let mut rest = Read::take(&self.file, waiting);
-            while self.forward(&mut rest)? {}
+            rest.resize(usize::try_from(waiting).map_err(io::Error::other)?, 0);
+            (&self.file).read_exact(&mut rest)?;
         }
-        Ok(())
+        Ok(rest)
     }
 
     /// Passes on one chunk. Returns `false` at the end of the input, or if no more lines are needed.
-    fn forward(&self, mut input: impl Read) -> io::Result<bool> {
+    fn forward(&self) -> io::Result<bool> {
         let mut chunk = vec![0; CHUNK_BYTES];
-        let length = input.read(&mut chunk)?;
+        let length = (&self.file).read(&mut chunk)?;
         chunk.truncate(length);
         Ok(length > 0 && self.chunks.blocking_send(Ok(chunk)).is_ok())
     }
