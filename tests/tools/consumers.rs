@@ -16,12 +16,11 @@ mod output;
 
 const TOPIC: &str = "events";
 const TIMEOUT: Duration = Duration::from_secs(30);
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 4] = [
     ("auto.create.topics.enable", "false"),
     ("offsets.topic.num.partitions", "1"),
     ("group.min.session.timeout.ms", "1000"),
     ("group.share.min.record.lock.duration.ms", "1000"),
-    ("group.share.record.lock.duration.ms", "2000"),
 ];
 
 struct Fixture {

@@ -95,7 +95,13 @@ impl Tool {
     }
 
     fn await_record(&self) {
-        eventually("a stored record", TIMEOUT, || (!self.stored().is_empty()).then_some(()));
+        let line = format!(
+            "kafka-console-consumer --topic {} --from-beginning --max-messages 1 --timeout-ms {}",
+            self.topic,
+            TIMEOUT.as_millis()
+        );
+        let output = milena(&self.bootstrap, &line).output().unwrap();
+        assert!(!output.stdout.is_empty(), "no stored record: {output:?}");
     }
 }
 

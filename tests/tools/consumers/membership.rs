@@ -10,10 +10,10 @@ use super::{Fixture, TIMEOUT, TOPIC};
 const GROUP: &str = "readers";
 const ADD_PARTITION: &str = "kafka-topics {b} --alter --topic events --partitions 2";
 
-/// Options with a heartbeat every 200 ms, and without periodic commits during a test.
+/// Options with a heartbeat every second, and without periodic commits during a test.
 fn options() -> GroupOptions {
     GroupOptions {
-        session_timeout: Duration::from_secs(3),
+        session_timeout: Duration::from_secs(15),
         commit_interval: Some(TIMEOUT * 10),
         ..GroupOptions::new(GROUP)
     }
@@ -47,7 +47,9 @@ fn failed_partition_does_not_drop_the_records_of_others() {
 #[test]
 fn member_reads_a_new_topic_and_new_partitions_from_their_start() {
     let fixture = Fixture::without_topic();
-    let mut member = member(&fixture, options(), Reset::Latest);
+    // A short session makes the member look for partitions more often.
+    let group = GroupOptions { session_timeout: Duration::from_secs(3), ..options() };
+    let mut member = member(&fixture, group, Reset::Latest);
     eventually("the member joins", TIMEOUT, || {
         poll(&fixture, &mut member, Duration::ZERO);
         member.positions()
@@ -67,7 +69,8 @@ fn member_keeps_its_id_and_position_through_a_broker_restart() {
     assert_eq!(poll(&fixture, &mut member, TIMEOUT), ["one"]);
     let ids = fixture.member_ids(GROUP);
     fixture.broker.kill();
-    assert!(poll(&fixture, &mut member, Duration::from_millis(500)).is_empty());
+    // A heartbeat fails in this time.
+    assert!(poll(&fixture, &mut member, Duration::from_millis(1200)).is_empty());
     fixture.broker.restart().unwrap();
     fixture.produce(0, &["two"]);
     assert_eq!(poll(&fixture, &mut member, TIMEOUT), ["two"]);

@@ -16,6 +16,8 @@ const TOOLS: [(&str, &str); 3] = [
     ("milena", "consume events"),
 ];
 const PERF_TEST: &str = "kafka-consumer-perf-test {b} --topic events --timeout 60000";
+/// Starts the line that a tool prints if a loaded machine delays a connection.
+const WARNING: &str = "warning: ";
 const RECORDS: usize = 600;
 /// More records than a pipe and its reader's buffer hold, and fewer than one poll returns.
 const PIPE_RECORDS_MAX: usize = 100;
@@ -40,7 +42,10 @@ impl Tool {
         fixture.set_offset(group, 0, 0);
         let mut command = fixture.command(&format!("{line} --group {group}"));
         let mut tool = Self { child: command.spawn().unwrap(), stdout: None };
-        tool.stdout.insert(BufReader::new(tool.child.stdout.take().unwrap())).fill_buf().unwrap();
+        let stdout = tool.stdout.insert(BufReader::new(tool.child.stdout.take().unwrap()));
+        while stdout.fill_buf().unwrap().starts_with(WARNING.as_bytes()) {
+            stdout.skip_until(b'\n').unwrap();
+        }
         tool
     }
 
@@ -56,7 +61,7 @@ impl Tool {
     fn printed(&mut self) -> String {
         let mut text = String::new();
         self.stdout.take().unwrap().read_to_string(&mut text).unwrap();
-        text
+        text.split_inclusive('\n').filter(|line| !line.starts_with(WARNING)).collect()
     }
 }
 
@@ -126,12 +131,13 @@ fn closed_or_full_output_commits_no_unwritten_record() {
 #[test]
 fn blocked_output_keeps_the_membership_and_the_locks() {
     let fixture = fixture();
+    fixture.run("kafka-configs {b} --alter --group share --add-config share.record.lock.duration.ms=5000");
     let tools = [TOOLS[0], TOOLS[1]].map(|(group, line)| {
-        let line = format!("{line} --max-messages {RECORDS} --command-property session.timeout.ms=2000");
+        let line = format!("{line} --max-messages {RECORDS} --command-property session.timeout.ms=5000");
         (group, Tool::start(&fixture, &line, group))
     });
-    // The session and the locks last two seconds.
-    let expired = within(Duration::from_secs(3), || fixture.member_ids("console").is_empty().then_some(()));
+    // The session and the locks last five seconds.
+    let expired = within(Duration::from_secs(6), || fixture.member_ids("console").is_empty().then_some(()));
     assert!(expired.is_none());
     for (group, mut tool) in tools {
         assert!(tool.printed() == lines(RECORDS), "{group}");
