@@ -33,6 +33,8 @@ DATA_LANGUAGES = {"java", "json", "properties", "text", "toml", "yaml"}
 REQUIREMENTS = ("Docker", "Kubernetes", "make", "cargo", "Apache Kafka")
 
 FENCE = re.compile(r"(\s*)(`{3,}|~{3,})\s*(\S*).*")
+# `milena ready` prints this warning only if the broker needs more than a second to start.
+SLOW_START = re.compile(r"warning: cannot connect to localhost:9092: .*(no broker listens|no response within)")
 MARKER = re.compile(r"\s*<!-- (not run: needs|file:) (.+) -->\s*")
 
 
@@ -176,6 +178,8 @@ class Shell:
             # A background job prints at unpredictable times, so its output is only shown after a failure.
             self.background_logs.append(path)
             output = []
+        if command.text.startswith("milena ready --wait") and status == "exit status 0":
+            output = [line for line in output if not SLOW_START.match(line)]
         if status != "exit status 0" or not matches(command.expected, output):
             report = [f"$ {command.text}", f"--- result: {status}", "--- the page shows:", *command.expected, "--- actual output:", *output]
             for log in self.background_logs:
