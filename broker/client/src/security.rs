@@ -17,6 +17,7 @@ mod access_tokens;
 mod asn1;
 pub mod bearer;
 mod certificate;
+mod file;
 pub mod http;
 pub mod jaas;
 mod jks;

@@ -2,7 +2,7 @@
 //!
 //! Each request uses a new connection. Redirects are not followed, so only the configured URL is read.
 
-use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use super::{Lookup, SecurityError, Tls, TlsSettings};
+use super::{Lookup, SecurityError, Tls, TlsSettings, file};
 use crate::net::{TcpStream, spawn};
 
 /// Maximum size of a document. Real documents are a few kilobytes.
@@ -104,12 +104,8 @@ impl Place {
 /// # Errors
 /// Fails if the file cannot be read or is too large.
 pub fn read_file(path: &str) -> Result<Bytes, NoDocument> {
-    let failed = |reason: &dyn std::fmt::Display| NoDocument::retriable(format!("{path}: {reason}"));
-    let size = fs::metadata(path).map_err(|error| failed(&error))?.len();
-    if size > BYTES_MAX as u64 {
-        return Err(failed(&format!("the file has {size} bytes, more than the limit of {BYTES_MAX}")));
-    }
-    fs::read(path).map(Bytes::from).map_err(|error| failed(&error))
+    let read = file::read(Path::new(path), BYTES_MAX as u64);
+    read.map(Bytes::from).map_err(|error| NoDocument::retriable(format!("{path}: {error}")))
 }
 
 impl Endpoint {

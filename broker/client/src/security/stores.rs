@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::asn1_rs::Tag;
 
 use super::pbe::{self, ITERATIONS_MAX, SCRYPT_COST_MAX};
-use super::{SecurityError, asn1, certificate, jks, key_selector, p12, pem};
+use super::{SecurityError, asn1, certificate, file, jks, key_selector, p12, pem};
 
 /// Maximum size of a store. Real stores are a few kilobytes.
 const BYTES_MAX: u64 = 16 << 20;
@@ -161,7 +161,7 @@ pub(super) fn read_files(location: &str, purpose: Purpose) -> Result<Vec<u8>, St
         if size > BYTES_MAX {
             return Err(StoreError::TooLarge { size });
         }
-        bytes.extend(fs::read(&file).map_err(failed)?);
+        bytes.extend(file::read(&file, BYTES_MAX).map_err(failed)?);
         if file != location {
             bytes.push(b'\n');
         }

@@ -235,6 +235,19 @@ fn rejected_store_is_named_with_its_cause_and_a_command() {
 }
 
 #[test]
+fn pipes_devices_and_large_files_are_errors() {
+    let files = Files::new("mkfifo pipe; truncate -s 17M large");
+    for (name, cause) in
+        [("/dev/null", "not a regular file"), ("pipe", "not a regular file"), ("large", "limit of")]
+    {
+        let document = crate::security::http::read_file(files.0.path().join(name).to_str().unwrap());
+        for error in [files.settings("host.pem", name).unwrap_err().0, document.unwrap_err().to_string()] {
+            assert!(error.contains(name) && error.contains(cause), "{error}");
+        }
+    }
+}
+
+#[test]
 fn truncated_stores_are_errors() {
     let files = Files::new(
         "export_store host
