@@ -42,12 +42,12 @@ pub(super) fn read(source: &Source) -> Result<Contents, StoreError> {
         der: key.der.clone(),
         chain: chain(key, &certificates).unwrap_or_default(),
     });
-    let is_marked = certificates.iter().any(|bag| bag.is_trusted);
-    let trusted = certificates.iter().filter(|bag| !is_marked || bag.is_trusted || bag.key_id.is_some());
-    Ok(Contents {
-        keys: keys.collect(),
-        trusted: trusted.map(|bag| CertificateDer::from(bag.der.clone())).collect(),
-    })
+    let keys: Vec<_> = keys.collect();
+    let trusts_all = keys.is_empty() && !certificates.iter().any(|bag| bag.is_trusted);
+    let entries = certificates.iter().filter(|bag| trusts_all || bag.is_trusted);
+    let leaves = keys.iter().filter_map(|key| key.chain.first().cloned());
+    let trusted = entries.map(|bag| CertificateDer::from(bag.der.clone())).chain(leaves).collect();
+    Ok(Contents { keys, trusted })
 }
 
 fn read_bags(source: &Source) -> Result<Vec<Bag>, StoreError> {

@@ -1,7 +1,7 @@
 //! Reads key stores and trust stores. As in Java, the first bytes identify the format: JKS, JCEKS, PKCS12 or PEM.
 //!
-//! When a store is used as a trust store, its CA certificates and the leaf certificate of each private key are trusted. OpenSSL
-//! does not mark trusted certificates in a PKCS12 store, so all certificates of such a store are treated as trusted.
+//! When a store is used as a trust store, its trusted entries and the leaf certificate of each private key are trusted. OpenSSL
+//! does not mark trusted certificates in a PKCS12 store, so all of them are trusted if the store has neither a mark nor a key.
 //!
 //! A location may be a directory, such as a mounted Kubernetes Secret. `tls.key` and `tls.crt` form the key store, and all other
 //! `.crt` files form the trust store.
