@@ -27,6 +27,7 @@ mod login;
 mod p12;
 mod pbe;
 mod pem;
+mod pss;
 pub mod scram;
 mod settings;
 mod signature;

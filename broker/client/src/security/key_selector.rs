@@ -13,7 +13,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{SignatureAlgorithm, SignatureScheme, SupportedCipherSuite};
 
-use super::{Identity, SecurityError, certificate, signature};
+use super::{Identity, SecurityError, asn1, certificate, pss, signature};
 
 #[derive(Debug)]
 pub(super) struct KeySelector {
@@ -29,10 +29,14 @@ pub(super) fn load(identity: &Identity) -> Result<Arc<CertifiedKey>, SecurityErr
     let leaf = identity.chain.first().and_then(|der| certificate::decode(der));
     let leaf = leaf.ok_or_else(|| failed("the certificate of the private key is not valid X.509"))?;
     signature::check_key(&leaf)?;
-    let key = any_supported_type(&identity.key).map_err(|_| {
+    let key = match signature::key_algorithm(&leaf) {
+        Some(id) if id.starts_with(pss::OID) => pss::load(&identity.key, id),
+        _ => any_supported_type(&identity.key).ok(),
+    };
+    let key = key.ok_or_else(|| {
         failed("the private key is damaged, or has another type or size than the key of the certificate")
     })?;
-    if key.public_key().is_some_and(|public| *public != *leaf.public_key().raw) {
+    if key.public_key().is_some_and(|public| key_bits(&public) != key_bits(leaf.public_key().raw)) {
         return Err(SecurityError(format!(
             "the private key does not belong to the certificate {:?}, which is the first of the chain",
             certificate::distinguished_name(leaf.subject())
@@ -41,11 +45,17 @@ pub(super) fn load(identity: &Identity) -> Result<Arc<CertifiedKey>, SecurityErr
     Ok(Arc::new(CertifiedKey::new(identity.chain.clone(), key)))
 }
 
+/// Returns a public key without its algorithm identifier.
+fn key_bits(info: &[u8]) -> Option<&[u8]> {
+    Some(asn1::sequence(info)?.get(1)?.data)
+}
+
 /// Returns the position of a key type in the order of preference.
 pub(super) fn type_order(key: &CertifiedKey) -> u8 {
     match key.key.algorithm() {
         SignatureAlgorithm::ECDSA => 0,
         SignatureAlgorithm::ED25519 => 1,
+        _ if pss::is_pss(&*key.key) => 3,
         _ => 2,
     }
 }

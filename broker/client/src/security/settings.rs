@@ -13,7 +13,7 @@ use rustls::{ClientConfig, SupportedProtocolVersion, version};
 use super::jaas::SystemProperties;
 use super::key_selector::{self, KeySelector};
 use super::stores::{self, Purpose, Source, StoreError};
-use super::{Identity, SecurityError, Trust, tls_error};
+use super::{Identity, SecurityError, Trust, pss, signature, tls_error};
 
 /// Looks up the value of a config key. Returns `None` if it is not set.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -190,7 +190,17 @@ impl TlsSettings {
         let keys: Result<Vec<_>, SecurityError> = self.identities().map(key_selector::load).collect();
         let (versions, mut suites) = (self.versions()?, self.provider()?.cipher_suites.clone());
         suites.retain(|suite| versions.contains(&suite.version()));
-        Ok(KeySelector { keys: keys.map_err(|error| config_error(&self.key_store, &error.0))?, suites })
+        let keys = keys.map_err(|error| config_error(&self.key_store, &error.0))?;
+        // RSA-PSS keys are last in the order of preference.
+        let has_only_pss = keys.first().is_some_and(|first| pss::is_pss(&*first.key));
+        if has_only_pss && suites.iter().all(|suite| suite.tls13().is_none()) {
+            let advice = signature::NEW_KEY_ADVICE;
+            return invalid(
+                &self.key_store,
+                &format!("an RSA-PSS key needs TLS 1.3: enable it, or {advice}"),
+            );
+        }
+        Ok(KeySelector { keys, suites })
     }
 
     fn client_with(&self, trust: Trust, shows_certificate: bool) -> Result<ClientConfig, SecurityError> {

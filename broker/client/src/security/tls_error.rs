@@ -27,7 +27,8 @@ pub(super) fn describe(error: &Error) -> String {
         Error::InvalidCertificate(error) => return describe_certificate(error),
         Error::AlertReceived(alert) => return describe_alert(*alert),
         Error::NoCertificatesPresented => {
-            "the peer sent no certificate: its key store needs one from a trusted CA"
+            "the peer sent no certificate: its key store needs one from a trusted CA, and its key must not be DSA or Ed448, \
+             or RSA-PSS in TLS 1.2"
         }
         Error::InvalidMessage(_) => {
             "the peer sent data that is not TLS: check the port and security.protocol"

@@ -7,17 +7,15 @@
 //! Java, it must still be within its validity period and have no unknown critical extension.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::verify_tls13_signature_with_raw_key;
-use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::certificate::X509Certificate;
 
 use self::path::Issuer;
 use self::rules::Role;
-use super::SecurityError;
 use super::certificate::decode;
-use super::signature::{self, ALGORITHMS};
+use super::{SecurityError, signature};
 
 mod constraints;
 mod host;
@@ -88,13 +86,12 @@ impl ServerCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let signer = parsed(certificate)?;
-        let key = SubjectPublicKeyInfoDer::from(signer.public_key().raw);
-        verify_tls13_signature_with_raw_key(message, &key, signed, &ALGORITHMS)
+        signature::check_tls13(message, &parsed(certificate)?, signed)?;
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ALGORITHMS.supported_schemes()
+        signature::schemes()
     }
 }
 

@@ -75,7 +75,7 @@ async fn handshake(server: &TlsSettings, client: &TlsSettings, host: &str) -> St
             Err(error) => error.to_string(),
         });
     }
-    assert_eq!(results[0], results[1]);
+    assert_eq!(results.first(), results.last());
     results.remove(0)
 }
 
@@ -245,6 +245,17 @@ fn pipes_devices_and_large_files_are_errors() {
             assert!(error.contains(name) && error.contains(cause), "{error}");
         }
     }
+}
+
+#[tokio::test]
+async fn rsa_pss_keys_work_on_both_sides_and_need_tls_13() {
+    let files = Files::new("openssl genpkey -algorithm RSA-PSS -out pss.key; issue pss ca");
+    let mut settings = files.settings("pss.pem", "ca.crt").unwrap();
+    settings.protocols = vec!["TLSv1.3".to_owned()];
+    assert_eq!(handshake(&settings, &settings, "pss").await, "CN=pss");
+    settings.protocols = vec!["TLSv1.2".to_owned()];
+    let error = settings.server_certificates().unwrap_err();
+    assert!(["pss.pem", "needs TLS 1.3", "openssl req"].iter().all(|part| error.0.contains(part)), "{error}");
 }
 
 #[test]
