@@ -28,6 +28,8 @@ FORMS = {
     "ECDSA with SHA-512": (Form(options="-sha512"), ROOT),
     "RSA with SHA-512": (Form(options="-sha512"), RSA_ROOT),
     "PSS signature": (Form(options=PSS), RSA_ROOT),
+    "RSA-PSS": (Form(kind="RSA-PSS", options=PSS), ca_form("root", kind="RSA-PSS", options=PSS)),
+    "RSA-PSS for SHA-384": (Form(kind="RSA-PSS for SHA-384"), ROOT),
 }
 
 EXTENSIONS = [
@@ -87,7 +89,7 @@ def defects(form, root_form):
     }
     # An Ed25519 key file has no separate public part.
     if form.kind != "Ed25519":
-        clients["wrong private key"] = replace(valid, key=files.wrong_private_key(valid.key, form.kind == "RSA"))
+        clients["wrong private key"] = replace(valid, key=files.wrong_private_key(valid.key, form.kind.startswith("RSA")))
     return clients
 
 
@@ -117,7 +119,8 @@ def client_rows():
     names = ["DNS:x.a.test", "DNS:xa.test", "DNS:x.a.test,DNS:b.test", "DNS:a.test,IP:10.0.0.1"]
     clients = {f"{name} {ca}": Form(f"subjectAltName={name}\nbasicConstraints={ca}") for name in names for ca in ("CA:FALSE", "CA:TRUE")}
     yield Row("name constraints", mutual_tls(root), both_versions({name: issue(form, middle) for name, form in clients.items()}))
-    forms = {kind: Form(kind=kind) for kind in ("RSA 512", "RSA 1024", "RSA-PSS", "Ed448")} | {
+    forms = {kind: Form(kind=kind) for kind in ("RSA 512", "RSA 1024", "RSA-PSS", "RSA-PSS 1024", "DSA", "Ed448")} | {
+        "longest PSS salt": Form(options=PSS.replace("digest", "max")),
         "SHA-1": Form(options="-sha1"),
         "MD5": Form(options="-md5"),
         "serial 0": Form(options="-set_serial 0"),
@@ -126,6 +129,8 @@ def client_rows():
         "valid until 9999": Form(dates="-enddate 99991231235959Z"),
     }
     yield Row("unusual", mutual_tls(rsa), both_versions({name: issue(form, rsa) for name, form in forms.items()}))
+    dsa = issue(Form(CA, "DSA", "/CN=root"))
+    yield Row("DSA CA", mutual_tls(dsa), both_versions({"valid": issue(Form(), dsa)}))
     clients = {"valid": alice(), "no certificate": None, "self-signed": issue(Form())}
     for mode in ("required", "requested", "none"):
         yield Row(f"authentication {mode}", mutual_tls(root) | {"ssl.client.auth": mode}, both_versions(clients))
@@ -173,6 +178,8 @@ def broker_rows():
         yield Row(f"inter-broker {name}", files.pem_key_store(identity) | trust | between, probes)
     for name in ("version 1 RSA", "expired", "serverAuth only"):
         yield Row(f"broker {name}", files.pem_key_store(brokers[name]) | trust, probes)
+    for kind in ("DSA", "RSA-PSS"):
+        yield Row(f"broker {kind}", files.pem_key_store(broker(kind=kind)) | trust, probes)
 
 
 def rows():

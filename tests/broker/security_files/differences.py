@@ -4,6 +4,7 @@ from probes import REJECTED
 
 FAILS = {"start": "fails"}
 ALICE = "User:CN=alice"
+VALID_CLIENTS = ["valid", "valid with its root", "valid through an intermediate"]
 STORE_WORKS = {"start": "starts", "valid": ALICE, "self-signed": REJECTED}
 
 
@@ -11,11 +12,20 @@ def both_versions(verdict, *clients):
     return {f"{client}, TLS {version}": verdict for client in clients for version in ("1.2", "1.3")}
 
 
+def needs_tls_13(*clients):
+    return {f"{client}, TLS 1.2": REJECTED for client in clients}
+
+
 # Milena's verdicts, by row. The other verdicts of the row are still Kafka's.
 DIFFERENCES = {
-    # Weak or unsupported algorithms.
-    "certificates/unusual": both_versions(REJECTED, "RSA 1024", "SHA-1", "RSA-PSS"),
+    # Weak algorithms, and those that rustls and aws-lc-rs do not support.
+    "certificates/unusual": both_versions(REJECTED, "RSA 1024", "RSA-PSS 1024", "SHA-1", "longest PSS salt") | needs_tls_13("RSA-PSS"),
+    "certificates/client RSA-PSS": needs_tls_13(*VALID_CLIENTS),
+    "certificates/client RSA-PSS for SHA-384": needs_tls_13(*VALID_CLIENTS),
+    "certificates/broker DSA": FAILS,
     "certificates/inter-broker RSA 1024": FAILS,
+    # Kafka does not read this key type from PEM.
+    "certificates/broker RSA-PSS": {"start": "starts", "valid, TLS 1.3": ALICE} | needs_tls_13("valid"),
     # Java does not check the validity of a certificate that is itself trusted.
     "certificates/trusted self-signed expired": both_versions(REJECTED, "itself"),
     # Java 17 decodes these as UTF-8, so different names can become one principal.
@@ -34,7 +44,7 @@ DIFFERENCES = {
     "certificates/inter-broker serverAuth only": {"start": "starts"} | both_versions(ALICE, "valid"),
     "stores/PKCS12 with a wrong key password": STORE_WORKS,
     "stores/PKCS12 of Java 8 with a wrong key password": STORE_WORKS,
-    "stores/PKCS12 trust with the CA only in a key's chain": {"valid": ALICE},
+    "stores/PKCS12 trust with only an unmarked CA": {"valid": ALICE},
     "stores/PEM -v2 aes-256-cbc": STORE_WORKS,
     "stores/PEM PKCS #1": STORE_WORKS,
     "stores/PEM inline with no separators": STORE_WORKS,
@@ -43,6 +53,7 @@ DIFFERENCES = {
 
 # Text that the error must contain, so that a start which fails for another reason does not pass.
 ERRORS = {
+    "certificates/broker DSA": ["/file-", "key type DSA", "openssl req"],
     "certificates/inter-broker RSA 1024": ["/file-", "RSA", "openssl"],
     "providers/unresolved ${file:secrets/all:missing}": ["secrets/all"],
     "providers/unresolved ${env:MISSING}": ["MISSING"],

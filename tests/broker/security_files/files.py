@@ -9,13 +9,14 @@ from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 
+import asn1
 from jvm import Jvm
 
 NUMBERS = itertools.count(1)
 CA = "basicConstraints=critical,CA:TRUE\n"
 LEAF = "basicConstraints=CA:FALSE\n"
 HOST = "subjectAltName=DNS:localhost,IP:127.0.0.1\n"
-# Without extensions, OpenSSL before 3.2 writes X.509 version 1.
+# A certificate without extensions has X.509 version 1.
 VERSION_1 = ""
 EXPIRED = "-startdate 20200101000000Z -enddate 20210101000000Z"
 FUTURE = "-startdate 20900101000000Z -enddate 20910101000000Z"
@@ -65,6 +66,11 @@ def key(kind, owner):
     """The key of `owner`. `kind` is a curve, an algorithm, or an algorithm and its size."""
     if kind.startswith(("P-", "secp")):
         return openssl(f"genpkey -algorithm EC -pkeyopt ec_paramgen_curve:{kind}")
+    if kind == "DSA":
+        return openssl("genpkey -paramfile " + openssl("genpkey -genparam -algorithm DSA -pkeyopt dsa_paramgen_bits:2048"))
+    if kind == "RSA-PSS for SHA-384":
+        limits = " ".join(f"-pkeyopt rsa_pss_keygen_{limit}" for limit in ("md:sha384", "mgf1_md:sha384", "saltlen:48"))
+        return openssl(f"genpkey -algorithm RSA-PSS {limits}")
     algorithm, _, bits = kind.partition(" ")
     return openssl(f"genpkey -algorithm {algorithm}" + (f" -pkeyopt rsa_keygen_bits:{bits}" if bits else ""))
 
@@ -100,11 +106,24 @@ class Form:
     string_mask: str = "utf8only"
 
 
+def as_version_1(certificate, signer_key, options=""):
+    """Since 3.2, OpenSSL signs requests only as version 3. This removes the version and the extensions, and signs again."""
+    content, algorithm, _ = asn1.fields(ssl.PEM_cert_to_DER_cert(read(certificate)))
+    content = asn1.sequence(*(field for field in asn1.fields(content) if field[0] not in (asn1.VERSION, asn1.EXTENSIONS)))
+    if algorithm == asn1.ED25519:
+        signature = openssl_bytes(f"pkeyutl -sign -rawin -inkey {signer_key} -in {write(content)}")
+    else:
+        signature = openssl_bytes(f"dgst -sign {signer_key} {options} {write(content)}")
+    path = write(ssl.DER_cert_to_PEM_cert(asn1.sequence(content, algorithm, asn1.bit_string(signature))))
+    assert "Version: 1 (0x0)" in read(openssl(f"x509 -text -in {path}"))
+    return path
+
+
 @cache
 def issue(form, issuer=None):
     """Without an issuer, the certificate is self-signed."""
     own = key(form.kind, form.owner)
-    options = f"-in {request(own, form.subject, form.string_mask)} " + (f"-extfile {write(form.extensions)}" if form.extensions else "")
+    options = f"-in {request(own, form.subject, form.string_mask)} -extfile {write(form.extensions or LEAF)}"
     if form.dates:
         Path("index").write_text("")
         signer = f"-cert {issuer.certificate} -keyfile {issuer.key}" if issuer else f"-selfsign -keyfile {own}"
@@ -113,6 +132,8 @@ def issue(form, issuer=None):
     else:
         signer = f"-CA {issuer.certificate} -CAkey {issuer.key} -CAcreateserial" if issuer else f"-signkey {own}"
         certificate = openssl(f"x509 -req -days 30 {signer} {options} {form.options}")
+    if form.extensions == VERSION_1:
+        certificate = as_version_1(certificate, issuer.key if issuer else own, form.options)
     issuers = (issuer.certificate, *issuer.issuers) if issuer and not issuer.is_root else ()
     return Identity(own, certificate, issuers, is_root=not issuer)
 
@@ -163,7 +184,7 @@ def with_changed_subject(identity):
 @cache
 def wrong_private_key(path, is_rsa):
     """Keeps the public part, so that OpenSSL uses the key with the certificate and signs the handshake wrongly."""
-    der = bytearray(openssl_bytes(f"{'rsa -traditional' if is_rsa else 'ec'} -in {path} -outform DER"))
+    der = bytearray(openssl_bytes(f"{'pkcs8 -topk8 -nocrypt' if is_rsa else 'ec'} -in {path} -outform DER"))
     # These bytes are in RSA's private exponent and CRT coefficient, or in the scalar of an EC key.
     for position in [len(der) // 3, -1] if is_rsa else [20]:
         der[position] ^= 1

@@ -64,7 +64,7 @@ def generate_key_store(kind, options):
     keytool(f"-certreq -alias broker -file {request} {target}")
     signed = openssl(f"x509 -req -in {request} -CA {ca.certificate} -CAkey {ca.key} -CAcreateserial")
     keytool(f"-importcert -alias ca -file {ca.certificate} {target}")
-    keytool(f"-importcert -alias broker -file {signed} {target}")
+    keytool(f"-importcert -alias broker -file {files.as_version_1(signed, ca.key)} {target}")
     return path
 
 
@@ -100,7 +100,12 @@ def pkcs12_rows():
     options = "-J-Dkeystore.pkcs12.certProtectionAlgorithm=NONE -J-Dkeystore.pkcs12.macAlgorithm=NONE"
     yield row("PKCS12 trust without protection", store("trust", "PKCS12", import_ca(new_path(), "PKCS12", options), None))
     entry = replace(issue(files.ca_form("bob", files.LEAF), client_ca()), issuers=(client_ca().certificate,))
-    yield row("PKCS12 trust with the CA only in a key's chain", store("trust", "PKCS12", pkcs12(entry)))
+    chain = row("PKCS12 trust with the CA only in a key's chain", store("trust", "PKCS12", pkcs12(entry)))
+    yield replace(chain, probes=chain.probes | {"certificate of the key entry": tls(entry)})
+    unrelated = pkcs12(broker(), f"-certfile {client_ca().certificate}")
+    yield row("PKCS12 trust with an unmarked CA beside a key", store("trust", "PKCS12", unrelated))
+    unmarked = openssl(f"pkcs12 -export -nokeys -in {client_ca().certificate} -passout pass:{PASSWORD}")
+    yield row("PKCS12 trust with only an unmarked CA", store("trust", "PKCS12", unmarked))
 
 
 def pem_rows():
