@@ -73,5 +73,7 @@ async fn pages_are_usable_on_a_laptop_and_on_a_phone() {
     ]);
     let _member = Process::start(member).unwrap();
     root.wait_for_data("groups", |page| column(&page["groups"], "/members") == [0, 0, 1]);
+    let (_, metrics) = fixture.cluster.node(1).page("/metrics").unwrap();
+    assert!(!metrics.contains(r#"milena_request_errors_total{api="ConsumerGroupDescribe""#), "{metrics}");
     run_script("usability.mjs", &fixture, &[]);
 }

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
+use milena_client::admin::{CommittedOffset, GroupListing, OffsetSpec, TopicPartition};
 use milena_client::{Admin, ClientError};
 use milena_core::metadata::{MetadataImage, TopicImage};
-use milena_protocol::{ByteString, NodeId};
+use milena_protocol::messages::describe_groups::DescribeGroupsRequest;
+use milena_protocol::{ByteString, ErrorCode, NodeId};
 use tokio::task::consume_budget;
 
 use super::{ClusterStats, Disk, GroupStats, PartitionStats, TopicLag, TopicStats};
@@ -136,19 +137,29 @@ impl Collector<'_> {
                 "share" => self.admin.any_group_offsets(&group.id).await?,
                 _ => self.admin.group_offsets_at(broker, &group.id).await?,
             };
-            // The count stays unknown if the group was deleted or has moved since it was listed.
-            let members = match (&*group.state, &*group.kind) {
-                ("Empty", _) => Some(0),
-                (_, "share") => {
-                    self.admin.describe_share_group(&group.id).await.ok().map(|it| it.members.len())
-                }
-                _ => self.admin.describe_group(&group.id).await.ok().map(|it| it.members.len()),
-            };
+            let members = self.member_count(broker, &group).await;
             let id = ByteString::from(group.id);
             let lags = self.lags(&id, committed);
             self.next.groups.insert(id, GroupStats { state: group.state, kind: group.kind, members, lags });
         }
         Ok(())
+    }
+
+    /// Returns `None` if the group was deleted or has moved since it was listed.
+    async fn member_count(&self, coordinator: NodeId, group: &GroupListing) -> Option<usize> {
+        match (&*group.state, &*group.kind) {
+            ("Empty", _) => Some(0),
+            (_, "share") => Some(self.admin.describe_share_group(&group.id).await.ok()?.members.len()),
+            // `describe_group` first asks for a consumer group, which the broker would count as a request error.
+            (_, "classic") => {
+                let request =
+                    DescribeGroupsRequest { groups: vec![group.id.as_str().into()], ..Default::default() };
+                let described =
+                    self.admin.broker(coordinator).await.ok()?.send(&request).await.ok()?.groups.pop()?;
+                (described.error_code == ErrorCode::None.code()).then_some(described.members.len())
+            }
+            _ => Some(self.admin.describe_group(&group.id).await.ok()?.members.len()),
+        }
     }
 
     fn lags(
