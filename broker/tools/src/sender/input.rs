@@ -43,8 +43,9 @@ impl Lines {
     /// Starts to read. On a terminal, `prompt` is printed before each line.
     pub(crate) fn from_stdin(line_bytes_max: usize, prompt: &'static str) -> io::Result<Self> {
         let file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-        // Dropping `file` must close the pipe, so it has to be the only descriptor.
-        dup2_stdin(File::open("/dev/null")?)?;
+        // Dropping `file` must close the pipe, so it has to be the only descriptor. An empty pipe replaces standard input,
+        // because a chroot may have no `/dev/null`.
+        dup2_stdin(io::pipe()?.0)?;
         let prompt = if file.is_terminal() && io::stdout().is_terminal() { prompt } else { "" };
         let (sender, chunks) = mpsc::channel(1);
         let signal_time = Arc::new(OnceLock::new());
