@@ -9,10 +9,11 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 22] = [
+const ORDER: [&str; 23] = [
     "runtime",
     "logging",
     "metrics",
+    "disk_io",
     "security",
     "config",
     "request",

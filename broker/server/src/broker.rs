@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::config::{Config, Listener, LiveProperties};
 use crate::coordinator::{self, Coordinators};
+use crate::disk_io::DiskIo;
 use crate::membership::controller_registration;
 use crate::membership::failure_detector::FailureDetector;
 use crate::membership::lifecycle::Lifecycle;
@@ -58,6 +59,7 @@ pub(crate) struct Broker {
     pub(crate) live: LiveProperties,
     pub(crate) node_id: NodeId,
     pub(crate) cluster_id: ByteString,
+    pub(crate) disk_io: DiskIo,
     pub(crate) partitions: Partitions,
     pub(crate) isr_changes: IsrChanges,
     pub(crate) throttles: Throttles,
@@ -99,12 +101,15 @@ impl Broker {
         metrics: Metrics,
         effect_executor: impl FnOnce(Weak<Self>) -> E,
     ) -> anyhow::Result<Arc<Self>> {
-        let disk: Arc<dyn Disk> = Arc::new(LazyDisk::new(metrics.measure(disk), OPEN_FILES_MAX));
+        let disk_io = DiskIo::new(config.log_dirs.iter().chain([&config.metadata_dir]));
+        let disk = disk_io.monitor(disk, config.stall_timeout, metrics.sync_time.clone());
+        let disk: Arc<dyn Disk> = Arc::new(LazyDisk::new(disk, OPEN_FILES_MAX));
         let log_dirs = lock_directories(&config, &*disk)?;
         let quorum = quorum::start(config.clone(), disk.clone()).await?;
         let live = LiveProperties::new(&config, &quorum.committed());
         let directories = &quorum.identity().directories;
-        let partitions = Partitions::open(&config, directories, disk, live.clone(), metrics.storage.clone())?;
+        let partitions =
+            Partitions::open(&config, directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
         let leader = quorum.leader();
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local = LocalChannel::controller(broker.clone(), &config);
@@ -145,6 +150,7 @@ impl Broker {
                 throttles: Throttles::new(&live),
                 quotas: Quotas::new(&config.properties),
                 live,
+                disk_io,
                 partitions,
                 isr_changes: IsrChanges::default(),
                 quorum,

@@ -79,6 +79,8 @@ pub struct Config {
     pub(crate) topic_names: Option<TopicNames>,
     /// If true, the aborted transaction index of every log is rebuilt from its transaction markers at startup.
     pub(crate) rebuilds_aborted_indexes: bool,
+    /// `log.dir.stall.timeout.ms`.
+    pub(crate) stall_timeout: Duration,
     /// All keys that were set. Unset keys return their defaults. Read dynamic keys from [`LiveProperties`] instead.
     pub(crate) properties: Properties,
     /// Authorization settings. `None` if no authorizer is configured, so that all operations are allowed.
@@ -149,6 +151,7 @@ impl Config {
             tls_optional: source_config.tls_optional,
             topic_names,
             rebuilds_aborted_indexes: source_config.rebuilds_aborted_indexes,
+            stall_timeout: Duration::from_millis(source_config.stall_timeout_ms.unwrap_or(5_000).into()),
             listeners: parsed,
             metadata_dir,
             log_dirs,

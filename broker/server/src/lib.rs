@@ -19,6 +19,7 @@ mod broker;
 mod command;
 mod config;
 mod coordinator;
+mod disk_io;
 mod http;
 mod initial_topics;
 #[cfg(feature = "simulation")]

@@ -6,12 +6,9 @@
 
 use std::sync::Arc;
 
-use milena_storage::Disk;
-
 mod changes;
 mod cleaner;
 mod connections;
-mod disk;
 mod histogram;
 mod page;
 pub(crate) mod process;
@@ -61,10 +58,5 @@ impl Metrics {
             sync_time: Arc::new(Histogram::for_times()),
             process: process::Process::started_now(),
         }))
-    }
-
-    /// Wraps `disk` so that its fsync times are recorded.
-    pub(crate) fn measure(&self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
-        Arc::new(disk::MeasuredDisk::new(disk, self.sync_time.clone()))
     }
 }

@@ -42,11 +42,14 @@ pub(super) const TOPIC_NAMES: &str = "topic.names";
 pub(super) const TOPIC_NAMES_WORDS: &str = "topic.names.words";
 /// The key for a boolean. If it is true, the aborted transaction index of every log is rebuilt at startup.
 const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
+/// The key for the time after which a disk call that has not returned stalls its directory.
+const STALL_TIMEOUT: &str = "log.dir.stall.timeout.ms";
+const STALL_TIMEOUT_MS_MIN: u32 = 100;
 /// Keys of the authorizer. In Apache Kafka they are not broker keys.
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 /// The keys that are not in the table of broker keys.
-const OTHER_KEYS: [&str; 11] = [
+const OTHER_KEYS: [&str; 12] = [
     CLUSTER_ID,
     INITIAL_CONTROLLERS,
     CREATE_TOPICS,
@@ -56,6 +59,7 @@ const OTHER_KEYS: [&str; 11] = [
     TOPIC_NAMES,
     TOPIC_NAMES_WORDS,
     REBUILD_ABORTED_INDEXES,
+    STALL_TIMEOUT,
     SUPER_USERS,
     ALLOW_IF_NO_ACL,
 ];
@@ -124,6 +128,7 @@ pub(super) struct MergedSettings {
     pub(super) tls_optional: Vec<String>,
     pub(super) topic_names: RawTopicNames,
     pub(super) rebuilds_aborted_indexes: bool,
+    pub(super) stall_timeout_ms: Option<u32>,
     /// Topics to create.
     pub(super) create_topics: Vec<InitialTopic>,
     /// Users of a new cluster.
@@ -226,6 +231,15 @@ impl MergedSettings {
                 let value = text.map_or(Ok(false), |text| text.to_lowercase().parse());
                 self.rebuilds_aborted_indexes =
                     value.with_context(|| format!("{name} must be true or false"))?;
+            }
+            STALL_TIMEOUT => {
+                let parse = |text: String| {
+                    let ms = text.parse().ok().filter(|ms| *ms >= STALL_TIMEOUT_MS_MIN);
+                    ms.with_context(|| {
+                        format!("{name} must be a number from {STALL_TIMEOUT_MS_MIN} to {}", u32::MAX)
+                    })
+                };
+                self.stall_timeout_ms = text.map(parse).transpose()?;
             }
             TOPIC_NAMES => self.topic_names.pattern = text,
             TOPIC_NAMES_WORDS => self.topic_names.words = text,

@@ -1,9 +1,13 @@
 //! One partition on this broker: its log, its replica state, and the requests that wait for it.
 //!
-//! An append has three steps: plan it, write it to the log, and apply it to the replica state. All three run under one lock,
-//! which is held briefly and never across an await. Reads take no lock. After each change, the high watermark and the leadership
-//! are published in a watch channel. Called by `api/`, the coordinators and [`crate::replica::registry`]. If `flush.messages`
-//! requires it, `flush` syncs records before they are acknowledged.
+//! An append has three steps: plan it, write it to the log, and apply it to the replica state. Reads take no lock. After each
+//! change, the high watermark and the leadership are published in a watch channel. Called by `api/`, the coordinators and
+//! [`crate::replica::registry`]. If `flush.messages` requires it, `flush` syncs records before they are acknowledged.
+//!
+//! | lock, in order | held during disk calls | taken by |
+//! |---|---|---|
+//! | `writes` | yes | appends, truncations, snapshots and changes of the role. Async code uses [`Partition::enqueue`]. |
+//! | `state` | never | any task |
 //!
 //! Invariant: the replica state matches the contents of the log. Only the log applies batches to the state (see `producers`), and
 //! every log error is handled by `failure`.
@@ -13,25 +17,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::{ArcSwap, Guard};
-use bytes::Bytes;
 use bytestring::ByteString;
-use milena_core::config::effective::{CompressionType, TopicConfig};
-use milena_core::partition::{
-    AppendOrigin, AppendPlan, Marker, ProducerSnapshotEntry, Replica, ReplicaSettings, TransactionCheck,
-    check_leader,
-};
-use milena_protocol::records::{
-    Compression, RecordBatch, Rejection, TargetCompression, TimestampRule, ValidationRules, validate_produced,
-};
-use milena_protocol::{
-    ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId,
-};
-use milena_storage::{AssignedBatch, Log, LogConfig, PartitionKey};
+use milena_core::config::effective::TopicConfig;
+use milena_core::partition::{ProducerSnapshotEntry, Replica, ReplicaSettings, check_leader};
+use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Timestamp, TopicId};
+use milena_storage::{Log, LogConfig, PartitionKey};
 use tokio::sync::watch;
 
 use crate::metrics::Traffic;
 use crate::replica::registry::LogDir;
 
+mod append;
 mod compact;
 mod failure;
 mod flush;
@@ -41,10 +37,12 @@ mod injected_bug;
 mod moving;
 mod open;
 mod producers;
+mod queue;
 mod read;
 mod replicas;
 mod retention;
 
+pub(crate) use append::{Appended, ProduceOptions};
 pub(crate) use compact::{CompactionStats, TableLimits};
 pub(crate) use failure::Failure;
 pub(crate) use follow::TruncationTarget;
@@ -52,7 +50,7 @@ pub(crate) use follow::TruncationTarget;
 pub use injected_bug::skip_truncation;
 pub(crate) use moving::{Step, future_dir_name, log_of_future};
 pub(crate) use open::PartitionParams;
-use producers::ReplicaProducers;
+use producers::{DeferredProducers, ReplicaProducers};
 pub(crate) use read::{Isolation, ListedOffset, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, InSync};
 
@@ -86,27 +84,6 @@ pub(crate) struct Progress {
     pub(crate) has_failed: bool,
 }
 
-/// The position of an appended batch in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Appended {
-    pub(crate) base_offset: Offset,
-    pub(crate) last_offset: Offset,
-    /// The broker's append time, or -1 if the topic uses the producer's timestamps.
-    pub(crate) log_append_time: Timestamp,
-    pub(crate) log_start_offset: Offset,
-    pub(crate) leader_epoch: LeaderEpoch,
-}
-
-/// The options of a Produce request that affect the append.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ProduceOptions {
-    pub(crate) acks_all: bool,
-    /// True if the request version supports zstd.
-    pub(crate) zstd_allowed: bool,
-    /// How the batch's transaction is verified.
-    pub(crate) transaction: TransactionCheck,
-}
-
 /// A replica that this broker hosts.
 pub(crate) struct Partition {
     pub(crate) topic: ByteString,
@@ -121,6 +98,8 @@ pub(crate) struct Partition {
     future: Mutex<Option<moving::Future>>,
     /// True while a background flush is syncing records that requests are waiting for. Changed only under the `state` lock.
     is_flushing: AtomicBool,
+    queue: queue::WriteQueue,
+    writes: Mutex<()>,
     state: Mutex<Replica>,
     config: ArcSwap<TopicConfig>,
     node_id: NodeId,
@@ -141,155 +120,6 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
-    /// Validates a producer's records and appends them. They are acknowledged once [`Partition::committed`] succeeds.
-    pub(crate) fn produce(
-        self: &Arc<Self>,
-        records: Bytes,
-        options: ProduceOptions,
-    ) -> Result<Appended, Rejection> {
-        let result = self.check_and_append(records, options);
-        self.traffic.produced(result.is_ok());
-        result
-    }
-
-    fn check_and_append(
-        self: &Arc<Self>,
-        records: Bytes,
-        options: ProduceOptions,
-    ) -> Result<Appended, Rejection> {
-        let reject = |code: ErrorCode| Rejection::new(code, "");
-        self.check_leader(LeaderEpoch::NONE).map_err(reject)?;
-        let (config, now) = (self.config.load(), now());
-        let valid = validate_produced(records, &rules(&config, options), now)?;
-        let batch = valid.batch();
-        if batch.size_bytes() > usize::try_from(config.segment_bytes).unwrap_or(usize::MAX) {
-            return Err(reject(ErrorCode::RecordListTooLarge));
-        }
-        let origin = AppendOrigin::Client { acks_all: options.acks_all, transaction: options.transaction };
-        self.append_batch(self.lock(), batch, origin, now).map_err(reject)
-    }
-
-    /// Returns the verification guard for the first batch of a transaction. `sequence` is the sequence number of that batch.
-    /// After the coordinator has verified the transaction, the caller must pass the guard to the append. Returns `None` if a
-    /// transaction is already open.
-    pub(crate) fn guard(
-        &self,
-        producer: (ProducerId, ProducerEpoch),
-        sequence: i32,
-    ) -> Result<Option<u64>, ErrorCode> {
-        self.check_leader(LeaderEpoch::NONE)?;
-        self.lock().guard(producer, sequence, now())
-    }
-
-    /// Appends a marker that ends a transaction in this partition.
-    pub(crate) fn append_marker(
-        self: &Arc<Self>,
-        batch: &RecordBatch,
-        marker: Marker,
-    ) -> Result<Appended, ErrorCode> {
-        self.check_leader(LeaderEpoch::NONE)?;
-        self.append_batch(self.lock(), batch, AppendOrigin::Marker(marker), now())
-    }
-
-    /// Appends a batch from a local coordinator. Fails unless this broker has been the leader continuously since `led_since`.
-    pub(crate) fn append(
-        self: &Arc<Self>,
-        batch: &RecordBatch,
-        origin: AppendOrigin,
-        led_since: LeaderEpoch,
-    ) -> Result<Appended, ErrorCode> {
-        let config = self.config.load();
-        if batch.size_bytes() > usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX) {
-            return Err(ErrorCode::MessageTooLarge);
-        }
-        let state = self.lock();
-        if state.led_since() != Some(led_since) {
-            return Err(ErrorCode::NotLeaderOrFollower);
-        }
-        self.append_batch(state, batch, origin, now())
-    }
-
-    fn append_batch(
-        self: &Arc<Self>,
-        mut state: MutexGuard<'_, Replica>,
-        batch: &RecordBatch,
-        origin: AppendOrigin,
-        now: Timestamp,
-    ) -> Result<Appended, ErrorCode> {
-        self.dir.load().health.check_write()?;
-        let (config, header) = (self.config.load(), batch.header());
-        let plan = match state.plan_append(header, origin) {
-            Err(ErrorCode::OutOfOrderSequenceNumber) if state.needs_batch_reload(header) => {
-                self.read_log(|log| producers::recall_batches(log, &mut state))?;
-                state.plan_append(header, origin)?
-            }
-            Err(ErrorCode::NotEnoughReplicas) => {
-                state.expect_retry(header, now);
-                return Err(ErrorCode::NotEnoughReplicas);
-            }
-            plan => plan?,
-        };
-        let (base_offset, leader_epoch) = match plan {
-            AppendPlan::Append { base_offset, leader_epoch } => (base_offset, leader_epoch),
-            AppendPlan::Duplicate(batch) => {
-                return Ok(self.duplicate(&batch, state.leader_epoch()));
-            }
-        };
-        let last_offset = base_offset + i64::from(header.last_offset_delta);
-        let is_due = last_offset + 1 - self.log().durable_end() >= config.flush_messages;
-        if is_due {
-            state.hold();
-        }
-        let has_own_epoch = matches!(origin, AppendOrigin::Marker(marker) if marker.has_own_epoch);
-        let appended =
-            self.write(&mut state, &[AssignedBatch { batch, base_offset, leader_epoch }], has_own_epoch, now);
-        self.publish(&state);
-        if is_due {
-            self.begin_flush(&state);
-        }
-        appended?;
-        self.traffic.appended(batch.size_bytes(), header.count);
-        Ok(Appended {
-            base_offset,
-            last_offset,
-            log_append_time: if header.attributes.is_log_append_time() { now } else { Timestamp::NONE },
-            log_start_offset: self.log().start_offset(),
-            leader_epoch,
-        })
-    }
-
-    /// Appends the batches of a leader or a follower. The log applies them to `state`.
-    fn write(
-        &self,
-        state: &mut Replica,
-        batches: &[AssignedBatch<'_>],
-        has_own_epoch: bool,
-        now: Timestamp,
-    ) -> Result<(), Failure> {
-        if self.close_cause().is_some() {
-            return Err(Failure::Closed);
-        }
-        let producers = &mut ReplicaProducers { replica: state, now, has_own_epoch };
-        let appended = self.change_log(|log| log.append_copied(batches, now, producers)).map(drop);
-        self.close_if_appends_keep_failing(state, appended, now)
-    }
-
-    /// Builds the result for a duplicate batch. As in Kafka, the result has the timestamp of the original batch, regardless of
-    /// the topic's timestamp type.
-    fn duplicate(
-        &self,
-        batch: &milena_core::partition::BatchMetadata,
-        leader_epoch: LeaderEpoch,
-    ) -> Appended {
-        Appended {
-            base_offset: batch.first_offset(),
-            last_offset: batch.last_offset,
-            log_append_time: batch.timestamp,
-            log_start_offset: self.log().start_offset(),
-            leader_epoch,
-        }
-    }
-
     /// Returns the currently published state.
     pub(crate) fn progress(&self) -> Progress {
         *self.progress.borrow()
@@ -348,15 +178,17 @@ impl Partition {
         check_leader(expected_epoch, progress.leader_epoch, progress.is_leader)
     }
 
-    /// Stops leading or following, and notifies the waiting requests.
+    /// Stops leading or following, and notifies the waiting requests. Blocks.
     pub(crate) fn resign(&self, epoch: LeaderEpoch) {
+        let _writes = self.lock_writes();
         let mut state = self.lock();
         state.resign(epoch);
         self.publish(&state);
     }
 
-    /// Applies a changed topic configuration.
+    /// Applies a changed topic configuration. Blocks.
     pub(crate) fn configure(&self, config: Arc<TopicConfig>) {
+        let _writes = self.lock_writes();
         self.log().set_config(log_config(&config));
         let mut state = self.lock();
         state.set_settings(replica_rules(&config, self.lag_ms_max), now());
@@ -395,6 +227,10 @@ impl Partition {
         if stable < committed { stable.max(self.log().start_offset()).min(committed) } else { stable }
     }
 
+    fn lock_writes(&self) -> MutexGuard<'_, ()> {
+        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Replica> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -402,7 +238,7 @@ impl Partition {
     /// Returns true if an append would block on a lock.
     #[cfg(test)]
     pub(crate) fn is_locked(&self) -> bool {
-        self.state.try_lock().is_err() || self.log().is_locked()
+        self.writes.try_lock().is_err() || self.state.try_lock().is_err() || self.log().is_locked()
     }
 
     /// Returns the log directory that holds the log.
@@ -425,33 +261,6 @@ fn replica_rules(config: &TopicConfig, lag_ms_max: i64) -> ReplicaSettings {
     ReplicaSettings {
         min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1),
         lag_ms_max,
-    }
-}
-
-fn rules(config: &TopicConfig, options: ProduceOptions) -> ValidationRules {
-    let create_time = TimestampRule::CreateTime {
-        before_max_ms: config.message_timestamp_before_max_ms,
-        after_max_ms: config.message_timestamp_after_max_ms,
-    };
-    ValidationRules {
-        timestamps: if config.log_append_time { TimestampRule::LogAppendTime } else { create_time },
-        compacted: config.cleanup_compact,
-        compression: target_compression(config.compression_type),
-        batch_bytes_max: usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX),
-        zstd_allowed: options.zstd_allowed,
-    }
-}
-
-fn target_compression(compression: CompressionType) -> Option<TargetCompression> {
-    let target = |codec, level| Some(TargetCompression { codec, level });
-    match compression {
-        CompressionType::Producer => None,
-        CompressionType::Uncompressed => target(Compression::None, None),
-        // -1 selects the codec's default level.
-        CompressionType::Gzip(level) => target(Compression::Gzip, Some(level).filter(|level| *level > 0)),
-        CompressionType::Snappy => target(Compression::Snappy, None),
-        CompressionType::Lz4(level) => target(Compression::Lz4, Some(level)),
-        CompressionType::Zstd(level) => target(Compression::Zstd, Some(level)),
     }
 }
 

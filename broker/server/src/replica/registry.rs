@@ -26,6 +26,7 @@ use milena_storage::{BrokerRun, Disk, PartitionKey};
 use tokio::sync::Notify;
 
 use crate::config::{Config, LiveProperties};
+use crate::disk_io::DiskIo;
 use crate::metrics::{StorageMetrics, TrafficByTopic};
 use crate::quorum::Directory;
 use crate::replica::partition::Partition;
@@ -112,10 +113,11 @@ impl Partitions {
         config: &Config,
         directories: &[Directory],
         disk: Arc<dyn Disk>,
+        disk_io: &DiskIo,
         live: LiveProperties,
         metrics: StorageMetrics,
     ) -> anyhow::Result<Self> {
-        let dirs = LogDirs::open(config, directories, &*disk, live.clone(), &metrics)?;
+        let dirs = LogDirs::open(config, directories, &*disk, disk_io, live.clone(), &metrics)?;
         let moves = Moves::new(Throttle::for_moves(&live));
         Ok(Self(Arc::new(Inner {
             node_id: config.node_id,

@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 
 use milena_core::fetcher::truncation::{self, EpochEnd};
 use milena_core::fetcher::{FetchedRecords, Position, StepError};
-use milena_core::partition::Replica;
 use milena_protocol::records::{BatchError, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records};
 use milena_storage::{AssignedBatch, Log, StorageError};
 
+use super::append::WriteOptions;
 use super::{Failure, Partition, now, producers};
 
 /// The target of a log truncation.
@@ -28,8 +28,9 @@ pub(crate) enum TruncationTarget {
 }
 
 impl Partition {
-    /// Becomes a follower of the leader of `epoch` and notifies the waiting requests. Returns true if the leader changed.
+    /// Becomes a follower of the leader of `epoch` and notifies the waiting requests. Returns true if the leader changed. Blocks.
     pub(crate) fn follow(&self, epoch: LeaderEpoch, partition_epoch: i32) -> bool {
+        let _writes = self.lock_writes();
         let mut state = self.lock();
         let is_new_leader = state.follow(epoch, partition_epoch);
         self.publish(&state);
@@ -76,8 +77,8 @@ impl Partition {
 
     fn append_unsynced(&self, fetched: FetchedRecords, epoch: LeaderEpoch) -> Result<Position, StepError> {
         let batches = complete_batches(fetched.records, epoch).map_err(|error| self.damaged(&error))?;
-        let mut state = self.lock();
-        state.check_follower(epoch).map_err(|_| self.rejected())?;
+        let writes = self.lock_writes();
+        self.lock().check_follower(epoch).map_err(|_| self.rejected())?;
         self.dir.load().health.check_read().map_err(|_| StepError::Failed)?;
         if !batches.is_empty() {
             self.dir.load().health.check_write().map_err(|_| self.rejected())?;
@@ -86,11 +87,13 @@ impl Partition {
             }
         }
         let mut groups = groups(batches, self.segment_bytes());
-        let appended = groups.try_for_each(|group| self.write(&mut state, &placed(&group), false, now()));
+        let appended =
+            groups.try_for_each(|group| self.write(&placed(&group), WriteOptions::default(), now()).1);
+        let mut state = self.lock();
         state.update_high_watermark(fetched.high_watermark);
         let start = fetched.log_start.min(state.high_watermark());
         self.publish(&state);
-        drop(state);
+        drop((state, writes));
         appended.map_err(|failure| step_error(failure, self.position()))?;
         if start > self.log().start_offset() {
             self.move_start(start).map_err(|_| self.rejected())?;
@@ -115,9 +118,9 @@ impl Partition {
         epoch: LeaderEpoch,
         target: TruncationTarget,
     ) -> Result<(TruncationTarget, Offset), StepError> {
-        let state = self.lock();
-        state.check_follower(epoch).map_err(|_| self.rejected())?;
-        let offset = self.truncation_offset(target, state.high_watermark());
+        let _writes = self.lock_writes();
+        self.lock().check_follower(epoch).map_err(|_| self.rejected())?;
+        let offset = self.truncation_offset(target, self.high_watermark());
         if let TruncationTarget::All(_) = target {
             return Ok((target, offset));
         }
@@ -132,18 +135,18 @@ impl Partition {
         target: TruncationTarget,
     ) -> Result<Position, StepError> {
         let done = self.with_dir_lock(|| {
-            let mut state = self.lock();
-            if state.check_follower(epoch).is_err() {
+            let _writes = self.lock_writes();
+            if self.lock().check_follower(epoch).is_err() {
                 return Ok(Err(self.rejected()));
             }
-            self.change_log(|log| self.truncate(log, &mut state, target))
+            self.change_log(|log| self.truncate(log, target))
                 .map(|()| self.position().ok_or(StepError::Failed))
         });
         done.map_err(|failure| step_error(failure, self.position()))?.unwrap_or(Err(StepError::Failed))
     }
 
-    fn truncate(&self, log: &Log, state: &mut Replica, target: TruncationTarget) -> Result<(), StorageError> {
-        let (from, offset) = (log.end_offset(), self.truncation_offset(target, state.high_watermark()));
+    fn truncate(&self, log: &Log, target: TruncationTarget) -> Result<(), StorageError> {
+        let (from, offset) = (log.end_offset(), self.truncation_offset(target, self.high_watermark()));
         let end =
             if target == TruncationTarget::All(offset) { offset } else { log.end_after_truncation(offset)? };
         let truncated = match target {
@@ -153,6 +156,8 @@ impl Partition {
         if !matches!(truncated, Ok(true)) && !log.is_closed() {
             return truncated.map(drop);
         }
+        // Restoring the producers reads the log, so it works on a copy of the state.
+        let mut state = self.lock().clone();
         // Update the state even if the log is closed, so that its next recovery does not report these records as lost.
         state.truncated(end);
         self.compaction.on_truncate(end);
@@ -160,10 +165,12 @@ impl Partition {
             // Raise the high watermark to the log start offset, because the leader deletes only committed records.
             state.update_high_watermark(log.start_offset());
             self.truncate_future();
-            producers::restore(log, state, now()).inspect_err(|_| log.abandon())
+            producers::restore(log, &mut state, now()).inspect_err(|_| log.abandon())
         });
-        self.publish(state);
         let (epoch, high_watermark) = (state.leader_epoch().0, state.high_watermark().0);
+        let mut current = self.lock();
+        *current = state;
+        self.publish(&current);
         tracing::info!(topic = %self.topic, partition = self.index.0, epoch, from = from.0, to = end.0, high_watermark, "truncated log to follow the leader");
         restored
     }

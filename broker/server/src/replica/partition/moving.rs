@@ -24,7 +24,7 @@ use milena_protocol::records::{RecordBatch, batches};
 use milena_storage::{Disk, Log, LogOpenOptions, ReadLimits, StorageError, dir};
 
 use super::follow::{groups, placed};
-use super::{Partition, ReplicaProducers, log_config, now, producers, replica_rules};
+use super::{DeferredProducers, Partition, ReplicaProducers, log_config, now, producers, replica_rules};
 use crate::replica::registry::LogDir;
 
 /// Maximum number of bytes that one step copies.
@@ -175,7 +175,7 @@ impl Partition {
         }
         let Some(_cleaner_guard) = self.try_lock_for_cleaning() else { return Ok(None) };
         let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut state = self.lock();
+        let _writes = self.lock_writes();
         let mut guard = self.future();
         let (Some(future), former) = (guard.as_mut(), self.log.load_full()) else { return Ok(None) };
         if *is_retired || self.close_cause().is_some() || future.must_restart(&former) {
@@ -187,7 +187,7 @@ impl Partition {
             return Ok(None);
         }
         future.log.advance_start(former.start_offset())?;
-        future.log.write_snapshot(&ReplicaProducers::new(&mut state, now()))?;
+        future.log.write_snapshot(&DeferredProducers::new(self))?;
         future.log.close()?;
         let log_dir = self.dir();
         let log = self.swap_dirs(disk, future, &former, &log_dir.path.join(renamed))?;
@@ -195,7 +195,7 @@ impl Partition {
         self.log.store(Arc::new(log));
         *guard = None;
         former.retire();
-        self.publish(&state);
+        self.publish(&self.lock());
         Ok(Some(log_dir))
     }
 

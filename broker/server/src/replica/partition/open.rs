@@ -13,7 +13,7 @@ use milena_storage::{Disk, Log, LogOpenOptions, PartitionKey, StorageError, dir}
 use tokio::sync::watch;
 
 use super::compact::Compaction;
-use super::{Failure, Partition, Progress, ReplicaProducers, log_config, now, producers, replica_rules};
+use super::{DeferredProducers, Failure, Partition, Progress, log_config, now, producers, replica_rules};
 use crate::metrics::Traffic;
 use crate::replica::registry::LogDir;
 
@@ -100,6 +100,8 @@ impl Partition {
             dir: ArcSwap::new(params.dir),
             future: Mutex::new(None),
             is_flushing: AtomicBool::new(false),
+            queue: Default::default(),
+            writes: Mutex::new(()),
             state: Mutex::new(replica),
             config: ArcSwap::new(params.config),
             node_id: params.node_id,
@@ -117,16 +119,18 @@ impl Partition {
     /// Resigns permanently and writes the files that let the next startup skip log recovery. The caller must sync the disk
     /// afterwards.
     pub(crate) fn close(&self) -> Result<(), Failure> {
+        let _writes = self.lock_writes();
         let mut state = self.lock();
         // Resign first, because a connection that is still open could append more records. They would be beyond the end offset
         // that is stored here, and therefore invisible.
         let epoch = state.leader_epoch();
         state.resign(epoch);
         self.publish(&state);
+        drop(state);
         self.change_log(|log| {
             // Even an empty snapshot saves the next startup from scanning the whole log for producers.
             if log.was_written() && log.end_offset() > Offset::ZERO {
-                log.write_snapshot(&ReplicaProducers::new(&mut state, now()))?;
+                log.write_snapshot(&DeferredProducers::new(self))?;
             }
             log.finish()
         })
@@ -153,7 +157,9 @@ impl Partition {
     pub(super) fn checkpoint(&self) -> Result<(), Failure> {
         let checkpoint = |log: &Log| {
             // With this snapshot, a restart restores the producers without reading below the recovery point.
-            log.write_snapshot(&ReplicaProducers::new(&mut self.lock(), now()))?;
+            let writes = self.lock_writes();
+            log.write_snapshot(&DeferredProducers::new(self))?;
+            drop(writes);
             log.checkpoint()
         };
         self.with_dir_lock(|| self.change_log(checkpoint)).map(drop)

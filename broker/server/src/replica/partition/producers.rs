@@ -5,6 +5,8 @@ use milena_protocol::records::BatchHeader;
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
 
+use super::{Partition, now};
+
 /// Number of offsets to scan at the end of a log. The scan finds the batches and transaction markers that a producer snapshot
 /// omits.
 const RECALLED_OFFSETS: i64 = 100_000;
@@ -39,6 +41,38 @@ impl ProducerState for ReplicaProducers<'_> {
     }
 }
 
+/// The producer state of a partition, for log calls that must not hold its state lock. It collects the appended batches. The
+/// caller holds the `writes` lock.
+pub(super) struct DeferredProducers<'a> {
+    partition: &'a Partition,
+    appended: Vec<(BatchHeader, Option<milena_storage::Marker>)>,
+}
+
+impl<'a> DeferredProducers<'a> {
+    pub(super) fn new(partition: &'a Partition) -> Self {
+        Self { partition, appended: Vec::new() }
+    }
+
+    pub(super) fn apply_to(self, producers: &mut ReplicaProducers<'_>) {
+        self.appended.into_iter().for_each(|(header, marker)| producers.apply(&header, marker));
+    }
+}
+
+impl ProducerState for DeferredProducers<'_> {
+    fn snapshot(&self) -> Option<Vec<ProducerEntry>> {
+        assert!(self.appended.is_empty(), "a snapshot must include all appended batches");
+        Some(self.partition.lock().producers().iter().map(to_entry).collect())
+    }
+
+    fn restore(&mut self, entries: Vec<ProducerEntry>) {
+        ReplicaProducers::new(&mut self.partition.lock(), now()).restore(entries);
+    }
+
+    fn apply(&mut self, header: &BatchHeader, marker: Option<milena_storage::Marker>) {
+        self.appended.push((*header, marker));
+    }
+}
+
 /// Rewrites the snapshots that a power loss destroyed. `new_replica` returns a replica without producers.
 pub(super) fn repair_snapshots(
     log: &Log,
@@ -66,13 +100,9 @@ pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Resul
     Ok(())
 }
 
-/// Restores each producer's earlier batches by scanning the end of the log. A snapshot holds only the last batch of a producer.
-pub(super) fn recall_batches(log: &Log, replica: &mut Replica) -> Result<(), StorageError> {
-    producer_batches_before(log, log.end_offset())?
-        .iter()
-        .rev()
-        .for_each(|header| replica.reload_batch(header));
-    Ok(())
+/// Returns the producers' batches at the end of the log. A snapshot holds only the last batch of a producer.
+pub(super) fn recent_batches(log: &Log) -> Result<Vec<BatchHeader>, StorageError> {
+    producer_batches_before(log, log.end_offset())
 }
 
 fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, StorageError> {

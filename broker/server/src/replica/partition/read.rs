@@ -85,7 +85,8 @@ impl Partition {
             last_stable_offset: progress.last_stable_offset,
             aborted: Vec::new(),
             log_start_offset: self.log().start_offset(),
-            log_end: self.log().end_offset(),
+            // The log can be ahead of the replica state while an append is being applied.
+            log_end: progress.log_end,
             diverged: self.divergence(request)?,
             preferred: None,
             ends_early: false,

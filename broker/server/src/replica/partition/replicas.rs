@@ -32,8 +32,9 @@ pub(crate) struct InSync {
 }
 
 impl Partition {
-    /// Becomes the leader or applies an ISR change. `brokers` looks up the live brokers in the metadata image.
+    /// Becomes the leader or applies an ISR change. `brokers` looks up the live brokers in the metadata image. Blocks.
     pub(crate) fn lead(&self, leadership: Leadership, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
+        let _writes = self.lock_writes();
         let mut state = self.lock();
         state.lead(leadership, brokers, now());
         self.publish(&state);

@@ -3,7 +3,7 @@
 use milena_protocol::{ErrorCode, Offset};
 use milena_storage::Retention;
 
-use super::{Failure, Partition, ReplicaProducers, now};
+use super::{DeferredProducers, Failure, Partition, now};
 
 impl Partition {
     /// Deletes the segments that the topic's retention no longer keeps, and returns their number.
@@ -18,9 +18,9 @@ impl Partition {
         };
         let deleted = self.with_dir_lock(|| {
             let rolled = {
-                let mut state = self.lock();
-                let high_watermark = state.high_watermark();
-                let producers = ReplicaProducers::new(&mut state, now);
+                let _writes = self.lock_writes();
+                let high_watermark = self.high_watermark();
+                let producers = DeferredProducers::new(self);
                 self.change_log(|log| log.roll_if_expired(now, retention, high_watermark, &producers))
             };
             let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());

@@ -32,6 +32,7 @@ use super::checkpoints::Checkpoints;
 use super::created_logs::{self, CreatedLogs};
 use super::health::DirHealth;
 use crate::config::{Config, LiveProperties};
+use crate::disk_io::{DirIo, DiskIo};
 use crate::metrics::StorageMetrics;
 use crate::quorum::Directory;
 use crate::rpc::update_queue::Key;
@@ -45,6 +46,7 @@ pub(crate) struct LogDir {
     /// Nil if the directory was unreadable at startup.
     pub(crate) id: Uuid,
     pub(crate) health: DirHealth,
+    pub(crate) io: Arc<DirIo>,
     /// True if the directory was usable at startup and is therefore part of the broker's registration.
     pub(super) was_online: bool,
     /// The clean shutdown marker of the last run, if it shut down cleanly.
@@ -82,6 +84,7 @@ impl LogDir {
             path: path.to_owned(),
             id,
             health: DirHealth::new(path, metrics),
+            io: DirIo::new(path),
             was_online: true,
             clean_shutdown: None,
             last_run: None,
@@ -99,8 +102,14 @@ impl LogDir {
         }
     }
 
-    fn open(directory: &Directory, disk: &dyn Disk, metrics: StorageMetrics) -> Result<Self, StorageError> {
+    fn open(
+        directory: &Directory,
+        disk: &dyn Disk,
+        disk_io: &DiskIo,
+        metrics: StorageMetrics,
+    ) -> Result<Self, StorageError> {
         let mut dir = Self::new(&directory.path, directory.id.unwrap_or_default(), metrics);
+        dir.io = disk_io.dir(&dir.path);
         match directory.id {
             Some(_) => match dir.read_last_run(disk) {
                 // Running out of file descriptors is not a fault of the directory. Fail the startup instead of keeping the
@@ -239,10 +248,11 @@ impl LogDirs {
         config: &Config,
         directories: &[Directory],
         disk: &dyn Disk,
+        disk_io: &DiskIo,
         live: LiveProperties,
         metrics: &StorageMetrics,
     ) -> anyhow::Result<Self> {
-        let open = |directory| LogDir::open(directory, disk, metrics.clone()).map(Arc::new);
+        let open = |directory| LogDir::open(directory, disk, disk_io, metrics.clone()).map(Arc::new);
         let all: Vec<_> = directories.iter().map(open).collect::<Result<_, _>>()?;
         let metadata_dir = all.iter().find(|dir| dir.path == config.metadata_dir).cloned();
         ensure!(all.iter().any(|dir| dir.is_online()), "none of the log directories can be used");

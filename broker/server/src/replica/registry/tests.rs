@@ -62,7 +62,8 @@ async fn try_open(disk: &MemDisk, image: &MetadataImage) -> anyhow::Result<Parti
     let directory = Directory { path: "/memory/data".into(), id: Some(Uuid::from_u128(1)) };
     disk.create_dir_all(&directory.path)?;
     let disk = Arc::new(disk.clone());
-    let partitions = Partitions::open(&config, &[directory], disk, live, StorageMetrics::default())?;
+    let partitions =
+        Partitions::open(&config, &[directory], disk, &Default::default(), live, StorageMetrics::default())?;
     partitions.recover(image).await?;
     Ok(partitions)
 }

@@ -77,7 +77,7 @@ pub(super) fn unrecovered_on(
     let directory = |(path, id): (&str, Option<Uuid>)| Directory { path: path.into(), id };
     let directories: Vec<_> = DIR_PATHS.into_iter().zip(ids).map(directory).collect();
     directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.path))?;
-    Partitions::open(&config, &directories, disk, live, StorageMetrics::default())
+    Partitions::open(&config, &directories, disk, &Default::default(), live, StorageMetrics::default())
 }
 
 pub(super) fn partition_at(partitions: &Partitions, index: i32) -> Result<Arc<Partition>, ErrorCode> {

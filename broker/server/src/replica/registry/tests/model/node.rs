@@ -72,7 +72,14 @@ impl Node {
         let directory = |(path, id): (&str, Uuid)| Directory { path: path.into(), id: Some(id) };
         let directories: Vec<_> = DIR_PATHS.into_iter().zip(IDS).map(directory).collect();
         let (disk, live) = (disk::hooked(&self.memory), LiveProperties::new(&CONFIG, &self.image));
-        let opened = Partitions::open(&CONFIG, &directories, disk, live, StorageMetrics::default());
+        let opened = Partitions::open(
+            &CONFIG,
+            &directories,
+            disk,
+            &Default::default(),
+            live,
+            StorageMetrics::default(),
+        );
         let recovered = opened.and_then(|partitions| {
             let run = BrokerRun { broker_epoch: BROKER_EPOCH, registers_as: None };
             partitions.0.dirs.mark_run(&*partitions.0.disk, run);

@@ -1,4 +1,4 @@
-//! A `Disk` wrapper that measures fsync times.
+//! A `Disk` wrapper that tracks the running calls of each directory and measures sync times.
 
 use std::io;
 use std::path::Path;
@@ -8,25 +8,21 @@ use std::time::Instant;
 use milena_protocol::{Records, Timestamp};
 use milena_storage::disk::{DirEntry, Disk, DiskFile, Open};
 
-use super::Histogram;
+use super::{DirIo, DiskIo};
+use crate::metrics::Histogram;
 
-/// Delegates to another disk and records the duration of each sync.
 #[derive(Debug)]
-pub(crate) struct MeasuredDisk {
-    disk: Arc<dyn Disk>,
-    sync_time: Arc<Histogram>,
+pub(super) struct MonitoredDisk {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) dirs: DiskIo,
+    pub(super) sync_time: Arc<Histogram>,
 }
 
 #[derive(Debug)]
-struct MeasuredFile {
+struct MonitoredFile {
     file: Arc<dyn DiskFile>,
+    dir: Arc<DirIo>,
     sync_time: Arc<Histogram>,
-}
-
-impl MeasuredDisk {
-    pub(crate) fn new(disk: Arc<dyn Disk>, sync_time: Arc<Histogram>) -> Self {
-        Self { disk, sync_time }
-    }
 }
 
 fn measured<T>(time: &Histogram, work: impl FnOnce() -> T) -> T {
@@ -36,10 +32,11 @@ fn measured<T>(time: &Histogram, work: impl FnOnce() -> T) -> T {
     result
 }
 
-impl Disk for MeasuredDisk {
+impl Disk for MonitoredDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.disk.open(path, open)?;
-        Ok(Arc::new(MeasuredFile { file, sync_time: self.sync_time.clone() }))
+        let dir = self.dirs.dir(path);
+        let file = dir.calls.track(|| self.disk.open(path, open))?;
+        Ok(Arc::new(MonitoredFile { file, dir, sync_time: self.sync_time.clone() }))
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -47,69 +44,69 @@ impl Disk for MeasuredDisk {
     }
 
     fn file_id(&self, path: &Path) -> Option<String> {
-        self.disk.file_id(path)
+        self.dirs.dir(path).calls.track(|| self.disk.file_id(path))
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {
-        self.disk.mount_id(path)
+        self.dirs.dir(path).calls.track(|| self.disk.mount_id(path))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.disk.create_dir_all(path)
+        self.dirs.dir(path).calls.track(|| self.disk.create_dir_all(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.disk.list(path)
+        self.dirs.dir(path).bulk_calls.track(|| self.disk.list(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
+        self.dirs.dir(from).calls.track(|| self.disk.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_file(path)
+        self.dirs.dir(path).bulk_calls.track(|| self.disk.remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_dir_all(path)
+        self.dirs.dir(path).bulk_calls.track(|| self.disk.remove_dir_all(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        measured(&self.sync_time, || self.disk.sync_dir(path))
+        measured(&self.sync_time, || self.dirs.dir(path).bulk_calls.track(|| self.disk.sync_dir(path)))
     }
 
     fn sync_all(&self, path: &Path) -> io::Result<()> {
-        measured(&self.sync_time, || self.disk.sync_all(path))
+        measured(&self.sync_time, || self.dirs.dir(path).bulk_calls.track(|| self.disk.sync_all(path)))
     }
 }
 
-impl DiskFile for MeasuredFile {
+impl DiskFile for MonitoredFile {
     fn len(&self) -> io::Result<u64> {
-        self.file.len()
+        self.dir.calls.track(|| self.file.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, position)
+        self.dir.calls.track(|| self.file.read_at(buffer, position))
     }
 
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        self.file.write_all_at(parts, position)
+        self.dir.calls.track(|| self.file.write_all_at(parts, position))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.file.set_len(length)
+        self.dir.bulk_calls.track(|| self.file.set_len(length))
     }
 
     fn sync(&self) -> io::Result<()> {
-        measured(&self.sync_time, || self.file.sync())
+        measured(&self.sync_time, || self.dir.bulk_calls.track(|| self.file.sync()))
     }
 
     fn modified(&self) -> io::Result<Option<Timestamp>> {
-        self.file.modified()
+        self.dir.calls.track(|| self.file.modified())
     }
 
     fn set_modified(&self, to: Timestamp) -> io::Result<()> {
-        self.file.set_modified(to)
+        self.dir.calls.track(|| self.file.set_modified(to))
     }
 
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {

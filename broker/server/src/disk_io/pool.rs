@@ -1,0 +1,73 @@
+//! A queue of blocking jobs with a limited number of threads. A thread takes jobs until the queue is empty.
+//!
+//! The callers limit the queue: it holds at most one job for each partition or each request in flight.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::runtime::task;
+
+pub(crate) type Job = Box<dyn FnOnce() + Send>;
+
+pub(super) struct Pool {
+    name: &'static str,
+    threads_max: usize,
+    /// How long the first job of the queue waits for a busy thread before a new job starts another thread.
+    delay: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    jobs: VecDeque<(Instant, Job)>,
+    threads: usize,
+}
+
+impl Pool {
+    pub(super) fn new(name: &'static str, threads_max: usize, delay: Duration) -> Arc<Self> {
+        Arc::new(Self { name, threads_max, delay, state: Mutex::default() })
+    }
+
+    pub(super) fn submit(self: &Arc<Self>, job: Job) {
+        let now = Instant::now();
+        let mut state = self.state();
+        state.jobs.push_back((now, job));
+        let is_late = now - state.jobs[0].0 >= self.delay;
+        if state.threads == 0 || is_late && state.threads < self.threads_max {
+            state.threads += 1;
+            state.jobs[0].0 = now;
+            drop(state);
+            let pool = self.clone();
+            task::spawn_blocking(move || pool.run_jobs());
+        }
+    }
+
+    fn run_jobs(&self) {
+        while let Some(job) = self.next_job() {
+            catch_unwind(AssertUnwindSafe(task::report_panic(self.name, job))).ok();
+        }
+    }
+
+    /// The calling thread leaves the pool if there is no job.
+    fn next_job(&self) -> Option<Job> {
+        let mut state = self.state();
+        let next = state.jobs.pop_front();
+        state.threads -= usize::from(next.is_none());
+        next.map(|(_, job)| job)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.name)
+    }
+}

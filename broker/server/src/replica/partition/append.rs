@@ -1,0 +1,249 @@
+//! Appends to a partition: validates a batch, plans its append, writes it to the log and applies it to the replica state.
+
+use std::sync::{Arc, MutexGuard};
+
+use bytes::Bytes;
+use milena_core::config::effective::{CompressionType, TopicConfig};
+use milena_core::partition::{AppendOrigin, AppendPlan, Marker, Replica, TransactionCheck};
+use milena_protocol::records::{
+    Compression, RecordBatch, Rejection, TargetCompression, TimestampRule, ValidationRules, validate_produced,
+};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use milena_storage::AssignedBatch;
+
+use super::producers::{self, DeferredProducers, ReplicaProducers};
+use super::{Failure, Partition, now};
+
+/// The position of an appended batch in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Appended {
+    pub(crate) base_offset: Offset,
+    pub(crate) last_offset: Offset,
+    /// The broker's append time, or -1 if the topic uses the producer's timestamps.
+    pub(crate) log_append_time: Timestamp,
+    pub(crate) log_start_offset: Offset,
+    pub(crate) leader_epoch: LeaderEpoch,
+}
+
+/// The options of a Produce request that affect the append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ProduceOptions {
+    pub(crate) acks_all: bool,
+    /// True if the request version supports zstd.
+    pub(crate) zstd_allowed: bool,
+    /// How the batch's transaction is verified.
+    pub(crate) transaction: TransactionCheck,
+}
+
+/// A producer's batch that has passed validation.
+pub(crate) struct ValidBatch {
+    batch: RecordBatch,
+    origin: AppendOrigin,
+    validated_at: Timestamp,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct WriteOptions {
+    /// Whether the high watermark must stay below the batches until they are synced.
+    is_held: bool,
+    /// See [`Marker::has_own_epoch`].
+    has_own_epoch: bool,
+}
+
+impl Partition {
+    /// Validates a producer's records and appends them.
+    #[cfg(test)]
+    pub(crate) fn produce(
+        self: &Arc<Self>,
+        records: Bytes,
+        options: ProduceOptions,
+    ) -> Result<Appended, Rejection> {
+        self.append_produced(&self.validate(records, options)?).map_err(|code| Rejection::new(code, ""))
+    }
+
+    /// Validates a producer's records.
+    pub(crate) fn validate(&self, records: Bytes, options: ProduceOptions) -> Result<ValidBatch, Rejection> {
+        self.check_records(records, options).inspect_err(|_| self.traffic.produced(false))
+    }
+
+    /// Appends a producer's records. They are acknowledged once [`Partition::committed`] succeeds. Blocks.
+    pub(crate) fn append_produced(self: &Arc<Self>, valid: &ValidBatch) -> Result<Appended, ErrorCode> {
+        let result = self.append_batch(self.lock_writes(), &valid.batch, valid.origin, valid.validated_at);
+        self.traffic.produced(result.is_ok());
+        result
+    }
+
+    fn check_records(&self, records: Bytes, options: ProduceOptions) -> Result<ValidBatch, Rejection> {
+        let reject = |code: ErrorCode| Rejection::new(code, "");
+        self.check_leader(LeaderEpoch::NONE).map_err(reject)?;
+        let (config, now) = (self.config.load(), now());
+        let valid = validate_produced(records, &rules(&config, options), now)?;
+        let batch = valid.batch();
+        if batch.size_bytes() > usize::try_from(config.segment_bytes).unwrap_or(usize::MAX) {
+            return Err(reject(ErrorCode::RecordListTooLarge));
+        }
+        let origin = AppendOrigin::Client { acks_all: options.acks_all, transaction: options.transaction };
+        Ok(ValidBatch { batch: batch.clone(), origin, validated_at: now })
+    }
+
+    /// Returns the verification guard for the first batch of a transaction. `sequence` is the sequence number of that batch.
+    /// After the coordinator has verified the transaction, the caller must pass the guard to the append. Returns `None` if a
+    /// transaction is already open.
+    pub(crate) fn guard(
+        &self,
+        producer: (ProducerId, ProducerEpoch),
+        sequence: i32,
+    ) -> Result<Option<u64>, ErrorCode> {
+        self.check_leader(LeaderEpoch::NONE)?;
+        self.lock().guard(producer, sequence, now())
+    }
+
+    /// Appends a marker that ends a transaction in this partition. Blocks.
+    pub(crate) fn append_marker(
+        self: &Arc<Self>,
+        batch: &RecordBatch,
+        marker: Marker,
+    ) -> Result<Appended, ErrorCode> {
+        self.check_leader(LeaderEpoch::NONE)?;
+        self.append_batch(self.lock_writes(), batch, AppendOrigin::Marker(marker), now())
+    }
+
+    /// Appends a batch from a local coordinator. Fails unless this broker has been the leader continuously since `led_since`.
+    /// Blocks.
+    pub(crate) fn append(
+        self: &Arc<Self>,
+        batch: &RecordBatch,
+        origin: AppendOrigin,
+        led_since: LeaderEpoch,
+    ) -> Result<Appended, ErrorCode> {
+        let config = self.config.load();
+        if batch.size_bytes() > usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX) {
+            return Err(ErrorCode::MessageTooLarge);
+        }
+        let writes = self.lock_writes();
+        if self.lock().led_since() != Some(led_since) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        self.append_batch(writes, batch, origin, now())
+    }
+
+    fn append_batch(
+        self: &Arc<Self>,
+        _writes: MutexGuard<'_, ()>,
+        batch: &RecordBatch,
+        origin: AppendOrigin,
+        now: Timestamp,
+    ) -> Result<Appended, ErrorCode> {
+        self.dir.load().health.check_write()?;
+        let (config, header) = (self.config.load(), batch.header());
+        let mut state = self.lock();
+        let plan = match state.plan_append(header, origin) {
+            Err(ErrorCode::OutOfOrderSequenceNumber) if state.needs_batch_reload(header) => {
+                drop(state);
+                let headers = self.read_log(producers::recent_batches)?;
+                state = self.lock();
+                headers.iter().rev().for_each(|header| state.reload_batch(header));
+                state.plan_append(header, origin)?
+            }
+            Err(ErrorCode::NotEnoughReplicas) => {
+                state.expect_retry(header, now);
+                return Err(ErrorCode::NotEnoughReplicas);
+            }
+            plan => plan?,
+        };
+        let (base_offset, leader_epoch) = match plan {
+            AppendPlan::Append { base_offset, leader_epoch } => (base_offset, leader_epoch),
+            AppendPlan::Duplicate(batch) => {
+                return Ok(self.duplicate(&batch, state.leader_epoch()));
+            }
+        };
+        let last_offset = base_offset + i64::from(header.last_offset_delta);
+        let is_due = last_offset + 1 - self.log().durable_end() >= config.flush_messages;
+        drop(state);
+        let has_own_epoch = matches!(origin, AppendOrigin::Marker(marker) if marker.has_own_epoch);
+        let batches = [AssignedBatch { batch, base_offset, leader_epoch }];
+        let (state, appended) = self.write(&batches, WriteOptions { is_held: is_due, has_own_epoch }, now);
+        self.publish(&state);
+        if is_due {
+            self.begin_flush(&state);
+        }
+        appended?;
+        self.traffic.appended(batch.size_bytes(), header.count);
+        Ok(Appended {
+            base_offset,
+            last_offset,
+            log_append_time: if header.attributes.is_log_append_time() { now } else { Timestamp::NONE },
+            log_start_offset: self.log().start_offset(),
+            leader_epoch,
+        })
+    }
+
+    /// Appends the batches of a leader or a follower, and returns the state with the batches applied. The caller holds the `writes`
+    /// lock, and must publish the state.
+    pub(super) fn write(
+        &self,
+        batches: &[AssignedBatch<'_>],
+        options: WriteOptions,
+        now: Timestamp,
+    ) -> (MutexGuard<'_, Replica>, Result<(), Failure>) {
+        if self.close_cause().is_some() {
+            return (self.lock(), Err(Failure::Closed));
+        }
+        let mut deferred = DeferredProducers::new(self);
+        let appended = self.change_log(|log| log.append_copied(batches, now, &mut deferred)).map(drop);
+        let mut state = self.lock();
+        if options.is_held {
+            state.hold();
+        }
+        deferred.apply_to(&mut ReplicaProducers {
+            replica: &mut state,
+            now,
+            has_own_epoch: options.has_own_epoch,
+        });
+        let appended = self.close_if_appends_keep_failing(&state, appended, now);
+        (state, appended)
+    }
+
+    /// Builds the result for a duplicate batch. As in Kafka, the result has the timestamp of the original batch, regardless of
+    /// the topic's timestamp type.
+    fn duplicate(
+        &self,
+        batch: &milena_core::partition::BatchMetadata,
+        leader_epoch: LeaderEpoch,
+    ) -> Appended {
+        Appended {
+            base_offset: batch.first_offset(),
+            last_offset: batch.last_offset,
+            log_append_time: batch.timestamp,
+            log_start_offset: self.log().start_offset(),
+            leader_epoch,
+        }
+    }
+}
+
+fn rules(config: &TopicConfig, options: ProduceOptions) -> ValidationRules {
+    let create_time = TimestampRule::CreateTime {
+        before_max_ms: config.message_timestamp_before_max_ms,
+        after_max_ms: config.message_timestamp_after_max_ms,
+    };
+    ValidationRules {
+        timestamps: if config.log_append_time { TimestampRule::LogAppendTime } else { create_time },
+        compacted: config.cleanup_compact,
+        compression: target_compression(config.compression_type),
+        batch_bytes_max: usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX),
+        zstd_allowed: options.zstd_allowed,
+    }
+}
+
+fn target_compression(compression: CompressionType) -> Option<TargetCompression> {
+    let target = |codec, level| Some(TargetCompression { codec, level });
+    match compression {
+        CompressionType::Producer => None,
+        CompressionType::Uncompressed => target(Compression::None, None),
+        // -1 selects the codec's default level.
+        CompressionType::Gzip(level) => target(Compression::Gzip, Some(level).filter(|level| *level > 0)),
+        CompressionType::Snappy => target(Compression::Snappy, None),
+        CompressionType::Lz4(level) => target(Compression::Lz4, Some(level)),
+        CompressionType::Zstd(level) => target(Compression::Zstd, Some(level)),
+    }
+}
