@@ -20,6 +20,7 @@ mod parse;
 pub mod properties;
 mod protocol;
 pub mod reference;
+pub mod stall_timeout;
 mod table;
 pub mod topic;
 pub mod unsupported;

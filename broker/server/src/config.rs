@@ -14,7 +14,7 @@ use bytestring::ByteString;
 use milena_client::security::jaas::Sections;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
-use milena_core::config::{ConfigError, Properties};
+use milena_core::config::{ConfigError, Properties, stall_timeout};
 use milena_core::controller::TopicNames;
 use milena_protocol::NodeId;
 
@@ -151,7 +151,7 @@ impl Config {
             tls_optional: source_config.tls_optional,
             topic_names,
             rebuilds_aborted_indexes: source_config.rebuilds_aborted_indexes,
-            stall_timeout: Duration::from_millis(source_config.stall_timeout_ms.unwrap_or(5_000).into()),
+            stall_timeout: source_config.stall_timeout.unwrap_or(stall_timeout::DEFAULT),
             listeners: parsed,
             metadata_dir,
             log_dirs,

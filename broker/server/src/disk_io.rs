@@ -16,11 +16,13 @@ use tokio::sync::{oneshot, watch};
 use crate::metrics::Histogram;
 use crate::runtime::task;
 
+mod backlog;
 mod calls;
 mod monitor;
 mod monitored_disk;
 mod pool;
 
+use backlog::Backlog;
 use calls::RunningCalls;
 use monitored_disk::MonitoredDisk;
 pub(crate) use pool::Job;
@@ -108,6 +110,7 @@ pub(crate) struct DirIo {
     calls: RunningCalls,
     /// Syncs and removals. Their duration grows with the size of the file, even on a healthy disk.
     bulk_calls: RunningCalls,
+    pub(crate) backlog: Backlog,
     readers: Arc<Pool>,
     writers: Arc<Pool>,
 }
@@ -120,6 +123,7 @@ impl DirIo {
             stall_changes: AtomicU64::new(0),
             calls: RunningCalls::default(),
             bulk_calls: RunningCalls::default(),
+            backlog: Backlog::default(),
             readers: Pool::new("log reader", READERS_MAX, Duration::ZERO),
             writers: Pool::new("log writer", WRITERS_MAX, WRITER_DELAY),
         })

@@ -45,6 +45,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} log directories of {{ $labels.instance }} are full or have failed"
+      - alert: MilenaLogDirectoryStalled
+        expr: milena_log_directory_stalled > 0 or increase(milena_log_directory_stalls_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.directory }} on {{ $labels.instance }} has stalled"
       - alert: MilenaReplicaUnavailable
         expr: milena_replica_unavailable > 0
         for: 1m

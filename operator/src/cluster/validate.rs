@@ -8,7 +8,7 @@ use std::ops::Range;
 use jiff_cron::{Schedule, TimeUnitSpec as _};
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use kube::ResourceExt;
-use milena_core::config::{Properties, constraints, unsupported};
+use milena_core::config::{Properties, constraints, stall_timeout, unsupported};
 use thiserror::Error;
 
 use super::plan::tls_migration::Encryption;
@@ -439,9 +439,12 @@ fn check_keys(config: &BTreeMap<String, String>) -> Result<(), ValidationError> 
     if config.get(REBUILD_KEY).is_some_and(|value| value.trim().to_lowercase().parse::<bool>().is_err()) {
         return Err(ValidationError::InvalidConfig(format!("{REBUILD_KEY} must be true or false")));
     }
-    let keys = config
-        .iter()
-        .filter(|(key, _)| ![security::ALLOW_IF_NO_ACL_KEY, REBUILD_KEY].contains(&key.as_str()));
+    if let Some(value) = config.get(stall_timeout::KEY) {
+        stall_timeout::parse(value).map_err(ValidationError::InvalidConfig)?;
+    }
+    let keys = config.iter().filter(|(key, _)| {
+        ![security::ALLOW_IF_NO_ACL_KEY, REBUILD_KEY, stall_timeout::KEY].contains(&key.as_str())
+    });
     let read = keys.into_iter().try_for_each(|(key, value)| properties.set(key, value));
     let checked =
         read.and_then(|()| unsupported::check(&properties)).and_then(|()| constraints::check(&properties));

@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use milena_client::security::jaas::{self, Sections};
 use milena_core::config::broker::security;
 use milena_core::config::file::{entries, line};
-use milena_core::config::{ConfigError, Properties, broker, constraints, unsupported};
+use milena_core::config::{ConfigError, Properties, broker, constraints, stall_timeout, unsupported};
 use milena_core::controller::TopicNames;
 
 use super::environment::{self, Environment};
@@ -42,9 +42,6 @@ pub(super) const TOPIC_NAMES: &str = "topic.names";
 pub(super) const TOPIC_NAMES_WORDS: &str = "topic.names.words";
 /// The key for a boolean. If it is true, the aborted transaction index of every log is rebuilt at startup.
 const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
-/// The key for the time after which a disk call that has not returned stalls its directory.
-const STALL_TIMEOUT: &str = "log.dir.stall.timeout.ms";
-const STALL_TIMEOUT_MS_MIN: u32 = 100;
 /// Keys of the authorizer. In Apache Kafka they are not broker keys.
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
@@ -59,7 +56,7 @@ const OTHER_KEYS: [&str; 12] = [
     TOPIC_NAMES,
     TOPIC_NAMES_WORDS,
     REBUILD_ABORTED_INDEXES,
-    STALL_TIMEOUT,
+    stall_timeout::KEY,
     SUPER_USERS,
     ALLOW_IF_NO_ACL,
 ];
@@ -128,7 +125,7 @@ pub(super) struct MergedSettings {
     pub(super) tls_optional: Vec<String>,
     pub(super) topic_names: RawTopicNames,
     pub(super) rebuilds_aborted_indexes: bool,
-    pub(super) stall_timeout_ms: Option<u32>,
+    pub(super) stall_timeout: Option<std::time::Duration>,
     /// Topics to create.
     pub(super) create_topics: Vec<InitialTopic>,
     /// Users of a new cluster.
@@ -232,14 +229,9 @@ impl MergedSettings {
                 self.rebuilds_aborted_indexes =
                     value.with_context(|| format!("{name} must be true or false"))?;
             }
-            STALL_TIMEOUT => {
-                let parse = |text: String| {
-                    let ms = text.parse().ok().filter(|ms| *ms >= STALL_TIMEOUT_MS_MIN);
-                    ms.with_context(|| {
-                        format!("{name} must be a number from {STALL_TIMEOUT_MS_MIN} to {}", u32::MAX)
-                    })
-                };
-                self.stall_timeout_ms = text.map(parse).transpose()?;
+            stall_timeout::KEY => {
+                self.stall_timeout =
+                    text.as_deref().map(stall_timeout::parse).transpose().map_err(anyhow::Error::msg)?;
             }
             TOPIC_NAMES => self.topic_names.pattern = text,
             TOPIC_NAMES_WORDS => self.topic_names.words = text,

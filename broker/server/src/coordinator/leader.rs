@@ -38,8 +38,11 @@ impl LeaderLog {
 }
 
 impl CoordinatorLog for LeaderLog {
-    fn append(&self, batch: &RecordBatch, origin: AppendOrigin) -> Result<Offset, ErrorCode> {
-        self.partition.append(batch, origin, self.since).map(|appended| appended.last_offset + 1)
+    async fn append(&self, batch: RecordBatch, origin: AppendOrigin) -> Result<Offset, ErrorCode> {
+        let since = self.since;
+        let appended = self.partition.enqueue(move |partition| partition.append(&batch, origin, since));
+        // The result of a stalled append is unknown, so the coordinator must stop and load the log again.
+        Ok(appended.wait().await.map_err(|_| ErrorCode::NotLeaderOrFollower)??.last_offset + 1)
     }
 
     fn is_committed(&self, end: Offset) -> bool {
@@ -50,14 +53,18 @@ impl CoordinatorLog for LeaderLog {
         let mut progress = self.partition.watch();
         let is_lost = |now: &Progress| !self.leads(now) || now.has_failed;
         let settled = progress.wait_for(|now| self.has_committed(now, end) || is_lost(now));
-        match settled.await {
-            Ok(now) if self.has_committed(&now, end) => Ok(()),
+        match self.partition.dir().io.unless_stalled(settled).await {
+            Ok(Ok(now)) if self.has_committed(&now, end) => Ok(()),
             _ => Err(ErrorCode::NotLeaderOrFollower),
         }
     }
 
-    fn range(&self) -> (Offset, Offset) {
-        (self.partition.log_start_offset(), self.partition.log_end_offset())
+    async fn range(&self) -> Result<(Offset, Offset), ErrorCode> {
+        Ok(self.partition.enqueue(|it| (it.log_start_offset(), it.log_end_offset())).wait().await?)
+    }
+
+    async fn unless_stalled<T>(&self, work: impl Future<Output = T> + Send) -> Result<T, ErrorCode> {
+        Ok(self.partition.dir().io.unless_stalled(work).await?)
     }
 
     fn read(&self, offset: Offset) -> Result<Bytes, ErrorCode> {

@@ -14,8 +14,12 @@ use super::kind::Kind;
 
 /// A partition of a coordinator topic that this broker leads.
 pub(crate) trait CoordinatorLog: Clone + Send + Sync + 'static {
-    /// Appends a batch and returns the next offset.
-    fn append(&self, batch: &RecordBatch, origin: AppendOrigin) -> Result<Offset, ErrorCode>;
+    /// Appends a batch and returns the next offset. After NOT_LEADER_OR_FOLLOWER, the batch may still reach the log.
+    fn append(
+        &self,
+        batch: RecordBatch,
+        origin: AppendOrigin,
+    ) -> impl Future<Output = Result<Offset, ErrorCode>> + Send;
 
     /// Returns true if all records below `end` are committed and this broker is still the leader.
     fn is_committed(&self, end: Offset) -> bool;
@@ -23,8 +27,16 @@ pub(crate) trait CoordinatorLog: Clone + Send + Sync + 'static {
     /// Waits until all records below `end` are committed. Fails if this broker is no longer the leader.
     fn committed(&self, end: Offset) -> impl Future<Output = Result<(), ErrorCode>> + Send;
 
-    /// Returns the log start offset and the log end offset.
-    fn range(&self) -> (Offset, Offset);
+    /// Returns the log start offset and the log end offset, after all earlier appends have completed.
+    fn range(&self) -> impl Future<Output = Result<(Offset, Offset), ErrorCode>> + Send;
+
+    /// Waits for `work`, unless the log's directory stalls first.
+    fn unless_stalled<T>(
+        &self,
+        work: impl Future<Output = T> + Send,
+    ) -> impl Future<Output = Result<T, ErrorCode>> + Send {
+        async { Ok(work.await) }
+    }
 
     /// Reads complete, committed batches starting at `offset`. Returns no bytes at the end of the committed data.
     fn read(&self, offset: Offset) -> Result<Bytes, ErrorCode>;

@@ -99,10 +99,14 @@ pub(super) async fn run<K: Kind, J: CoordinatorLog>(
     };
     let now = coordinator.now();
     let first = coordinator.machine.begin(now, context.epoch);
-    let _ = coordinator.step(first);
-    ready.send_replace(true);
+    let serve = async {
+        if coordinator.step(first).await.is_ok() {
+            ready.send_replace(true);
+            coordinator.serve(&mut calls).await;
+        }
+    };
     tokio::select! {
-        () = coordinator.serve(&mut calls) => {}
+        () = serve => {}
         () = stop.cancelled() => {}
     }
     ready.send_replace(false);
@@ -116,7 +120,7 @@ pub(super) async fn run<K: Kind, J: CoordinatorLog>(
 }
 
 async fn load<K: Kind, J: CoordinatorLog>(coordinator_log: J, settings: K::Settings) -> anyhow::Result<K> {
-    let (mut offset, end) = coordinator_log.range();
+    let (mut offset, end) = coordinator_log.range().await.map_err(anyhow::Error::msg)?;
     // The previous leader may have left uncommitted records. Wait until they are committed.
     coordinator_log
         .committed(end)
@@ -124,22 +128,22 @@ async fn load<K: Kind, J: CoordinatorLog>(coordinator_log: J, settings: K::Setti
         .map_err(|code| anyhow::anyhow!("{code} while waiting for offset {end} to be committed"))?;
     // Acquired after the wait, so that a log with too few in-sync replicas does not block the loading of other logs.
     let _permit = LOADS.acquire().await?;
-    spawn_blocking(move || {
+    let reader = coordinator_log.clone();
+    let loaded = spawn_blocking(move || {
         let mut machine = K::empty(settings);
         while offset < end {
-            let bytes =
-                coordinator_log.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
+            let bytes = reader.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
             match log::replay(bytes, &mut machine)? {
                 Some(next) if next > offset => offset = next,
                 _ => break,
             }
         }
         Ok(machine)
-    })
-    .await?
+    });
+    coordinator_log.unless_stalled(loaded).await.map_err(anyhow::Error::msg)??
 }
 
-/// The log rejected an append permanently because this broker is no longer the leader.
+/// The log rejected an append permanently because this broker is no longer the leader, or because its directory stalled.
 struct Resigned;
 
 struct ActiveCoordinator<K: Kind, J> {
@@ -175,7 +179,7 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
                 committed = until_due(&coordinator_log, due) => self.execute_effects(committed),
                 () = until(alarm) => self.on_deadline(calls).await,
                 call = calls.recv(), if self.pending_replies.len() < PENDING_REPLIES_MAX => match call {
-                    Some(call) => self.handle_call(call),
+                    Some(call) => self.handle_call(call).await,
                     None => Err(Resigned),
                 },
             };
@@ -202,7 +206,7 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
         let room = PENDING_REPLIES_MAX.saturating_sub(self.pending_replies.len());
         for _ in 0..calls.len().min(room) {
             let Ok(call) = calls.try_recv() else { break };
-            self.handle_call(call)?;
+            self.handle_call(call).await?;
         }
         let now = self.now();
         let mut outcome = self.machine.on_deadline(now);
@@ -212,21 +216,21 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
                 self.pending_effects.push_back(PendingEffects { end: self.end, effects, is_repeated: true });
             }
         }
-        self.step(outcome)
+        self.step(outcome).await
     }
 
-    fn handle_call(&mut self, call: Call<K>) -> Result<(), Resigned> {
+    async fn handle_call(&mut self, call: Call<K>) -> Result<(), Resigned> {
         let call_id = CallId(self.next_call_id);
         self.next_call_id += 1;
         self.waiting.insert(call_id, call.reply_sender);
         let now = self.now();
         let outcome = self.machine.handle(now, call_id, call.request);
-        self.step(outcome)
+        self.step(outcome).await
     }
 
     /// Appends the records of a step, then sends its responses or queues them until the commit.
-    fn step(&mut self, outcome: OutcomeOf<K>) -> Result<(), Resigned> {
-        if let Err(code) = self.append(&outcome.records) {
+    async fn step(&mut self, outcome: OutcomeOf<K>) -> Result<(), Resigned> {
+        if let Err(code) = self.append(&outcome.records).await {
             tracing::warn!(%code, records = outcome.records.len(), "cannot append coordinator records");
             for (call_id, _) in outcome.replies {
                 self.respond(call_id, Err(client_error_code(code)));
@@ -253,7 +257,7 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
     }
 
     /// Appends and replays one batch at a time, so that the state machine still matches the log if a batch is rejected.
-    fn append(&mut self, mut records: &[K::Record]) -> Result<(), ErrorCode> {
+    async fn append(&mut self, mut records: &[K::Record]) -> Result<(), ErrorCode> {
         if records.is_empty() {
             return Ok(());
         }
@@ -261,8 +265,8 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
             let count = clamp::count(batch.header().count);
             let (batched, rest) = records.split_at(count.min(records.len()));
             records = rest;
-            match self.log.append(&batch, origin) {
-                Err(ErrorCode::MessageTooLarge) => self.append_halves(batched)?,
+            match self.log.append(batch, origin).await {
+                Err(ErrorCode::MessageTooLarge) => Box::pin(self.append_halves(batched)).await?,
                 appended => {
                     self.end = appended?;
                     batched.iter().for_each(|record| self.machine.replay(record));
@@ -274,11 +278,11 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
 
     /// Splits a batch that exceeds the topic's `max.message.bytes`, and appends both parts. The split is as close to the middle
     /// as `Kind::may_split` allows.
-    fn append_halves(&mut self, records: &[K::Record]) -> Result<(), ErrorCode> {
+    async fn append_halves(&mut self, records: &[K::Record]) -> Result<(), ErrorCode> {
         let allowed = (1..records.len()).filter(|at| K::may_split(&records[*at - 1], &records[*at]));
         let at = allowed.min_by_key(|at| at.abs_diff(records.len() / 2)).ok_or(ErrorCode::MessageTooLarge)?;
-        self.append(&records[..at])?;
-        self.append(&records[at..])
+        self.append(&records[..at]).await?;
+        self.append(&records[at..]).await
     }
 
     /// Sends the oldest pending responses, after their records are committed or the wait has failed.

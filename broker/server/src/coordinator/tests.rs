@@ -62,7 +62,7 @@ impl MemoryLog {
 }
 
 impl CoordinatorLog for MemoryLog {
-    fn append(&self, batch: &RecordBatch, _origin: AppendOrigin) -> Result<Offset, ErrorCode> {
+    async fn append(&self, batch: RecordBatch, _origin: AppendOrigin) -> Result<Offset, ErrorCode> {
         if let Some(code) = *self.0.rejection.lock().unwrap() {
             let mut left = self.0.rejects_after.lock().unwrap();
             self.0.rejections.send_modify(|count| *count += usize::from(*left == 0));
@@ -92,8 +92,8 @@ impl CoordinatorLog for MemoryLog {
         Ok(())
     }
 
-    fn range(&self) -> (Offset, Offset) {
-        (Offset::ZERO, self.end())
+    async fn range(&self) -> Result<(Offset, Offset), ErrorCode> {
+        Ok((Offset::ZERO, self.end()))
     }
 
     fn read(&self, offset: Offset) -> Result<Bytes, ErrorCode> {

@@ -39,6 +39,7 @@ pub(super) async fn run(dir: Arc<DirIo>, disk: Arc<dyn Disk>, timeout: Duration)
     let tick = timeout / u32::try_from(STALL_TICKS).expect("the constant is small");
     loop {
         tokio::time::sleep(tick).await;
+        dir.writers.grow_if_late();
         // A probe that fails also shows that the disk responds.
         let has_responded = probing.take_if(|probe| probe.is_finished()).is_some();
         since_probe = if has_responded { 0 } else { since_probe.saturating_add(1) };

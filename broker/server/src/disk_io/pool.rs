@@ -17,7 +17,7 @@ pub(crate) type Job = Box<dyn FnOnce() + Send>;
 pub(super) struct Pool {
     name: &'static str,
     threads_max: usize,
-    /// How long the first job of the queue waits for a busy thread before a new job starts another thread.
+    /// How long the first job of the queue waits for a busy thread before another thread starts.
     delay: Duration,
     state: Mutex<State>,
 }
@@ -26,6 +26,8 @@ pub(super) struct Pool {
 struct State {
     jobs: VecDeque<(Instant, Job)>,
     threads: usize,
+    /// When the latest thread started.
+    started_at: Option<Instant>,
 }
 
 impl Pool {
@@ -37,27 +39,38 @@ impl Pool {
         let now = Instant::now();
         let mut state = self.state();
         state.jobs.push_back((now, job));
-        let is_late = now - state.jobs[0].0 >= self.delay;
-        if state.threads == 0 || is_late && state.threads < self.threads_max {
-            state.threads += 1;
-            state.jobs[0].0 = now;
+        self.grow(state, now);
+    }
+
+    /// Starts another thread if a job has waited too long.
+    pub(super) fn grow_if_late(self: &Arc<Self>) {
+        self.grow(self.state(), Instant::now());
+    }
+
+    fn grow(self: &Arc<Self>, mut state: MutexGuard<'_, State>, now: Instant) {
+        let State { jobs, threads, started_at } = &mut *state;
+        let Some((queued_at, _)) = jobs.front() else { return };
+        let is_late = now - started_at.map_or(*queued_at, |at| at.max(*queued_at)) >= self.delay;
+        if *threads == 0 || is_late && *threads < self.threads_max {
+            (*threads, *started_at) = (*threads + 1, Some(now));
             drop(state);
             let pool = self.clone();
             task::spawn_blocking(move || pool.run_jobs());
         }
     }
 
-    fn run_jobs(&self) {
+    fn run_jobs(self: &Arc<Self>) {
         while let Some(job) = self.next_job() {
             catch_unwind(AssertUnwindSafe(task::report_panic(self.name, job))).ok();
         }
     }
 
     /// The calling thread leaves the pool if there is no job.
-    fn next_job(&self) -> Option<Job> {
+    fn next_job(self: &Arc<Self>) -> Option<Job> {
         let mut state = self.state();
         let next = state.jobs.pop_front();
         state.threads -= usize::from(next.is_none());
+        self.grow(state, Instant::now());
         next.map(|(_, job)| job)
     }
 

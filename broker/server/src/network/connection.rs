@@ -25,7 +25,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
-use milena_protocol::{Encoder, frames};
+use milena_protocol::messages::produce::ProduceRequest;
+use milena_protocol::{Encoder, Request as _, frames};
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -71,6 +72,7 @@ const TLS_HANDSHAKE: [u8; 2] = [0x16, 3];
 /// A request whose response has not been sent yet.
 struct InFlight {
     timing: Timing,
+    is_produce: bool,
     response: BoxFuture<'static, Result<Option<Encoder>, Close>>,
     done: Option<Result<Option<Outgoing>, Close>>,
     _memory: RequestPermit,
@@ -270,9 +272,16 @@ impl Connection<'_> {
         !(self.requires_authentication && self.origin.session.rejection().is_some())
             && self.in_flight.len() < REQUESTS_IN_FLIGHT_MAX
             && response_bytes < RESPONSE_BYTES_MAX
+            && !self.awaits_appends()
             && !self.pipeline.is_blocked()
             && (self.in_flight.is_empty() || !self.order.is_blocked())
             && self.origin.meter.muted_until().is_none()
+    }
+
+    /// Appends complete on another thread. Any other kind of request waits for the earlier ones, so that it sees their records.
+    fn awaits_appends(&self) -> bool {
+        self.in_flight.back().is_some_and(|last| last.is_produce)
+            && self.buffer.get(4..6).is_some_and(|key| key != ProduceRequest::KEY.to_be_bytes())
     }
 
     fn idle_end(&self) -> CloseReason {
@@ -398,6 +407,7 @@ impl Connection<'_> {
         };
         let requests = &self.broker.metrics.requests;
         let mut timing = requests.started(request.key, bytes, self.read_at.into_std());
+        let is_produce = request.key == ProduceRequest::KEY;
         let position = self.pipeline.next(self.in_flight.is_empty());
         let mut response = match is_raw_token {
             true => dispatch::raw_sasl_token(&self.broker, &self.origin, position, request.body),
@@ -408,7 +418,7 @@ impl Connection<'_> {
             std::task::Poll::Pending => None,
         };
         self.broker.metrics.requests.polled(&mut timing, done.is_some());
-        self.in_flight.push_back(InFlight { timing, response, done, _memory: memory });
+        self.in_flight.push_back(InFlight { timing, is_produce, response, done, _memory: memory });
         Ok(())
     }
 

@@ -42,7 +42,7 @@ mod read;
 mod replicas;
 mod retention;
 
-pub(crate) use append::{Appended, ProduceOptions};
+pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
 pub(crate) use compact::{CompactionStats, TableLimits};
 pub(crate) use failure::Failure;
 pub(crate) use follow::TruncationTarget;

@@ -1,6 +1,6 @@
 //! Produce (key 0, versions 0-13): appends one record batch per partition.
 //!
-//! - The appends happen before the first await, so that the requests of one connection are appended in order. `acks=all` then
+//! - The appends are queued before the first await, so that the requests of one connection keep their order. `acks=all` then
 //!   waits for the high watermarks of all partitions, at most `timeout_ms` in total. If a batch is rejected while earlier
 //!   requests are still pending, the append is retried after they complete.
 //! - `acks=0` has no response. A failure closes the connection, so that the client notices it.
@@ -33,7 +33,7 @@ use milena_protocol::{ErrorCode, NodeId, PartitionIndex, Records, TopicId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::broker::Broker;
-use crate::replica::partition::{Appended, Partition, ProduceOptions};
+use crate::replica::partition::{Appended, Partition, PendingAppend, ProduceOptions};
 use crate::request::HandlerResult;
 use crate::request::RequestContext;
 use verification::Verifications;
@@ -66,6 +66,7 @@ pub(crate) async fn handle(
     }
     drop(request);
     let deadline = Instant::now() + clamp::millis(timeout_ms);
+    await_appends(&mut attempts).await;
     if acks == ACKS_NONE {
         return match first_error(&attempts) {
             Some(error) => HandlerResult::Close(format!("produce with acks=0 failed: {error}")),
@@ -80,7 +81,9 @@ pub(crate) async fn handle(
 struct PartitionAttempt {
     index: i32,
     partition: Option<Arc<Partition>>,
-    result: Result<Appended, Rejection>,
+    result: Result<(), Rejection>,
+    /// The queued append, until it has completed.
+    pending: Option<PendingAppend>,
     /// The position of the appended records. It is kept even if `result` later becomes an error because the wait for the commit
     /// fails.
     appended: Option<Appended>,
@@ -186,8 +189,13 @@ impl<'a> Target<'a> {
 
     fn append(&self, data: &PartitionProduceData, request_error: Option<ErrorCode>) -> PartitionAttempt {
         let index = data.index;
-        let reject =
-            |rejection| PartitionAttempt { index, partition: None, result: Err(rejection), appended: None };
+        let reject = |rejection| PartitionAttempt {
+            index,
+            partition: None,
+            result: Err(rejection),
+            pending: None,
+            appended: None,
+        };
         // As in Kafka, these three request-level errors are reported even if the partition is unknown.
         let partition = match (request_error, self.find(PartitionIndex(index))) {
             (
@@ -211,9 +219,12 @@ impl<'a> Target<'a> {
             let form = check_produced_form(records, self.terms.zstd_allowed);
             return reject(form.err().unwrap_or(Rejection::new(code, "")));
         }
-        let result = self.terms(&partition, data).and_then(|terms| partition.produce(records, terms));
-        let appended = result.as_ref().ok().copied();
-        PartitionAttempt { index, partition: Some(partition), result, appended }
+        let result = self.terms(&partition, data).and_then(|terms| partition.queue_produced(records, terms));
+        let (pending, result) = match result {
+            Ok(pending) => (Some(pending), Ok(())),
+            Err(rejection) => (None, Err(rejection)),
+        };
+        PartitionAttempt { index, partition: Some(partition), result, pending, appended: None }
     }
 
     /// Returns the append options, including the verification guard if the batch needs one.
@@ -250,12 +261,23 @@ fn first_error(attempt: &[TopicAttempt]) -> Option<ErrorCode> {
     partitions.find_map(|attempt| attempt.result.as_ref().err().map(|rejection| rejection.code))
 }
 
+/// Waits until the queued batches are in their logs. The last one is awaited first, so that the task is usually woken only once.
+async fn await_appends(attempts: &mut [TopicAttempt]) {
+    for attempt in attempts.iter_mut().flat_map(|topic| &mut topic.partitions).rev() {
+        let Some(pending) = attempt.pending.take() else { continue };
+        match pending.wait().await.map_err(ErrorCode::from).flatten() {
+            Ok(appended) => attempt.appended = Some(appended),
+            Err(code) => attempt.result = Err(Rejection::new(code, "")),
+        }
+    }
+}
+
 /// Waits for every append, at most until `deadline`. With `acks=all`, an append must be replicated to the ISR. With other `acks`
 /// values, it only waits for a sync, if the topic's configuration requires one. Waiting in sequence is as fast as waiting
 /// concurrently, because the response needs all results.
 async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline: Instant) {
     for attempt in attempt.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let (Some(partition), Ok(appended)) = (&attempt.partition, &attempt.result) else { continue };
+        let (Some(partition), Some(appended)) = (&attempt.partition, &attempt.appended) else { continue };
         let settled = async {
             if acks == ACKS_ALL {
                 partition.committed(appended).await
@@ -308,11 +330,12 @@ fn respond(broker: &Broker, context: &RequestContext, attempt: Vec<TopicAttempt>
 
 fn partition_response(attempt: PartitionAttempt) -> PartitionProduceResponse {
     match (attempt.result, attempt.appended) {
-        (Ok(appended), _) => appended_response(attempt.index, appended),
+        (Ok(()), Some(appended)) => appended_response(attempt.index, appended),
         (Err(rejection), Some(appended)) => PartitionProduceResponse {
             error_code: rejection.code.code(),
             ..appended_response(attempt.index, appended)
         },
+        (Ok(()), None) => unreachable!("every queued append was awaited"),
         (Err(rejection), None) => PartitionProduceResponse {
             index: attempt.index,
             error_code: rejection.code.code(),

@@ -89,7 +89,8 @@ async fn end(
     }
     let (batch, origin) = end_batch(&ended, now());
     let AppendOrigin::Marker(marker) = origin else { return Err(ErrorCode::UnknownServerError) };
-    let appended = partition.append_marker(&batch, marker)?;
+    let appended =
+        partition.enqueue(move |partition| partition.append_marker(&batch, marker)).wait().await??;
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
     let request_timeout = clamp::millis(timeout_ms);
     timeout(request_timeout, partition.committed(&appended)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))

@@ -1,4 +1,4 @@
-//! Free and total space of the volumes that hold the log directories.
+//! Stalls of the log directories, and the free and total space of their volumes.
 
 use std::fmt;
 
@@ -8,8 +8,21 @@ use crate::replica::registry::absolute;
 
 const FREE: Family = family("milena_log_directory_free_bytes", "Free space on the volume of a log directory");
 const TOTAL: Family = family("milena_log_directory_total_bytes", "Size of the volume of a log directory");
+const STALLED: Family = family(
+    "milena_log_directory_stalled",
+    "1 while a disk call in the directory exceeds log.dir.stall.timeout.ms",
+);
+const STALLS: Family = family("milena_log_directory_stalls", "Stalls of the directory");
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
+    let monitored = broker.map(|broker| broker.disk_io.all()).unwrap_or_default();
+    let named: Vec<_> =
+        monitored.iter().map(|dir| (absolute(&dir.path).to_string_lossy().into_owned(), dir)).collect();
+    page.gauges(
+        STALLED,
+        named.iter().map(|(path, dir)| ([("directory", &**path)], i64::from(dir.is_stalled()))),
+    )?;
+    page.counters(STALLS, named.iter().map(|(path, dir)| ([("directory", &**path)], dir.stall_count())))?;
     let dirs = broker.map(|broker| broker.partitions.dirs()).unwrap_or_default();
     let volume = |path: &std::path::Path| crate::replica::registry::volume_bytes(path).ok();
     let rows: Vec<_> = dirs

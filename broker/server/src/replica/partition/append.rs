@@ -13,6 +13,7 @@ use milena_storage::AssignedBatch;
 
 use super::producers::{self, DeferredProducers, ReplicaProducers};
 use super::{Failure, Partition, now};
+use crate::disk_io::Pending;
 
 /// The position of an appended batch in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,8 +36,10 @@ pub(crate) struct ProduceOptions {
     pub(crate) transaction: TransactionCheck,
 }
 
+pub(crate) type PendingAppend = Pending<Result<Appended, ErrorCode>>;
+
 /// A producer's batch that has passed validation.
-pub(crate) struct ValidBatch {
+struct ValidBatch {
     batch: RecordBatch,
     origin: AppendOrigin,
     validated_at: Timestamp,
@@ -61,19 +64,42 @@ impl Partition {
         self.append_produced(&self.validate(records, options)?).map_err(|code| Rejection::new(code, ""))
     }
 
-    /// Validates a producer's records.
-    pub(crate) fn validate(&self, records: Bytes, options: ProduceOptions) -> Result<ValidBatch, Rejection> {
-        self.check_records(records, options).inspect_err(|_| self.traffic.produced(false))
+    /// Validates a producer's records and queues their append. They are acknowledged once [`Partition::committed`] succeeds.
+    pub(crate) fn queue_produced(
+        self: &Arc<Self>,
+        records: Bytes,
+        options: ProduceOptions,
+    ) -> Result<PendingAppend, Rejection> {
+        let queued = self
+            .validate(records, options)
+            .and_then(|valid| self.queue_valid(valid).map_err(|code| Rejection::new(code, "")));
+        queued.inspect_err(|_| self.traffic.produced(false))
     }
 
-    /// Appends a producer's records. They are acknowledged once [`Partition::committed`] succeeds. Blocks.
-    pub(crate) fn append_produced(self: &Arc<Self>, valid: &ValidBatch) -> Result<Appended, ErrorCode> {
+    fn queue_valid(self: &Arc<Self>, valid: ValidBatch) -> Result<PendingAppend, ErrorCode> {
+        // The append repeats these checks. A connection can hold back its later requests only for a rejection that is known now.
+        let dir = self.dir.load();
+        dir.health.check_write()?;
+        let (mut state, header) = (self.lock(), valid.batch.header());
+        if let Err(code @ ErrorCode::NotEnoughReplicas) = state.plan_append(header, valid.origin) {
+            state.expect_retry(header, valid.validated_at);
+            return Err(code);
+        }
+        drop(state);
+        let charge = dir.io.backlog.charge(valid.batch.size_bytes())?;
+        Ok(self.enqueue(move |partition| {
+            let _charge = charge;
+            partition.append_produced(&valid)
+        }))
+    }
+
+    fn append_produced(self: &Arc<Self>, valid: &ValidBatch) -> Result<Appended, ErrorCode> {
         let result = self.append_batch(self.lock_writes(), &valid.batch, valid.origin, valid.validated_at);
         self.traffic.produced(result.is_ok());
         result
     }
 
-    fn check_records(&self, records: Bytes, options: ProduceOptions) -> Result<ValidBatch, Rejection> {
+    fn validate(&self, records: Bytes, options: ProduceOptions) -> Result<ValidBatch, Rejection> {
         let reject = |code: ErrorCode| Rejection::new(code, "");
         self.check_leader(LeaderEpoch::NONE).map_err(reject)?;
         let (config, now) = (self.config.load(), now());
