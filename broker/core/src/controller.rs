@@ -306,7 +306,9 @@ impl Machine for Controller {
         }
         // Stop after the first timer task that produces records. The next task must see their effect, so it runs in a later call.
         let mut records = self.fence_expired(now);
-        self.remove_restarted_from_isrs(&mut records);
+        if !records.is_empty() {
+            self.remove_restarted_from_isrs(&mut records);
+        }
         for round in [Self::balance, Self::elect_unclean, Self::sweep_tokens] {
             if records.is_empty() {
                 records = round(self, now);
@@ -321,19 +323,20 @@ impl Machine for Controller {
 
 /// Returns true if the records do not fit into one batch.
 fn is_large<'a>(records: impl Iterator<Item = &'a MetadataRecord>) -> bool {
-    let (count, bytes) =
-        records.fold((0, 0), |(count, bytes), record| (count + 1, bytes + record.to_bytes().len()));
-    count > RECORDS_PER_BATCH_MAX || bytes > BYTES_PER_BATCH_MAX
+    let mut bytes = 0;
+    records.enumerate().any(|(earlier, record)| {
+        bytes += record.to_bytes().len();
+        earlier >= RECORDS_PER_BATCH_MAX || bytes > BYTES_PER_BATCH_MAX
+    })
 }
 
 /// Makes the records atomic. If they do not fit into one batch, wraps them in a metadata transaction (KIP-868).
-fn make_atomic(records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
-    if !is_large(records.iter()) {
-        return records;
+fn make_atomic(mut records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
+    if is_large(records.iter()) {
+        records.insert(0, BeginTransactionRecord { name: Some("Large change".into()) }.into());
+        records.push(EndTransactionRecord {}.into());
     }
-    let begin = BeginTransactionRecord { name: Some("Large change".into()) };
-    let end = EndTransactionRecord {};
-    [begin.into()].into_iter().chain(records).chain([end.into()]).collect()
+    records
 }
 
 /// The records that a request generates, and its reply.

@@ -8,6 +8,7 @@
 //! shape.
 
 mod client_quotas;
+mod counts;
 pub mod delta;
 pub mod directory;
 pub mod features;
@@ -20,6 +21,7 @@ pub mod topic_name;
 
 pub(crate) use client_quotas::quota_record;
 pub use client_quotas::{ClientQuotas, QuotaEntity, QuotaValues};
+pub use counts::PartitionCounts;
 pub use delta::MetadataDelta;
 pub use image::{
     BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, ResourceType, TopicImage,

@@ -23,29 +23,36 @@ use super::change::{Change, RECOVERED, RECOVERING};
 use super::{Controller, ControllerReply, Decision, TopicIdResults};
 use crate::metadata::{PartitionImage, TopicImage};
 
+/// The records of one request, and the partitions that they change.
+#[derive(Default)]
+struct Alterations {
+    records: Vec<MetadataRecord>,
+    changed: BTreeSet<(TopicId, PartitionIndex)>,
+}
+
 impl Controller {
     pub(super) fn alter_partitions(&mut self, request: &AlterPartitionRequest) -> Decision {
         let broker = NodeId(request.broker_id);
         if let Err(rejection) = self.check_epoch(broker, request.broker_epoch) {
             return (Vec::new(), ControllerReply::PartitionsAltered(Err(rejection)));
         }
-        let mut records = Vec::new();
-        let topics = request.topics.iter().map(|topic| self.alter_topic(broker, topic, &mut records));
+        let mut alterations = Alterations::default();
+        let topics = request.topics.iter().map(|topic| self.alter_topic(broker, topic, &mut alterations));
         let topics = topics.collect();
-        (records, ControllerReply::PartitionsAltered(Ok(topics)))
+        (alterations.records, ControllerReply::PartitionsAltered(Ok(topics)))
     }
 
     fn alter_topic(
         &self,
         broker: NodeId,
         requested: &RequestTopicData,
-        records: &mut Vec<MetadataRecord>,
+        alterations: &mut Alterations,
     ) -> TopicIdResults<PartitionImage, ErrorCode> {
         let id = TopicId(requested.topic_id);
         let topic = self.image.topic_by_id(id);
         let alter = |requested: &RequestPartitionData| {
             let result = match topic {
-                Some(topic) => self.alter_partition(broker, topic, requested, records),
+                Some(topic) => self.alter_partition(broker, topic, requested, alterations),
                 None => Err(ErrorCode::UnknownTopicId),
             };
             (PartitionIndex(requested.partition_index), result)
@@ -58,11 +65,15 @@ impl Controller {
         broker: NodeId,
         topic: &TopicImage,
         requested: &RequestPartitionData,
-        records: &mut Vec<MetadataRecord>,
+        alterations: &mut Alterations,
     ) -> Result<PartitionImage, ErrorCode> {
         let index = PartitionIndex(requested.partition_index);
         let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         check(broker, partition, requested)?;
+        // An earlier entry of this request has increased the partition epoch.
+        if alterations.changed.contains(&(topic.id, index)) {
+            return Err(ErrorCode::InvalidUpdateVersion);
+        }
         if !requested.new_isr_with_epochs.iter().all(|replica| self.is_eligible(replica)) {
             return Err(ErrorCode::IneligibleReplica);
         }
@@ -75,7 +86,8 @@ impl Controller {
         let mut after = partition.clone();
         if let Some(record) = change.build() {
             after.change(&record);
-            records.push(record.into());
+            alterations.records.push(record.into());
+            alterations.changed.insert((topic.id, index));
         }
         if after.leader == broker { Ok(after) } else { Err(ErrorCode::NewLeaderElected) }
     }

@@ -29,10 +29,13 @@ impl Controller {
     /// broker is fenced or unfenced.
     pub(super) fn remove_restarted_from_isrs(&mut self, records: &mut Vec<MetadataRecord>) {
         for id in std::mem::take(&mut self.returning) {
+            // A fenced broker cannot join an ISR, so `records` need not be replayed for this check.
+            if !self.image.partition_counts().has_isr_member(id) {
+                continue;
+            }
             let image = self.image_after(records);
             let is_fenced = image.broker(id).is_some_and(|broker| broker.fenced);
-            let mut partitions = image.topics().flat_map(|topic| topic.partitions());
-            if is_fenced && partitions.any(|(_, partition)| partition.isr.contains(&id)) {
+            if is_fenced && image.partition_counts().has_isr_member(id) {
                 let must_leave =
                     |p: &PartitionImage| p.isr.contains(&id) && self.has_other_live_replica(p, id);
                 records.extend(

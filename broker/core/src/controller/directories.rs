@@ -10,6 +10,8 @@
 //!
 //! Source: KIP-858; `ReplicationControlManager` of Apache Kafka.
 
+use std::collections::BTreeMap;
+
 use milena_protocol::messages::assign_replicas_to_dirs::{AssignReplicasToDirsRequest, RequestTopicData};
 use milena_protocol::messages::metadata_records::MetadataRecord;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
@@ -20,33 +22,26 @@ use super::{Controller, ControllerReply, Decision, TopicIdResults};
 use crate::metadata::PartitionImage;
 use crate::metadata::directory::{INCOMPLETE, LOST};
 
+/// The records of one request, and the state of its partitions after these records.
+#[derive(Default)]
+struct Assignments {
+    records: Vec<MetadataRecord>,
+    partitions: BTreeMap<(TopicId, PartitionIndex), PartitionImage>,
+}
+
 impl Controller {
     pub(super) fn assign_replicas(&mut self, request: &AssignReplicasToDirsRequest) -> Decision {
         let id = NodeId(request.broker_id);
         if let Err(rejection) = self.check_epoch(id, request.broker_epoch) {
             return (Vec::new(), ControllerReply::ReplicasAssigned(Err(rejection)));
         }
-        let mut records = Vec::new();
+        let mut assignments = Assignments::default();
         let mut results = Vec::with_capacity(request.directories.len());
         for directory in &request.directories {
-            let assign = |topic| self.assign_topic(id, directory.id, topic, &mut records);
+            let assign = |topic| self.assign_topic(id, directory.id, topic, &mut assignments);
             results.push((directory.id, directory.topics.iter().map(assign).collect()));
         }
-        let is_offline =
-            |directory| !self.image.broker(id).is_some_and(|broker| broker.has_online(directory));
-        if request.directories.iter().any(|directory| is_offline(directory.id)) {
-            let after = self.image_after(&records);
-            let is_lost =
-                |partition: &PartitionImage| matches!(partition.directory(id), Some(LOST | INCOMPLETE));
-            let is_affected = |partition: &PartitionImage| {
-                let is_offline = partition.directory(id).is_some_and(is_offline);
-                partition.isr.contains(&id) && is_offline && !is_lost(partition)
-            };
-            records.extend(self.view_of(&after).lose(id, is_lost));
-            records
-                .extend(self.view_of(&after).transition_records(BrokerTransition::Leaves(id), is_affected));
-        }
-        (records, ControllerReply::ReplicasAssigned(Ok(results)))
+        (assignments.records, ControllerReply::ReplicasAssigned(Ok(results)))
     }
 
     fn assign_topic(
@@ -54,14 +49,10 @@ impl Controller {
         id: NodeId,
         directory: Uuid,
         requested: &RequestTopicData,
-        records: &mut Vec<MetadataRecord>,
+        assignments: &mut Assignments,
     ) -> TopicIdResults<(), ErrorCode> {
         let topic = TopicId(requested.topic_id);
-        let mut assign = |index| {
-            let record = self.assign_replica(id, directory, topic, index)?;
-            records.extend(record);
-            Ok(())
-        };
+        let mut assign = |index| self.assign_replica(id, directory, topic, index, assignments);
         let indexes = requested.partitions.iter().map(|partition| PartitionIndex(partition.partition_index));
         (topic, indexes.map(|index| (index, assign(index))).collect())
     }
@@ -72,17 +63,41 @@ impl Controller {
         directory: Uuid,
         topic: TopicId,
         index: PartitionIndex,
-    ) -> Result<Option<MetadataRecord>, ErrorCode> {
+        assignments: &mut Assignments,
+    ) -> Result<(), ErrorCode> {
         let topic = self.image.topic_by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;
         let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         if !partition.replicas.contains(&id) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+        let partition = assignments.partitions.entry((topic.id, index)).or_insert_with(|| partition.clone());
         let present = self.image.broker(id).map_or(&[][..], |broker| &broker.log_dirs);
         let is_behind = !partition.isr.contains(&id) && partition.is_lost_without(id, present);
         let view = self.view();
-        let mut change = Change::new(view, topic.id, index, partition, view.election_policy(topic));
+        let policy = view.election_policy(topic);
+        let mut change = Change::new(view, topic.id, index, partition, policy);
         change.new_directory = Some((id, if is_behind { LOST } else { directory }));
-        Ok(change.build().map(MetadataRecord::from))
+        if let Some(record) = change.build() {
+            partition.change(&record);
+            assignments.records.push(record.into());
+        }
+        if !self.image.broker(id).is_some_and(|broker| broker.has_online(directory))
+            && let Some(transition) = offline_transition(partition, id)
+            && let Some(record) = view.transition_change(transition, topic, index, partition, policy).build()
+        {
+            partition.change(&record);
+            assignments.records.push(record.into());
+        }
+        Ok(())
+    }
+}
+
+/// Returns the transition that removes the offline replica on `id` from the ISR or the ELR, if one is needed.
+fn offline_transition(partition: &PartitionImage, id: NodeId) -> Option<BrokerTransition> {
+    let is_in_sync = partition.isr.contains(&id);
+    if matches!(partition.directory(id), Some(LOST | INCOMPLETE)) {
+        (is_in_sync || partition.eligible_leader_replicas.contains(&id)).then_some(BrokerTransition::Lost(id))
+    } else {
+        is_in_sync.then_some(BrokerTransition::Leaves(id))
     }
 }

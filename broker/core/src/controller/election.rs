@@ -7,14 +7,15 @@
 //! | every `leader.imbalance.check.interval.seconds` | preferred elections, unless `auto.leader.rebalance.enable` is off |
 //! | every `unclean.leader.election.interval.ms` | unclean elections for topics that allow them |
 //!
-//! A periodic run makes at most [`ELECTIONS_AT_ONCE_MAX`] changes. If it reaches that limit, the next run starts immediately.
+//! A periodic run makes at most [`ELECTIONS_AT_ONCE_MAX`] changes. If it reaches that limit, the next run starts immediately and
+//! continues at the last changed partition.
 //!
 //! Source: KIP-460; `ReplicationControlManager` of Apache Kafka. That class ignores `leader.imbalance.per.broker.percentage` and
 //! checks every partition that is not led by its preferred replica.
 
 use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_protocol::messages::metadata_records::{MetadataRecord, PartitionChangeRecord};
-use milena_protocol::{ErrorCode, PartitionIndex, Timestamp};
+use milena_protocol::{ErrorCode, PartitionIndex, Timestamp, TopicId};
 
 use super::change::{Change, Election};
 use super::view::NO_LEADER;
@@ -30,7 +31,12 @@ pub(super) struct ElectionSchedule {
     /// `None` if automatic leader rebalancing is disabled.
     preferred: Option<Timestamp>,
     unclean: Timestamp,
+    preferred_cursor: Cursor,
+    unclean_cursor: Cursor,
 }
+
+/// The partition at which the next periodic run continues, or `None` if the last run was complete.
+type Cursor = Option<(TopicId, PartitionIndex)>;
 
 impl ElectionSchedule {
     pub(super) fn next(&self) -> Timestamp {
@@ -50,7 +56,12 @@ enum ElectionType {
 impl Controller {
     pub(super) fn initial_schedule(settings: &super::Settings, now: Timestamp) -> ElectionSchedule {
         let preferred = settings.imbalance_interval_ms().map(|interval| later(now, interval));
-        ElectionSchedule { preferred, unclean: later(now, settings.unclean_interval_ms()) }
+        ElectionSchedule {
+            preferred,
+            unclean: later(now, settings.unclean_interval_ms()),
+            preferred_cursor: None,
+            unclean_cursor: None,
+        }
     }
 
     pub(super) fn elect_leaders(
@@ -160,7 +171,10 @@ impl Controller {
             return Vec::new();
         };
         let records =
-            self.elect_some(ElectionType::Preferred, |_, partition| !partition.has_preferred_leader());
+            self.elect_some(ElectionType::Preferred, self.rounds.preferred_cursor, |_, partition| {
+                partition.is_imbalanced() || partition.leader == NO_LEADER
+            });
+        self.rounds.preferred_cursor = next_cursor(&records);
         self.rounds.preferred = Some(next_round(now, interval, &records));
         records
     }
@@ -173,7 +187,8 @@ impl Controller {
         let is_lost = |topic: &TopicImage, partition: &PartitionImage| {
             partition.leader == NO_LEADER && self.view().election_policy(topic).unclean
         };
-        let records = self.elect_some(ElectionType::Unclean, is_lost);
+        let records = self.elect_some(ElectionType::Unclean, self.rounds.unclean_cursor, is_lost);
+        self.rounds.unclean_cursor = next_cursor(&records);
         self.rounds.unclean = next_round(now, self.settings.unclean_interval_ms(), &records);
         records
     }
@@ -181,15 +196,32 @@ impl Controller {
     fn elect_some(
         &self,
         requested: ElectionType,
+        cursor: Cursor,
         select: impl Fn(&TopicImage, &PartitionImage) -> bool,
     ) -> Vec<MetadataRecord> {
-        let all =
-            self.image.topics().flat_map(|topic| topic.partitions().map(move |partition| (topic, partition)));
+        let counts = self.image.partition_counts();
+        if counts.leaderless == 0 && (requested != ElectionType::Preferred || counts.imbalanced == 0) {
+            return Vec::new();
+        }
+        let first_topic =
+            cursor.and_then(|(id, _)| self.image.topic_by_id(id)).map_or("", |topic| &*topic.name);
+        let all = self.image.topics_from(first_topic).flat_map(|topic| {
+            let first =
+                cursor.filter(|(id, _)| *id == topic.id).map_or(PartitionIndex(0), |(_, index)| index);
+            topic.partitions_from(first).map(move |partition| (topic, partition))
+        });
         let selected = all.filter(|(topic, (_, partition))| select(topic, partition));
         let elected = selected
             .filter_map(|(topic, (index, partition))| self.elect(requested, topic, index, partition).ok());
         elected.take(ELECTIONS_AT_ONCE_MAX).map(MetadataRecord::from).collect()
     }
+}
+
+fn next_cursor(records: &[MetadataRecord]) -> Cursor {
+    let MetadataRecord::PartitionChangeRecord(last) = records.get(ELECTIONS_AT_ONCE_MAX - 1)? else {
+        return None;
+    };
+    Some((TopicId(last.topic_id), PartitionIndex(last.partition_id)))
 }
 
 /// Returns the time of the next periodic election run. That is `now` if `records` has reached [`ELECTIONS_AT_ONCE_MAX`].

@@ -6,6 +6,8 @@
 //! A partition with an empty ISR keeps its ELR: the partition commits nothing, and only its ELR members can lead without data
 //! loss. Apache Kafka clears the ELR of such a partition too, so the partition stays leaderless even after its brokers return.
 
+use std::collections::BTreeSet;
+
 use milena_protocol::messages::metadata_records::{
     ClearElrRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
 };
@@ -22,8 +24,8 @@ impl Controller {
     pub(super) fn clear_eligible(&self, (mut records, reply): Decision) -> Decision {
         let cleared: Vec<ClearElrRecord> = records.iter().filter_map(clear_elr_record).collect();
         if self.view().has_elr() && !cleared.is_empty() {
-            let is_cleared =
-                |name: &str| cleared.iter().any(|it| it.topic_name.is_empty() || *it.topic_name == *name);
+            let names: BTreeSet<&str> = cleared.iter().map(|it| &*it.topic_name).collect();
+            let is_cleared = |name: &str| names.contains("") || names.contains(name);
             let preserved: Vec<_> = self
                 .change_elr_only_partitions(is_cleared, |partition| PartitionChangeRecord {
                     eligible_leader_replicas: Some(raw_ids(&partition.eligible_leader_replicas)),
@@ -65,7 +67,12 @@ impl Controller {
         let place = |record: PartitionChangeRecord, (topic, index): (TopicId, PartitionIndex)| {
             PartitionChangeRecord { topic_id: topic.0, partition_id: index.0, ..record }
         };
-        let topics = self.image.topics().filter(move |topic| is_selected(&topic.name));
+        let has_leaderless = self.image.partition_counts().leaderless > 0;
+        let topics = self
+            .image
+            .topics()
+            .take_while(move |_| has_leaderless)
+            .filter(move |topic| is_selected(&topic.name));
         let partitions =
             topics.flat_map(|topic| topic.partitions().map(move |(at, it)| ((topic.id, at), it)));
         partitions

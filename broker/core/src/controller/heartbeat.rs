@@ -96,12 +96,7 @@ impl Controller {
 
     fn next_state(&self, state: BrokerControlState, request: &BrokerHeartbeatRequest) -> BrokerControlState {
         let id = NodeId(request.broker_id);
-        let leads = || {
-            self.image
-                .topics()
-                .flat_map(|topic| topic.partitions())
-                .any(|(_, partition)| partition.leader == id)
-        };
+        let leads = self.image.partition_counts().has_leader(id);
         match state {
             BrokerControlState::Fenced if request.want_shut_down => BrokerControlState::MayStop,
             BrokerControlState::Fenced if !request.want_fence && self.is_caught_up(request) => {
@@ -111,11 +106,11 @@ impl Controller {
                 BrokerControlState::MayStop
             }
             BrokerControlState::Unfenced if request.want_fence => BrokerControlState::Fenced,
-            BrokerControlState::Unfenced if request.want_shut_down && leads() => {
+            BrokerControlState::Unfenced if request.want_shut_down && leads => {
                 BrokerControlState::ControlledShutdown
             }
             BrokerControlState::Unfenced if request.want_shut_down => BrokerControlState::MayStop,
-            BrokerControlState::ControlledShutdown if !leads() && self.shutdown_is_propagated(id) => {
+            BrokerControlState::ControlledShutdown if !leads && self.shutdown_is_propagated(id) => {
                 BrokerControlState::MayStop
             }
             _ => state,

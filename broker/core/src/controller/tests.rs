@@ -28,6 +28,7 @@ mod lost;
 mod oracle;
 mod partitions;
 mod property;
+mod stalls;
 mod tokens;
 
 struct Quorum(Controller);

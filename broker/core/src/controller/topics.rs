@@ -23,8 +23,7 @@ impl Controller {
     pub(super) fn create_topics(&mut self, topics: &[CreatableTopic], validate_only: bool) -> Decision {
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(topics.len());
-        let mut by_metric_name: TopicsByMetricName =
-            self.image.topics().filter_map(|topic| metric_name_entry(&topic.name)).collect();
+        let mut by_metric_name = TopicsByMetricName::new();
         let twice = repeated(topics.iter().map(|topic| &topic.name));
         let once = topics.iter().filter(|topic| !twice.contains(&topic.name));
         if once.map(|topic| self.requested_partitions(topic)).sum::<usize>() > RECORDS_PER_REQUEST_MAX {
@@ -184,7 +183,7 @@ pub(super) fn repeated<'a>(names: impl Iterator<Item = &'a ByteString>) -> BTree
     names.filter(|name| !seen.insert(*name)).collect()
 }
 
-/// Maps a topic's name in metrics, where `.` becomes `_`, to its real name. Two topics must not have the same name in metrics.
+/// The topics that a request has created so far, by their name in metrics. Two topics must not have the same name in metrics.
 type TopicsByMetricName = BTreeMap<String, ByteString>;
 
 fn metric_name_entry(name: &ByteString) -> Option<(String, ByteString)> {
@@ -205,7 +204,9 @@ fn check_name(
     if image.topic(name).is_some() {
         return Err(Rejection::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
-    match topic_name::metric_name(name).and_then(|name| by_metric_name.get(&name)) {
+    match topic_name::metric_name(name)
+        .and_then(|name| by_metric_name.get(&name).or_else(|| image.topic_by_metric_name(&name)))
+    {
         None => Ok(()),
         Some(other) => {
             let message = format!("Topic '{name}' collides with existing topic: {other}");

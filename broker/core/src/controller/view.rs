@@ -80,14 +80,29 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn election_policy(self, topic: &TopicImage) -> ElectionPolicy {
+        self.cached_election_policy(topic, &mut None)
+    }
+
+    /// `default` caches the policy of the topics that do not configure their own.
+    fn cached_election_policy(
+        self,
+        topic: &TopicImage,
+        default: &mut Option<ElectionPolicy>,
+    ) -> ElectionPolicy {
         let resource = ConfigResource::new(ResourceType::Topic, topic.name.clone());
-        let layers = self.image.layers(self.settings.node_id, Some(&resource), &self.settings.properties);
-        let min_isr = layers.integer(&topic::MIN_INSYNC_REPLICAS);
-        let replicas = clamp::count(topic.replication_factor());
-        ElectionPolicy {
-            min_isr: clamp::count(min_isr).min(replicas),
-            unclean: layers.boolean(&topic::UNCLEAN_LEADER_ELECTION_ENABLE),
-        }
+        let resolve = || {
+            let layers = self.image.layers(self.settings.node_id, Some(&resource), &self.settings.properties);
+            ElectionPolicy {
+                min_isr: clamp::count(layers.integer(&topic::MIN_INSYNC_REPLICAS)),
+                unclean: layers.boolean(&topic::UNCLEAN_LEADER_ELECTION_ENABLE),
+            }
+        };
+        let has_own = self.image.config(&resource).is_some_and(|values| {
+            values.contains_key(topic::MIN_INSYNC_REPLICAS.name)
+                || values.contains_key(topic::UNCLEAN_LEADER_ELECTION_ENABLE.name)
+        });
+        let policy = if has_own { resolve() } else { *default.get_or_insert_with(resolve) };
+        ElectionPolicy { min_isr: policy.min_isr.min(clamp::count(topic.replication_factor())), ..policy }
     }
 
     /// Returns true if `node` may lead after the transition.
@@ -113,10 +128,11 @@ impl<'a> View<'a> {
         select: impl Fn(&PartitionImage) -> bool,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
+        let mut default = None;
         for topic in self.image.topics() {
             let mut policy = None;
             for (index, partition) in topic.partitions().filter(|(_, partition)| select(partition)) {
-                let policy = *policy.get_or_insert_with(|| self.election_policy(topic));
+                let policy = *policy.get_or_insert_with(|| self.cached_election_policy(topic, &mut default));
                 let change = self.transition_change(transition, topic, index, partition, policy);
                 records.extend(change.build().map(MetadataRecord::from));
             }
@@ -124,7 +140,7 @@ impl<'a> View<'a> {
         records
     }
 
-    fn transition_change(
+    pub(super) fn transition_change(
         self,
         transition: BrokerTransition,
         topic: &'a TopicImage,
@@ -196,7 +212,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns the partition changes after the broker has lost committed records. `select` identifies the affected partitions.
-    pub(super) fn lose(self, id: NodeId, select: impl Fn(&PartitionImage) -> bool) -> Vec<MetadataRecord> {
+    fn lose(self, id: NodeId, select: impl Fn(&PartitionImage) -> bool) -> Vec<MetadataRecord> {
         let counts = |p: &PartitionImage| {
             p.isr.contains(&id) || p.eligible_leader_replicas.contains(&id) || p.leader == id
         };

@@ -2,9 +2,9 @@
 
 use bytestring::ByteString;
 use imbl::ordmap::DiffItem;
-use milena_protocol::NodeId;
+use milena_protocol::{NodeId, PartitionIndex};
 
-use super::{ConfigResource, MetadataImage, ResourceType, TopicImage};
+use super::{ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage};
 
 /// The difference between two images. The cost of computing it is proportional to its size.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -40,6 +40,33 @@ impl MetadataDelta {
     /// Returns true if the delta has no changes.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Iterates over the new state of every created or changed partition, grouped by topic. The cost is proportional to their
+    /// number.
+    pub fn changed_partitions(&self) -> impl Iterator<Item = (&TopicImage, PartitionIndex, &PartitionImage)> {
+        let created = self
+            .created_topics
+            .iter()
+            .flat_map(|topic| topic.partitions().map(move |(index, partition)| (topic, index, partition)));
+        let changed = self.changed_topics.iter().flat_map(|(old, topic)| {
+            old.partitions.diff(&topic.partitions).filter_map(move |item| match item {
+                DiffItem::Add(index, partition) | DiffItem::Update { new: (index, partition), .. } => {
+                    Some((topic, *index, &**partition))
+                }
+                DiffItem::Remove(..) => None,
+            })
+        });
+        created.chain(changed)
+    }
+
+    /// Iterates over the old and new state of every partition that exists in both images and has changed.
+    pub fn partition_updates(&self) -> impl Iterator<Item = (&PartitionImage, &PartitionImage)> {
+        let items = self.changed_topics.iter().flat_map(|(old, new)| old.partitions.diff(&new.partitions));
+        items.filter_map(|item| match item {
+            DiffItem::Update { old: (_, old), new: (_, new) } => Some((&**old, &**new)),
+            DiffItem::Add(..) | DiffItem::Remove(..) => None,
+        })
     }
 
     /// Names of topics whose own configuration changed.

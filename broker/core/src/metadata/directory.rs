@@ -70,6 +70,11 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
+    /// Returns true if the first replica is in the ISR but is not the leader.
+    pub fn is_imbalanced(&self) -> bool {
+        self.replicas.first().is_some_and(|first| *first != self.leader && self.isr.contains(first))
+    }
+
     /// Returns true if the first replica is the leader.
     pub fn has_preferred_leader(&self) -> bool {
         self.replicas.first() == Some(&self.leader)

@@ -1,14 +1,16 @@
 //! The image: brokers, topics, configurations, features, producer ids at one offset of the metadata log.
 
+use std::sync::Arc;
+
 use bytestring::ByteString;
-use imbl::{HashMap, OrdMap};
+use imbl::{HashMap, OrdMap, OrdSet};
 use milena_protocol::messages::metadata_records::{
     AccessControlEntryRecord, DelegationTokenRecord, RegisterControllerRecord, UserScramCredentialRecord,
 };
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 
 use super::retained::RetainedRecords;
-use super::{ClientQuotas, topic_name};
+use super::{ClientQuotas, PartitionCounts, topic_name};
 use crate::acl::Acls;
 use crate::config::effective::{Layers, TopicConfig, Values};
 use crate::config::{Properties, effective};
@@ -21,6 +23,11 @@ pub struct MetadataImage {
     pub(super) controllers: OrdMap<NodeId, RegisterControllerRecord>,
     pub(super) topics: OrdMap<ByteString, TopicImage>,
     pub(super) topic_names: HashMap<TopicId, ByteString>,
+    /// The metric name and the name of each topic whose name contains a dot.
+    pub(super) dotted_names: OrdSet<(ByteString, ByteString)>,
+    pub(super) counts: Arc<PartitionCounts>,
+    /// Replaced whenever the `assignment` of a topic is.
+    pub(super) assignments: Revision,
     pub(super) configs: OrdMap<ConfigResource, Values>,
     pub(super) features: OrdMap<ByteString, i16>,
     pub(super) features_epoch: i64,
@@ -29,6 +36,9 @@ pub struct MetadataImage {
     pub(super) acls: Acls,
     pub(super) quotas: ClientQuotas,
 }
+
+/// Identifies a state by its address. All revisions are equal, so the equality of images does not depend on their history.
+pub(super) type Revision = Arc<()>;
 
 /// A registered broker.
 #[derive(Debug, Clone, PartialEq)]
@@ -82,7 +92,10 @@ pub struct TopicImage {
     pub name: ByteString,
     /// The topic id. A topic that is recreated under the same name gets a new id.
     pub id: TopicId,
-    pub(super) partitions: OrdMap<PartitionIndex, PartitionImage>,
+    /// A map node reserves space for 16 values and is copied as a whole, so the values are pointers.
+    pub(super) partitions: OrdMap<PartitionIndex, Arc<PartitionImage>>,
+    /// Replaced when a partition is added or gets other replicas.
+    pub(super) assignment: Revision,
 }
 
 impl TopicImage {
@@ -93,12 +106,20 @@ impl TopicImage {
 
     /// Iterates over the partitions in index order.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &PartitionImage)> {
-        self.partitions.iter().map(|(index, partition)| (*index, partition))
+        self.partitions.iter().map(|(index, partition)| (*index, &**partition))
+    }
+
+    /// Iterates over the partitions whose index is at least `first`.
+    pub fn partitions_from(
+        &self,
+        first: PartitionIndex,
+    ) -> impl Iterator<Item = (PartitionIndex, &PartitionImage)> {
+        self.partitions.range::<_, PartitionIndex>(first..).map(|(index, partition)| (*index, &**partition))
     }
 
     /// Returns the partition with this index.
     pub fn partition(&self, index: PartitionIndex) -> Option<&PartitionImage> {
-        self.partitions.get(&index)
+        self.partitions.get(&index).map(Arc::as_ref)
     }
 
     /// Returns the number of partitions.
@@ -108,13 +129,13 @@ impl TopicImage {
 
     /// Returns the number of replicas of the first partition.
     pub fn replication_factor(&self) -> i16 {
-        let first = self.partitions.values().next();
-        first.and_then(|partition| i16::try_from(partition.replicas.len()).ok()).unwrap_or(-1)
+        let first = self.partitions.get_min();
+        first.and_then(|(_, partition)| i16::try_from(partition.replicas.len()).ok()).unwrap_or(-1)
     }
 }
 
 /// A partition's replicas and leader.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionImage {
     /// Brokers that have a replica, the preferred leader first.
     pub replicas: Vec<NodeId>,
@@ -182,10 +203,19 @@ impl ConfigResource {
 }
 
 impl MetadataImage {
-    /// Returns true if both images share their topic and broker data in memory, so their partitions and brokers are equal. False
-    /// does not prove a difference. Takes constant time.
-    pub fn shares_partitions_with(&self, other: &Self) -> bool {
-        self.topics.ptr_eq(&other.topics) && self.brokers.ptr_eq(&other.brokers)
+    /// Returns true if both images have the same brokers, topics and replicas. Leaders and ISRs may differ. False does not prove
+    /// a difference. Takes constant time.
+    pub fn shares_assignments_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.assignments, &other.assignments)
+            && self.brokers.ptr_eq(&other.brokers)
+            && self.shares_topic_names_with(other)
+    }
+
+    /// Like [`Self::shares_assignments_with`], but ignores all topics except `id`.
+    pub fn shares_topic_assignment_with(&self, other: &Self, id: TopicId) -> bool {
+        let topics = self.topic_by_id(id).zip(other.topic_by_id(id));
+        self.brokers.ptr_eq(&other.brokers)
+            && topics.is_some_and(|(a, b)| Arc::ptr_eq(&a.assignment, &b.assignment))
     }
 
     /// Returns true if both images share their topic names in memory, so they have the same topics. False does not prove a
@@ -229,6 +259,25 @@ impl MetadataImage {
     /// Returns the topic called `name`.
     pub fn topic(&self, name: &str) -> Option<&TopicImage> {
         self.topics.get(name)
+    }
+
+    /// Returns the number of topics.
+    pub fn topic_count(&self) -> usize {
+        self.topics.len()
+    }
+
+    /// Returns the number of partitions in each state.
+    pub fn partition_counts(&self) -> &PartitionCounts {
+        &self.counts
+    }
+
+    /// Returns the name of a topic whose [`topic_name::metric_name`] is `metric_name`.
+    pub(crate) fn topic_by_metric_name(&self, metric_name: &str) -> Option<&ByteString> {
+        let first = (ByteString::from(metric_name), ByteString::new());
+        match self.dotted_names.range::<_, (ByteString, ByteString)>(first..).next() {
+            Some((found, name)) if **found == *metric_name => Some(name),
+            _ => self.topic(metric_name).map(|topic| &topic.name),
+        }
     }
 
     /// Returns the topic with this id.

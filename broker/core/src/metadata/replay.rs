@@ -1,5 +1,7 @@
 //! Applies records of the metadata log to the image. This is the only code that changes an image.
 
+use std::sync::Arc;
+
 use bytestring::ByteString;
 use milena_protocol::messages::metadata_records::{
     BrokerRegistrationChangeRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
@@ -10,8 +12,9 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid
 use super::directory::MIGRATING;
 use super::features::KRAFT_VERSION;
 use super::image::{
-    BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, ResourceType, TopicImage,
+    BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, ResourceType, Revision, TopicImage,
 };
+use super::{PartitionCounts, topic_name};
 
 /// The `leader` value in a PartitionChangeRecord that means that the leader is unchanged.
 const NO_LEADER_CHANGE: i32 = -2;
@@ -204,15 +207,20 @@ impl MetadataImage {
             name: owned(&record.name),
             id: TopicId(record.topic_id),
             partitions: imbl::OrdMap::new(),
+            assignment: Revision::default(),
         };
+        if let Some(entry) = dotted_name(&topic.name) {
+            self.dotted_names.insert(entry);
+        }
         self.topic_names.insert(topic.id, topic.name.clone());
         self.topics.insert(topic.name.clone(), topic);
         Ok(())
     }
 
-    fn topic_mut(&mut self, id: Uuid) -> Result<&mut TopicImage, Inconsistency> {
+    fn topic_mut(&mut self, id: Uuid) -> Result<(&mut TopicImage, &mut PartitionCounts), Inconsistency> {
         let name = self.topic_names.get(&TopicId(id)).ok_or(Inconsistency::UnknownTopic(id))?;
-        self.topics.get_mut(name).ok_or(Inconsistency::UnknownTopic(id))
+        let topic = self.topics.get_mut(name).ok_or(Inconsistency::UnknownTopic(id))?;
+        Ok((topic, Arc::make_mut(&mut self.counts)))
     }
 
     fn set_partition(&mut self, record: &PartitionRecord) -> Result<(), Inconsistency> {
@@ -229,45 +237,65 @@ impl MetadataImage {
             leader_epoch: LeaderEpoch(record.leader_epoch),
             partition_epoch: record.partition_epoch,
         };
-        self.topic_mut(record.topic_id)?.partitions.insert(PartitionIndex(record.partition_id), partition);
+        let (topic, counts) = self.topic_mut(record.topic_id)?;
+        counts.add(&partition);
+        if let Some(replaced) =
+            topic.partitions.insert(PartitionIndex(record.partition_id), Arc::new(partition))
+        {
+            counts.remove(&replaced);
+        }
+        topic.assignment = Revision::default();
+        self.assignments = Revision::default();
         Ok(())
     }
 
     fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), Inconsistency> {
         let index = PartitionIndex(record.partition_id);
-        let topic = self.topic_mut(record.topic_id)?;
+        let (topic, counts) = self.topic_mut(record.topic_id)?;
         let partition = topic
             .partitions
             .get_mut(&index)
             .ok_or_else(|| Inconsistency::UnknownPartition(topic.name.clone(), index))?;
-        partition.change(record);
+        counts.remove(partition);
+        Arc::make_mut(partition).change(record);
+        counts.add(partition);
+        if record.replicas.is_some() {
+            topic.assignment = Revision::default();
+            self.assignments = Revision::default();
+        }
         Ok(())
     }
 
     fn remove_topic(&mut self, record: &RemoveTopicRecord) -> Result<(), Inconsistency> {
         let id = record.topic_id;
         let name = self.topic_names.remove(&TopicId(id)).ok_or(Inconsistency::UnknownTopic(id))?;
-        self.topics.remove(&name);
+        if let Some(topic) = self.topics.remove(&name) {
+            let counts = Arc::make_mut(&mut self.counts);
+            topic.partitions().for_each(|(_, partition)| counts.remove(partition));
+        }
+        if let Some(entry) = dotted_name(&name) {
+            self.dotted_names.remove(&entry);
+        }
         self.configs.remove(&ConfigResource::new(ResourceType::Topic, name));
         Ok(())
     }
 
     fn clear_elr(&mut self, name: &ByteString) {
-        let named = |topic: &&ByteString| name.is_empty() || *topic == name;
-        let names: Vec<_> = self.topics.keys().filter(named).cloned().collect();
-        for topic in names {
-            let Some(topic) = self.topics.get_mut(&topic) else { continue };
-            let holds = |partition: &PartitionImage| {
-                !partition.eligible_leader_replicas.is_empty() || !partition.last_known_elr.is_empty()
-            };
-            let indexes: Vec<_> =
-                topic.partitions.iter().filter(|(_, p)| holds(p)).map(|(index, _)| *index).collect();
-            for index in indexes {
-                if let Some(partition) = topic.partitions.get_mut(&index) {
-                    partition.eligible_leader_replicas.clear();
-                    partition.last_known_elr.clear();
-                    partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
-                }
+        let mut affected = Vec::new();
+        for topic in self.topics_from(name).take_while(|topic| name.is_empty() || topic.name == *name) {
+            let with_elr = topic
+                .partitions()
+                .filter(|(_, it)| !it.eligible_leader_replicas.is_empty() || !it.last_known_elr.is_empty());
+            affected.extend(with_elr.map(|(index, _)| (topic.name.clone(), index)));
+        }
+        for (name, index) in affected {
+            if let Some(partition) =
+                self.topics.get_mut(&name).and_then(|topic| topic.partitions.get_mut(&index))
+            {
+                let partition = Arc::make_mut(partition);
+                partition.eligible_leader_replicas.clear();
+                partition.last_known_elr.clear();
+                partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
             }
         }
     }
@@ -332,6 +360,12 @@ impl PartitionImage {
         }
         self.partition_epoch = self.partition_epoch.wrapping_add(1);
     }
+}
+
+/// Returns the entry of a topic in `dotted_names`. A name without a dot is its own metric name and needs no entry.
+fn dotted_name(name: &ByteString) -> Option<(ByteString, ByteString)> {
+    let metric_name = topic_name::metric_name(name).filter(|_| name.contains('.'))?;
+    Some((metric_name.into(), name.clone()))
 }
 
 /// Copies the string, so that the image does not keep a request or log buffer in memory.

@@ -209,3 +209,88 @@ fn image_keeps_no_part_of_a_request() {
     assert_eq!(image.configs().count(), 1);
     assert!(frame.is_unique());
 }
+
+fn after(image: &MetadataImage, records: &[MetadataRecord]) -> MetadataImage {
+    let mut image = image.clone();
+    for record in records {
+        image.replay(image.next_offset(), record).unwrap();
+    }
+    image
+}
+
+fn change(partition_id: i32) -> PartitionChangeRecord {
+    PartitionChangeRecord { partition_id, topic_id: TOPIC, ..Default::default() }
+}
+
+#[test]
+fn only_changed_partitions_are_copied_and_listed() {
+    let partitions: Vec<_> = (0..1000).map(|index| partition(TOPIC, index)).collect();
+    let (old, other) = (after(&replay(&[topic("a", TOPIC)]), &partitions), Uuid::from_u128(9));
+    for changed in 0..1000 {
+        let elect = PartitionChangeRecord { leader: 2, ..change(changed) };
+        let new =
+            after(&old, &[elect.into(), partition(TOPIC, 1000), topic("b", other), partition(other, 0)]);
+        let delta = MetadataDelta::between(&old, &new);
+        let listed: Vec<_> = delta
+            .changed_partitions()
+            .map(|(topic, index, it)| (&*topic.name, index.0, it.leader.0))
+            .collect();
+        assert_eq!(listed, [("b", 0, 1), ("a", changed, 2), ("a", 1000, 1)]);
+        let updates: Vec<_> =
+            delta.partition_updates().map(|(old, new)| (old.leader.0, new.leader.0)).collect();
+        assert_eq!(updates, [(1, 2)]);
+        let next = PartitionIndex((changed + 1) % 1000);
+        assert!(std::ptr::eq(old.partition("a", next).unwrap(), new.partition("a", next).unwrap()));
+        let rest = old.topic("a").unwrap().partitions_from(next).map(|(index, _)| index.0);
+        assert!(rest.eq(next.0..1000));
+    }
+}
+
+#[test]
+fn counts_follow_created_replaced_changed_and_deleted_partitions() {
+    let image = replay(&[
+        topic("a", TOPIC),
+        partition(TOPIC, 0),
+        partition(TOPIC, 0),
+        partition(TOPIC, 1),
+        PartitionChangeRecord { leader: 2, removing_replicas: Some(vec![1]), ..change(0) }.into(),
+        PartitionChangeRecord { leader: -1, isr: Some(vec![2]), ..change(1) }.into(),
+    ]);
+    let it = image.partition_counts();
+    assert_eq!(
+        [it.total, it.leaderless, it.under_replicated, it.imbalanced, it.reassigning],
+        [2, 1, 1, 1, 1]
+    );
+    assert_eq!([1, 2, 3].map(|id| it.has_leader(NodeId(id))), [false, true, false]);
+    assert_eq!([1, 2, 3].map(|id| it.has_isr_member(NodeId(id))), [true, true, false]);
+    let empty = after(&image, &[RemoveTopicRecord { topic_id: TOPIC }.into()]);
+    assert_eq!(empty.partition_counts(), MetadataImage::default().partition_counts());
+}
+
+#[test]
+fn assignments_change_with_replicas_and_brokers_but_not_with_leaders() {
+    let old = replay(&[broker(1), topic("a", TOPIC), partition(TOPIC, 0)]);
+    let table: [(MetadataRecord, bool, bool); 6] = [
+        (PartitionChangeRecord { leader: 2, isr: Some(vec![2]), ..change(0) }.into(), true, true),
+        (topic("b", Uuid::from_u128(9)), false, true),
+        (PartitionChangeRecord { replicas: Some(vec![1, 3]), ..change(0) }.into(), false, false),
+        (partition(TOPIC, 1), false, false),
+        (broker(2), false, false),
+        (RemoveTopicRecord { topic_id: TOPIC }.into(), false, false),
+    ];
+    for (record, shares_all, shares_topic) in table {
+        let new = after(&old, std::slice::from_ref(&record));
+        assert_eq!(new.shares_assignments_with(&old), shares_all, "{record:?}");
+        assert_eq!(new.shares_topic_assignment_with(&old, TopicId(TOPIC)), shares_topic, "{record:?}");
+    }
+}
+
+#[test]
+fn topic_is_found_by_its_metric_name_until_it_is_deleted() {
+    for name in ["a.b_c", "a_b_c"] {
+        let image = replay(&[topic(name, TOPIC), topic("z.z", Uuid::from_u128(9))]);
+        assert_eq!(image.topic_by_metric_name("a_b_c").map(|found| &**found), Some(name));
+        let image = after(&image, &[RemoveTopicRecord { topic_id: TOPIC }.into()]);
+        assert_eq!(image.topic_by_metric_name("a_b_c"), None);
+    }
+}

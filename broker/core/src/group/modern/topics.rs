@@ -13,7 +13,7 @@ use crate::metadata::{MetadataImage, TopicImage};
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::group) struct Topics {
     pub(super) image: Arc<MetadataImage>,
-    /// The metadata offset at the last change of a partition or broker.
+    /// The metadata offset at the last change of a replica assignment or broker.
     pub(super) version: Offset,
     /// The metadata offset at the last creation or deletion of a topic.
     pub(super) names_version: Offset,
@@ -22,9 +22,9 @@ pub(in crate::group) struct Topics {
 
 impl Topics {
     pub(in crate::group) fn set_image(&mut self, image: Arc<MetadataImage>) {
-        if !image.shares_partitions_with(&self.image) {
+        if !image.shares_assignments_with(&self.image) {
             self.version = image.next_offset();
-            self.hashes.clear();
+            self.hashes.retain(|id, _| image.shares_topic_assignment_with(&self.image, *id));
         }
         if !image.shares_topic_names_with(&self.image) {
             self.names_version = image.next_offset();
