@@ -41,7 +41,7 @@ pub trait View: Send + Sync {
     fn min_in_sync(&self, image: &MetadataImage, topic: &str) -> usize;
 
     /// Returns the batch that contains `offset`, or else the next batch. A batch is returned only if this broker stores it in a
-    /// file and all consumers can see it.
+    /// file and all consumers can see it. Blocks.
     fn batch(&self, topic: &str, partition: PartitionIndex, offset: Offset) -> Option<FileSlice>;
 
     /// Returns the record counts of the share partitions that this broker leads.

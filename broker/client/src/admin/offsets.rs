@@ -61,36 +61,47 @@ impl Admin {
     ) -> Result<PerItem<TopicPartition, FoundOffset>, ClientError> {
         let (by_leader, mut found) = self.by_leader(specs).await?;
         for (leader, partitions) in by_leader {
-            let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-            for ((topic, partition), spec) in partitions {
-                topics.entry(topic).or_default().push(ListOffsetsPartition {
-                    partition_index: partition.0,
-                    timestamp: spec.timestamp(),
-                    ..ListOffsetsPartition::default()
-                });
-            }
-            let topics = topics
-                .into_iter()
-                .map(|(name, partitions)| ListOffsetsTopic { name: text(name), partitions });
-            let request = ListOffsetsRequest {
-                replica_id: -1,
-                isolation_level: i8::from(read_committed),
-                topics: topics.collect(),
-                timeout_ms: change_timeout_ms(),
-            };
-            let response = self.broker(leader).await?.send(&request).await?;
-            found.extend(response.topics.into_iter().flat_map(|topic| {
-                topic.partitions.into_iter().map(move |partition| {
-                    let key = (topic.name.to_string(), PartitionIndex(partition.partition_index));
-                    let offset = FoundOffset {
-                        offset: Offset(partition.offset),
-                        timestamp: Timestamp(partition.timestamp),
-                    };
-                    (key, Refused::check(partition.error_code, None).map(|()| offset))
-                })
-            }));
+            let specs = partitions.into_iter().map(|(key, spec)| (key.clone(), *spec)).collect();
+            found.extend(self.list_offsets_at(leader, &specs, read_committed).await?);
         }
         Ok(found)
+    }
+
+    /// Like [`Admin::list_offsets`], for partitions whose leader is known. Does not request the metadata of their topics.
+    pub async fn list_offsets_at(
+        &self,
+        leader: NodeId,
+        specs: &BTreeMap<TopicPartition, OffsetSpec>,
+        read_committed: bool,
+    ) -> Result<PerItem<TopicPartition, FoundOffset>, ClientError> {
+        let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
+        for ((topic, partition), spec) in specs {
+            topics.entry(topic).or_default().push(ListOffsetsPartition {
+                partition_index: partition.0,
+                timestamp: spec.timestamp(),
+                ..ListOffsetsPartition::default()
+            });
+        }
+        let topics =
+            topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name: text(name), partitions });
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: i8::from(read_committed),
+            topics: topics.collect(),
+            timeout_ms: change_timeout_ms(),
+        };
+        let response = self.broker(leader).await?.send(&request).await?;
+        let found = response.topics.into_iter().flat_map(|topic| {
+            topic.partitions.into_iter().map(move |partition| {
+                let key = (topic.name.to_string(), PartitionIndex(partition.partition_index));
+                let offset = FoundOffset {
+                    offset: Offset(partition.offset),
+                    timestamp: Timestamp(partition.timestamp),
+                };
+                (key, Refused::check(partition.error_code, None).map(|()| offset))
+            })
+        });
+        Ok(found.collect())
     }
 
     /// Deletes the records before each offset (-1 deletes all records). Returns the new log start offsets.
@@ -132,8 +143,8 @@ impl Admin {
         let leader = |(topic, index): &TopicPartition| {
             let unknown = || Refused { code: ErrorCode::UnknownTopicOrPartition, message: None };
             let topic = topics.get(topic).ok_or_else(unknown)?.as_ref().map_err(Clone::clone)?;
-            let partition = topic.partitions.iter().find(|partition| partition.index == *index);
-            let leader = partition.ok_or_else(unknown)?.leader;
+            let position = topic.partitions.binary_search_by_key(index, |partition| partition.index);
+            let leader = topic.partitions[position.map_err(|_| unknown())?].leader;
             leader.ok_or(Refused { code: ErrorCode::LeaderNotAvailable, message: None })
         };
         let (mut grouped, mut errors) = (ByLeader::new(), BTreeMap::new());

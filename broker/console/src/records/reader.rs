@@ -3,13 +3,16 @@
 //!
 //! Records are normally fetched from the leader with the console user's credentials. There is one exception, for callers that
 //! need only the start of each record. If this broker stores a batch of large records, that batch is read from the local segment
-//! file, where the rest of each record can be skipped.
+//! file, where the rest of each record can be skipped. File reads run on other threads, so that a disk that hangs does not stop
+//! the console.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use milena_client::admin::{BatchRead, TopicPartition};
 use milena_protocol::Offset;
 use milena_protocol::records::{Excerpt, Excerpts, RecordBatch};
+use tokio::sync::Semaphore;
 
 use crate::failure::Failure;
 use crate::user::ConsoleUser;
@@ -20,6 +23,11 @@ pub(super) const FIELD_BYTES_MAX: usize = 256 * 1024;
 /// may have to read many.
 const FETCH_BYTES_MIN: i32 = 32 * 1024;
 const FETCH_BYTES_MAX: i32 = 1024 * 1024;
+/// Maximum number of threads that read segment files. A read keeps its thread after its timeout.
+const FILE_READS_MAX: usize = 16;
+const FILE_READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+static FILE_READS: Semaphore = Semaphore::const_new(FILE_READS_MAX);
 
 /// How records are read.
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +45,8 @@ pub(super) struct Reader<'a> {
     next_fetch: BatchRead,
     batches: std::vec::IntoIter<RecordBatch>,
     records: Option<Excerpts>,
+    /// Replaces `records` while the current batch is read from a file.
+    file_records: Option<Excerpts>,
 }
 
 impl<'a> Reader<'a> {
@@ -51,7 +61,16 @@ impl<'a> Reader<'a> {
             bytes_max: FETCH_BYTES_MIN,
             read_committed: mode.read_committed,
         };
-        Self { user, partition, range, mode, next_fetch, batches: Default::default(), records: None }
+        Self {
+            user,
+            partition,
+            range,
+            mode,
+            next_fetch,
+            batches: Default::default(),
+            records: None,
+            file_records: None,
+        }
     }
 
     /// Returns the next record, or `None` at the end of the range or partition.
@@ -59,7 +78,7 @@ impl<'a> Reader<'a> {
         loop {
             // Yield regularly, because all console requests share one thread.
             tokio::task::consume_budget().await;
-            match self.records.as_mut().and_then(Iterator::next).transpose()? {
+            match self.next_in_batch().await? {
                 Some(record) if record.offset.0 < self.range.start => continue,
                 Some(record) => return Ok(Some(record).filter(|record| record.offset.0 < self.range.end)),
                 None => self.records = None,
@@ -73,11 +92,22 @@ impl<'a> Reader<'a> {
         }
     }
 
+    async fn next_in_batch(&mut self) -> Result<Option<Excerpt>, Failure> {
+        let Some(mut records) = self.file_records.take() else {
+            return Ok(self.records.as_mut().and_then(Iterator::next).transpose()?);
+        };
+        let read = read_file(move || (records.next(), records)).await;
+        let (record, records) =
+            read.ok_or_else(|| Failure::unavailable("The disk of this broker does not respond.".to_owned()))?;
+        self.file_records = record.is_some().then_some(records);
+        Ok(record.transpose()?)
+    }
+
     /// Fetches the next batches. Returns false if the partition has no more records.
     async fn fetch(&mut self) -> Result<bool, Failure> {
-        if let Some(records) = self.read_local_batch() {
+        if let Some(records) = self.read_local_batch().await {
             self.next_fetch.offset = records.header().next_offset();
-            self.records = Some(records);
+            self.file_records = Some(records);
             return Ok(true);
         }
         let (topic, index) = &self.partition;
@@ -92,15 +122,40 @@ impl<'a> Reader<'a> {
         Ok(offset > request.offset)
     }
 
-    fn read_local_batch(&self) -> Option<Excerpts> {
-        if self.mode.reads_all_bytes {
+    async fn read_local_batch(&self) -> Option<Excerpts> {
+        if self.mode.reads_all_bytes || FILE_READS.available_permits() == 0 {
             return None;
         }
-        let batch =
-            self.user.console.view.batch(&self.partition.0, self.partition.1, self.next_fetch.offset)?;
-        let records = Excerpts::in_file(batch, FIELD_BYTES_MAX)?;
+        let (console, offset) = (self.user.console.clone(), self.next_fetch.offset);
+        let (topic, index) = self.partition.clone();
+        let open = move || Excerpts::in_file(console.view.batch(&topic, index, offset)?, FIELD_BYTES_MAX);
+        let records = read_file(open).await??;
         let mean_bytes =
             records.header().size_bytes().checked_div(usize::try_from(records.header().count).ok()?)?;
         (mean_bytes > FIELD_BYTES_MAX).then_some(records)
+    }
+}
+
+/// Runs `read` on another thread. Returns `None` after [`FILE_READ_TIMEOUT`].
+async fn read_file<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let done = async {
+        let permit = FILE_READS.acquire().await.ok()?;
+        let reading = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            read()
+        });
+        reading.await.ok()
+    };
+    tokio::time::timeout(FILE_READ_TIMEOUT, done).await.ok()?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::read_file;
+
+    #[tokio::test]
+    async fn file_read_that_hangs_times_out() {
+        let (_release, released) = std::sync::mpsc::sync_channel::<()>(1);
+        assert_eq!(read_file(move || released.recv()).await, None);
     }
 }

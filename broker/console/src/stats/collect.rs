@@ -37,7 +37,13 @@ pub(super) async fn cluster_stats(
     next.topics.reserve(previous.topics.len());
     for topic in image.topics() {
         consume_budget().await;
-        let partitions = topic.partitions().map(|_| PartitionStats::default()).collect();
+        let partitions = topic
+            .partitions()
+            .map(|(_, partition)| PartitionStats {
+                sizes: Vec::with_capacity(partition.replicas.len()),
+                ..PartitionStats::default()
+            })
+            .collect();
         next.topics.insert(topic.id, TopicStats { partitions, ..TopicStats::default() });
     }
     let mut collector = Collector { admin, image, previous, next, now: series::now(), lag_series: 0 };
@@ -86,16 +92,23 @@ impl Collector<'_> {
                     offset_specs.insert(key.clone(), OffsetSpec::Latest);
                 }
             }
-            self.offsets(&offset_specs).await?;
+            consume_budget().await;
+            if !offset_specs.is_empty() {
+                self.offsets(broker, &offset_specs).await?;
+            }
         }
         self.find_logs_missing_on(broker).await;
         Ok(())
     }
 
     /// Reads the end offsets, and then the start offsets of the partitions that have ever had a record.
-    async fn offsets(&mut self, latest: &BTreeMap<TopicPartition, OffsetSpec>) -> Result<(), ClientError> {
+    async fn offsets(
+        &mut self,
+        leader: NodeId,
+        latest: &BTreeMap<TopicPartition, OffsetSpec>,
+    ) -> Result<(), ClientError> {
         let mut earliest = BTreeMap::new();
-        for (key, found) in self.admin.list_offsets(latest, false).await? {
+        for (key, found) in self.admin.list_offsets_at(leader, latest, false).await? {
             let (Some(partition), Ok(found)) = (self.partition(&key), found) else { continue };
             partition.end = Some(found.offset.0);
             if found.offset.0 == 0 {
@@ -107,7 +120,7 @@ impl Collector<'_> {
         if earliest.is_empty() {
             return Ok(());
         }
-        for (key, found) in self.admin.list_offsets(&earliest, false).await? {
+        for (key, found) in self.admin.list_offsets_at(leader, &earliest, false).await? {
             if let (Some(partition), Ok(found)) = (self.partition(&key), found) {
                 partition.start = Some(found.offset.0);
             }
