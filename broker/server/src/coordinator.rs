@@ -246,17 +246,29 @@ impl<K: Kind> Coordinators<K> {
     pub(crate) async fn keep_running(&self) {
         loop {
             tokio::time::sleep(RESTART_PAUSE).await;
-            let count = self.image().topic(K::TOPIC).map_or(0, |topic| topic.partition_count());
-            (0..count).for_each(|index| self.ensure_started(PartitionIndex(index)));
+            self.ensure_all_started();
+        }
+    }
+
+    fn ensure_all_started(&self) {
+        let image = self.image();
+        let all = image.topic(K::TOPIC).into_iter().flat_map(|topic| topic.partitions());
+        // A partition in a stalled directory can keep its role after the metadata has moved the leadership.
+        for (index, _) in all.filter(|(_, partition)| partition.leader == self.context.node_id) {
+            self.ensure_started(index);
         }
     }
 
     /// Starts the coordinator of a partition that this broker leads, unless it is already running. This is needed if the
-    /// partition's log was missing or had failed when the broker became the leader.
+    /// partition's log was missing, had failed or was stalled when the broker became the leader.
     fn ensure_started(&self, index: PartitionIndex) {
         if let Ok((term, leader_log)) = self.context.leader_log(K::TOPIC, index) {
             self.start_unless(index, term, leader_log, |running| {
-                running.term != term || !running.may_start_again()
+                if running.term == term {
+                    !running.may_start_again()
+                } else {
+                    running.term.topic_id != term.topic_id || running.term.first_epoch > term.first_epoch
+                }
             });
         }
     }
@@ -270,6 +282,9 @@ impl<K: Kind> Coordinators<K> {
     ) {
         let mut table = self.table();
         if !table.get(&index).is_some_and(keep) && !self.stopped.is_cancelled() {
+            if let Some(replaced) = table.get(&index) {
+                replaced.stop.cancel();
+            }
             table.insert(index, self.start(index, term, leader_log));
             self.changes.send_modify(|changes| *changes += 1);
         }

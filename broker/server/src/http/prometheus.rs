@@ -17,6 +17,7 @@ use crate::runtime::task;
 
 mod certificates;
 mod directories;
+mod disk_call;
 mod end_offsets;
 mod exporter;
 mod groups;

@@ -21,12 +21,8 @@ pub(crate) struct Changes {
 impl Changes {
     /// Counts the changes in a metadata delta for the partitions that `node` leads.
     pub(crate) fn apply(&self, node: NodeId, delta: &MetadataDelta) {
-        for (before, after) in &delta.changed_topics {
-            for (index, after) in after.partitions().filter(|(_, partition)| partition.leader == node) {
-                if let Some(before) = before.partition(index) {
-                    self.count(before, after);
-                }
-            }
+        for (before, after) in delta.partition_updates().filter(|(_, after)| after.leader == node) {
+            self.count(before, after);
         }
     }
 

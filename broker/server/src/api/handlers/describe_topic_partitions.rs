@@ -91,8 +91,7 @@ fn page(
             continue;
         };
         let partitions: Vec<_> = topic
-            .partitions()
-            .filter(|(index, _)| index.0 >= first)
+            .partitions_from(PartitionIndex(first))
             .take(remaining.unsigned_abs() as usize)
             .map(|(index, partition)| describe(image, listener, index, partition))
             .collect();

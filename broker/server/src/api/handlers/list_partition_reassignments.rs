@@ -23,6 +23,7 @@ pub(crate) async fn handle(
 ) -> ListPartitionReassignmentsResponse {
     let image = broker.image_at(&context.listener);
     let topics = match request.topics {
+        _ if image.partition_counts().reassigning == 0 => Vec::new(),
         None => image.topics().filter_map(|topic| ongoing(topic, topic.partitions())).collect(),
         Some(topics) => {
             let requested = topics.iter().filter_map(|requested| {

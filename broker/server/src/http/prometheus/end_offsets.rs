@@ -59,8 +59,9 @@ impl CacheState {
             by_leader.entry(leader).or_default().insert(partition, OffsetSpec::Latest);
         }
         let deadline = Instant::now() + TIMEOUT;
-        let list_offsets = |partitions| async move { admin.list_offsets(&partitions, false).await };
-        let mut pending: FuturesUnordered<_> = by_leader.into_values().map(list_offsets).collect();
+        let list_offsets =
+            |(leader, partitions)| async move { admin.list_offsets_at(leader, &partitions, false).await };
+        let mut pending: FuturesUnordered<_> = by_leader.into_iter().map(list_offsets).collect();
         while let Ok(Some(response)) = tokio::time::timeout_at(deadline, pending.next()).await {
             match response {
                 Ok(found) => {

@@ -10,7 +10,7 @@ use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::PartitionIndex;
 
 use super::groups::{Groups, labels};
-use super::partitions::PARTITIONS_MAX;
+use super::partitions::sort_and_limit;
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 use crate::replica::partition::Partition;
@@ -61,9 +61,9 @@ pub(super) fn write(broker: Option<&Broker>, groups: &Groups, page: &mut Page<'_
     write_brokers(broker, &image, page)?;
     let mut all = broker.partitions.all();
     all.retain(|partition| partition.progress().is_leader);
-    all.sort_unstable_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
+    sort_and_limit(&mut all);
     let led: Vec<LeaderPartition> =
-        all.iter().filter_map(|partition| leader_partition(&image, partition)).take(PARTITIONS_MAX).collect();
+        all.iter().filter_map(|partition| leader_partition(&image, partition)).collect();
     for (family, value_of) in PARTITIONS {
         let series =
             led.iter().map(|led| ([("topic", &*led.topic), ("partition", &*led.index)], value_of(led)));

@@ -12,6 +12,7 @@ use milena_core::clamp;
 use milena_core::group::{Coordinator, ListFilter, Progress, ShowProgress};
 use milena_core::machine::TypedRequest;
 use milena_protocol::{NodeId, Offset, PartitionIndex};
+use tokio::task::consume_budget;
 
 use super::end_offsets::EndOffsetCache;
 use crate::broker::Broker;
@@ -72,7 +73,10 @@ impl Groups {
         let mut all: Vec<Progress> =
             query_coordinators(broker, ShowProgress(ROWS_MAX)).await.into_iter().flatten().collect();
         all.sort_unstable_by(|a, b| a.group.cmp(&b.group));
-        all.into_iter().for_each(|progress| groups.add(progress));
+        for progress in all {
+            consume_budget().await;
+            groups.add(progress);
+        }
         groups.find_ends(broker, ends).await;
         groups
     }
@@ -99,6 +103,8 @@ impl Groups {
         let image = broker.image();
         let mut remote_leaders = BTreeMap::new();
         for row in &mut self.offsets {
+            // Yield regularly, because this thread also serves clients.
+            consume_budget().await;
             let Ok(index) = row.partition.parse().map(PartitionIndex) else { continue };
             let Some(partition) = image.partition(&row.topic, index) else { continue };
             if partition.leader == broker.node_id {
@@ -113,6 +119,7 @@ impl Groups {
         }
         let ends = ends.lookup(broker, remote_leaders).await;
         for row in self.offsets.iter_mut().filter(|row| row.end.is_none()) {
+            consume_budget().await;
             let Ok(index) = row.partition.parse().map(PartitionIndex) else { continue };
             row.end = ends.get(&(row.topic.to_string(), index)).copied();
         }

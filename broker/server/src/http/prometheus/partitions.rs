@@ -93,7 +93,6 @@ const LATE_AFTER_MS: i64 = 5 * 60_000;
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
     let mut all = broker.map(|broker| broker.partitions.all()).unwrap_or_default();
-    all.sort_unstable_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
     page.gauge(HOSTED, count(all.len()))?;
     page.gauge(LED, count(all.iter().filter(|partition| partition.progress().is_leader).count()))?;
     page.gauge(PRODUCER_IDS, count(all.iter().map(|partition| partition.producer_count()).sum()))?;
@@ -110,7 +109,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     let late = all.iter().filter(|partition| partition.has_late_transaction(silence_ms_max));
     page.gauge(LATE_TRANSACTIONS, count(late.count()))?;
     write_unavailable(broker, page)?;
-    all.truncate(PARTITIONS_MAX);
+    sort_and_limit(&mut all);
     write_topics(&all, page)?;
     let numbers: Vec<String> = all.iter().map(|partition| partition.index.to_string()).collect();
     for (family, value_of) in PARTITIONS {
@@ -120,6 +119,16 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
         page.gauges(family, series)?;
     }
     Ok(())
+}
+
+/// Keeps the first [`PARTITIONS_MAX`] partitions, ordered by topic and index.
+pub(super) fn sort_and_limit(all: &mut Vec<Arc<Partition>>) {
+    let order = |a: &Arc<Partition>, b: &Arc<Partition>| (&a.topic, a.index).cmp(&(&b.topic, b.index));
+    if all.len() > PARTITIONS_MAX {
+        all.select_nth_unstable_by(PARTITIONS_MAX, order);
+        all.truncate(PARTITIONS_MAX);
+    }
+    all.sort_unstable_by(order);
 }
 
 fn write_unavailable(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {

@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 use milena_core::lifecycle::State;
 use milena_core::metadata::MetadataImage;
 
+use super::disk_call;
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
 use crate::quorum::{self, QuorumLeader};
@@ -33,9 +34,15 @@ fn kafka_state(state: State) -> i64 {
     }
 }
 
-/// Writes the metadata snapshot metrics. They are 0 if there is no snapshot.
+/// Writes the metadata snapshot metrics. They are 0 if there is no snapshot, and absent if the disk does not respond.
 fn write_snapshot(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
-    let newest = broker.and_then(|broker| quorum::newest_snapshot(&broker.config));
+    let read = |broker: &Broker| {
+        let config = broker.config.clone();
+        disk_call::run(&broker.disk_io.dir(&broker.config.metadata_dir), move || {
+            quorum::newest_snapshot(&config)
+        })
+    };
+    let Some(newest) = broker.map_or(Some(None), read) else { return Ok(()) };
     let (offset, file) = newest.map_or((0, None), |(offset, file)| (offset.0, Some(file)));
     let written = file.as_ref().and_then(|file| file.modified().ok()?.duration_since(UNIX_EPOCH).ok());
     page.gauge(SNAPSHOT_OFFSET, offset)?;
@@ -50,20 +57,17 @@ fn write_quorum(leader: &QuorumLeader, page: &mut Page<'_>) -> fmt::Result {
 }
 
 fn write_metadata(image: &MetadataImage, page: &mut Page<'_>) -> fmt::Result {
-    let partitions = || image.topics().flat_map(|topic| topic.partitions());
-    let offline = partitions().filter(|(_, partition)| partition.leader.0 < 0).count();
-    let lagging =
-        partitions().filter(|(_, partition)| partition.isr.len() < partition.replicas.len()).count();
+    let counts = image.partition_counts();
     let fenced = image.brokers().filter(|broker| broker.fenced).count();
     page.gauge(OFFSET, image.next_offset().0 - 1)?;
     let level = image.features().get("metadata.version").copied().unwrap_or(0);
     page.gauge(VERSION, i64::from(level))?;
     page.gauge(BROKERS, number(image.brokers().count()))?;
     page.gauge(FENCED_BROKERS, number(fenced))?;
-    page.gauge(TOPICS, number(image.topics().count()))?;
-    page.gauge(PARTITIONS, number(partitions().count()))?;
-    page.gauge(OFFLINE, number(offline))?;
-    page.gauge(LAGGING, number(lagging))
+    page.gauge(TOPICS, number(image.topic_count()))?;
+    page.gauge(PARTITIONS, number(counts.total))?;
+    page.gauge(OFFLINE, number(counts.leaderless))?;
+    page.gauge(LAGGING, number(counts.under_replicated))
 }
 
 fn number(number: usize) -> i64 {
