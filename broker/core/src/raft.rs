@@ -25,7 +25,7 @@
 //!
 //! - An unattached voter requests pre-votes immediately at startup.
 //! - A broken connection to the leader starts a pre-vote before the fetch timeout. The voters start one after another, in the
-//!   order of their ids.
+//!   order of their ids. They also do so after the fetch timeout.
 //! - A candidate that lost retries after a short random backoff.
 //!
 //! The high watermark is the largest offset that a majority of voters has flushed. It advances only after a majority has flushed

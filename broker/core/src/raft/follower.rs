@@ -68,11 +68,20 @@ impl FollowerState {
 }
 
 impl Raft {
+    /// Reports that this node could not fetch until `now`, for example because of a slow disk. Restarts the fetch timeout.
+    pub fn on_pause(&mut self, now: Timestamp) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.fetch_deadline = now.plus_ms(self.settings.fetch_timeout_ms);
+        }
+    }
+
     pub(super) fn poll_follower(&mut self, context: &mut StepContext<'_>) -> Option<Timestamp> {
         let may_campaign = self.may_campaign() && !self.is_stopping;
         let Role::Follower(follower) = &self.role else { return None };
-        let campaign_at =
-            follower.campaign_at.unwrap_or(follower.fetch_deadline).min(follower.fetch_deadline);
+        // All voters get the last response of a leader at the same time. If they split the vote, they wait a whole election
+        // timeout for the vote of that leader.
+        let timeout_at = follower.fetch_deadline.plus_ms(STAGGER_MS * self.rank());
+        let campaign_at = follower.campaign_at.unwrap_or(timeout_at).min(timeout_at);
         if may_campaign && campaign_at <= context.now {
             self.become_prospective(context);
             return Some(context.now);

@@ -12,6 +12,7 @@ use log::MemoryLog;
 mod cluster;
 mod log;
 mod recovering;
+mod stalls;
 
 fn at(epoch: i32, leader: Option<i32>, voted: Option<i32>) -> ElectionState {
     ElectionState { epoch: LeaderEpoch(epoch), leader: leader.map(NodeId), voted: voted.map(key) }
