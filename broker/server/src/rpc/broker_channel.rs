@@ -59,7 +59,8 @@ impl BrokerChannel {
         if to == self.node_id {
             return self.local.send(self.dialer.options().client_id.clone(), request).await;
         }
-        let image = self.quorum.image();
+        // The image that started the caller may not be fully applied yet.
+        let image = self.quorum.committed();
         let endpoint = image.broker(to).and_then(|known| known.endpoint(&self.listener));
         let Some(address) = endpoint.map(|endpoint| address(&endpoint.host, endpoint.port)) else {
             let reason = format!("the broker has no listener {} in the metadata", self.listener);

@@ -173,10 +173,15 @@ impl ControllerChannel {
         }
     }
 
-    /// Sends a request to the remote quorum leader, without retries.
+    /// Sends a request to the remote quorum leader, without retries. Fails if the leader changes first.
     pub(crate) async fn send_to_leader<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         let leader = self.leader.borrow().clone();
-        self.connection(&leader).await?.send(request).await
+        let started = Instant::now();
+        tokio::select! {
+            biased;
+            response = async { self.connection(&leader).await?.send(request).await } => response,
+            () = leader_replaced(self.leader.clone(), &leader) => Err(no_controller_error(started.elapsed())),
+        }
     }
 
     async fn attempt<R: ToController>(
@@ -331,6 +336,22 @@ mod tests {
         assert!(futures::poll!(&mut queued).is_pending());
         channel.send(&REQUEST).await.unwrap();
         queued.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn requests_to_a_silent_controller_end_when_the_leader_changes() {
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let endpoint = Some(("127.0.0.1".into(), socket.local_addr().unwrap().port()));
+        let (moves, leader) =
+            watch::channel(QuorumLeader { id: Some(NodeId(1)), endpoint, ..QuorumLeader::default() });
+        let (channel, request) = (channel(leader), REQUEST);
+        let (mut retried, mut single) =
+            (Box::pin(channel.send(&request)), Box::pin(channel.send_to_leader(&request)));
+        assert!(futures::poll!(&mut retried).is_pending());
+        assert!(futures::poll!(&mut single).is_pending());
+        moves.send_replace(controller(2, ErrorCode::None).await);
+        assert!(single.now_or_never().unwrap().is_err());
+        retried.await.unwrap();
     }
 
     #[tokio::test]

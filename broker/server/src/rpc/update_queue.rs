@@ -2,6 +2,8 @@
 //!
 //! Only the latest update of a partition is sent, so the queue has at most one entry per partition. A failed update is retried
 //! after a pause, unless a newer one has replaced it. The pause doubles, up to [`PAUSE_MAX`], while all updates fail.
+//!
+//! The batches pass through the queue in key order. Failed updates wait for the next pass, so that they cannot block the others.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -57,22 +59,31 @@ impl<V> UpdateQueue<V> {
     {
         let mut pause = limits.pause;
         while stop.run_until_cancelled(self.0.arrived.notified()).await.is_some() {
-            while let Some(batch) = self.take(limits.partitions_max) {
+            let (mut next, mut has_retries) = (None, false);
+            while let Some(batch) = self.take(&mut next, limits.partitions_max) {
                 let count = batch.len();
                 let Some(retries) = stop.run_until_cancelled(send_batch(batch)).await else { return };
-                if retries.len() < count {
+                let has_progress = retries.len() < count;
+                if has_progress {
                     pause = limits.pause;
                 }
-                if retries.is_empty() {
+                has_retries |= !retries.is_empty();
+                self.put_back(retries);
+                if !has_retries || (has_progress && next.is_some()) {
                     continue;
                 }
-                self.put_back(retries);
-                if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+                if stop.run_until_cancelled(self.back_off(limits.pause, pause)).await.is_none() {
                     return;
                 }
-                pause = (pause * 2).min(PAUSE_MAX);
+                (pause, has_retries) = ((pause * 2).min(PAUSE_MAX), false);
             }
         }
+    }
+
+    /// Waits for `pause`. A new update shortens the wait to `pause_min`.
+    async fn back_off(&self, pause_min: Duration, pause: Duration) {
+        tokio::time::sleep(pause_min).await;
+        tokio::time::timeout(pause.saturating_sub(pause_min), self.0.arrived.notified()).await.ok();
     }
 
     fn put_back(&self, retries: BTreeMap<Key, V>) {
@@ -82,11 +93,15 @@ impl<V> UpdateQueue<V> {
         }
     }
 
-    fn take(&self, partitions_max: usize) -> Option<BTreeMap<Key, V>> {
+    /// Takes a batch that starts at `next`, and sets `next` to the key after the batch. `None` starts a new pass.
+    fn take(&self, next: &mut Option<Key>, partitions_max: usize) -> Option<BTreeMap<Key, V>> {
         let mut waiting = self.waiting();
-        let rest = waiting.keys().nth(partitions_max).copied();
-        let rest = rest.map(|first| waiting.split_off(&first)).unwrap_or_default();
-        let batch = std::mem::replace(&mut *waiting, rest);
+        let (first, last) = (*waiting.first_key_value()?.0, *waiting.last_key_value()?.0);
+        let start = next.filter(|next| *next <= last).unwrap_or(first);
+        let mut rest = waiting.range(start..).map(|(key, _)| *key);
+        let keys: Vec<Key> = rest.by_ref().take(partitions_max).collect();
+        *next = rest.next();
+        let batch: BTreeMap<Key, V> = keys.iter().filter_map(|key| waiting.remove_entry(key)).collect();
         (!batch.is_empty()).then_some(batch)
     }
 }
@@ -134,8 +149,22 @@ mod tests {
         queue.run(limits, send_batch, &stop).await;
         let sent = sent.into_inner().unwrap();
         let expected =
-            [vec![(0, "old"), (1, "old")], vec![(0, "new"), (1, "old")], vec![(2, "old")], vec![(9, "last")]];
+            [vec![(0, "old"), (1, "old")], vec![(2, "old")], vec![(0, "new"), (1, "old")], vec![(9, "last")]];
         assert_eq!(sent, expected);
+    }
+
+    #[tokio::test]
+    async fn long_queue_is_sent_without_a_pause_although_some_updates_fail() {
+        let (queue, stop) = (UpdateQueue::default(), CancellationToken::new());
+        (0..100_000).for_each(|partition| queue.submit(key(partition), partition % 1000 == 0));
+        let send_batch = |mut batch: BTreeMap<Key, bool>| {
+            batch.retain(|_, fails| *fails);
+            std::future::ready(batch)
+        };
+        let limits = BatchLimits { partitions_max: 2_250, pause: PAUSE_MAX };
+        let mut running = Box::pin(queue.run(limits, send_batch, &stop));
+        assert!(futures::poll!(&mut running).is_pending());
+        assert_eq!(queue.waiting().len(), 100);
     }
 
     #[tokio::test]
