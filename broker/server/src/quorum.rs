@@ -5,6 +5,9 @@
 //! records are on the disks of a majority and this broker has applied the image that contains them. A log failure stops the
 //! quorum, and [`QuorumHandle::failed`] returns the cause.
 //!
+//! A disk that hangs blocks the thread. The broker then gets images and leaders from `remote_reader`, and calls to the thread end
+//! with a retriable error once the directory is stalled.
+//!
 //! Startup order: format the directory if it is empty, load the latest snapshot, follow the leader or win the election, replay
 //! the committed records. In a single-node quorum, the node is already the leader when startup completes. Before that, the node
 //! writes the bootstrap records of a new cluster and registers its controller.
@@ -27,10 +30,14 @@ use milena_storage::Disk;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Config;
+use crate::disk_io::DirIo;
 use crate::runtime::{mailbox, task};
 use format::LogDir;
 pub(crate) use format::{Directory, random_id as random_directory_id};
 use node::Node;
+use peers::Peers;
+use publisher::Publisher;
+use remote_reader::{RemoteReader, ReplicaState};
 pub(crate) use voters::is_alone;
 
 mod download;
@@ -40,7 +47,9 @@ mod log;
 mod new_log;
 mod node;
 mod peers;
+mod publisher;
 mod registration;
+mod remote_reader;
 mod serve;
 mod snapshot;
 mod snapshots;
@@ -70,6 +79,7 @@ pub(crate) struct QuorumHandle(Arc<Shared>);
 
 struct Shared {
     identity: Identity,
+    dir: Arc<DirIo>,
     commands: mpsc::Sender<Command>,
     committed: watch::Receiver<Arc<MetadataImage>>,
     applied: watch::Sender<Offset>,
@@ -105,34 +115,43 @@ pub(crate) struct QuorumLeader {
     pub(crate) kraft_version: i16,
 }
 
-/// Starts the quorum's thread. The caller has locked the log directory.
-pub(crate) async fn start(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::Result<QuorumHandle> {
+/// Starts the quorum's thread. The caller has locked the metadata directory, `dir`.
+pub(crate) async fn start(
+    config: Arc<Config>,
+    disk: Arc<dyn Disk>,
+    dir: Arc<DirIo>,
+) -> anyhow::Result<QuorumHandle> {
     let (commands, inbox) = mpsc::channel(REQUESTS_MAX);
-    let (images, committed) = watch::channel(Arc::new(MetadataImage::default()));
-    let (leader_sender, leader) = watch::channel(QuorumLeader::default());
+    let publisher = Publisher::default();
+    let (committed, leader) = (publisher.images.subscribe(), publisher.leader.subscribe());
+    let (state, replica) = watch::channel(ReplicaState::default());
     let (fail, failure) = watch::channel(None);
     let (ready, started) = oneshot::channel();
-    let publishers = worker::Publishers { images, leader: leader_sender, mailbox: commands.downgrade() };
+    let channels = worker::Channels { publisher: publisher.clone(), state, mailbox: commands.downgrade() };
+    let (node_config, dir_status) = (config.clone(), dir.watch());
     let run = async move {
-        let worker = match open(config, disk, publishers) {
+        let worker = match open(node_config, disk, channels) {
             Ok((worker, identity)) => {
                 ready.send(Ok(identity)).ok();
                 worker
             }
             Err(error) => return drop(ready.send(Err(error))),
         };
-        if let Err(error) = worker.run(inbox).await {
+        if let Err(error) = worker.run(inbox, dir_status).await {
             tracing::error!(error = format!("{error:#}"), "metadata quorum failed");
             fail.send_replace(Some(format!("{error:#}")));
         }
     };
     task::run_on_dedicated_thread("quorum", run).context("start the quorum's thread")?;
     let identity = started.await.context("the quorum thread exited during startup")??;
+    let transport = Peers::new(&config, identity.cluster_id.clone()).into_transport();
+    let reader = RemoteReader { config, dir: dir.clone(), replica, publisher, transport };
+    task::spawn_essential("remote metadata reader", reader.run());
     let (applied, _) = watch::channel(Offset(0));
     let image = ArcSwap::default();
     let (is_followed, stopping) = (AtomicBool::new(false), AtomicBool::new(false));
     let shared =
-        Shared { identity, commands, committed, applied, image, leader, failure, is_followed, stopping };
+        Shared { identity, dir, commands, committed, applied, image, leader, failure, is_followed, stopping };
     Ok(QuorumHandle(Arc::new(shared)))
 }
 
@@ -140,7 +159,7 @@ pub(crate) async fn start(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::R
 fn open(
     config: Arc<Config>,
     disk: Arc<dyn Disk>,
-    publishers: worker::Publishers,
+    channels: worker::Channels,
 ) -> anyhow::Result<(worker::Worker, Identity)> {
     let dir = LogDir::open(&config, &disk, worker::now())?;
     let seed = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
@@ -151,7 +170,7 @@ fn open(
     };
     let mut node = Node::open(config, disk, dir, seed, worker::now())?;
     node.step(worker::now(), Input::Start)?;
-    let mut worker = worker::Worker::new(node, publishers);
+    let mut worker = worker::Worker::new(node, channels);
     worker.execute_actions();
     Ok((worker, identity))
 }
@@ -235,10 +254,10 @@ impl QuorumHandle {
     }
 
     /// Calls `apply` for every committed image, then publishes the image to the request handlers. Runs until the quorum stops.
-    /// Must be called exactly once, on a multi-threaded runtime, because `apply` may block.
+    /// Must be called exactly once. `apply` runs on a blocking thread. If it panics, the returned future panics too.
     pub(crate) fn follow(
         self,
-        mut apply: impl FnMut(&MetadataDelta, &Arc<MetadataImage>) + Send,
+        mut apply: impl FnMut(&MetadataDelta, &Arc<MetadataImage>) + Send + 'static,
     ) -> impl Future<Output = ()> + Send {
         self.0.is_followed.store(true, Ordering::Release);
         async move {
@@ -246,9 +265,23 @@ impl QuorumHandle {
             committed.mark_changed();
             while committed.changed().await.is_ok() {
                 let image = committed.borrow_and_update().clone();
-                let delta = MetadataDelta::between(&self.image(), &image);
-                if !delta.is_empty() {
-                    task::block_beside_others(|| apply(&delta, &image)).await;
+                let (before, after) = (self.image(), image.clone());
+                let applying = task::spawn_blocking(move || {
+                    let delta = MetadataDelta::between(&before, &after);
+                    if !delta.is_empty() {
+                        apply(&delta, &after);
+                    }
+                    (apply, !delta.is_empty())
+                });
+                let has_changes;
+                (apply, has_changes) = match applying.await {
+                    Ok(result) => result,
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    // The runtime is shutting down.
+                    Err(_) => return,
+                };
+                if has_changes {
+                    task::simulate_delay().await;
                 }
                 self.0.image.store(image.clone());
                 self.0.applied.send_replace(image.next_offset());
@@ -284,18 +317,35 @@ impl QuorumHandle {
 
     /// Returns the controller's response, and the metadata offset from which images contain the result.
     async fn send_to_controller(&self, request: ControllerRequest) -> (ControllerReply, Offset) {
-        let reply = mailbox::call(&self.0.commands, |reply| Command::Submit { request, reply }).await;
+        let mut leader = self.leader();
+        let is_active = leader.borrow().is_local;
+        // A blocked thread cannot reject its callers when another node becomes the leader.
+        let is_replaced = async { leader.wait_for(|leader| !leader.is_local).await.is_ok() };
+        let reply = tokio::select! {
+            biased;
+            reply = self.call(|reply| Command::Submit { request, reply }), if is_active => reply,
+            true = is_replaced, if is_active => None,
+            else => None,
+        };
         reply.unwrap_or_else(|| (unavailable(), Offset::ZERO))
     }
 
-    /// Lets the local replica handle another node's Raft request. Returns `None` during shutdown.
+    /// Returns `None` if the quorum stops or its directory is stalled. A command that is already queued runs after the stall.
+    async fn call<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+        if self.0.dir.is_stalled() {
+            return None;
+        }
+        self.0.dir.unless_stalled(mailbox::call(&self.0.commands, command)).await.ok()?
+    }
+
+    /// Lets the local replica handle another node's Raft request. Returns `None` during shutdown and during a stall.
     pub(crate) async fn handle_peer_request(&self, request: PeerRequest) -> Option<PeerResponse> {
-        mailbox::call(&self.0.commands, |response| Command::PeerRequest { request, response }).await
+        self.call(|response| Command::PeerRequest { request, response }).await
     }
 
     /// Returns the replication progress of all replicas, or `None` if this node is not the leader.
     pub(crate) async fn view(&self) -> Option<(QuorumView, VoterSet)> {
-        mailbox::call(&self.0.commands, |view| Command::View { view }).await.flatten()
+        self.call(|view| Command::View { view }).await.flatten()
     }
 
     /// Submits a client's request to the controller and waits at most `timeout_ms`. The request may still take effect after the
@@ -323,10 +373,15 @@ impl QuorumHandle {
         }
     }
 
-    /// Stops the quorum after the queued commands are handled, and closes its log.
+    /// Stops the quorum after the queued commands are handled, and closes its log. Does not wait for a stalled directory.
     pub(crate) async fn stop(&self) {
         self.0.stopping.store(true, Ordering::Relaxed);
-        mailbox::call(&self.0.commands, |stopped| Command::Stop { stopped }).await;
+        let stopped = mailbox::call(&self.0.commands, |stopped| Command::Stop { stopped });
+        if self.0.dir.unless_stalled(stopped).await.is_err() {
+            tracing::warn!(
+                "cannot close the metadata log in a stalled directory; the next start recovers it"
+            );
+        }
     }
 }
 

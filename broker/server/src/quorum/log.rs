@@ -140,23 +140,19 @@ impl MetadataLog {
 
     /// Replays the records that `loader` does not have yet, up to `end`.
     pub(super) fn replay(&self, loader: &mut MetadataLoader, end: Offset) -> anyhow::Result<()> {
-        let mut next = loader.current().next_offset();
-        while let Some(bytes) = self.read_committed(next, end)? {
+        while let Some(bytes) = self.read_committed(loader.current().next_offset(), end)? {
             for batch in batches(bytes) {
-                let batch = batch.context("the metadata log is damaged")?;
-                let header = batch.header();
-                for (offset, record) in (header.base_offset.0..).map(Offset).zip(metadata_records(&batch)?) {
-                    // Skip the records that the snapshot already contains. They occur only if a snapshot ends inside a batch.
-                    // Apache Kafka's snapshots end at a batch boundary.
-                    if offset >= next {
-                        loader.replay(offset, &record)?;
-                    }
-                }
-                next = header.next_offset();
-                loader.skip_to(next);
+                replay_batch(loader, &batch.context("the metadata log is damaged")?)?;
             }
         }
         Ok(())
+    }
+
+    /// Returns the end of the records that `loader` has replayed.
+    pub(super) fn replayed_end(&self, loader: &MetadataLoader) -> LogEnd {
+        let offset = loader.current().next_offset();
+        let snapshot_epoch = || self.snapshots.latest().map(|id| id.epoch).unwrap_or_default();
+        LogEnd { offset, epoch: self.log.epoch_of(Offset(offset.0 - 1)).unwrap_or_else(snapshot_epoch) }
     }
 
     /// Reads complete batches starting at `next`. Returns `None` once `next` reaches `end`.
@@ -375,11 +371,8 @@ impl MetadataLog {
     ) -> anyhow::Result<Contents> {
         self.snapshots.on_started(now);
         self.log.begin_segment(now)?;
-        let offset = loader.current().next_offset();
-        let snapshot_epoch = || self.snapshots.latest().map(|id| id.epoch).unwrap_or_default();
-        let epoch = self.log.epoch_of(Offset(offset.0 - 1)).unwrap_or_else(snapshot_epoch);
         Ok(Contents {
-            id: LogEnd { offset, epoch },
+            id: self.replayed_end(loader),
             image: loader.current().clone(),
             voters: (voters.kraft_version > 0).then(|| voters::to_record(voters)),
             last_contained: self.last_timestamp,
@@ -431,7 +424,22 @@ pub(super) struct VoterHistory {
     pub(super) recorded: Vec<(Offset, VoterSet)>,
 }
 
-fn load(snapshot: &Snapshot, next: Offset) -> anyhow::Result<MetadataLoader> {
+/// Replays the records of `batch` that `loader` does not have yet.
+pub(super) fn replay_batch(loader: &mut MetadataLoader, batch: &RecordBatch) -> anyhow::Result<()> {
+    let (header, next) = (batch.header(), loader.current().next_offset());
+    for (offset, record) in (header.base_offset.0..).map(Offset).zip(metadata_records(batch)?) {
+        // Skip the records that the snapshot already contains. They occur only if a snapshot ends inside a batch. Apache Kafka's
+        // snapshots end at a batch boundary.
+        if offset >= next {
+            loader.replay(offset, &record)?;
+        }
+    }
+    loader.skip_to(header.next_offset());
+    Ok(())
+}
+
+/// Replays a snapshot that covers the offsets below `next`.
+pub(super) fn load(snapshot: &Snapshot, next: Offset) -> anyhow::Result<MetadataLoader> {
     let mut loader = MetadataLoader::default();
     for record in &snapshot.records {
         loader.replay(Offset((next.0 - 1).max(0)), record)?;

@@ -13,6 +13,7 @@
 //!
 //! Requests that arrive during a flush share the next flush.
 
+mod stalls;
 mod voting;
 
 use std::collections::VecDeque;

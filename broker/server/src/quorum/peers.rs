@@ -9,12 +9,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use bytestring::ByteString;
+use futures::FutureExt as _;
 use milena_client::{ClientError, Connection, Dialer, Options, address};
 use milena_core::clamp;
 use milena_core::config::broker::quorum;
 use milena_core::raft::{Address, PeerRequest, PeerResponse, RequestFailure};
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
 
+use super::remote_reader::Transport;
 use super::wire;
 use crate::config::Config;
 use crate::config::dialer;
@@ -74,6 +76,13 @@ impl Peers {
             connections: Mutex::default(),
             failures: Mutex::default(),
         }))
+    }
+
+    pub(super) fn into_transport(self) -> Transport {
+        Box::new(move |to: Address, request: PeerRequest| {
+            let peers = self.clone();
+            async move { peers.request(&to, request).await.ok() }.boxed()
+        })
     }
 
     /// Sends a request to the replica at `to` and returns its response.

@@ -151,7 +151,8 @@ pub(super) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Snapsh
         .with_context(|| format!("{} is damaged at byte {position}", path.display()))
 }
 
-fn parse(contents: Bytes, position: &mut usize) -> anyhow::Result<Snapshot> {
+/// Decodes a snapshot. After an error, `position` is the start of the damaged batch.
+pub(super) fn parse(contents: Bytes, position: &mut usize) -> anyhow::Result<Snapshot> {
     let mut snapshot = Snapshot::default();
     let mut is_complete = false;
     for batch in batches(contents) {

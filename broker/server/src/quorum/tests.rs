@@ -15,9 +15,11 @@ use milena_storage::{Disk, MemDisk, Survival};
 
 use super::QuorumHandle;
 use crate::config::Config;
+use crate::disk_io::DirIo;
 use crate::membership::lifecycle::Incarnation;
 
 mod snapshots;
+mod stalls;
 
 pub(super) fn config(overrides: &[&str]) -> Arc<Config> {
     let overrides: Vec<String> = overrides.iter().map(|entry| (*entry).to_owned()).collect();
@@ -27,8 +29,13 @@ pub(super) fn config(overrides: &[&str]) -> Arc<Config> {
     Arc::new(config)
 }
 
+async fn open(config: Arc<Config>, disk: Arc<dyn Disk>) -> anyhow::Result<QuorumHandle> {
+    let dir = DirIo::new(&config.metadata_dir);
+    super::start(config, disk, dir).await
+}
+
 async fn start(config: &Arc<Config>, disk: &Arc<MemDisk>) -> QuorumHandle {
-    let quorum = super::start(config.clone(), disk.clone()).await.unwrap();
+    let quorum = open(config.clone(), disk.clone()).await.unwrap();
     tokio::spawn(quorum.clone().follow(|_, _| {}));
     register_broker(config, &quorum).await.unwrap();
     quorum
@@ -134,7 +141,7 @@ async fn acknowledged_changes_survive_a_machine_crash() {
 async fn a_reply_waits_until_the_broker_has_acted_on_it() {
     let disk = Arc::new(MemDisk::new());
     let config = config(&[]);
-    let quorum = super::start(config.clone(), disk).await.unwrap();
+    let quorum = open(config.clone(), disk).await.unwrap();
     let acted = Arc::new(std::sync::Mutex::new(Vec::new()));
     let recorder = acted.clone();
     tokio::spawn(quorum.clone().follow(move |delta, _| {
@@ -147,10 +154,18 @@ async fn a_reply_waits_until_the_broker_has_acted_on_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn panic_while_applying_an_image_reaches_the_following_task() {
+    let quorum = open(config(&[]), Arc::new(MemDisk::new())).await.unwrap();
+    register_broker(&config(&[]), &quorum).await.unwrap();
+    let following = tokio::spawn(quorum.follow(|_, _| panic!("cannot apply")));
+    assert!(following.await.unwrap_err().is_panic());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn initial_controllers_of_a_given_cluster_derive_their_directory_ids() {
     let identity = async |overrides: &[&str]| {
         let disk = Arc::new(MemDisk::new());
-        super::start(config(overrides), disk).await.unwrap().identity().clone()
+        open(config(overrides), disk).await.unwrap().identity().clone()
     };
     let cluster = "cluster.id=MkU3OEVBNTcwNTJENDM2Qk";
     let initial = [cluster, "initial.controllers=1@localhost:9093"];
@@ -169,8 +184,8 @@ async fn initial_controllers_of_a_given_cluster_derive_their_directory_ids() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_of_another_node_is_rejected() {
     let disk = Arc::new(MemDisk::new());
-    super::start(config(&[]), disk.clone()).await.unwrap().stop().await;
-    let error = super::start(config(&["node.id=2"]), disk).await.err().expect("startup fails");
+    open(config(&[]), disk.clone()).await.unwrap().stop().await;
+    let error = open(config(&["node.id=2"]), disk).await.err().expect("startup fails");
     assert_eq!(error.to_string(), "log directory /memory/data belongs to node.id=1, this node has node.id=2");
 }
 
@@ -255,7 +270,7 @@ async fn a_directory_with_unsupported_feature_levels_is_rejected_and_left_unchan
     for (name, level) in [("group.version", 2), ("nope.version", 1), ("metadata.version", 29)] {
         formatted(&disk, &[("metadata.version", 30), (name, level)]);
         for _ in 0..2 {
-            let error = super::start(config.clone(), disk.clone()).await.err().expect("startup fails");
+            let error = open(config.clone(), disk.clone()).await.err().expect("startup fails");
             let expected =
                 format!("the cluster has finalized {name}={level}, which this version does not support");
             assert!(format!("{error:#}").ends_with(&expected), "{error:#}");
@@ -302,8 +317,7 @@ async fn the_metadata_log_may_have_a_directory_of_its_own() {
     let again = start(&config, &disk).await;
     assert_eq!((names(&again.image()), data_id(&again)), (vec!["a".to_owned()], data.directory_id));
     again.stop().await;
-    let error =
-        super::start(with("/memory/elsewhere"), disk.clone()).await.err().expect("startup fails").to_string();
+    let error = open(with("/memory/elsewhere"), disk.clone()).await.err().expect("startup fails").to_string();
     let expected = "/memory/elsewhere is not: the metadata log of this cluster is missing";
     assert!(error.contains(expected), "{error}");
 }

@@ -1,25 +1,30 @@
 //! The quorum thread. It passes requests, peer messages and timer events to the [`Node`] and executes the resulting actions.
 //!
 //! Commands that queue up while the node is busy are handled together, so that their records share one flush.
+//!
+//! The thread does nothing while its directory is stalled. Votes and heartbeats do not reach it then, so it must neither start an
+//! election nor fence a broker.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_core::clamp;
 use milena_core::controller::{ControllerReply, ControllerRequest};
 use milena_core::machine::CallId;
-use milena_core::metadata::MetadataImage;
 use milena_core::raft::{Input, PeerResponse};
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::StorageError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::Command;
 use super::node::{Action, Node};
 use super::peers::Peers;
+use super::publisher::Publisher;
+use super::remote_reader::ReplicaState;
 use super::snapshotting::Snapshotting;
-use super::{Command, QuorumLeader};
+use crate::disk_io::DirStatus;
 use crate::runtime::task;
 
 /// Maximum number of commands that share one flush of the log.
@@ -28,11 +33,13 @@ const COMMANDS_PER_FLUSH_MAX: usize = 256;
 const CLEAN_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a stopping leader waits for a successor.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Work that lasts this long counts as a pause of the node, which must not expire the timeouts for other nodes.
+const PAUSE_MS_MIN: i64 = 100;
 
-/// The channels on which the worker publishes state changes.
-pub(super) struct Publishers {
-    pub(super) images: watch::Sender<Arc<MetadataImage>>,
-    pub(super) leader: watch::Sender<QuorumLeader>,
+/// The channels on which the worker sends.
+pub(super) struct Channels {
+    pub(super) publisher: Publisher,
+    pub(super) state: watch::Sender<ReplicaState>,
     /// The thread's own command queue, used to deliver responses from peers.
     pub(super) mailbox: mpsc::WeakSender<Command>,
 }
@@ -41,30 +48,38 @@ pub(super) struct Publishers {
 pub(super) struct Worker {
     node: Node,
     peers: Peers,
-    publishers: Publishers,
+    channels: Channels,
     callers: HashMap<CallId, oneshot::Sender<(ControllerReply, Offset)>>,
     peer_requests: HashMap<CallId, oneshot::Sender<PeerResponse>>,
     last_call_id: u64,
+    /// When the thread last stopped waiting for an event.
+    busy_since: Timestamp,
     /// Set during shutdown: the channel that signals completion, and the deadline for the leader handover.
     stopping: Option<(oneshot::Sender<()>, Instant)>,
 }
 
 impl Worker {
-    pub(super) fn new(node: Node, publishers: Publishers) -> Self {
+    pub(super) fn new(node: Node, channels: Channels) -> Self {
+        channels.state.send_replace(node.state());
         let peers = Peers::new(&node.config, node.dir.meta.cluster_id.as_str().into());
         Self {
             node,
             peers,
-            publishers,
+            channels,
             callers: HashMap::new(),
             peer_requests: HashMap::new(),
             last_call_id: 0,
+            busy_since: now(),
             stopping: None,
         }
     }
 
-    /// Runs until a stop command arrives or the log fails.
-    pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Command>) -> anyhow::Result<()> {
+    /// Runs until a stop command arrives or the log fails. `dir` is the status of the metadata directory.
+    pub(super) async fn run(
+        mut self,
+        mut inbox: mpsc::Receiver<Command>,
+        mut dir: watch::Receiver<DirStatus>,
+    ) -> anyhow::Result<()> {
         let mut cleaning = tokio::time::interval(CLEAN_INTERVAL);
         let mut snapshot = Snapshotting::default();
         self.execute_actions();
@@ -72,42 +87,69 @@ impl Worker {
             if self.may_end() {
                 return self.end();
             }
+            dir.wait_for(|status| !status.is_stalled).await.ok();
+            self.continue_work();
             let due = self.node.log.snapshots.next_due().filter(|_| !snapshot.is_running());
             tokio::select! {
                 command = inbox.recv() => match command {
                     Some(command) => self.serve(command, &mut inbox)?,
                     None => return self.node.log.close(),
                 },
-                () = until(self.node.next_deadline()) => self.node.on_deadline(now())?,
+                () = until(self.node.next_deadline()) => self.start_work().on_deadline(now())?,
                 () = until(due) => {
-                    let contents = unless_full(self.node.begin_snapshot(now()))?.flatten();
+                    let contents = unless_full(self.start_work().begin_snapshot(now()))?.flatten();
                     if let Some(contents) = contents {
                         snapshot.begin(self.node.disk.clone(), self.node.metadata_dir(), contents);
                     }
                 }
                 Some(written) = snapshot.end() => {
                     self.node.log.snapshots.on_written(written);
-                    unless_full(self.node.log.clean(now()))?;
+                    unless_full(self.start_work().log.clean(now()))?;
                 }
-                _ = cleaning.tick() => drop(unless_full(self.node.log.clean(now()))?),
+                _ = cleaning.tick() => drop(unless_full(self.start_work().log.clean(now()))?),
+                Ok(()) = dir.changed() => {
+                    let (node, status) = (self.start_work(), *dir.borrow());
+                    if status.is_slow {
+                        node.on_slow_disk(now())?;
+                    }
+                }
                 () = at(self.stopping.as_ref().map(|(_, until)| *until)) => return self.end(),
             }
             self.execute_actions();
         }
     }
 
+    /// Must be called after each wait for an event, so that idle time does not count as a pause.
+    fn start_work(&mut self) -> &mut Node {
+        self.busy_since = now();
+        &mut self.node
+    }
+
+    /// Reports a pause to the node if the work so far took long. Must be called before the node checks its timers again.
+    fn continue_work(&mut self) {
+        let busy_ms = now().ms_since(self.busy_since);
+        if busy_ms >= PAUSE_MS_MIN {
+            self.node.on_pause(now(), busy_ms);
+        }
+    }
+
     /// Handles a command and the commands queued behind it, with one flush for all.
     fn serve(&mut self, command: Command, inbox: &mut mpsc::Receiver<Command>) -> anyhow::Result<()> {
+        self.start_work();
         let mut next = Some(command);
         let mut count = 0;
         while let Some(command) = next {
             self.handle(command)?;
+            self.continue_work();
             count += 1;
             next = if count < COMMANDS_PER_FLUSH_MAX { inbox.try_recv().ok() } else { None };
         }
         self.node.flush(now())?;
+        self.continue_work();
         // Check the deadline here, because a queue that is never empty would starve the timer.
         if self.node.next_deadline().is_some_and(|due| due <= now()) {
+            // The responses must not wait for another flush.
+            self.execute_actions();
             self.node.on_deadline(now())?;
         }
         Ok(())
@@ -154,7 +196,7 @@ impl Worker {
         for action in self.node.take_actions() {
             match action {
                 Action::Send { id, to, request } => {
-                    let (peers, mailbox) = (self.peers.clone(), self.publishers.mailbox.clone());
+                    let (peers, mailbox) = (self.peers.clone(), self.channels.mailbox.clone());
                     task::spawn(async move {
                         let response = peers.request(&to, request).await;
                         if let Some(mailbox) = mailbox.upgrade() {
@@ -169,13 +211,16 @@ impl Worker {
                 Action::Reply { call_id, reply, offset } => {
                     self.callers.remove(&call_id).and_then(|caller| caller.send((reply, offset)).ok());
                 }
-                Action::Publish(image) => drop(self.publishers.images.send_replace(image)),
-                Action::LeaderChanged => drop(self.publishers.leader.send_replace(self.node.leader())),
+                Action::Publish(image) => {
+                    self.channels.publisher.publish_image(image);
+                    self.channels.state.send_replace(self.node.state());
+                }
+                Action::LeaderChanged => self.channels.publisher.publish_leader(self.node.leader()),
             }
         }
         let level = self.node.raft.voters().kraft_version;
-        if level != self.publishers.leader.borrow().kraft_version {
-            self.publishers.leader.send_replace(self.node.leader());
+        if level != self.channels.publisher.leader.borrow().kraft_version {
+            self.channels.publisher.publish_leader(self.node.leader());
         }
     }
 
@@ -231,6 +276,8 @@ pub(super) fn now() -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use milena_core::controller::{BrokerRegistration, DeleteTopics};
     use milena_core::metadata::features::SUPPORTED;
     use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
@@ -242,13 +289,12 @@ mod tests {
 
     #[tokio::test]
     async fn silent_broker_is_fenced_even_if_the_command_queue_is_never_empty() {
-        let (images, committed) = watch::channel(Arc::default());
-        let leader = watch::Sender::default();
+        let publisher = Publisher::default();
+        let committed = publisher.images.subscribe();
         let (mailbox, mut inbox) = mpsc::channel(1);
         let config = crate::quorum::tests::config(&["broker.session.timeout.ms=300"]);
-        let publishers = Publishers { images, leader, mailbox: mailbox.downgrade() };
-        let (mut worker, identity) =
-            crate::quorum::open(config, Arc::new(MemDisk::new()), publishers).unwrap();
+        let channels = Channels { publisher, state: watch::Sender::default(), mailbox: mailbox.downgrade() };
+        let (mut worker, identity) = crate::quorum::open(config, Arc::new(MemDisk::new()), channels).unwrap();
         let mut submit = |request| {
             let (reply, mut response) = oneshot::channel();
             worker.serve(Command::Submit { request, reply }, &mut inbox).unwrap();

@@ -131,7 +131,7 @@ async fn run_until_the_disk_stops(
     changes_max: u64,
 ) -> Vec<&'static str> {
     let mut acknowledged = Vec::new();
-    let Ok(quorum) = super::super::start(config.clone(), disk.clone()).await else { return acknowledged };
+    let Ok(quorum) = super::open(config.clone(), disk.clone()).await else { return acknowledged };
     let follower = tokio::spawn(quorum.clone().follow(|_, _| {}));
     register_broker(config, &quorum).await;
     for name in ["a", "b", "c", "d"] {
@@ -171,7 +171,7 @@ async fn a_crash_at_any_write_of_snapshots_and_cuts_keeps_what_was_acknowledged(
         is_complete = disk.changes() < step;
         for survival in [Survival::All, Survival::None, Survival::Some(step)] {
             let restarted = Arc::new(disk.crash(survival));
-            let quorum = super::super::start(config.clone(), restarted.clone())
+            let quorum = super::open(config.clone(), restarted.clone())
                 .await
                 .unwrap_or_else(|error| panic!("after {step} writes and {survival:?}: {error:#}"));
             let found = names(&quorum.committed());
@@ -202,8 +202,7 @@ async fn corruption_is_distinguished_from_a_partial_write() {
         disk.open(&segment, Open::Existing).unwrap().write_all_at(&[bytes], position).unwrap();
         Arc::new(disk)
     };
-    let error =
-        super::super::start(config.clone(), change(300, &[0xff; 4])).await.err().expect("startup fails");
+    let error = super::open(config.clone(), change(300, &[0xff; 4])).await.err().expect("startup fails");
     let text = format!("{error:#}");
     assert!(text.contains("00000000000000000000.log is corrupt at byte "), "{text}");
     assert!(text.contains("a whole batch follows at byte "), "{text}");
@@ -230,17 +229,17 @@ async fn a_damaged_or_missing_snapshot_stops_the_start() {
 
     let damaged = disk.crash(Survival::All);
     damaged.open(&path(&name), Open::Existing).unwrap().write_all_at(&[&[0xff]], 300).unwrap();
-    let error = super::super::start(config.clone(), Arc::new(damaged)).await.err().expect("startup fails");
+    let error = super::open(config.clone(), Arc::new(damaged)).await.err().expect("startup fails");
     assert!(format!("{error:#}").contains(&format!("{name} is damaged at byte ")), "{error:#}");
 
     let cut = disk.crash(Survival::All);
     let file = cut.open(&path(&name), Open::Existing).unwrap();
     file.set_len(file.len().unwrap() - 75).unwrap();
-    let error = super::super::start(config.clone(), Arc::new(cut)).await.err().expect("startup fails");
+    let error = super::open(config.clone(), Arc::new(cut)).await.err().expect("startup fails");
     assert!(format!("{error:#}").contains("damaged"), "{error:#}");
 
     let lost = disk.crash(Survival::All);
     lost.remove_file(&path(&name)).unwrap();
-    let error = super::super::start(config.clone(), Arc::new(lost)).await.err().expect("startup fails");
+    let error = super::open(config.clone(), Arc::new(lost)).await.err().expect("startup fails");
     assert!(format!("{error:#}").contains("no snapshot covers the earlier records"), "{error:#}");
 }
