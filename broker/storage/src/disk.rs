@@ -15,6 +15,8 @@ mod fs;
 mod lazy;
 mod memory;
 mod name;
+mod nonblocking;
+pub mod page_cache;
 mod reserve;
 mod volume;
 
@@ -22,6 +24,7 @@ pub use crash::{Crash, crash_everywhere};
 pub use fs::FsDisk;
 pub use lazy::LazyDisk;
 pub use memory::{Call, MemDisk, Survival};
+pub use nonblocking::{check_may_block, is_nonblocking, nonblocking};
 pub use reserve::ReservingDisk;
 pub use volume::Volume;
 

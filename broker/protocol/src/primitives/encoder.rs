@@ -30,6 +30,19 @@ pub struct FileSlice {
 }
 
 impl FileSlice {
+    /// Returns the first `bytes_max` bytes, or the whole slice if it is shorter.
+    #[must_use]
+    pub fn prefix(&self, bytes_max: u64) -> Self {
+        Self { len: self.len.min(bytes_max), ..self.clone() }
+    }
+
+    /// Removes up to `bytes` bytes from the start.
+    pub fn advance(&mut self, bytes: u64) {
+        let bytes = bytes.min(self.len);
+        self.position += bytes;
+        self.len -= bytes;
+    }
+
     /// Reads the slice into memory.
     pub fn read(&self) -> io::Result<Bytes> {
         let length = usize::try_from(self.len).map_err(io::Error::other)?;

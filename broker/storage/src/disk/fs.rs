@@ -2,14 +2,19 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, MetadataExt as _};
+use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use milena_protocol::{FileSlice, Records, Timestamp};
+use rustix::fs::OFlags;
 
-use super::{DirEntry, Disk, DiskFile, Open};
+use super::page_cache::{self, ColdRange};
+use super::{DirEntry, Disk, DiskFile, Open, check_may_block, is_nonblocking};
+
+/// A slice of at most this size is assumed to be cached, because the caller has just read its first batch header.
+const UNTESTED_SLICE_BYTES_MAX: u64 = 16 * 1024;
 
 /// Maximum number of buffers in one `pwritev` call. The kernel's limit is 1024.
 const PARTS_PER_WRITE_MAX: usize = 64;
@@ -38,13 +43,15 @@ pub struct FsDisk;
 
 impl Disk for FsDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(open == Open::Create)
-            .truncate(false)
-            .open(path)?;
-        Ok(Arc::new(FsFile(Arc::new(file))))
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(open == Open::Create).truncate(false);
+        // An update of the access time can make a cached read wait for the file system's journal. Only the file's owner may
+        // disable these updates.
+        let file = match options.clone().custom_flags(OFlags::NOATIME.bits().cast_signed()).open(path) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => options.open(path),
+            opened => opened,
+        }?;
+        Ok(Arc::new(FsFile { file: Arc::new(file), cold: ColdRange::default() }))
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -107,17 +114,34 @@ impl Disk for FsDisk {
 }
 
 #[derive(Debug)]
-struct FsFile(Arc<File>);
+struct FsFile {
+    file: Arc<File>,
+    cold: ColdRange,
+}
+
+impl FsFile {
+    fn read_cached(&self, buffer: &mut [u8], position: u64) -> bool {
+        let is_cached = page_cache::read(&self.file, buffer, position);
+        if !is_cached {
+            self.cold.on_miss();
+        }
+        is_cached
+    }
+}
 
 impl DiskFile for FsFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        if is_nonblocking() && !self.cold.contains(position) && self.read_cached(buffer, position) {
+            return Ok(buffer.len());
+        }
+        check_may_block()?;
         let mut filled = 0;
         while filled < buffer.len() {
-            match self.0.read_at(&mut buffer[filled..], position + filled as u64) {
+            match self.file.read_at(&mut buffer[filled..], position + filled as u64) {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -128,12 +152,13 @@ impl DiskFile for FsFile {
     }
 
     fn write_all_at(&self, parts: &[&[u8]], mut position: u64) -> io::Result<()> {
+        self.cold.on_write(position);
         for parts in parts.chunks(PARTS_PER_WRITE_MAX) {
             let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
             let mut rest = &mut slices[..];
             IoSlice::advance_slices(&mut rest, 0);
             while !rest.is_empty() {
-                let written = match rustix::io::pwritev(&*self.0, rest, position) {
+                let written = match rustix::io::pwritev(&*self.file, rest, position) {
                     Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                     Ok(written) => written,
                     Err(rustix::io::Errno::INTR) => 0,
@@ -152,23 +177,31 @@ impl DiskFile for FsFile {
         if self.len()? == length {
             return Ok(());
         }
-        self.0.set_len(length)
+        self.file.set_len(length)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn modified(&self) -> io::Result<Option<Timestamp>> {
-        let since = self.0.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since = self.file.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(i64::try_from(since.as_millis()).ok().map(Timestamp))
     }
 
     fn set_modified(&self, at: Timestamp) -> io::Result<()> {
-        self.0.set_modified(UNIX_EPOCH + Duration::from_millis(u64::try_from(at.0).unwrap_or(0)))
+        self.file.set_modified(UNIX_EPOCH + Duration::from_millis(u64::try_from(at.0).unwrap_or(0)))
     }
 
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {
-        Ok(Records::File(FileSlice { file: self.0.clone(), position, len: length }))
+        // Two pages are enough to choose a thread. The sender tests the slice again, because pages can be evicted until then.
+        let is_cached = |offset: u64| self.read_cached(&mut [0], position + offset);
+        if self.cold.contains(position) {
+            self.cold.on_use();
+            check_may_block()?;
+        } else if length > UNTESTED_SLICE_BYTES_MAX && ![length / 2, length - 1].into_iter().all(is_cached) {
+            check_may_block()?;
+        }
+        Ok(Records::File(FileSlice { file: self.file.clone(), position, len: length }))
     }
 }

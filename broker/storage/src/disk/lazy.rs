@@ -1,8 +1,5 @@
-//! A disk wrapper that limits the number of open files. A file is opened on first use, and closed again when other files are used
-//! more often.
-//!
-//! Eviction uses the clock algorithm: a file that was used since the last sweep stays open for one more sweep. A slice that is
-//! being sent to a socket keeps its file open by itself.
+//! A disk wrapper that limits the number of open files. A file is opened on first use, and `open_files` decides when it is closed
+//! again. A slice that is being sent to a socket keeps its file open by itself.
 //!
 //! On any disk, an open file stays readable after it is removed or replaced. To keep this guarantee, the wrapper opens a file
 //! before its name is removed, and tracks renames of files and directories. A handle never opens a different file that now has
@@ -12,82 +9,85 @@
 //! reports the error to the next sync on any descriptor (since Linux 4.16). The error is lost only if the kernel evicts the inode
 //! before that sync.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ffi::OsString;
+use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use arc_swap::ArcSwapOption;
 use milena_protocol::{Records, Timestamp};
 
-use super::{DirEntry, Disk, DiskFile, Open};
+use super::{DirEntry, Disk, DiskFile, Open, check_may_block};
 use crate::error::StorageError;
+
+mod location;
+mod open_files;
+
+use location::Location;
+use open_files::OpenFiles;
 
 /// A disk that limits the number of open files. Clones share the files.
 #[derive(Debug, Clone)]
 pub struct LazyDisk(Arc<Shared>);
 
-/// Locks are taken in this order: the path of a file, `open`, `files`.
+/// These locks are never held during a disk call. They are taken after the `location` lock of a file.
 #[derive(Debug)]
 struct Shared {
     disk: Arc<dyn Disk>,
-    open_files_max: usize,
-    /// All files that have a handle, by current path. The key is a string because strings compare several times faster than
-    /// paths.
-    files: Mutex<BTreeMap<OsString, Weak<LazyFile>>>,
-    /// The open files, with the next eviction candidate first.
-    open: Mutex<VecDeque<Weak<LazyFile>>>,
+    /// All files that have a handle, by current location.
+    files: Mutex<BTreeMap<Location, Weak<LazyFile>>>,
+    open: OpenFiles,
 }
 
 impl LazyDisk {
     /// Wraps `disk`. At most `open_files_max` files stay open, in addition to those currently in use.
     pub fn new(disk: Arc<dyn Disk>, open_files_max: usize) -> Self {
-        let (files, open) = (Mutex::default(), Mutex::default());
-        Self(Arc::new(Shared { disk, open_files_max, files, open }))
+        Self(Arc::new(Shared { disk, files: Mutex::default(), open: OpenFiles::new(open_files_max) }))
+    }
+
+    /// Closes the files that were not used since the previous call, except for a small number of recently opened files.
+    pub fn close_idle_files(&self) {
+        self.0.open.sweep();
     }
 
     /// Returns the existing handle for `path`, or registers a new one.
     fn file(&self, path: &Path) -> Arc<LazyFile> {
+        let location = Location::new(path);
         let mut files = lock(&self.0.files);
-        if let Some(file) = files.get(path.as_os_str()).and_then(Weak::upgrade) {
+        if let Some(file) = files.get(&location).and_then(Weak::upgrade) {
             return file;
         }
-        let file = Arc::new_cyclic(|me| LazyFile {
-            me: me.clone(),
+        let location = location.sharing_dir(&files);
+        let file = Arc::new(LazyFile {
             shared: self.0.clone(),
-            path: Mutex::new(path.to_owned()),
-            file: ArcSwapOption::empty(),
-            is_used: AtomicBool::new(false),
-            is_unlinked: AtomicBool::new(false),
+            location: Mutex::new(Some(location.clone())),
+            descriptor: ArcSwapOption::empty(),
         });
-        files.insert(path.into(), Arc::downgrade(&file));
+        files.insert(location, Arc::downgrade(&file));
         file
     }
 
     /// Returns the handles for `path` itself and for all files below it.
     fn files_in(&self, path: &Path) -> Vec<Arc<LazyFile>> {
+        let (itself, first) = (Location::new(path), Location::first_in(path));
         let files = lock(&self.0.files);
-        let dir = path.join("").into_os_string();
-        let is_inside = |name: &OsString| name.as_encoded_bytes().starts_with(dir.as_encoded_bytes());
-        let inside = files.range(dir.clone()..).take_while(|(name, _)| is_inside(name));
-        let itself = files.get(path.as_os_str());
-        itself.into_iter().chain(inside.map(|(_, file)| file)).filter_map(Weak::upgrade).collect()
+        let inside =
+            files.range(first.clone()..).take_while(|(location, _)| location.is_below_dir_of(&first));
+        files.get(&itself).into_iter().chain(inside.map(|(_, file)| file)).filter_map(Weak::upgrade).collect()
     }
 
     /// If `path` has a handle, opens its file and excludes it from eviction, so that the handle stays usable. Call this before
     /// the file is removed or replaced.
     fn keep_open(&self, path: &Path) {
-        let file = lock(&self.0.files).remove(path.as_os_str()).and_then(|file| file.upgrade());
-        if let Some(file) = file {
-            let path = lock(&file.path);
+        let unlinked = Location::new(path);
+        let file = lock(&self.0.files).remove(&unlinked).and_then(|file| file.upgrade());
+        let Some(file) = file else { return };
+        let mut location = lock(&file.location);
+        // A concurrent rename may have moved the file.
+        if location.as_ref() == Some(&unlinked) {
             // If the file cannot be opened now, every later call on its handle fails.
-            let opened = file.open_as(&path).ok();
-            // Hold the `open` lock, because eviction checks `is_unlinked` under that lock.
-            let _open = lock(&self.0.open);
-            file.is_unlinked.store(true, Ordering::Relaxed);
-            file.file.store(opened.map(Arc::new));
+            file.open_at(location.take().as_ref(), Open::Existing).ok();
         }
     }
 }
@@ -96,10 +96,7 @@ impl Disk for LazyDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.file(path);
         if open != Open::Listed {
-            let path = lock(&file.path);
-            if file.file.load().is_none() {
-                file.opened(self.0.disk.open(&path, open)?);
-            }
+            file.open_at(lock(&file.location).as_ref(), open)?;
         }
         Ok(file)
     }
@@ -127,15 +124,18 @@ impl Disk for LazyDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.keep_open(to);
         let moved = self.files_in(from);
-        let mut paths: Vec<_> = moved.iter().map(|file| lock(&file.path)).collect();
+        let mut locations: Vec<_> = moved.iter().map(|file| lock(&file.location)).collect();
         self.0.disk.rename(from, to)?;
         let mut files = lock(&self.0.files);
-        for (path, file) in paths.iter_mut().zip(&moved) {
+        for (location, file) in locations.iter_mut().zip(&moved) {
+            let Some(location) = &mut **location else { continue };
+            let path = location.path();
             let Ok(rest) = path.strip_prefix(from) else { continue };
             let target = if rest.as_os_str().is_empty() { to.to_owned() } else { to.join(rest) };
-            files.remove(path.as_os_str());
-            files.insert(target.clone().into(), Arc::downgrade(file));
-            **path = target;
+            let target = Location::new(&target).sharing_dir(&files);
+            files.remove(location);
+            files.insert(target.clone(), Arc::downgrade(file));
+            *location = target;
         }
         Ok(())
     }
@@ -170,71 +170,77 @@ impl Disk for LazyDisk {
 /// A file handle that opens its file on demand.
 #[derive(Debug)]
 struct LazyFile {
-    me: Weak<LazyFile>,
     shared: Arc<Shared>,
-    /// The current path. Locked while the file is being opened or renamed.
-    path: Mutex<PathBuf>,
-    file: ArcSwapOption<Arc<dyn DiskFile>>,
-    /// Whether the file was used since the last eviction sweep.
+    /// Locked while the file is being opened, closed or renamed. `None` if the file was removed or replaced. It must then stay
+    /// open, because it cannot be opened again.
+    location: Mutex<Option<Location>>,
+    descriptor: ArcSwapOption<Descriptor>,
+}
+
+#[derive(Debug)]
+struct Descriptor {
+    file: Arc<dyn DiskFile>,
+    /// Whether the file was used since the last [`LazyFile::keep_or_close`].
     is_used: AtomicBool,
-    /// True if the file was removed or replaced. It must then stay open, because it cannot be opened again.
-    is_unlinked: AtomicBool,
 }
 
 impl LazyFile {
     fn file(&self) -> io::Result<Arc<dyn DiskFile>> {
-        if let Some(file) = &*self.file.load() {
-            if !self.is_used.load(Ordering::Relaxed) {
-                self.is_used.store(true, Ordering::Relaxed);
+        if let Some(descriptor) = &*self.descriptor.load() {
+            if !descriptor.is_used.load(Ordering::Relaxed) {
+                descriptor.is_used.store(true, Ordering::Relaxed);
             }
-            return Ok(Arc::clone(file));
+            return Ok(descriptor.file.clone());
         }
-        let path = lock(&self.path);
-        self.open_as(&path)
+        check_may_block()?;
+        self.open_at(lock(&self.location).as_ref(), Open::Existing)
     }
 
-    /// Opens the file. The caller must hold the `path` lock.
-    fn open_as(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        if let Some(file) = &*self.file.load() {
-            return Ok(Arc::clone(file));
+    /// Opens the file unless it is open. The caller must hold the `location` lock.
+    fn open_at(&self, location: Option<&Location>, open: Open) -> io::Result<Arc<dyn DiskFile>> {
+        if let Some(descriptor) = &*self.descriptor.load() {
+            return Ok(descriptor.file.clone());
         }
-        if self.is_unlinked.load(Ordering::Relaxed) {
+        let Some(location) = location else {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the file was removed or replaced"));
+        };
+        let file = self.shared.disk.open(&location.path(), open)?;
+        self.descriptor
+            .store(Some(Arc::new(Descriptor { file: file.clone(), is_used: AtomicBool::new(true) })));
+        let handle = lock(&self.shared.files).get(location).filter(|handle| self.is(handle)).cloned();
+        if let Some(handle) = handle {
+            self.shared.open.add(handle, (open == Open::Existing).then_some(location));
         }
-        let file = self.shared.disk.open(path, Open::Existing)?;
-        self.opened(file.clone());
         Ok(file)
     }
 
-    fn opened(&self, file: Arc<dyn DiskFile>) {
-        self.file.store(Some(Arc::new(file)));
-        self.is_used.store(true, Ordering::Relaxed);
-        let mut open = lock(&self.shared.open);
-        open.push_back(self.me.clone());
-        // Visit each file at most twice, so that the loop ends even if all files are in use.
-        for _ in 0..2 * open.len() {
-            if open.len() <= self.shared.open_files_max {
-                break;
-            }
-            let Some(other) = open.pop_front().and_then(|other| other.upgrade()) else { continue };
-            if other.is_unlinked.load(Ordering::Relaxed) {
-                continue;
-            }
-            if other.is_used.swap(false, Ordering::Relaxed) {
-                open.push_back(other.me.clone());
-            } else {
-                other.file.store(None);
-            }
+    /// Closes the file unless it was used since the last call. Returns whether a later call may still close it.
+    fn keep_or_close(&self) -> bool {
+        // The holder of the lock may be waiting for a disk.
+        let Ok(location) = self.location.try_lock() else { return true };
+        if location.is_none() {
+            return false;
         }
+        let is_used = self.descriptor.load_full().is_some_and(|it| it.is_used.swap(false, Ordering::Relaxed));
+        if !is_used {
+            self.descriptor.store(None);
+        }
+        is_used
+    }
+
+    fn is(&self, handle: &Weak<Self>) -> bool {
+        std::ptr::eq(self, handle.as_ptr())
     }
 }
 
 impl Drop for LazyFile {
     fn drop(&mut self) {
-        let path = self.path.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let Some(location) = self.location.get_mut().unwrap_or_else(PoisonError::into_inner).take() else {
+            return;
+        };
         let mut files = lock(&self.shared.files);
-        if files.get(path.as_os_str()).is_some_and(|file| file.ptr_eq(&self.me)) {
-            files.remove(path.as_os_str());
+        if files.get(&location).is_some_and(|handle| self.is(handle)) {
+            files.remove(&location);
         }
     }
 }

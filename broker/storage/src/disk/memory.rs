@@ -14,7 +14,7 @@ use bytes::Bytes;
 use milena_protocol::{Records, Timestamp};
 
 use super::name::Name;
-use super::{DirEntry, Disk, DiskFile, Open};
+use super::{DirEntry, Disk, DiskFile, Open, check_may_block};
 
 /// Added to a file's id to get the id of its copy.
 const COPY_ID_OFFSET: u64 = 1 << 40;
@@ -67,6 +67,7 @@ pub(super) struct State {
     opens: u64,
     open_files: u64,
     bytes_read: u64,
+    is_uncached: bool,
     /// The injected error number for each kind of operation.
     injected_errors: BTreeMap<Call, i32>,
 }
@@ -113,6 +114,11 @@ impl MemDisk {
     /// How many files are open.
     pub fn open_files(&self) -> u64 {
         lock(&self.0).open_files
+    }
+
+    /// Sets whether nonblocking reads succeed, which they do on a new disk.
+    pub fn set_cached(&self, is_cached: bool) {
+        lock(&self.0).is_uncached = !is_cached;
     }
 
     /// Allows `changes` more changes, and fails all later ones. A failing write stores half of its bytes.
@@ -383,6 +389,9 @@ impl DiskFile for MemFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        if lock(&self.disk).is_uncached {
+            check_may_block()?;
+        }
         lock(&self.disk).bytes_read += buffer.len() as u64;
         let contents = lock(&self.contents);
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(contents.current.len());

@@ -11,7 +11,8 @@ use milena_protocol::{LeaderEpoch, Offset, Records, Timestamp};
 use super::Log;
 use super::replay::index_of;
 use crate::aborted::AbortedTransaction;
-use crate::error::StorageError;
+use crate::disk::check_may_block;
+use crate::error::{Context as _, StorageError};
 use crate::segment::{Segment, SegmentEnd, batch_size};
 
 /// The limits of a read.
@@ -111,6 +112,7 @@ impl Log {
             return found;
         }
         // A concurrent truncation can look like damage, so retry under the writer lock.
+        check_may_block().context("lock", self.dir())?;
         let _writer = self.lock();
         self.close_unless_transient(collect)
     }

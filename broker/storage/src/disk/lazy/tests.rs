@@ -1,9 +1,12 @@
 //! Tests `LazyDisk` on top of a `MemDisk`, which counts its open files.
 
+use std::path::PathBuf;
+
 use proptest::prelude::*;
 
+use super::open_files::{RECENT_FILES_MAX, REOPENS_MIN};
 use super::*;
-use crate::disk::MemDisk;
+use crate::disk::{MemDisk, nonblocking};
 
 fn mk_disks(open_files_max: usize) -> (MemDisk, LazyDisk) {
     let memory = MemDisk::new();
@@ -144,4 +147,50 @@ proptest! {
         let (plain, _) = mk_disks(1);
         prop_assert_eq!(run(&lazy, &steps), run(&plain, &steps));
     }
+}
+
+#[test]
+fn files_stay_open_only_while_they_are_used_repeatedly() {
+    let (memory, disk) = mk_disks(1_000);
+    let files: Vec<_> = (0..2_000).map(|n| mk_file(&disk, &format!("/log/{n}"), "x")).collect();
+    let read = |count: usize, rounds: u8| {
+        for file in (0..rounds).flat_map(|_| &files[..count]) {
+            assert_eq!(contents(file), "x");
+        }
+    };
+    read(500, 1);
+    assert_eq!(memory.open_files(), RECENT_FILES_MAX as u64);
+
+    read(500, 2 * REOPENS_MIN);
+    let opens = memory.opens();
+    for _ in 0..3 {
+        disk.close_idle_files();
+        read(500, 1);
+    }
+    assert_eq!(memory.opens(), opens);
+
+    read(2_000, 2 * REOPENS_MIN);
+    assert_eq!(memory.open_files(), 1_000);
+    disk.close_idle_files();
+    disk.close_idle_files();
+    assert_eq!(memory.open_files(), RECENT_FILES_MAX as u64);
+}
+
+#[test]
+fn nonblocking_read_does_not_open_a_file() {
+    let (_, disk) = mk_disks(1);
+    let (closed, open) = (mk_file(&disk, "/log/closed", "a"), mk_file(&disk, "/log/open", "b"));
+    assert_eq!(nonblocking(|| closed.slice(0, 1)).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    assert_eq!(nonblocking(|| contents(&open)), "b");
+    assert_eq!(contents(&closed), "a");
+}
+
+#[test]
+fn file_in_a_blocked_rename_delays_neither_its_readers_nor_other_files() {
+    let (_, disk) = mk_disks(1);
+    let file = mk_file(&disk, "/log/renamed", "a");
+    let handle = disk.file(Path::new("/log/renamed"));
+    let _renaming = lock(&handle.location);
+    assert_eq!(contents(&mk_file(&disk, "/log/other", "b")), "b");
+    assert_eq!(nonblocking(|| contents(&file)), "a");
 }

@@ -1,0 +1,136 @@
+//! Reads from the kernel's page cache without waiting for a disk, and loads file slices into that cache.
+//!
+//! A read with `RWF_NOWAIT` fails if its pages are not cached. Some file systems, such as overlayfs, reject the flag. Their data
+//! never counts as cached, except on tmpfs, which has no disk.
+
+use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::os::unix::fs::FileExt as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use milena_protocol::FileSlice;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+/// The distance between the bytes that [`is_cached`] tests. Testing every page would cost more than sending the slice.
+const PROBE_INTERVAL_BYTES: usize = 128 * 1024;
+/// The size of one read in [`load`].
+const LOAD_BYTES: usize = 128 * 1024;
+/// How long a [`ColdRange`] lasts after its last use.
+const COLD_DURATION: Duration = Duration::from_secs(5);
+
+/// Fills `buffer` from the page cache. Returns false after any error or short read; a blocking read then finds the cause.
+pub(super) fn read(file: &File, buffer: &mut [u8], position: u64) -> bool {
+    let read = preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT);
+    match read {
+        Ok(count) => count == buffer.len(),
+        // Only files in memory support seals. Unlike `statfs`, this test cannot wait for a file server.
+        Err(Errno::OPNOTSUPP) => {
+            rustix::fs::fcntl_get_seals(file).is_ok() && file.read_exact_at(buffer, position).is_ok()
+        }
+        Err(_) => false,
+    }
+}
+
+/// Returns the bytes of `slice` if all of them are cached.
+pub fn copy(slice: &FileSlice) -> Option<Bytes> {
+    let mut bytes = vec![0; usize::try_from(slice.len).ok()?];
+    read(&slice.file, &mut bytes, slice.position).then(|| bytes.into())
+}
+
+/// Returns whether a sample of the pages of `slice` is cached, including the first and the last page.
+pub fn is_cached(slice: &FileSlice) -> bool {
+    let mut offsets = (0..slice.len).step_by(PROBE_INTERVAL_BYTES).chain(slice.len.checked_sub(1));
+    offsets.all(|offset| read(&slice.file, &mut [0], slice.position + offset))
+}
+
+/// Blocks until `slice` is cached, or the part of it that remains after a truncation. The reads are sequential, so the kernel
+/// also reads ahead for the next slice.
+///
+/// # Errors
+/// Disk errors.
+pub fn load(slice: &FileSlice) -> io::Result<()> {
+    let step = |left: u64| usize::try_from(left).unwrap_or(LOAD_BYTES).min(LOAD_BYTES);
+    let mut buffer = vec![0; step(slice.len)];
+    for offset in (0..slice.len).step_by(LOAD_BYTES) {
+        match slice.file.read_exact_at(&mut buffer[..step(slice.len - offset)], slice.position + offset) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
+            read => read?,
+        }
+    }
+    Ok(())
+}
+
+/// The part of a file that was written before its last cache miss. It counts as not cached, without a test.
+///
+/// Even a read with `RWF_NOWAIT` starts read-ahead, which can take a millisecond and waits if the device's queue is full. A
+/// reader of old data must therefore stay on a blocking thread, although read-ahead has often cached its next slice.
+#[derive(Debug, Default)]
+pub(super) struct ColdRange {
+    end: AtomicU64,
+    used_at: Mutex<Option<Instant>>,
+}
+
+impl ColdRange {
+    pub(super) fn contains(&self, position: u64) -> bool {
+        let used_at = || *self.used_at.lock().unwrap_or_else(PoisonError::into_inner);
+        position < self.end.load(Ordering::Relaxed)
+            && used_at().is_some_and(|at| at.elapsed() < COLD_DURATION)
+    }
+
+    pub(super) fn on_use(&self) {
+        *self.used_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    pub(super) fn on_miss(&self) {
+        self.on_use();
+        self.end.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    pub(super) fn on_write(&self, position: u64) {
+        self.end.fetch_min(position, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::Records;
+
+    use super::*;
+    use crate::disk::{Disk as _, FsDisk, Open, nonblocking};
+
+    #[test]
+    fn cold_range_excludes_later_writes_and_expires() {
+        let cold = ColdRange::default();
+        assert!(!cold.contains(0));
+        cold.on_miss();
+        cold.on_write(100);
+        cold.on_write(200);
+        *cold.used_at.lock().unwrap() = Some(Instant::now() + Duration::from_secs(3_600));
+        assert_eq!([99, 100].map(|position| cold.contains(position)), [true, false]);
+        *cold.used_at.lock().unwrap() = Instant::now().checked_sub(COLD_DURATION);
+        assert!(!cold.contains(99));
+    }
+
+    #[test]
+    fn only_complete_reads_count_as_cached() {
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        let file = FsDisk.open(&dir.path().join("log"), Open::Create).unwrap();
+        file.write_all_at(&[&vec![7; 300_000]], 0).unwrap();
+        let Ok(Records::File(whole)) = nonblocking(|| file.slice(0, 300_000)) else {
+            panic!("tmpfs is cached")
+        };
+        assert!(is_cached(&whole));
+        assert_eq!(copy(&whole), Some(whole.read().unwrap()));
+
+        file.set_len(299_999).unwrap();
+        assert!(!is_cached(&whole));
+        assert_eq!(copy(&whole), None);
+        load(&whole).unwrap();
+        let read_end = || file.read_at(&mut [0; 2], 299_998);
+        assert_eq!(nonblocking(read_end).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        assert_eq!(read_end().unwrap(), 1);
+    }
+}
