@@ -1,13 +1,16 @@
-//! A `Disk` wrapper that tracks the running calls of each directory and measures sync times.
+//! A `Disk` wrapper that tracks the running calls of each directory and measures sync times. Dropping one of its files never
+//! blocks (see `descriptors`).
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use milena_protocol::{Records, Timestamp};
-use milena_storage::disk::{DirEntry, Disk, DiskFile, Open};
+use milena_storage::disk::{DirEntry, Disk, DiskFile, Open, is_nonblocking};
 
+use super::descriptors::DroppedFile;
 use super::{DirIo, DiskIo};
 use crate::metrics::Histogram;
 
@@ -20,9 +23,34 @@ pub(super) struct MonitoredDisk {
 
 #[derive(Debug)]
 struct MonitoredFile {
-    file: Arc<dyn DiskFile>,
+    /// `None` only during the drop.
+    file: Option<Arc<dyn DiskFile>>,
+    /// The descriptor that the slices of this file share.
+    sliced: OnceLock<Arc<File>>,
     dir: Arc<DirIo>,
     sync_time: Arc<Histogram>,
+}
+
+impl MonitoredFile {
+    fn file(&self) -> &dyn DiskFile {
+        self.file.as_deref().expect("only the drop takes the file")
+    }
+
+    fn track_read<T>(&self, read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        // A cache miss starts read-ahead even in a nonblocking read, and that waits if the queue of a hung device is full.
+        if is_nonblocking() && self.dir.status().is_slow {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        self.dir.calls.track(read)
+    }
+}
+
+impl Drop for MonitoredFile {
+    fn drop(&mut self) {
+        if let Some(file) = self.file.take() {
+            self.dir.descriptors.close_later(DroppedFile { file, sliced: self.sliced.take() });
+        }
+    }
 }
 
 fn measured<T>(time: &Histogram, work: impl FnOnce() -> T) -> T {
@@ -32,11 +60,26 @@ fn measured<T>(time: &Histogram, work: impl FnOnce() -> T) -> T {
     result
 }
 
+impl MonitoredDisk {
+    fn remove(&self, path: &Path, remove: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let dir = self.dirs.dir(path);
+        // Removing a file frees no space while the file is open.
+        dir.close_dropped();
+        dir.bulk_calls.track(remove)
+    }
+}
+
 impl Disk for MonitoredDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
         let dir = self.dirs.dir(path);
+        dir.close_if_queue_is_full();
         let file = dir.calls.track(|| self.disk.open(path, open))?;
-        Ok(Arc::new(MonitoredFile { file, dir, sync_time: self.sync_time.clone() }))
+        Ok(Arc::new(MonitoredFile {
+            file: Some(file),
+            sliced: OnceLock::new(),
+            dir,
+            sync_time: self.sync_time.clone(),
+        }))
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -64,11 +107,11 @@ impl Disk for MonitoredDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.dirs.dir(path).bulk_calls.track(|| self.disk.remove_file(path))
+        self.remove(path, || self.disk.remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.dirs.dir(path).bulk_calls.track(|| self.disk.remove_dir_all(path))
+        self.remove(path, || self.disk.remove_dir_all(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -82,34 +125,41 @@ impl Disk for MonitoredDisk {
 
 impl DiskFile for MonitoredFile {
     fn len(&self) -> io::Result<u64> {
-        self.dir.calls.track(|| self.file.len())
+        self.dir.calls.track(|| self.file().len())
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.dir.calls.track(|| self.file.read_at(buffer, position))
+        self.track_read(|| self.file().read_at(buffer, position))
     }
 
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        self.dir.calls.track(|| self.file.write_all_at(parts, position))
+        self.dir.calls.track(|| self.file().write_all_at(parts, position))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.dir.bulk_calls.track(|| self.file.set_len(length))
+        self.dir.bulk_calls.track(|| self.file().set_len(length))
     }
 
     fn sync(&self) -> io::Result<()> {
-        measured(&self.sync_time, || self.dir.bulk_calls.track(|| self.file.sync()))
+        measured(&self.sync_time, || self.dir.bulk_calls.track(|| self.file().sync()))
     }
 
     fn modified(&self) -> io::Result<Option<Timestamp>> {
-        self.dir.calls.track(|| self.file.modified())
+        self.dir.calls.track(|| self.file().modified())
     }
 
     fn set_modified(&self, to: Timestamp) -> io::Result<()> {
-        self.dir.calls.track(|| self.file.set_modified(to))
+        self.dir.calls.track(|| self.file().set_modified(to))
     }
 
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {
-        self.file.slice(position, length)
+        let records = self.track_read(|| self.file().slice(position, length))?;
+        if let Records::File(slice) = &records {
+            self.sliced.get_or_init(|| {
+                self.dir.descriptors.add_sliced(&slice.file);
+                slice.file.clone()
+            });
+        }
+        Ok(records)
     }
 }

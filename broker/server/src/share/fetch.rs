@@ -10,10 +10,10 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use milena_core::clamp;
 use milena_core::group::TopicPartition;
-use milena_core::share::{AcquireRequest, BatchSpan, SessionKey, ShareKey, SharePartition, ShareSettings};
+use milena_core::share::{AcquireRequest, BatchSpan, SessionKey, ShareKey, ShareSettings};
 use milena_protocol::messages::share_fetch::AcquiredRecords;
 use milena_protocol::records::{BatchHeader, batches};
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId};
 use tokio::time::{Instant, timeout_at};
 
 use super::Shares;
@@ -61,8 +61,8 @@ impl Shares {
             let mut changes: FuturesUnordered<_> =
                 sources.iter().map(|share_partition| changed(share_partition)).collect();
             let is_due = Instant::now() >= fetch.deadline;
-            if is_due || fetch.has_enough(&sources) {
-                fetch.acquire_all(&sources, &mut results);
+            if is_due || fetch.has_enough(&sources).await {
+                fetch.acquire_all(self, &sources, &mut results).await;
             }
             if is_due || !results.is_empty() {
                 break;
@@ -90,22 +90,31 @@ fn changed(share_partition: &LeaderSharePartition) -> impl Future<Output = ()> {
 }
 
 impl Fetch {
-    fn has_enough(&self, sources: &[Arc<LeaderSharePartition>]) -> bool {
-        let bytes = |share_partition: &Arc<LeaderSharePartition>| {
-            let availability = *share_partition.availability.borrow();
-            match availability
-                .next_available
-                .map(|offset| self.read(share_partition, offset, self.bytes_max, true))
-            {
-                Some(Ok(read)) if !read.ends_early => read.records.len(),
-                None if availability.end.is_none() => 0,
-                _ => self.bytes_min,
+    async fn has_enough(&self, sources: &[Arc<LeaderSharePartition>]) -> bool {
+        let mut missing = if self.bytes_min <= 1 { 0 } else { self.bytes_min.min(self.bytes_max) };
+        for share_partition in sources {
+            if missing == 0 {
+                break;
             }
-        };
-        self.bytes_min <= 1 || sources.iter().map(bytes).sum::<usize>() >= self.bytes_min.min(self.bytes_max)
+            let availability = *share_partition.availability.borrow();
+            match availability.next_available {
+                Some(offset) => match self.read(share_partition, offset, self.bytes_max, true).await {
+                    Ok(read) if !read.ends_early => missing = missing.saturating_sub(read.records.len()),
+                    _ => return true,
+                },
+                None if availability.end.is_some() => return true,
+                None => {}
+            }
+        }
+        missing == 0
     }
 
-    fn acquire_all(&mut self, sources: &[Arc<LeaderSharePartition>], results: &mut Results) {
+    async fn acquire_all(
+        &mut self,
+        shares: &Shares,
+        sources: &[Arc<LeaderSharePartition>],
+        results: &mut Results,
+    ) {
         let mut is_first = true;
         for share_partition in sources {
             let end = share_partition.availability.borrow().end;
@@ -114,9 +123,7 @@ impl Fetch {
                 Some(ErrorCode::InvalidRequest) => Some(Err(ErrorCode::UnknownServerError)),
                 Some(_) => Some(Err(ErrorCode::NotLeaderOrFollower)),
                 None if self.demand.records_max <= 0 || self.bytes_max == 0 => None,
-                None => share_partition
-                    .change(|state, now| self.acquire(share_partition, state, now, is_first).transpose())
-                    .flatten(),
+                None => self.acquire(shares, share_partition, is_first).await.transpose(),
             };
             if let Some(Ok(Delivery { batches, acquired })) = &result {
                 self.demand.records_max -=
@@ -129,17 +136,19 @@ impl Fetch {
         }
     }
 
-    fn acquire(
+    async fn acquire(
         &self,
+        shares: &Shares,
         share_partition: &LeaderSharePartition,
-        state: &mut SharePartition,
-        now: Timestamp,
         is_first: bool,
     ) -> Result<Option<Delivery>, ErrorCode> {
-        state.settings = self.settings;
-        state.skip_to(share_partition.log.log_start_offset());
-        let Some(offset) = state.next_available().filter(|next| *next < share_partition.log.high_watermark())
-        else {
+        let _fetching = share_partition.fetching.lock().await;
+        let next = share_partition.change(|state, _| {
+            state.settings = self.settings;
+            state.skip_to(share_partition.log.log_start_offset());
+            state.next_available()
+        });
+        let Some(offset) = next.flatten().filter(|next| *next < share_partition.log.high_watermark()) else {
             return Ok(None);
         };
         let records = clamp::count(self.demand.records_max.min(self.settings.in_flight_max));
@@ -147,19 +156,29 @@ impl Fetch {
             0 => FIRST_READ_BYTES,
             record_bytes => record_bytes.saturating_mul(records).saturating_add(READ_MARGIN_BYTES),
         };
-        let read = match self.read(share_partition, offset, expected_bytes.min(self.bytes_max), is_first) {
-            // The log start offset has just advanced. The next attempt starts from there.
-            Err(ErrorCode::OffsetOutOfRange) => return Ok(None),
-            read => read?,
-        };
-        let bytes = read.records.into_bytes().map_err(|_| ErrorCode::KafkaStorageError)?;
+        let read =
+            match self.read(share_partition, offset, expected_bytes.min(self.bytes_max), is_first).await {
+                // The log start offset has just advanced. The next attempt starts from there.
+                Err(ErrorCode::OffsetOutOfRange) => return Ok(None),
+                read => read?,
+            };
+        let bytes = share_partition.log.copy_records(read.records).await?;
+        if !shares.table().sessions.contains(&self.session) {
+            return Ok(None);
+        }
         let headers: Vec<_> =
             batches(bytes.clone()).map_while(Result::ok).map(|batch| *batch.header()).collect();
         let count: usize = headers.iter().map(|header| clamp::count(header.count)).sum();
         if count > 0 {
             share_partition.record_bytes.store(bytes.len().div_ceil(count), Ordering::Relaxed);
         }
-        let acquired = state.acquire(now, &self.demand, &spans(&headers, &read.aborted));
+        let spans = spans(&headers, &read.aborted);
+        // Earlier records can be released during the read. `acquire` would archive them as a gap in the log, so the fetch must
+        // read again.
+        let acquired = share_partition.change(|state, now| {
+            (state.next_available() == Some(offset)).then(|| state.acquire(now, &self.demand, &spans))
+        });
+        let acquired = acquired.flatten().unwrap_or_default();
         let Some((first, last)) = acquired.first().zip(acquired.last()) else { return Ok(None) };
         let before = headers.iter().take_while(|header| header.last_offset().0 < first.first_offset);
         let through = headers.iter().take_while(|header| header.base_offset.0 <= last.last_offset);
@@ -168,14 +187,14 @@ impl Fetch {
         Ok(Some(Delivery { batches: bytes.slice(needed), acquired }))
     }
 
-    fn read(
+    async fn read(
         &self,
         share_partition: &LeaderSharePartition,
         offset: Offset,
         bytes_max: usize,
         at_least_one: bool,
     ) -> Result<Read, ErrorCode> {
-        share_partition.log.read(&ReadRequest {
+        let request = ReadRequest {
             offset,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
@@ -187,7 +206,8 @@ impl Fetch {
                 Isolation::Uncommitted
             },
             leader_only: true,
-        })
+        };
+        share_partition.log.read_async(&request).await
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) struct LeaderSharePartition {
     pub(super) availability: watch::Sender<Availability>,
     /// The average record size in the last read. Used to size the next read.
     pub(super) record_bytes: std::sync::atomic::AtomicUsize,
+    /// Held from a read until its records are acquired, so that concurrent fetches do not read the same records.
+    pub(super) fetching: tokio::sync::Mutex<()>,
     /// The state of the log when the share partition was created.
     leadership: Progress,
     /// `None` while loading and after the share partition has stopped.
@@ -52,6 +54,7 @@ impl LeaderSharePartition {
             log,
             availability: watch::Sender::default(),
             record_bytes: 0.into(),
+            fetching: tokio::sync::Mutex::default(),
             state: Mutex::default(),
             stored: watch::Sender::default(),
             wake: Notify::new(),
@@ -156,21 +159,22 @@ impl LeaderSharePartition {
         let settings = shares.settings(&self.key.group);
         let mut stored = shares.persister.read(&self.key, self.leadership.leader_epoch).await?;
         if stored.start_offset < 0 {
-            (stored.start_offset, stored.delivery_complete_count) = (self.first_start(&settings)?.0, 0);
+            (stored.start_offset, stored.delivery_complete_count) = (self.first_start(&settings).await?.0, 0);
             shares.persister.write(&self.key, &stored).await?;
         }
         self.set_state(Some(SharePartition::new(&stored, settings)));
         Ok(stored.state_epoch)
     }
 
-    fn first_start(&self, settings: &ShareSettings) -> Result<Offset, ErrorCode> {
+    async fn first_start(&self, settings: &ShareSettings) -> Result<Offset, ErrorCode> {
         let (latest, is_known) = self.log.latest(Isolation::Uncommitted);
         let found = match settings.reset {
             OffsetReset::Earliest => Some(self.log.earliest()),
             OffsetReset::Latest => None,
-            OffsetReset::ByDuration(ms) => self
-                .log
-                .offset_for_timestamp(partition::now().plus_ms(-ms).max(Timestamp(0)), latest.offset)?,
+            OffsetReset::ByDuration(ms) => {
+                let since = partition::now().plus_ms(-ms).max(Timestamp(0));
+                self.log.on_reader_thread(move |log| log.offset_for_timestamp(since, latest.offset)).await?
+            }
         };
         found.map_or(is_known.map(|()| latest.offset), |found| Ok(found.offset))
     }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopic, ListOffsetsTopicResponse,
+    ListOffsetsTopicResponse,
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, Timestamp};
 
@@ -67,25 +67,23 @@ pub(crate) async fn handle(
     };
     let options =
         LookupOptions { version: context.version, isolation, leader_only: request.replica_id != DEBUGGER };
-    let topic = |topic: ListOffsetsTopic| {
-        let mut partition = |partition: &ListOffsetsPartition| {
+    let mut topics = Vec::new();
+    for topic in request.topics {
+        let mut partitions = Vec::new();
+        for partition in &topic.partitions {
             let index = partition.partition_index;
             let found = if !is_duplicate(&topic.name, index) {
-                find(broker, options, &topic.name, partition)
+                find(broker, options, &topic.name, partition).await
             } else if reported_duplicates.insert((topic.name.clone(), index)) {
                 Err(ErrorCode::InvalidRequest)
             } else {
-                return None;
+                continue;
             };
-            Some(partition_response(index, found))
-        };
-        let partitions = topic.partitions.iter().filter_map(&mut partition).collect();
-        ListOffsetsTopicResponse { name: topic.name, partitions }
-    };
-    ListOffsetsResponse {
-        topics: request.topics.into_iter().map(topic).collect(),
-        ..ListOffsetsResponse::default()
+            partitions.push(partition_response(index, found));
+        }
+        topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
     }
+    ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
 /// Options that apply to all partitions of the request.
@@ -96,7 +94,7 @@ struct LookupOptions {
     leader_only: bool,
 }
 
-fn find(
+async fn find(
     broker: &Broker,
     options: LookupOptions,
     topic: &str,
@@ -109,11 +107,11 @@ fn find(
     }
     let partition = broker.partitions.by_name(topic, PartitionIndex(request.partition_index))?;
     partition.check_reader(LeaderEpoch(request.current_leader_epoch), options.leader_only)?;
-    look_up(&partition, request.timestamp, options.isolation)
+    look_up(&partition, request.timestamp, options.isolation).await
 }
 
-fn look_up(
-    partition: &Partition,
+async fn look_up(
+    partition: &Arc<Partition>,
     timestamp: i64,
     isolation: Isolation,
 ) -> Result<Option<ListedOffset>, ErrorCode> {
@@ -121,9 +119,15 @@ fn look_up(
     let found = match timestamp {
         LATEST => return known.map(|()| Some(latest)),
         EARLIEST | EARLIEST_LOCAL => return Ok(Some(partition.earliest())),
-        MAX_TIMESTAMP => partition.offset_of_max_timestamp(latest.offset)?,
+        MAX_TIMESTAMP => {
+            partition.on_reader_thread(move |it| it.offset_of_max_timestamp(latest.offset)).await?
+        }
         timestamp if timestamp < 0 => return Ok(None),
-        timestamp => partition.offset_for_timestamp(Timestamp(timestamp), latest.offset)?,
+        timestamp => {
+            partition
+                .on_reader_thread(move |it| it.offset_for_timestamp(Timestamp(timestamp), latest.offset))
+                .await?
+        }
     };
     match found {
         Some(found) => Ok(Some(found)),

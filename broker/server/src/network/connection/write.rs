@@ -1,9 +1,10 @@
 //! Writes one response without intermediate copies: byte segments with `writev`, file segments with `sendfile`. Small file
 //! segments are copied, so that they are sent together with the adjacent bytes. This saves a system call and a packet. With TLS,
-//! all file segments are copied, [`ENCRYPTED_BYTES_MAX`] at a time.
+//! all file segments are copied, [`CACHED_BYTES_MAX`] at a time.
 //!
-//! `sendfile` moves pages from the page cache to the socket. If a page is not resident, this worker blocks while the kernel reads
-//! it. Read-ahead keeps that wait short for the sequential reads of consumers.
+//! The handler has loaded the file segments into the page cache, but pages can be evicted before they are sent. A segment is
+//! therefore tested again, and a reader thread of its directory copies the parts that are missing. If that directory stalls, the
+//! write fails, because a part of the response may already be sent.
 //!
 //! [`WriteTimeouts`] limits the wait for a peer that does not read.
 
@@ -12,13 +13,16 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use milena_protocol::{Encoder, FileSlice, Segment};
+use milena_storage::disk::page_cache;
 use tokio::io::AsyncWrite;
 use tokio::time::{Instant, timeout};
 
 use super::io_budget::{IoLimits, IoTimeBudget, UNDER_PRESSURE};
+use crate::disk_io::DiskIo;
 use crate::request::memory::ResponseMemory;
 use crate::runtime::net::{Stream, TcpStream, poll_send_file};
 
@@ -30,8 +34,17 @@ const SLICES_PER_WRITE_MAX: usize = 64;
 const COPIED_SLICE_BYTES_MAX: u64 = 16 * 1024;
 const COPIED_BYTES_MAX: u64 = 64 * 1024;
 
-/// Maximum number of bytes that are read from a file at a time for encryption.
-const ENCRYPTED_BYTES_MAX: u64 = 64 * 1024;
+/// Maximum number of bytes that are copied at a time from the page cache, and by a reader thread.
+const CACHED_BYTES_MAX: u64 = 64 * 1024;
+const UNCACHED_BYTES_MAX: u64 = 256 * 1024;
+const _: () = assert!(COPIED_SLICE_BYTES_MAX <= CACHED_BYTES_MAX && CACHED_BYTES_MAX <= UNCACHED_BYTES_MAX);
+
+/// Other tasks may run after a file segment has been copied for this long.
+const BUSY_TIME_MAX: Duration = Duration::from_micros(250);
+
+/// One test of the page cache covers at most this many bytes, and is repeated if the peer takes this long to read them.
+const TESTED_BYTES_MAX: u64 = 1024 * 1024;
+const TEST_AGE_MAX: Duration = Duration::from_millis(20);
 
 /// Under memory pressure, stricter write timeouts apply only to connections whose responses hold more than this many bytes.
 const EXEMPT_BYTES_MAX: usize = 16 * 1024;
@@ -77,6 +90,7 @@ impl<'a> WriteTimeouts<'a> {
 pub(super) async fn response(
     stream: &mut Stream,
     response: Encoder,
+    disks: &DiskIo,
     mut timeouts: WriteTimeouts<'_>,
 ) -> io::Result<usize> {
     let (mut written, mut copied) = (0, 0);
@@ -94,15 +108,12 @@ pub(super) async fn response(
                 }
                 written += usize::try_from(slice.len).unwrap_or(usize::MAX);
                 copied += slice.len;
-                run.push_back(slice.read()?);
+                run.push_back(copy_prefix(&slice, disks).await?);
             }
             Segment::File(slice) => {
                 write_run(stream, &mut run, &mut timeouts).await?;
                 written += usize::try_from(slice.len).unwrap_or(usize::MAX);
-                match stream {
-                    Stream::Plain(stream) => send_file(stream, slice, &mut timeouts).await?,
-                    Stream::Tls(_) => encrypt_file(stream, &slice, &mut timeouts).await?,
-                }
+                write_file(stream, slice, disks, &mut timeouts).await?;
             }
         }
     }
@@ -139,35 +150,62 @@ async fn write_run(
     Ok(())
 }
 
-async fn encrypt_file(
+/// Copies at least one byte from the start of `slice`, and the whole slice if it is small.
+async fn copy_prefix(slice: &FileSlice, disks: &DiskIo) -> io::Result<Bytes> {
+    match page_cache::copy(&slice.prefix(CACHED_BYTES_MAX)) {
+        Some(bytes) => Ok(bytes),
+        None => disks.dir_of(slice).copy(slice.prefix(UNCACHED_BYTES_MAX)).await,
+    }
+}
+
+/// Fails if the file was truncated. The frame size was already sent, so the peer would otherwise wait for the rest.
+async fn write_file(
     stream: &mut Stream,
-    slice: &FileSlice,
+    mut rest: FileSlice,
+    disks: &DiskIo,
     timeouts: &mut WriteTimeouts<'_>,
 ) -> io::Result<()> {
-    let mut position = slice.position;
-    let end = slice.position + slice.len;
-    while position < end {
-        let len = (end - position).min(ENCRYPTED_BYTES_MAX);
-        let piece = FileSlice { file: slice.file.clone(), position, len };
-        write_run(stream, &mut VecDeque::from([piece.read()?]), timeouts).await?;
-        position += len;
+    if let Stream::Plain(stream) = stream {
+        send_cached(stream, &mut rest, timeouts).await?;
+    }
+    let mut yielded_at = Instant::now();
+    while rest.len > 0 {
+        let bytes = copy_prefix(&rest, disks).await?;
+        rest.advance(bytes.len() as u64);
+        write_run(stream, &mut VecDeque::from([bytes]), timeouts).await?;
+        // Encrypting a whole response for a fast peer would delay the other connections of this thread by milliseconds.
+        if rest.len > 0 && yielded_at.elapsed() >= BUSY_TIME_MAX {
+            tokio::task::yield_now().await;
+            yielded_at = Instant::now();
+        }
     }
     Ok(())
 }
 
-async fn send_file(stream: &TcpStream, slice: FileSlice, timeouts: &mut WriteTimeouts<'_>) -> io::Result<()> {
-    let mut position = slice.position;
-    let end = slice.position + slice.len;
-    while position < end {
-        let count = usize::try_from(end - position).unwrap_or(usize::MAX);
-        let sent = timeouts.step(|context| poll_send_file(stream, context, &slice, &mut position, count));
-        // The frame size was already sent, so fail instead of letting the peer wait for the rest.
-        if sent.await? == 0 {
-            return Err(io::Error::new(
-                io::ErrorKind::UnexpectedEof,
-                "cannot send records: the log segment is shorter than expected",
-            ));
+/// Sends bytes from the start of `rest` with `sendfile` and removes them, until a part is not cached or the file ends.
+async fn send_cached(
+    stream: &TcpStream,
+    rest: &mut FileSlice,
+    timeouts: &mut WriteTimeouts<'_>,
+) -> io::Result<()> {
+    let (mut tested, mut tested_at) = (rest.prefix(0), Instant::now());
+    while rest.len > 0 {
+        let send = |context: &mut Context<'_>| {
+            if tested.len == 0 || tested_at.elapsed() >= TEST_AGE_MAX {
+                (tested, tested_at) = (rest.prefix(TESTED_BYTES_MAX), Instant::now());
+                if !page_cache::is_cached(&tested) {
+                    return Poll::Ready(Ok(0));
+                }
+            }
+            let (mut position, count) = (tested.position, usize::try_from(tested.len).unwrap_or(usize::MAX));
+            poll_send_file(stream, context, &tested, &mut position, count)
+        };
+        let sent = timeouts.step(send).await? as u64;
+        if sent == 0 {
+            break;
         }
+        tested.advance(sent);
+        rest.advance(sent);
     }
     Ok(())
 }
@@ -175,7 +213,6 @@ async fn send_file(stream: &TcpStream, slice: FileSlice, timeouts: &mut WriteTim
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Duration;
 
     use super::*;
 
@@ -189,6 +226,35 @@ mod tests {
             timeout(UNDER_PRESSURE.pause_max + Duration::from_millis(500), timeouts.step(|_| Poll::Pending))
                 .await;
         end.is_ok_and(|written| written.is_err()).then(|| started.elapsed())
+    }
+
+    #[cfg(not(feature = "simulation"))]
+    #[tokio::test]
+    async fn evicted_slice_is_sent_and_truncated_slice_fails() {
+        use std::os::unix::fs::FileExt as _;
+
+        use tokio::io::AsyncReadExt as _;
+
+        let contents: Vec<u8> = (0..=250).cycle().take(3_000_000).collect();
+        let file = Arc::new(tempfile::tempfile().unwrap());
+        file.write_all_at(&contents, 0).unwrap();
+        file.sync_data().unwrap();
+        rustix::fs::fadvise(&*file, 2 * TESTED_BYTES_MAX, None, rustix::fs::Advice::DontNeed).unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let send = async {
+            let mut stream = Stream::Plain(listener.accept().await.unwrap().0);
+            let (memory, disks) = (ResponseMemory::new(100_000), DiskIo::default());
+            let mut timeouts = WriteTimeouts::new(RELAXED, &memory, 0);
+            let slice = FileSlice { file, position: 1, len: 2_999_999 };
+            write_file(&mut stream, slice.clone(), &disks, &mut timeouts).await.unwrap();
+            write_file(&mut stream, FileSlice { position: 3_000_000, ..slice }, &disks, &mut timeouts).await
+        };
+        let mut received = Vec::new();
+        let (truncated, read) = tokio::join!(send, peer.read_to_end(&mut received));
+        assert_eq!(truncated.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(read.unwrap(), 2_999_999);
+        assert!(contents.ends_with(&received));
     }
 
     #[tokio::test]

@@ -1,7 +1,11 @@
 //! Reads from a partition: batches for consumers and coordinators, and offset lookups by timestamp.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, Records, Timestamp};
-use milena_storage::{ReadLimits, TimestampedOffset};
+use milena_storage::disk::{nonblocking, page_cache};
+use milena_storage::{Log, ReadLimits, StorageError, TimestampedOffset};
 
 use milena_core::partition::check_leader;
 
@@ -69,8 +73,61 @@ pub(crate) struct ListedOffset {
 }
 
 impl Partition {
-    /// Reads batches. Never waits for an append.
+    /// Reads batches. Waits for the disk, but never for an append.
     pub(crate) fn read(&self, request: &ReadRequest) -> Result<Read, ErrorCode> {
+        let read = self.begin_read(request)?;
+        self.read_log(|log| with_records(read, log, request))
+    }
+
+    /// Like [`Self::read`], for async tasks. It is ready at the first poll if the data is cached. Otherwise a reader thread
+    /// repeats the read and loads the records into the page cache.
+    pub(crate) async fn read_async(self: &Arc<Self>, request: &ReadRequest) -> Result<Read, ErrorCode> {
+        let read = self.begin_read(request)?;
+        match nonblocking(|| with_records(read, &self.log(), request)) {
+            Ok(read) => return Ok(read),
+            Err(StorageError::OutOfRange { .. }) => return Err(ErrorCode::OffsetOutOfRange),
+            // The blocking read handles the error, if it is more than a cache miss.
+            Err(_) => {}
+        }
+        let request = *request;
+        self.on_reader_thread(move |partition| partition.read_and_load(&request)).await
+    }
+
+    /// Runs a blocking read on a thread of the log directory. Fails with KAFKA_STORAGE_ERROR if the directory stalls.
+    pub(crate) async fn on_reader_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Self) -> Result<T, ErrorCode> + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        let partition = self.clone();
+        self.dir().io.read(move || read(&partition)).await?
+    }
+
+    /// Copies the records of a read into memory, without blocking.
+    pub(crate) async fn copy_records(&self, records: Records) -> Result<Bytes, ErrorCode> {
+        let copied = match records {
+            Records::File(slice) => match page_cache::copy(&slice) {
+                Some(bytes) => Ok(bytes),
+                None => self.dir().io.copy(slice).await,
+            },
+            in_memory => in_memory.into_bytes(),
+        };
+        copied.map_err(|_| ErrorCode::KafkaStorageError)
+    }
+
+    fn read_and_load(&self, request: &ReadRequest) -> Result<Read, ErrorCode> {
+        let read = self.begin_read(request)?;
+        self.read_log(|log| {
+            let read = with_records(read, log, request)?;
+            if let Records::File(slice) = &read.records {
+                let failed = |source| StorageError::Io { action: "read", path: log.dir().to_owned(), source };
+                self.dir().io.load(slice).map_err(failed)?;
+            }
+            Ok(read)
+        })
+    }
+
+    /// Checks the request, and returns its result without the records. Makes no disk call.
+    fn begin_read(&self, request: &ReadRequest) -> Result<Read, ErrorCode> {
         self.dir.load().health.check_read()?;
         // Read the last stable offset first. The log is read afterwards, so it contains every aborted transaction below that
         // offset.
@@ -79,7 +136,7 @@ impl Partition {
             return Err(ErrorCode::KafkaStorageError);
         }
         self.check_reader(request.current_leader_epoch, request.leader_only)?;
-        let read = Read {
+        Ok(Read {
             records: Records::EMPTY,
             high_watermark: progress.high_watermark,
             last_stable_offset: progress.last_stable_offset,
@@ -90,26 +147,7 @@ impl Partition {
             diverged: self.divergence(request)?,
             preferred: None,
             ends_early: false,
-        };
-        if read.diverged.is_some() {
-            return Ok(read);
-        }
-        let limits = ReadLimits {
-            end_offset: match request.isolation {
-                Isolation::LogEnd => read.log_end,
-                Isolation::Uncommitted => read.high_watermark,
-                Isolation::Committed => read.last_stable_offset,
-            },
-            bytes_max: request.bytes_max,
-            at_least_one: request.at_least_one,
-        };
-        let (records, aborted) = self.read_log(|log| match request.isolation {
-            Isolation::Committed => log.read_committed(request.offset, limits),
-            Isolation::LogEnd | Isolation::Uncommitted => Ok((log.read(request.offset, limits)?, Vec::new())),
-        })?;
-        let aborted = aborted.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
-        let ends_early = !records.is_empty() && request.offset < self.log().active_base_offset();
-        Ok(Read { records, aborted, ends_early, ..read })
+        })
     }
 
     /// Checks the leader epoch that a reader expects. A follower accepts the read unless `leader_only` is set.
@@ -155,7 +193,7 @@ impl Partition {
         }
     }
 
-    /// Returns the first record with this timestamp or a later one, if it is below `end`.
+    /// Returns the first record with this timestamp or a later one, if it is below `end`. Blocks.
     pub(crate) fn offset_for_timestamp(
         &self,
         timestamp: Timestamp,
@@ -164,7 +202,7 @@ impl Partition {
         Ok(self.read_log(|log| log.offset_for_timestamp(timestamp, end))?.map(ListedOffset::from))
     }
 
-    /// Returns the first record with the largest timestamp, if it is below `end`.
+    /// Returns the first record with the largest timestamp, if it is below `end`. Blocks.
     pub(crate) fn offset_of_max_timestamp(&self, end: Offset) -> Result<Option<ListedOffset>, ErrorCode> {
         Ok(self.read_log(|log| log.offset_of_max_timestamp(end))?.map(ListedOffset::from))
     }
@@ -194,6 +232,29 @@ impl Partition {
         let leader_epoch = self.log().epoch_of(offset).unwrap_or_else(|| self.progress().leader_epoch);
         ListedOffset { timestamp: Timestamp::NONE, offset, leader_epoch }
     }
+}
+
+/// Adds the records to the result of [`Partition::begin_read`].
+fn with_records(read: Read, log: &Log, request: &ReadRequest) -> Result<Read, StorageError> {
+    if read.diverged.is_some() {
+        return Ok(read);
+    }
+    let limits = ReadLimits {
+        end_offset: match request.isolation {
+            Isolation::LogEnd => read.log_end,
+            Isolation::Uncommitted => read.high_watermark,
+            Isolation::Committed => read.last_stable_offset,
+        },
+        bytes_max: request.bytes_max,
+        at_least_one: request.at_least_one,
+    };
+    let (records, aborted) = match request.isolation {
+        Isolation::Committed => log.read_committed(request.offset, limits)?,
+        Isolation::LogEnd | Isolation::Uncommitted => (log.read(request.offset, limits)?, Vec::new()),
+    };
+    let aborted = aborted.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
+    let ends_early = !records.is_empty() && request.offset < log.active_base_offset();
+    Ok(Read { records, aborted, ends_early, ..read })
 }
 
 impl From<TimestampedOffset> for ListedOffset {

@@ -17,6 +17,7 @@ use super::*;
 use crate::metrics::StorageMetrics;
 
 mod disk;
+mod reads;
 mod replication;
 
 /// Transaction options that skip the verification with the coordinator.
