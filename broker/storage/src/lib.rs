@@ -16,6 +16,7 @@ mod aborted;
 mod checkpoint;
 mod error;
 mod index;
+mod journal;
 mod producers;
 mod run_marker;
 mod segment;
@@ -25,6 +26,7 @@ pub use aborted::AbortedTransaction;
 pub use dir::{CleanShutdown, LogDirLock, MetaProperties, PartitionKey};
 pub use disk::{Call, Disk, DiskFile, FsDisk, LazyDisk, MemDisk, Open, ReservingDisk, Survival};
 pub use error::StorageError;
+pub use journal::Journal;
 pub use log::{
     AppendResult, AssignedBatch, CleanRules, CleanedSegment, CleanerThrottle, Cleaning, EpochStart,
     LastBatch, Log, LogConfig, LogOpenOptions, ReadLimits, Retention, SegmentGroup, SegmentSummary,

@@ -18,7 +18,7 @@ use crate::error::{Context, StorageError};
 use crate::segment::Segment;
 
 impl Log {
-    /// Returns the offset below which all records are durable.
+    /// Returns the offset below which all records are durable, in their segments or in the [`Journal`](crate::Journal).
     pub fn durable_end(&self) -> Offset {
         Offset(self.durable_end.load(Ordering::Acquire))
     }
@@ -49,23 +49,24 @@ impl Log {
     ) -> Result<(), StorageError> {
         let _syncs = self.lock_syncs();
         self.check_open()?;
-        self.close_unless_transient(sync)
+        self.close_unless_transient(sync).inspect_err(|error| self.journal.on_error(error))
     }
 
-    fn flush_locked(&self) -> Result<(), StorageError> {
+    pub(super) fn flush_locked(&self) -> Result<(), StorageError> {
         let (durable, indexed) = (self.durable_end(), self.recovery_point());
         let segments = self.segments.load_full();
         let Some((active, finished)) = segments.split_last() else { return Ok(()) };
-        let end = active.end().offset;
+        let end = active.end();
         for segment in finished.iter().filter(|segment| segment.end().offset > indexed) {
             // The segment's records may already be durable, but its final file length may not be.
             segment.sync_with_indexes()?;
         }
-        if end > durable {
+        if end.offset > durable || self.journal.has_token() {
             active.sync()?;
         }
         self.sync_names()?;
-        self.durable_end.fetch_max(end.0, Ordering::AcqRel);
+        self.journal.on_sync(active.base_offset, end.position);
+        self.durable_end.fetch_max(end.offset.0, Ordering::AcqRel);
         if active.base_offset > indexed {
             self.sync_snapshots_and_epochs()?;
             self.recovery_point.fetch_max(active.base_offset.0, Ordering::AcqRel);
@@ -192,6 +193,10 @@ impl Log {
                 None => Ok(()),
             }
         })
+    }
+
+    pub(super) fn has_synced_names(&self) -> bool {
+        self.names_synced.load(Ordering::Acquire) >= self.names_changed.load(Ordering::Acquire)
     }
 
     fn sync_epochs(&self) -> Result<(), StorageError> {

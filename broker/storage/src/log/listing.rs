@@ -10,6 +10,7 @@ use super::loss::{LOSS_MARKER, PREALLOCATION_MARKER};
 use super::open::REBUILD_MARKER;
 use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
+use crate::journal::Token;
 use crate::producers;
 use crate::segment::{EXTENSIONS, ListedSegment, parse_base_offset, segment_path};
 
@@ -25,9 +26,12 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    /// Lists the directory. Completes or undoes an interrupted swap, and removes indexes whose segment is gone.
+    /// Lists the directory. Completes or undoes an interrupted swap, and removes journal tokens and indexes without a segment.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         let mut entries = disk.list(dir).context("list", dir)?;
+        for token in entries.iter().filter_map(|entry| Token::from_file_name(&entry.name)) {
+            token.discard(disk, dir)?;
+        }
         if swap::recover_leftovers(disk, dir, &entries)? {
             entries = disk.list(dir).context("list", dir)?;
         }

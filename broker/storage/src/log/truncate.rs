@@ -50,6 +50,7 @@ impl Log {
         let last = &retained[retained.len() - 1];
         let end = self.close_unless_transient(|| last.end_before(offset))?;
         assert!(last.base_offset <= offset, "the last kept segment must not begin after the new end");
+        self.close_unless_transient(|| self.leave_journal())?;
         self.or_close(|| {
             self.begin_truncation(&mut writer, end.offset);
             self.remove_snapshots(end.offset + 1..)?;
@@ -65,13 +66,14 @@ impl Log {
     /// Removes all batches, epochs and producer snapshots. The next record gets `offset`.
     ///
     /// # Errors
-    /// `OutOfRange` for a negative or too large offset. Disk errors, which close the log.
+    /// `OutOfRange` for a negative or too large offset. Disk errors, after which the log is unchanged or closed.
     pub fn truncate_fully(&self, offset: Offset) -> Result<(), StorageError> {
         if !(Offset::ZERO..OFFSET_MAX).contains(&offset) {
             return Err(self.out_of_range(offset));
         }
         let _syncs = self.lock_syncs();
         let mut writer = self.lock_to_change()?;
+        self.close_unless_transient(|| self.leave_journal())?;
         self.or_close(|| {
             self.sync_topic_id_once(&mut writer)?;
             self.begin_truncation(&mut writer, offset);
