@@ -2,7 +2,8 @@
 //!
 //! If `flush.messages` requires a sync, an append holds the high watermark below its records and starts a background flush. One
 //! flush covers all earlier appends; appends that arrive during a flush are covered by the next one. Held records are neither
-//! acknowledged nor visible to consumers. A failed sync fails the whole log directory.
+//! acknowledged nor visible to consumers. Followers can fetch them at once, so all replicas sync at the same time. A failed sync
+//! fails the whole log directory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,8 +12,8 @@ use milena_core::partition::Replica;
 use milena_protocol::{ErrorCode, Timestamp};
 use milena_storage::Log;
 
+use super::flusher::Waiter;
 use super::{Appended, Failure, Partition, Progress, now};
-use crate::runtime::task;
 
 impl Partition {
     /// Waits until every in-sync replica has the records of an append.
@@ -22,12 +23,11 @@ impl Partition {
             |progress: &Progress| progress.led_since.is_none_or(|since| since > appended.leader_epoch);
         let is_committed =
             |progress: &Progress| !is_lost(progress) && progress.high_watermark > appended.last_offset;
-        let mut progress = self.progress.subscribe();
         let settled =
             |progress: &Progress| is_committed(progress) || is_lost(progress) || progress.has_failed;
-        match progress.wait_for(settled).await.map(|progress| *progress) {
-            Ok(progress) if is_committed(&progress) => {}
-            Ok(progress) if progress.has_failed => return Err(ErrorCode::KafkaStorageError),
+        match self.wait_for_progress(settled).await? {
+            progress if is_committed(&progress) => {}
+            progress if progress.has_failed => return Err(ErrorCode::KafkaStorageError),
             _ => return Err(ErrorCode::NotLeaderOrFollower),
         }
         let state = self.lock();
@@ -42,11 +42,19 @@ impl Partition {
     pub(crate) async fn durable(&self, appended: &Appended) -> Result<(), ErrorCode> {
         let is_durable =
             |progress: &Progress| progress.held_from.is_none_or(|from| from > appended.last_offset);
-        let mut progress = self.progress.subscribe();
-        match progress.wait_for(|progress| is_durable(progress) || progress.has_failed).await {
-            Ok(progress) if is_durable(&progress) => Ok(()),
-            _ => Err(ErrorCode::KafkaStorageError),
+        let progress = self.wait_for_progress(|progress| is_durable(progress) || progress.has_failed).await?;
+        if is_durable(&progress) { Ok(()) } else { Err(ErrorCode::KafkaStorageError) }
+    }
+
+    /// Waits until the published state satisfies `is_settled`. Fails with KAFKA_STORAGE_ERROR if the directory stalls first.
+    async fn wait_for_progress(&self, is_settled: impl Fn(&Progress) -> bool) -> Result<Progress, ErrorCode> {
+        let current = self.progress();
+        if is_settled(&current) {
+            return Ok(current);
         }
+        let (dir, mut watch) = (self.dir(), self.watch());
+        let settled = async move { watch.wait_for(is_settled).await.map(|progress| *progress) };
+        dir.io.unless_stalled(settled).await?.map_err(|_| ErrorCode::KafkaStorageError)
     }
 
     /// Flushes the log if it has unsynced finished segments, if `flush.ms` has expired, or if an append still waits for a sync.
@@ -67,30 +75,44 @@ impl Partition {
     /// hold the state lock.
     pub(super) fn begin_flush(self: &Arc<Self>, _state: &Replica) {
         if !self.is_flushing.swap(true, Ordering::Relaxed) {
-            let partition = self.clone();
-            task::spawn_blocking(task::report_panic("log flush", move || partition.flush_held()));
+            self.request_sync(Waiter::Appends);
         }
     }
 
-    fn flush_held(&self) {
-        loop {
-            let flushed = self.flush();
-            let state = self.lock();
-            if flushed.is_err() || state.held_from().is_none() {
-                self.is_flushing.store(false, Ordering::Relaxed);
-                return;
-            }
+    /// Ends a background flush, and starts the next one if appends still wait. [`Partition::flush_if_old`] retries a failed one.
+    pub(super) fn end_flush(self: &Arc<Self>, synced: Result<(), Failure>) {
+        let state = self.lock();
+        self.is_flushing.store(false, Ordering::Relaxed);
+        if synced.is_ok() && state.held_from().is_some() {
+            self.begin_flush(&state);
         }
     }
 
+    /// Returns whether the log has at least `flush.messages` unsynced records.
+    pub(super) fn is_sync_due(&self) -> bool {
+        let log = self.log();
+        log.end_offset() - log.durable_end() >= self.config.load().flush_messages
+    }
+
+    /// Syncs the log if `flush.messages` requires it. Blocks.
+    pub(crate) fn flush_if_due(&self) -> Result<(), Failure> {
+        if self.is_sync_due() { self.flush() } else { Ok(()) }
+    }
+
+    /// Syncs the log's own files. Blocks.
     pub(crate) fn flush(&self) -> Result<(), Failure> {
         self.change_log(Log::flush)?;
+        self.release_synced();
+        Ok(())
+    }
+
+    /// Lets the high watermark advance over the held records that are now durable.
+    pub(super) fn release_synced(&self) {
         let mut state = self.lock();
         if state.held_from().is_some() {
             state.release(self.log().durable_end(), now());
             self.publish(&state);
         }
         self.flushed_at.store(now().0, Ordering::Relaxed);
-        Ok(())
     }
 }

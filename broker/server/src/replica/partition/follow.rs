@@ -4,14 +4,17 @@
 //! nothing if the replica has since become the leader or follows in another epoch.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use milena_core::fetcher::truncation::{self, EpochEnd};
 use milena_core::fetcher::{FetchedRecords, Position, StepError};
 use milena_protocol::records::{BatchError, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records};
 use milena_storage::{AssignedBatch, Log, StorageError};
+use tokio::sync::oneshot;
 
 use super::append::WriteOptions;
+use super::flusher::Waiter;
 use super::{Failure, Partition, now, producers};
 
 /// The target of a log truncation.
@@ -30,10 +33,15 @@ pub(crate) enum TruncationTarget {
 impl Partition {
     /// Becomes a follower of the leader of `epoch` and notifies the waiting requests. Returns true if the leader changed. Blocks.
     pub(crate) fn follow(&self, epoch: LeaderEpoch, partition_epoch: i32) -> bool {
-        let _writes = self.lock_writes();
+        let writes = self.lock_writes();
         let mut state = self.lock();
         let is_new_leader = state.follow(epoch, partition_epoch);
         self.publish(&state);
+        drop((state, writes));
+        if is_new_leader {
+            // After a failure, `position` leaves out the unsynced records, and the next append repeats the sync.
+            self.flush_if_due().ok();
+        }
         is_new_leader
     }
 
@@ -42,23 +50,62 @@ impl Partition {
         self.config.load().follower_replication_throttled_replicas.includes(self.index, self.node_id)
     }
 
-    /// Returns the log end offset and the last epoch of the log, or `None` if the log is closed. In a closed log, a failed
-    /// truncation may have changed only one of the two values. The leader would treat a fetch from such a position as proof that
-    /// the replica is in sync.
+    /// Returns the position to fetch from, which the leader treats as proof that the replica has the earlier records. This is the
+    /// log end, unless uncommitted records still need a sync. Returns `None` if the log is closed, because a failed truncation
+    /// may have changed only one of the offset and the epoch.
     pub(crate) fn position(&self) -> Option<Position> {
         let log = self.log();
+        let end = log.end_offset();
+        self.position_at(if self.is_sync_due() { log.durable_end().max(self.high_watermark()) } else { end })
+    }
+
+    fn position_at(&self, offset: Offset) -> Option<Position> {
+        let log = self.log();
+        let end = log.end_offset();
+        let last_epoch = if offset < end { log.epoch_of(offset + -1) } else { log.last_epoch() };
         let position =
-            Position { log_end: log.end_offset(), last_epoch: log.last_epoch().unwrap_or(LeaderEpoch::NONE) };
+            Position { log_end: offset.min(end), last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE) };
         (!log.is_closed() && self.close_cause().is_none()).then_some(position)
     }
 
-    /// Returns true if appending `fetched` may block on a sync, either for `flush.messages` or before segments are deleted.
-    pub(crate) fn may_sync(&self, fetched: &FetchedRecords) -> bool {
-        self.config.load().flush_messages < i64::MAX || fetched.log_start > self.log().start_offset()
+    /// Queues the append of the records fetched from the leader of `epoch`, and the update of the high watermark and the log
+    /// start offset. Never blocks. The future resolves after the sync, if `flush.messages` requires one. If the directory stalls,
+    /// it tells the fetcher to retry from the same offset.
+    pub(crate) fn append_from_leader(
+        self: &Arc<Self>,
+        fetched: FetchedRecords,
+        epoch: LeaderEpoch,
+    ) -> impl Future<Output = Result<Position, StepError>> + Send + use<> {
+        let (partition, offset) = (self.clone(), fetched.offset);
+        let queued = (!self.try_apply_without_disk(&fetched, epoch)).then(|| {
+            self.enqueue(move |partition| {
+                let appended = partition.append_unsynced(fetched, epoch);
+                // Sync even if the append was rejected. An earlier append may have ended after the fetcher stopped waiting.
+                let sync = partition.is_sync_due().then(|| {
+                    let (sender, receiver) = oneshot::channel();
+                    partition.request_sync(Waiter::Fetcher(sender));
+                    receiver
+                });
+                (appended, sync)
+            })
+        });
+        async move {
+            let Some(queued) = queued else { return partition.position().ok_or(StepError::Failed) };
+            let retry = |failure| step_error(failure, partition.position_at(offset));
+            let (appended, sync) = queued.wait().await.map_err(|_| retry(Failure::Undone))?;
+            if let Some(sync) = sync {
+                let dir = partition.dir();
+                let Ok(Ok(synced)) = dir.io.unless_stalled(sync).await else {
+                    return Err(retry(Failure::Undone));
+                };
+                synced.map_err(retry)?;
+            }
+            partition.finish_append(appended, epoch)
+        }
     }
 
-    /// Appends the records fetched from the leader of `epoch`, and updates the high watermark and the log start offset. Blocks if
-    /// `flush.messages` requires a sync, so that the next fetch offset covers only synced records.
+    /// Like [`Partition::append_from_leader`], on the calling thread.
+    #[cfg(test)]
     pub(crate) fn append_fetched(
         &self,
         fetched: FetchedRecords,
@@ -66,39 +113,73 @@ impl Partition {
     ) -> Result<Position, StepError> {
         let offset = fetched.offset;
         let appended = self.append_unsynced(fetched, epoch);
-        // Flush even if the append was rejected. The error also gives the fetcher the log end offset as its next fetch offset.
-        let is_due = self.log().end_offset() - self.log().durable_end() >= self.config.load().flush_messages;
-        if is_due && let Err(failure) = self.flush() {
-            let last_epoch = self.log().epoch_of(offset + -1).unwrap_or(LeaderEpoch::NONE);
-            return Err(step_error(failure, Some(Position { log_end: offset, last_epoch })));
-        }
-        appended
+        self.flush_if_due().map_err(|failure| step_error(failure, self.position_at(offset)))?;
+        self.finish_append(appended, epoch)
     }
 
-    fn append_unsynced(&self, fetched: FetchedRecords, epoch: LeaderEpoch) -> Result<Position, StepError> {
+    /// Completes an append whose records need no further sync. `appended` is the result of `append_unsynced`.
+    fn finish_append(
+        &self,
+        appended: Result<Offset, Failure>,
+        epoch: LeaderEpoch,
+    ) -> Result<Position, StepError> {
+        let high_watermark = appended.map_err(|failure| step_error(failure, self.position()))?;
+        let mut state = self.lock();
+        if high_watermark > state.high_watermark() && state.check_follower(epoch).is_ok() {
+            state.update_high_watermark(high_watermark);
+            self.publish(&state);
+        }
+        drop(state);
+        self.position().ok_or(StepError::Failed)
+    }
+
+    /// Applies a response that changes only the high watermark, unless a write is running. Returns whether it was applied.
+    fn try_apply_without_disk(&self, fetched: &FetchedRecords, epoch: LeaderEpoch) -> bool {
+        if !fetched.records.is_empty() || fetched.log_start > self.log().start_offset() || self.is_sync_due()
+        {
+            return false;
+        }
+        let Ok(_writes) = self.writes.try_lock() else { return false };
+        let mut state = self.lock();
+        let applies = state.check_follower(epoch).is_ok() && self.dir.load().is_online();
+        if applies {
+            state.update_high_watermark(fetched.high_watermark.min(fetched.offset));
+            self.publish(&state);
+        }
+        applies
+    }
+
+    /// Returns the high watermark that applies after the sync, if one is due.
+    fn append_unsynced(&self, fetched: FetchedRecords, epoch: LeaderEpoch) -> Result<Offset, Failure> {
         let batches = complete_batches(fetched.records, epoch).map_err(|error| self.damaged(&error))?;
         let writes = self.lock_writes();
-        self.lock().check_follower(epoch).map_err(|_| self.rejected())?;
-        self.dir.load().health.check_read().map_err(|_| StepError::Failed)?;
-        if !batches.is_empty() {
-            self.dir.load().health.check_write().map_err(|_| self.rejected())?;
-            if self.log().end_offset() != fetched.offset {
-                return Err(self.rejected());
-            }
+        self.lock().check_follower(epoch).map_err(|_| Failure::Undone)?;
+        let dir = self.dir();
+        if !dir.is_online() {
+            return Err(Failure::Closed);
         }
+        if !batches.is_empty()
+            && (dir.health.check_write().is_err() || self.log().end_offset() != fetched.offset)
+        {
+            return Err(Failure::Undone);
+        }
+        // The log can extend beyond the fetch offset. The leader has not compared those records with its own.
+        let validated_end = batches.last().map_or(fetched.offset, |last| last.header().next_offset());
         let mut groups = groups(batches, self.segment_bytes());
         let appended =
             groups.try_for_each(|group| self.write(&placed(&group), WriteOptions::default(), now()).1);
+        // The high watermark waits for the sync, because `position` may report it to the leader.
+        let reportable_end = if self.is_sync_due() { fetched.offset } else { validated_end };
         let mut state = self.lock();
-        state.update_high_watermark(fetched.high_watermark);
+        state.update_high_watermark(fetched.high_watermark.min(reportable_end));
         let start = fetched.log_start.min(state.high_watermark());
         self.publish(&state);
         drop((state, writes));
-        appended.map_err(|failure| step_error(failure, self.position()))?;
+        appended?;
         if start > self.log().start_offset() {
-            self.move_start(start).map_err(|_| self.rejected())?;
+            self.move_start(start).map_err(|_| Failure::Undone)?;
         }
-        self.position().ok_or(StepError::Failed)
+        Ok(fetched.high_watermark.min(validated_end))
     }
 
     /// Returns the error for a rejected append or truncation. The error tells the fetcher to retry, unless the log is closed.
@@ -106,9 +187,9 @@ impl Partition {
         step_error(Failure::Undone, self.position())
     }
 
-    fn damaged(&self, error: &BatchError) -> StepError {
+    fn damaged(&self, error: &BatchError) -> Failure {
         tracing::error!(topic = %self.topic, partition = self.index.0, %error, "the leader sent damaged records");
-        self.rejected()
+        Failure::Undone
     }
 
     /// Resolves `target` to an offset. Also returns the log end offset after the truncation. The caller must lower the
@@ -170,6 +251,10 @@ impl Partition {
         let (epoch, high_watermark) = (state.leader_epoch().0, state.high_watermark().0);
         let mut current = self.lock();
         *current = state;
+        if current.held_from().is_some() {
+            // A sync may have ended since the state was copied.
+            current.release(log.durable_end(), now());
+        }
         self.publish(&current);
         tracing::info!(topic = %self.topic, partition = self.index.0, epoch, from = from.0, to = end.0, high_watermark, "truncated log to follow the leader");
         restored

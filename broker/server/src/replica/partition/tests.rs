@@ -18,6 +18,7 @@ use crate::metrics::StorageMetrics;
 
 mod disk;
 mod reads;
+mod group_commit;
 mod replication;
 
 /// Transaction options that skip the verification with the coordinator.
@@ -44,6 +45,7 @@ fn open_without_leadership(
 ) -> Partition {
     let mut config = MetadataImage::default().topic_config(NodeId(1), "truck_gps", &Properties::default());
     change(&mut config);
+    milena_storage::Journal::replay(disk, Path::new("/data")).unwrap();
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     Partition::open(PartitionParams {
         disk: &disk,

@@ -13,7 +13,7 @@ use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
 use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use milena_protocol::Uuid;
 use milena_storage::dir::{self, DELETED_SUFFIX};
-use milena_storage::{PartitionKey, StorageError};
+use milena_storage::{Journal, PartitionKey, StorageError};
 use rustix::io::Errno;
 
 use super::checkpoints::{Checkpoints, File};
@@ -102,6 +102,10 @@ impl Inner {
         let progress = Progress::new(&self.metrics, logs.len());
         let opened = in_parallel(logs, self.threads(), |log| {
             let partition = self.serve_or_take_offline(&log, self.open_partition(&log));
+            if let Some(partition) = &partition {
+                // A follower needs this sync before it fetches, and here it runs in parallel. `follow` retries a failed one.
+                partition.flush_if_due().ok();
+            }
             progress.opened(partition.as_ref().map_or(0, |it| it.scanned_bytes()));
             partition
         });
@@ -278,6 +282,7 @@ impl Inner {
         image: &MetadataImage,
     ) -> anyhow::Result<Vec<(PartitionKey, Recovery)>> {
         let (disk, path) = (&*self.disk, &dir.path);
+        Journal::replay(disk, path)?;
         let mut checkpoints = Checkpoints::read(disk, path)?;
         let sizes = dir::read_log_sizes(disk, path)?;
         let found = self.classify_subdirs(dir, image)?;

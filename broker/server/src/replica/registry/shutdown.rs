@@ -83,15 +83,18 @@ impl Inner {
         synced
     }
 
-    /// Writes the checkpoints and the log sizes of a synced directory. `logs` has each partition, and whether its log was closed.
-    /// Returns true if the next start can skip the recovery.
+    /// Removes the journal of a synced directory, and writes the checkpoints and the log sizes. `logs` has each partition, and
+    /// whether its log was closed. Returns true if the next start can skip the recovery.
     fn store_state(&self, dir: &Arc<LogDir>, logs: &[(bool, Arc<Partition>)]) -> Result<bool, StorageError> {
         let here = || logs.iter().filter(|(_, partition)| partition.is_in(dir));
         let closed = || here().filter(|(is_closed, _)| *is_closed).map(|(_, partition)| partition);
         closed().for_each(|partition| partition.closed());
         let sizes = closed().map(|it| (it.key.clone(), it.size_bytes()));
-        let written = self
-            .write_checkpoints_in(dir, &self.hosted.load(), &File::ALL)
+        let written = dir
+            .flusher
+            .journal
+            .remove()
+            .and_then(|()| self.write_checkpoints_in(dir, &self.hosted.load(), &File::ALL))
             .and_then(|()| dir::write_log_sizes(&*self.disk, &dir.path, sizes));
         match written {
             Err(error) if error.is_full() || error.is_out_of_files() => Ok(false),

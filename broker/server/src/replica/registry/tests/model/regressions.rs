@@ -18,6 +18,7 @@ const DELETED: Topic = Topic {
     has_retention_ms: true,
     drops_tombstones: false,
     removes_files_at_once: true,
+    commits_appends: false,
 };
 const ONE_SEGMENT: Topic = Topic { segment_bytes: 10_000, ..DELETED };
 /// A compacted topic whose segment size lets the cleaner merge the small segments that it produces.
@@ -318,4 +319,28 @@ fn deletion_without_file_descriptors_keeps_the_producers_of_deleted_batches() {
         let case = case(topic, [first, deletion, restart(Stop::PowerLoss(0)), Retry(0)]);
         at_every_call(&case, 1, |call| Disturbance::Fail { call, errno: Errno::MFILE });
     }
+}
+
+#[test]
+fn journaled_records_survive_a_power_loss_at_every_call_of_other_operations() {
+    let topic = Topic { segment_bytes: 700, commits_appends: true, ..COMPACTED };
+    let (appends, stop) = (|count| produce(&vec![Kind::Plain; count]), Stop::PowerLoss(0));
+    let others =
+        [Truncate(2), Compact, Move, Operation::Recreate, DeleteRecords(1), KILL, restart(Stop::Clean)];
+    for other in others {
+        // The first count ends inside a journaled segment, and the second one just after it.
+        for count in [7, 10] {
+            let case = case(topic, [appends(count), other.clone(), appends(5), restart(stop)]);
+            for index in 1..4 {
+                at_every_call(&case, index, |call| Disturbance::Crash { call, stop });
+            }
+        }
+    }
+}
+
+#[test]
+fn committed_records_survive_a_power_loss_whichever_call_of_the_journal_fails() {
+    let topic = Topic { commits_appends: true, ..ONE_SEGMENT };
+    let case = case(topic, [produce(&[Kind::Plain; 16]), restart(Stop::PowerLoss(0))]);
+    (0..2).for_each(|index| fail_every_call(&case, index));
 }

@@ -42,6 +42,8 @@ pub(super) struct State {
     has_failed: Cell<bool>,
     /// True if it failed with ENOSPC.
     was_full: Cell<bool>,
+    /// True while an operation runs inside another one, which may hold the locks that a sync needs.
+    is_nested: Cell<bool>,
     /// Number of disturbances that occurred.
     disturbances: Cell<usize>,
 }
@@ -66,6 +68,7 @@ impl Run {
             stored_high_watermark: Cell::default(),
             has_failed: Cell::default(),
             was_full: Cell::default(),
+            is_nested: Cell::default(),
             disturbances: Cell::default(),
         }))
     }
@@ -151,8 +154,8 @@ impl Run {
     /// An append can run inside both.
     fn run_concurrently(&self, operation: &Operation, first_call: u32, other: Operation) {
         let is_background = |operation: &Operation| {
-            use Operation::{Compact, DeleteRecords, Flush, Maintain, Move, Retention};
-            matches!(operation, Compact | DeleteRecords(_) | Flush | Maintain | Move | Retention)
+            use Operation::{Commit, Compact, DeleteRecords, Flush, Maintain, Move, Retention};
+            matches!(operation, Commit | Compact | DeleteRecords(_) | Flush | Maintain | Move | Retention)
         };
         if !(matches!(operation, Operation::Read) || is_background(operation) && !is_background(&other)) {
             return self.operate(operation);
@@ -166,7 +169,9 @@ impl Run {
                 |other: &mut Operation| matches!(other, Operation::Read) || !run.partition().is_locked();
             if let Some(other) = other.take_if(|other| is_due && is_free(other)) {
                 run.disturbances.update(|count| count + 1);
+                run.is_nested.set(true);
                 run.operate(&other);
+                run.is_nested.set(false);
                 if is_retention {
                     run.allow_retention();
                 }

@@ -30,6 +30,8 @@ pub(super) struct Topic {
     pub(super) drops_tombstones: bool,
     /// `file.delete.delay.ms` is 0.
     pub(super) removes_files_at_once: bool,
+    /// A [`Operation::Commit`] follows each append, as with `flush.messages=1`.
+    pub(super) commits_appends: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -59,6 +61,8 @@ pub(super) enum Operation {
     Compact,
     /// Syncs the log.
     Flush,
+    /// Makes the log durable as `flush.messages` does: through the journal, if possible.
+    Commit,
     /// The periodic work: syncs finished segments, removes deleted files, writes the checkpoints.
     Maintain,
     /// Begins a move to the other log directory, or continues it.
@@ -138,9 +142,9 @@ pub(super) fn case(length: Range<usize>, is_disturbed: bool) -> impl Strategy<Va
 
 fn topic() -> impl Strategy<Value = Topic> {
     let policy = prop_oneof![Just((false, true)), Just((true, false)), Just((true, true))];
-    let segment_bytes = prop_oneof![Just(250), Just(130), Just(700)];
-    (policy, segment_bytes, proptest::option::of(0..900_u64), any::<[bool; 3]>()).prop_map(
-        |((compact, delete), segment_bytes, retention_bytes, [by_time, drops, removes])| Topic {
+    let segment_bytes = prop_oneof![Just(250), Just(130), Just(700), Just(2_000)];
+    (policy, segment_bytes, proptest::option::of(0..900_u64), any::<[bool; 4]>()).prop_map(
+        |((compact, delete), segment_bytes, retention_bytes, [by_time, drops, removes, commits])| Topic {
             compact,
             delete,
             segment_bytes,
@@ -148,6 +152,7 @@ fn topic() -> impl Strategy<Value = Topic> {
             has_retention_ms: by_time,
             drops_tombstones: drops,
             removes_files_at_once: removes,
+            commits_appends: commits,
         },
     )
 }
@@ -166,6 +171,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         3 => (1..6_usize).prop_map(Operation::Truncate),
         18 => background(),
         2 => Just(Operation::Flush),
+        3 => Just(Operation::Commit),
         1 => Just(Operation::Recreate),
         7 => restart.prop_map(|(stop, recreate)| Operation::Restart { stop, recreate }),
     ]

@@ -47,6 +47,7 @@ impl Run {
                     self.expected.borrow_mut().durable_end = end;
                 }
             }
+            Operation::Commit => _ = self.commit(),
             Operation::Maintain => {
                 partitions.flush_and_sweep();
                 self.succeeded(partitions.write_recovery_points());
@@ -100,6 +101,18 @@ impl Run {
             return None;
         };
         assert_eq!(appended.base_offset.0, batch.base, "offset of an append");
+        self.commit_append()
+    }
+
+    fn commit_append(&self) -> Option<()> {
+        if self.topic.commits_appends && !self.is_nested.get() { self.commit() } else { Some(()) }
+    }
+
+    fn commit(&self) -> Option<()> {
+        let partition = self.partition();
+        let end = partition.log_end_offset().0;
+        self.succeeded(partition.commit_now())?;
+        self.expected.borrow_mut().durable_end = end;
         Some(())
     }
 
@@ -140,6 +153,8 @@ impl Run {
         let fetched = FetchedRecords { offset, records, high_watermark, log_start: Offset::ZERO };
         if self.succeeded(partition.append_fetched(fetched, epoch)).is_none() {
             self.allow_end(offset.0);
+        } else {
+            self.commit_append();
         }
     }
 

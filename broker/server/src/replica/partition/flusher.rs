@@ -1,0 +1,168 @@
+//! Group commit: makes the appends of all waiting partitions of a log directory durable with one sync of its [`Journal`].
+//!
+//! One thread commits the waiting requests, and repeats that for the requests that arrived in the meantime. Logs that cannot use
+//! the journal are synced directly by other threads, so that they do not delay the next commit. A partition has at most one
+//! request as leader and one for each fetch in flight.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use milena_storage::{Journal, Log, StorageError};
+use tokio::sync::oneshot;
+
+use super::{Failure, Partition, now};
+use crate::disk_io::Pool;
+use crate::replica::registry::LogDir;
+use crate::runtime::task;
+
+/// The size of the journal file. It is small in tests, so that they reuse its halves.
+const JOURNAL_BYTES: usize = match (cfg!(test), cfg!(feature = "simulation")) {
+    (true, _) => 2 << 10,
+    (false, true) => 16 << 10,
+    (false, false) => 8 << 20,
+};
+/// Maximum number of threads that sync single logs of one directory.
+const DIRECT_SYNCS_MAX: usize = 16;
+/// The pause after a failed maintenance of the journal, for example on a full disk.
+const MAINTENANCE_BACKOFF_MS: i64 = 10_000;
+
+/// The journal of a log directory, and the requests that wait for it.
+pub(crate) struct Flusher {
+    pub(crate) journal: Journal,
+    /// `None` unless a thread is committing.
+    waiting: Mutex<Option<Vec<SyncRequest>>>,
+    direct_syncs: Arc<Pool>,
+    /// The earliest time of the next maintenance, or `i64::MAX` while one runs.
+    maintains_at: AtomicI64,
+}
+
+struct SyncRequest {
+    partition: Arc<Partition>,
+    waiter: Waiter,
+}
+
+/// The receiver of the result of a sync.
+pub(super) enum Waiter {
+    /// The leader's appends, which watch the published state.
+    Appends,
+    Fetcher(oneshot::Sender<Result<(), Failure>>),
+}
+
+impl Flusher {
+    pub(crate) fn new(dir: &Path) -> Self {
+        Self {
+            journal: Journal::new(dir, JOURNAL_BYTES),
+            waiting: Mutex::default(),
+            direct_syncs: Pool::new("log flush", DIRECT_SYNCS_MAX, Duration::ZERO),
+            maintains_at: AtomicI64::new(0),
+        }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Option<Vec<SyncRequest>>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the waiting requests. If there are none, the calling thread must stop committing.
+    fn next_group(&self) -> Option<Vec<SyncRequest>> {
+        let mut waiting = self.waiting();
+        let group = waiting.take().filter(|group| !group.is_empty())?;
+        *waiting = Some(Vec::new());
+        Some(group)
+    }
+}
+
+impl fmt::Debug for Flusher {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Flusher").finish_non_exhaustive()
+    }
+}
+
+impl Partition {
+    /// Queues a sync of all earlier appends. Never blocks.
+    pub(super) fn request_sync(self: &Arc<Self>, waiter: Waiter) {
+        let dir = self.dir();
+        let mut waiting = dir.flusher.waiting();
+        let was_idle = waiting.is_none();
+        waiting.get_or_insert_default().push(SyncRequest { partition: self.clone(), waiter });
+        drop(waiting);
+        if was_idle {
+            task::spawn_blocking(task::report_panic("group commit", move || commit_waiting(&dir)));
+        }
+    }
+
+    /// Runs the steps of a requested sync on the calling thread.
+    #[cfg(test)]
+    pub(crate) fn commit_now(&self) -> Result<(), Failure> {
+        let dir = self.dir();
+        maintain(&dir);
+        if commit(&dir, &[self.log.load_full()])[0] { Ok(()) } else { self.sync_directly() }
+    }
+
+    fn sync_directly(&self) -> Result<(), Failure> {
+        self.change_log(Log::flush_and_join_journal)
+    }
+}
+
+impl SyncRequest {
+    fn finish(self, synced: Result<(), Failure>) {
+        if synced.is_ok() {
+            self.partition.release_synced();
+        }
+        match self.waiter {
+            Waiter::Appends => self.partition.end_flush(synced),
+            // The fetcher stops waiting when the directory stalls.
+            Waiter::Fetcher(sender) => _ = sender.send(synced),
+        }
+    }
+}
+
+fn commit_waiting(dir: &Arc<LogDir>) {
+    let flusher = &dir.flusher;
+    while let Some(group) = flusher.next_group() {
+        let logs: Vec<_> = group.iter().map(|request| request.partition.log.load_full()).collect();
+        for (request, is_durable) in group.into_iter().zip(commit(dir, &logs)) {
+            if is_durable {
+                request.finish(Ok(()));
+            } else {
+                flusher.direct_syncs.submit(Box::new(move || {
+                    let synced = request.partition.sync_directly();
+                    request.finish(synced);
+                }));
+            }
+        }
+        if flusher.journal.needs_maintenance() && flusher.maintains_at.load(Ordering::Acquire) <= now().0 {
+            flusher.maintains_at.store(i64::MAX, Ordering::Release);
+            let dir = dir.clone();
+            task::spawn_blocking(task::report_panic("journal maintenance", move || maintain(&dir)));
+        }
+    }
+}
+
+/// Returns for each log whether the journal has made it durable.
+fn commit(dir: &LogDir, logs: &[Arc<Log>]) -> Vec<bool> {
+    // In a failed directory, the journal may have the only copy of some records, so it must not be overwritten.
+    if dir.is_online() {
+        match dir.flusher.journal.commit(logs) {
+            Ok(are_durable) => return are_durable,
+            Err(error) if error.is_transient() => {}
+            Err(error) => report(dir, &error),
+        }
+    }
+    vec![false; logs.len()]
+}
+
+fn maintain(dir: &LogDir) {
+    let maintained = dir.flusher.journal.maintain().inspect_err(|error| report(dir, error));
+    let next = if maintained.is_ok() { 0 } else { now().0.saturating_add(MAINTENANCE_BACKOFF_MS) };
+    dir.flusher.maintains_at.store(next, Ordering::Release);
+}
+
+fn report(dir: &LogDir, error: &StorageError) {
+    // A disk that has no space for the journal may still have space for records.
+    if error.is_transient() || !dir.health.report(error) {
+        tracing::warn!(%error, "cannot use the journal; syncing each log separately");
+    }
+}

@@ -1,0 +1,82 @@
+//! Tests of synced appends through the flusher, and of waits on a stalled directory.
+
+use milena_core::fetcher::StepError;
+
+use super::*;
+use crate::disk_io::DirStatus;
+
+const EPOCH: LeaderEpoch = LeaderEpoch(2);
+const STALLED: DirStatus = DirStatus { is_slow: true, is_stalled: true, is_unstable: true };
+
+fn at(end: i64) -> Position {
+    Position { log_end: Offset(end), last_epoch: EPOCH }
+}
+
+fn mk_follower(disk: &MemDisk, flush_messages: i64) -> Arc<Partition> {
+    let partition = mk_partition(disk, |config| config.flush_messages = flush_messages);
+    partition.follow(EPOCH, 2);
+    partition
+}
+
+fn end_after_power_loss(disk: &MemDisk) -> i64 {
+    mk_partition(&disk.crash(Survival::None), |_| {}).log_end_offset().0
+}
+
+#[tokio::test]
+async fn leader_and_follower_acknowledge_only_durable_records() {
+    let disks = [MemDisk::new(), MemDisk::new()];
+    let leader = mk_partition(&disks[0], |config| config.flush_messages = 1);
+    let follower = mk_follower(&disks[1], 1);
+    for sequence in 0..60 {
+        let appended = leader.produce(mk_batch(sequence, &["x"]).into_bytes(), ACKS_ALL).unwrap();
+        leader.committed(&appended).await.unwrap();
+        let end = i64::from(sequence) + 1;
+        assert_eq!(end_after_power_loss(&disks[0]), end);
+        assert_eq!(follower.append_from_leader(mk_fetched(end - 1, 2, "x"), EPOCH).await, Ok(at(end)));
+        assert_eq!((end_after_power_loss(&disks[1]), follower.high_watermark().0), (end, end));
+    }
+}
+
+#[test]
+fn empty_response_needs_no_thread_and_commits_only_validated_records() {
+    let partition = mk_follower(&MemDisk::new(), i64::MAX);
+    for offset in 0..2 {
+        let fetched = FetchedRecords { high_watermark: Offset(0), ..mk_fetched(offset, 2, "x") };
+        partition.append_fetched(fetched, EPOCH).unwrap();
+    }
+    let empty = FetchedRecords { records: Records::Bytes(Default::default()), ..mk_fetched(1, 2, "") };
+    assert_eq!(partition.append_from_leader(empty, EPOCH).now_or_never(), Some(Ok(at(2))));
+    assert_eq!(partition.high_watermark(), Offset(1));
+}
+
+#[test]
+fn stall_ends_all_waits_and_reports_no_unsynced_record() {
+    let one_thread = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+    one_thread.block_on(async {
+        let follower = mk_follower(&MemDisk::new(), 1);
+        follower.append_fetched(mk_fetched(0, 2, "x"), EPOCH).unwrap();
+        // The only thread runs the append and then waits at the gate, before it can start the sync.
+        let (release, gate) = std::sync::mpsc::channel::<()>();
+        let fetch = {
+            let _writes = follower.lock_writes();
+            let fetch = follower.append_from_leader(mk_fetched(1, 2, "x"), EPOCH);
+            tokio::task::spawn_blocking(move || gate.recv().ok());
+            fetch
+        };
+        follower.watch().wait_for(|progress| progress.log_end == Offset(2)).await.unwrap();
+        follower.dir().io.set_status(STALLED);
+        assert_eq!(fetch.await, Err(StepError::Rejected(at(1))));
+        assert_eq!(follower.position(), Some(at(1)));
+
+        let leader = mk_partition(&MemDisk::new(), |config| config.flush_messages = 1);
+        let appended = leader.produce(mk_batch(0, &["x"]).into_bytes(), ACKS_ALL).unwrap();
+        leader.dir().io.set_status(STALLED);
+        assert_eq!(leader.durable(&appended).await, Err(ErrorCode::KafkaStorageError));
+        assert_eq!(leader.committed(&appended).await, Err(ErrorCode::KafkaStorageError));
+
+        follower.dir().io.set_status(DirStatus::default());
+        drop(release);
+        let repeated = follower.append_from_leader(mk_fetched(1, 2, "x"), EPOCH).await;
+        assert_eq!(repeated, Err(StepError::Rejected(at(2))));
+    });
+}
