@@ -8,8 +8,13 @@
 //! The log directories are already locked, and formatted by the quorum, when the registry opens them. `__cluster_metadata-0`
 //! belongs to the quorum and is ignored. If a log is not in the directory that the metadata assigns, the actual directory is
 //! reported to the controller ([`Assignments`]).
+//!
+//! | lock, in order | held during disk calls | held while |
+//! |---|---|---|
+//! | `LogDir::changes` | yes | a replica of the directory changes its role, or is created, deleted, moved or taken offline |
+//! | `LogDir::truncations` | yes | a log is truncated or moved, or its offsets are copied to the checkpoint lines |
+//! | `Inner::changes`, the registry's lock | only at shutdown | the image or the set of hosted and offline replicas changes |
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +24,7 @@ use bytestring::ByteString;
 use milena_core::config::Properties;
 use milena_core::config::effective::TopicConfig;
 use milena_core::metadata::directory::LOST;
-use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
+use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_core::partition::{Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
 use milena_storage::{BrokerRun, Disk, PartitionKey};
@@ -33,12 +38,15 @@ use crate::replica::partition::Partition;
 use crate::replica::throttle::Throttle;
 use crate::rpc::update_queue::Key;
 
+mod activity;
+mod apply;
 mod assignments;
 mod checkpoints;
 mod compact;
 mod created_logs;
 mod deletion;
 mod dir_failure;
+mod dir_job;
 mod health;
 mod hosting;
 mod log_dir;
@@ -50,13 +58,13 @@ mod producer_ids;
 mod recover;
 mod reopen;
 mod shutdown;
+mod stalls;
 mod truncation;
 mod unavailable;
 
 pub(crate) use assignments::Assignments;
 pub(crate) use deletion::NewStart;
 use deletion::PendingDeletes;
-use hosting::LogToOpen;
 use log_dir::LogDirs;
 pub(crate) use log_dir::{LogDir, absolute, volume_bytes};
 use lost::LostLogs;
@@ -83,14 +91,15 @@ struct Inner {
     assignments: Assignments,
     lost: LostLogs,
     moves: Moves,
-    /// Held while the set of local partitions or their checkpoints change, so that only one change runs at a time.
     changes: Mutex<()>,
+    /// True once [`Partitions::watch_stalls`] was called.
+    watches_stalls: AtomicBool,
     producer_ids: ProducerIds,
     pending_deletes: PendingDeletes,
     offline: Mutex<BTreeMap<Key, OfflineReplica>>,
     /// `log.txnindex.rebuild`.
     rebuilds_aborted_indexes: bool,
-    /// Notified when logs that previously failed to open have been opened.
+    /// Notified when logs that previously failed to open have been opened, or a directory has caught up after a stall.
     reopened: Notify,
 }
 
@@ -98,14 +107,14 @@ struct Inner {
 #[derive(Clone, Default)]
 struct HostedPartitions {
     image: MetadataImage,
-    by_id: imbl::HashMap<TopicId, Arc<HostedTopic>>,
-    by_name: imbl::HashMap<ByteString, Arc<HostedTopic>>,
-    /// True if an offline replica was reopened during the current `change_hosted` call.
-    has_reopened: bool,
+    by_id: imbl::HashMap<TopicId, HostedTopic>,
+    by_name: imbl::HashMap<ByteString, HostedTopic>,
+    /// The image before `image`, while [`Partitions::apply`] runs.
+    previous: Option<MetadataImage>,
 }
 
 /// The local partitions of one topic.
-type HostedTopic = BTreeMap<PartitionIndex, Arc<Partition>>;
+type HostedTopic = imbl::OrdMap<PartitionIndex, Arc<Partition>>;
 
 impl Partitions {
     /// Creates the registry for log directories that are already locked and formatted. Opens no log yet.
@@ -133,6 +142,7 @@ impl Partitions {
             lost: LostLogs::default(),
             moves,
             changes: Mutex::new(()),
+            watches_stalls: AtomicBool::new(false),
             producer_ids: ProducerIds::default(),
             pending_deletes: PendingDeletes::default(),
             offline: Mutex::default(),
@@ -177,10 +187,10 @@ impl Partitions {
         let hosted = self.0.hosted.load();
         match hosted.by_name.get(topic).and_then(|partitions| partitions.get(&index)) {
             Some(partition) => Ok(partition.clone()),
-            None => Err(match hosted.image.partition(topic, index) {
+            None => Err(hosted.lookup_error(|image| match image.partition(topic, index) {
                 Some(image) => self.0.missing_partition_error(image),
                 None => ErrorCode::UnknownTopicOrPartition,
-            }),
+            })),
         }
     }
 
@@ -189,11 +199,13 @@ impl Partitions {
         let hosted = self.0.hosted.load();
         match hosted.by_id.get(&topic).and_then(|partitions| partitions.get(&index)) {
             Some(partition) => Ok(partition.clone()),
-            None => Err(match hosted.image.topic_by_id(topic).map(|topic| topic.partition(index)) {
-                Some(Some(image)) => self.0.missing_partition_error(image),
-                Some(None) => ErrorCode::UnknownTopicOrPartition,
-                None => ErrorCode::UnknownTopicId,
-            }),
+            None => Err(hosted.lookup_error(|image| {
+                match image.topic_by_id(topic).map(|topic| topic.partition(index)) {
+                    Some(Some(image)) => self.0.missing_partition_error(image),
+                    Some(None) => ErrorCode::UnknownTopicOrPartition,
+                    None => ErrorCode::UnknownTopicId,
+                }
+            })),
         }
     }
 
@@ -202,97 +214,40 @@ impl Partitions {
         self.0.hosted.load().partitions().cloned().collect()
     }
 
-    /// Waits until logs that previously failed to open are opened outside of [`Partitions::apply`].
+    /// Waits until offline logs are reopened, or a directory has applied the images that it missed during a stall.
     pub(crate) async fn reopened(&self) {
         self.0.reopened.notified().await;
-    }
-
-    /// Updates the local partitions to match `image`. Computes its own delta, because only the registry knows the image for which
-    /// the logs were last opened or updated.
-    pub(crate) fn apply(&self, image: &MetadataImage) {
-        self.0.change_hosted(|hosted| self.apply_to(hosted, image));
-    }
-
-    fn apply_to(&self, hosted: &mut HostedPartitions, image: &MetadataImage) {
-        let delta = &MetadataDelta::between(&hosted.image, image);
-        hosted.image = image.clone();
-        // A new topic may reuse the name of a deleted one, so the old directories are renamed first.
-        let deleted: Vec<_> = delta.deleted_topics.iter().flat_map(|topic| hosted.remove(topic)).collect();
-        self.0.delete(&deleted);
-        delta.deleted_topics.iter().for_each(|topic| self.0.traffic.remove(topic.id));
-        self.0.delete_unassigned(image);
-        self.0.rename_deleted(image);
-        self.0.clear_lost_logs(image);
-        let mut removed = Vec::new();
-        for topic in &delta.created_topics {
-            self.host(hosted, topic, &mut removed);
-        }
-        for (_, topic) in &delta.changed_topics {
-            self.host(hosted, topic, &mut removed);
-        }
-        if !delta.changed_brokers.is_empty() {
-            for partition in hosted.partitions() {
-                let topic = image.topic_by_id(partition.topic_id);
-                let assigned = topic.and_then(|topic| topic.partition(partition.index));
-                partition.update_live_brokers(&|node| live_replica(image, assigned?, node));
-            }
-        }
-        self.configure(hosted, delta);
-        self.0.delete(&removed);
-    }
-
-    /// Opens or updates each partition of `topic` that is assigned to this broker. Moves partitions that are no longer assigned
-    /// to `removed`.
-    fn host(&self, hosted: &mut HostedPartitions, topic: &TopicImage, removed: &mut Vec<Arc<Partition>>) {
-        let mut partitions =
-            hosted.by_id.get(&topic.id).map(|topic| HostedTopic::clone(topic)).unwrap_or_default();
-        let config = OnceCell::new();
-        let config = || config.get_or_init(|| self.0.topic_config(&hosted.image, &topic.name)).clone();
-        for (index, image) in topic.partitions() {
-            if !image.replicas.contains(&self.0.node_id) {
-                removed.extend(partitions.remove(&index));
-                continue;
-            }
-            let create = || {
-                let dir = self.0.place(topic, index, image)?;
-                let log = LogToOpen { topic, index, config: config(), dir, recovery: None };
-                if self.0.is_opening(&log.key()) {
-                    return self.0.serve_or_take_offline(
-                        &log,
-                        Err(anyhow::anyhow!("cannot create the log: a deleted log still uses its name")),
-                    );
-                }
-                self.0.serve_or_take_offline(&log, self.0.open_partition(&log))
-            };
-            if let Some(partition) = partitions.get(&index).cloned().or_else(create) {
-                self.0.take_role(&hosted.image, &partition, image);
-                self.0.report_directory(&hosted.image, &partition);
-                partitions.insert(index, partition);
-            }
-        }
-        hosted.put(topic.id, &topic.name, partitions);
-    }
-
-    fn configure(&self, hosted: &HostedPartitions, delta: &MetadataDelta) {
-        let all = delta.broker_configs_changed();
-        let changed = delta.changed_topic_configs().filter_map(|name| hosted.by_name.get(name));
-        let topics: Vec<&Arc<HostedTopic>> =
-            if all { hosted.by_name.values().collect() } else { changed.collect() };
-        for topic in topics {
-            let Some((_, first)) = topic.first_key_value() else { continue };
-            let config = self.0.topic_config(&hosted.image, &first.topic);
-            topic.values().for_each(|partition| partition.configure(config.clone()));
-        }
     }
 }
 
 impl HostedPartitions {
+    fn get(&self, (topic, index): &Key) -> Option<&Arc<Partition>> {
+        self.by_id.get(topic)?.get(index)
+    }
+
+    fn get_in(&self, dir: &LogDir, id: &Key) -> Option<&Arc<Partition>> {
+        self.get(id).filter(|partition| partition.is_in(dir))
+    }
+
+    /// Returns true if this instance of the partition is hosted, and its log is in `dir`.
+    fn has_in(&self, dir: &LogDir, partition: &Partition) -> bool {
+        self.get_in(dir, &(partition.topic_id, partition.index))
+            .is_some_and(|it| std::ptr::eq(&**it, partition))
+    }
+
+    /// Returns the error for a partition that is not hosted. A log that is being created keeps the error of the previous image.
+    fn lookup_error(&self, error_in: impl Fn(&MetadataImage) -> ErrorCode) -> ErrorCode {
+        match (error_in(&self.image), &self.previous) {
+            (ErrorCode::KafkaStorageError, Some(previous)) => error_in(previous),
+            (code, _) => code,
+        }
+    }
+
     fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.by_id.values().flat_map(|topic| topic.values())
     }
 
     fn put(&mut self, id: TopicId, name: &ByteString, partitions: HostedTopic) {
-        let partitions = Arc::new(partitions);
         self.by_id.insert(id, partitions.clone());
         self.by_name.insert(name.clone(), partitions);
     }
@@ -305,10 +260,10 @@ impl HostedPartitions {
         self.change_topic(partition, |topic| drop(topic.remove(&partition.index)));
     }
 
-    /// Applies `change` to the topic of `partition`. Copies the topic first if a published [`HostedPartitions`] shares it.
+    /// Applies `change` to the topic of `partition`.
     fn change_topic(&mut self, partition: &Partition, change: impl FnOnce(&mut HostedTopic)) {
         self.by_name.remove(&partition.topic);
-        let mut topic = self.by_id.remove(&partition.topic_id).map(Arc::unwrap_or_clone).unwrap_or_default();
+        let mut topic = self.by_id.remove(&partition.topic_id).unwrap_or_default();
         change(&mut topic);
         self.put(partition.topic_id, &partition.topic, topic);
     }
@@ -332,7 +287,36 @@ impl Inner {
     }
 
     fn lock_changes(&self) -> MutexGuard<'_, ()> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.changes)
+    }
+
+    /// Applies `change` to the hosted partitions under the registry's lock, and publishes the result. `change` must not block.
+    fn publish(&self, change: impl FnOnce(&mut HostedPartitions)) {
+        let _changes = self.lock_changes();
+        let mut hosted = HostedPartitions::clone(&self.hosted.load());
+        change(&mut hosted);
+        self.hosted.store(Arc::new(hosted));
+    }
+
+    /// Like [`Inner::publish`], and also updates the offline replicas to match the image.
+    fn change_hosted(&self, change: impl FnOnce(&mut HostedPartitions)) {
+        self.publish(|hosted| {
+            change(hosted);
+            self.delete_unassigned(&hosted.image);
+            self.report_offline(&hosted.image);
+        });
+    }
+
+    /// Finishes the queued deletions, and prevents all further changes while the result is held.
+    fn lock_for_shutdown(&self) -> Vec<MutexGuard<'_, ()>> {
+        let dirs = self.dirs.all();
+        let mut guards: Vec<_> =
+            dirs.iter().flat_map(|dir| [lock(&dir.changes), lock(&dir.truncations)]).collect();
+        guards.push(self.lock_changes());
+        for dir in dirs {
+            self.delete(dir, dir.job.with_updates(|updates| std::mem::take(&mut updates.deleted)));
+        }
+        guards
     }
 
     /// Makes the replica a leader, a follower or neither, according to `assigned`, the partition's entry in `image`.
@@ -357,6 +341,10 @@ fn live_replica(image: &MetadataImage, assigned: &PartitionImage, node: NodeId) 
     // A replica whose log was lost counts as live, because it is being replicated again.
     assigned.directory(node).filter(|directory| *directory == LOST || broker.has_online(*directory))?;
     Some(LiveBroker { epoch: broker.epoch, is_stopping: broker.in_controlled_shutdown })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn key(topic: &TopicImage, index: PartitionIndex) -> PartitionKey {

@@ -52,6 +52,11 @@ impl Log {
         self.remove_after(delay_ms, now)
     }
 
+    /// Returns true if deleted files wait for [`Log::sweep`].
+    pub fn has_pending_deletes(&self) -> bool {
+        !self.lock_pending_deletes().is_empty()
+    }
+
     /// Like [`Log::sweep`], but ignores the delay. Used when the disk is full.
     ///
     /// # Errors

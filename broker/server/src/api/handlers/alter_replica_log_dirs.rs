@@ -5,7 +5,7 @@
 //! - If the replica is already in the target directory, it stays there, and any ongoing move is cancelled.
 //! - A replica that is not on this broker gets REPLICA_NOT_AVAILABLE. If the replica is later assigned to this broker, it is
 //!   created in the requested directory.
-//! - No move starts while any directory is offline (KAFKA_STORAGE_ERROR).
+//! - No move starts while any directory is offline, or while its source or target is stalled (KAFKA_STORAGE_ERROR).
 //! - The response does not wait for the move. DescribeLogDirs shows the progress.
 
 use std::collections::BTreeMap;
@@ -27,21 +27,17 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> HandlerResult<AlterReplicaLogDirsResponse> {
-    let broker = broker.clone();
-    let altered = crate::runtime::task::spawn_blocking(move || alter(&broker, request)).await;
-    let Ok(results) = altered else {
-        return HandlerResult::Close("AlterReplicaLogDirs task failed".to_owned());
-    };
+    let results = alter(broker, request).await;
     HandlerResult::Send(AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() })
 }
 
-fn alter(broker: &Broker, request: AlterReplicaLogDirsRequest) -> Vec<AlterReplicaLogDirTopicResult> {
+async fn alter(broker: &Broker, request: AlterReplicaLogDirsRequest) -> Vec<AlterReplicaLogDirTopicResult> {
     let mut by_topic = BTreeMap::<ByteString, Vec<AlterReplicaLogDirPartitionResult>>::new();
     for dir in request.dirs {
         for topic in dir.topics {
             for partition_index in topic.partitions {
                 let index = PartitionIndex(partition_index);
-                let moved = broker.partitions.move_replica(&topic.name, index, &dir.path);
+                let moved = broker.partitions.request_move(&topic.name, index, &dir.path).await;
                 let error_code = moved.err().map_or(0, ErrorCode::code);
                 let result = AlterReplicaLogDirPartitionResult { partition_index, error_code };
                 by_topic.entry(topic.name.clone()).or_default().push(result);

@@ -6,12 +6,13 @@
 //! - The response contains the low watermark, or -1 on error. The low watermark is the lowest log start offset of the leader and
 //!   its live followers. Followers adopt the leader's log start offset when they fetch.
 //! - `timeout_ms` limits only the wait for followers (REQUEST_TIMED_OUT). The leader always finishes its own work before it
-//!   responds.
+//!   responds, unless the log directory stalls (KAFKA_STORAGE_ERROR).
 //! - Segments below the log start offset are deleted immediately.
 //!
 //! Deliberate difference: the log start offset is on disk before the response is sent. Apache Kafka writes it within a minute, so
 //! deleted records can reappear after a crash.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_core::clamp;
@@ -27,7 +28,6 @@ use crate::broker::Broker;
 use crate::replica::registry::NewStart;
 use crate::request::HandlerResult;
 use crate::request::RequestContext;
-use crate::runtime::task;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -39,9 +39,7 @@ pub(crate) async fn handle(
     let deadline = Instant::now() + clamp::millis(request.timeout_ms);
     let plans: Vec<_> = requested.iter().flat_map(|topic| plan_topic(broker, topic)).collect();
     let planned: Vec<_> = plans.iter().map(|plan| plan.as_ref().ok().cloned()).collect();
-    let partitions = broker.partitions.clone();
-    let moved = task::spawn_blocking(move || partitions.move_starts(plans)).await;
-    let Ok(moved) = moved else { return HandlerResult::Close("DeleteRecords task failed".to_owned()) };
+    let moved = move_starts(broker, plans).await;
     let mut low_watermarks = Vec::with_capacity(moved.len());
     for (planned, moved) in planned.into_iter().zip(moved) {
         low_watermarks.push(match (planned, moved) {
@@ -58,6 +56,35 @@ pub(crate) async fn handle(
         topics: topics.collect(),
         ..DeleteRecordsResponse::default()
     })
+}
+
+/// Executes the plans on the threads of their log directories, and returns a result for each.
+async fn move_starts(
+    broker: &Broker,
+    plans: Vec<Result<NewStart, ErrorCode>>,
+) -> Vec<Result<Offset, ErrorCode>> {
+    let mut results = vec![Err(ErrorCode::KafkaStorageError); plans.len()];
+    let mut by_dir = BTreeMap::<_, (_, Vec<_>)>::new();
+    for (position, plan) in plans.into_iter().enumerate() {
+        match plan {
+            Ok(plan) => {
+                let dir = plan.partition.dir();
+                by_dir.entry(dir.id).or_insert_with(|| (dir, Vec::new())).1.push((position, Ok(plan)));
+            }
+            Err(code) => results[position] = Err(code),
+        }
+    }
+    let mut jobs = Vec::new();
+    for (dir, plans) in by_dir.into_values() {
+        let (positions, plans): (Vec<usize>, Vec<_>) = plans.into_iter().unzip();
+        let partitions = broker.partitions.clone();
+        jobs.push((positions, dir.io.read(move || partitions.move_starts(plans))));
+    }
+    for (positions, job) in jobs {
+        let moved = job.await.unwrap_or_default();
+        positions.into_iter().zip(moved).for_each(|(position, moved)| results[position] = moved);
+    }
+    results
 }
 
 async fn wait_for_followers(new: &NewStart, deadline: Instant) -> Result<Offset, ErrorCode> {
@@ -78,6 +105,7 @@ fn plan(broker: &Broker, topic: &str, request: &DeleteRecordsPartition) -> Resul
         return Err(ErrorCode::InvalidTopicException);
     }
     let partition = broker.partitions.by_name(topic, index)?;
+    partition.dir().health.check_read()?;
     let offset = partition.plan_new_start(Offset(request.offset))?;
     Ok(NewStart { partition, offset })
 }

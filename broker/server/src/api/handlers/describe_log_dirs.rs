@@ -5,7 +5,7 @@
 //! - The size of a log is the size of its segments, without indexes. The lag is 0, except for a future log (see below).
 //! - A log that is being moved into the directory is reported as a future log. Its lag is the number of offsets that remain to be
 //!   copied.
-//! - A full or failed directory has KAFKA_STORAGE_ERROR. A full directory still reports the sizes of its logs.
+//! - A full, stalled or failed directory has KAFKA_STORAGE_ERROR. A full directory still reports the sizes of its logs.
 //! - The metadata log is omitted because it is not a topic partition.
 //! - Version 3 adds a top-level error code, version 4 the total and usable bytes of the volume (KIP-827), and version 5 the
 //!   cordoned flag (KIP-1066).
@@ -24,7 +24,6 @@ use crate::broker::Broker;
 use crate::replica::registry::{LogDir, absolute, volume_bytes};
 use crate::request::HandlerResult;
 use crate::request::RequestContext;
-use crate::runtime::task;
 
 /// The requested topic names and partition indexes. `None` selects all partitions.
 type PartitionFilter = Option<BTreeSet<(ByteString, i32)>>;
@@ -34,48 +33,55 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> HandlerResult<DescribeLogDirsResponse> {
-    let broker = broker.clone();
-    let described = task::spawn_blocking(move || describe(&broker, request.topics)).await;
-    let Ok(results) = described else {
-        return HandlerResult::Close("DescribeLogDirs task failed".to_owned());
-    };
+    let results = describe(broker, request.topics).await;
     HandlerResult::Send(DescribeLogDirsResponse { results, ..DescribeLogDirsResponse::default() })
 }
 
-fn describe(broker: &Broker, topics: Option<Vec<DescribableLogDirTopic>>) -> Vec<DescribeLogDirsResult> {
+async fn describe(
+    broker: &Arc<Broker>,
+    topics: Option<Vec<DescribableLogDirTopic>>,
+) -> Vec<DescribeLogDirsResult> {
     let requested: PartitionFilter = topics.map(|topics| {
         let partitions = |topic: DescribableLogDirTopic| {
             topic.partitions.into_iter().map(move |index| (topic.topic.clone(), index))
         };
         topics.into_iter().flat_map(partitions).collect()
     });
-    let cordoned = broker.partitions.cordoned();
-    let describe = |dir: &Arc<LogDir>| DescribeLogDirsResult {
-        is_cordoned: cordoned.contains(&dir.id),
-        ..describe_one(broker, dir, &requested)
-    };
-    broker.partitions.dirs().iter().map(describe).collect()
+    let (requested, cordoned) = (Arc::new(requested), broker.partitions.cordoned());
+    let mut results = Vec::new();
+    for dir in broker.partitions.dirs() {
+        let (broker, described, requested) = (broker.clone(), dir.clone(), requested.clone());
+        let result = dir.io.read(move || describe_one(&broker, &described, &requested)).await;
+        results.push(DescribeLogDirsResult {
+            log_dir: absolute(&dir.path).to_string_lossy().as_ref().into(),
+            is_cordoned: cordoned.contains(&dir.id),
+            ..result.unwrap_or_else(|_| unavailable())
+        });
+    }
+    results
+}
+
+fn unavailable() -> DescribeLogDirsResult {
+    DescribeLogDirsResult { error_code: ErrorCode::KafkaStorageError.code(), ..Default::default() }
 }
 
 fn describe_one(broker: &Broker, dir: &LogDir, requested: &PartitionFilter) -> DescribeLogDirsResult {
-    let path = absolute(&dir.path);
-    let empty =
-        DescribeLogDirsResult { log_dir: path.to_string_lossy().as_ref().into(), ..Default::default() };
-    let error_code = dir.health.check_write().err().unwrap_or(ErrorCode::None).code();
     if !dir.is_online() {
-        return DescribeLogDirsResult { error_code, ..empty };
+        return unavailable();
     }
-    match volume_bytes(&path) {
+    let path = absolute(&dir.path);
+    let error_code = dir.health.check_write().err().unwrap_or(ErrorCode::None).code();
+    match dir.io.track(|| volume_bytes(&path)) {
         Ok((total_bytes, usable_bytes)) => DescribeLogDirsResult {
             error_code,
             topics: logs(broker, dir, requested),
             total_bytes,
             usable_bytes,
-            ..empty
+            ..Default::default()
         },
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "cannot read the volume size of a log directory");
-            DescribeLogDirsResult { error_code: ErrorCode::KafkaStorageError.code(), ..empty }
+            unavailable()
         }
     }
 }

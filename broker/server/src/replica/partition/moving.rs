@@ -3,7 +3,7 @@
 //!
 //! | step | caller | locks held |
 //! |---|---|---|
-//! | begin: the copy is opened in a directory `<topic>-<partition>.<unique>-future` | AlterReplicaLogDirs, startup | the copy |
+//! | begin: the copy is opened in a directory `<topic>-<partition>.<unique>-future` | AlterReplicaLogDirs, startup | none |
 //! | copy: some batches are copied unchanged | a mover task | the copy |
 //! | truncate: the copy is truncated like the log, or closed | a follower | the log, the copy |
 //! | promote: the copy's directory is renamed to the log's name | a mover task | the cleaner guard, the directory, the log, the copy |
@@ -13,10 +13,14 @@
 //! The copy is an independent log that derives its indexes and producer state from the batches. The promotion does not change the
 //! partition's producers, high watermark or followers. If the copy is closed, the move ends.
 //!
+//! A truncation or a cancellation does not wait for a stalled target directory: it discards the copy. If the target stalls during
+//! such a call, the locks of the log stay held, so the call also counts as a disk call of the log's directory.
+//!
 //! Source: `ReplicaAlterLogDirsThread` and `Partition.maybeReplaceCurrentWithFutureReplica` of Apache Kafka.
 
 use std::path::Path;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use milena_core::partition::Replica;
 use milena_protocol::Uuid;
@@ -30,12 +34,17 @@ use crate::replica::registry::LogDir;
 /// Maximum number of bytes that one step copies.
 const STEP_BYTES: usize = 1 << 20;
 
+/// The partition's lock on this reference is never held during a disk call.
+pub(super) type Future = Arc<LogCopy>;
+
 /// The copy of the log in the target directory.
-pub(super) struct Future {
+pub(crate) struct LogCopy {
     log: Log,
     dir: Arc<LogDir>,
-    /// The producer state at the end of the copy, for its snapshots.
-    state: Replica,
+    /// The producer state at the end of the copy, for its snapshots. Locked while the copy is changed.
+    state: Mutex<Replica>,
+    /// True once the copy no longer follows the log.
+    is_discarded: AtomicBool,
 }
 
 /// The result of one copy step.
@@ -59,13 +68,12 @@ pub(crate) struct FutureLog {
 
 impl Partition {
     /// Opens or creates the copy at `path`, which is inside `log_dir`.
-    pub(crate) fn begin_move(
+    pub(crate) fn open_copy(
         &self,
         disk: &Arc<dyn Disk>,
         log_dir: &Arc<LogDir>,
         path: &Path,
-    ) -> Result<(), StorageError> {
-        let mut future = self.future();
+    ) -> Result<LogCopy, StorageError> {
         let is_resumed = dir::read_topic_id(&**disk, path)? == Some(self.topic_id);
         let opening = LogOpenOptions {
             clean: true,
@@ -88,54 +96,92 @@ impl Partition {
             log.truncate_fully(self.log().start_offset())?;
         }
         let state = Replica::new(self.node_id, log.end_offset(), replica_rules(&config, self.lag_ms_max));
-        let mut copy = Future { log, dir: log_dir.clone(), state };
-        copy.restore_producers()?;
-        *future = Some(copy);
-        Ok(())
+        let copy = LogCopy {
+            log,
+            dir: log_dir.clone(),
+            state: Mutex::new(state),
+            is_discarded: AtomicBool::new(false),
+        };
+        copy.restore_producers(&mut copy.lock())?;
+        Ok(copy)
+    }
+
+    /// Starts to move the log. No truncation may run concurrently.
+    pub(crate) fn begin_move(&self, copy: LogCopy) {
+        *self.lock_future() = Some(Arc::new(copy));
     }
 
     /// Whether the move cannot continue, because its copy is closed.
     pub(crate) fn is_future_closed(&self) -> bool {
-        self.future().as_ref().is_some_and(|future| future.log.is_closed())
+        self.future().is_some_and(|future| future.is_discarded() || future.log.is_closed())
     }
 
     /// Prepares the copy for a clean shutdown, as [`Partition::close`] does for the log.
     pub(crate) fn close_future(&self) -> Result<(), StorageError> {
-        self.future().as_ref().map_or(Ok(()), |future| future.log.finish())
+        self.change_future(Log::finish)
+    }
+
+    /// Syncs the copy, so that [`Partition::promote`] blocks appends only briefly.
+    pub(crate) fn flush_future(&self) -> Result<(), StorageError> {
+        self.change_future(Log::flush)
+    }
+
+    fn change_future(
+        &self,
+        change: impl FnOnce(&Log) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let Some(future) = self.future() else { return Ok(()) };
+        let _state = future.lock();
+        if future.is_discarded() {
+            Err(StorageError::Closed { path: future.log.dir().into() })
+        } else {
+            change(&future.log)
+        }
     }
 
     /// Returns the log directory of the copy, if a move is in progress.
     pub(crate) fn future_dir(&self) -> Option<Arc<LogDir>> {
-        self.future().as_ref().map(|future| future.dir.clone())
+        self.future().map(|future| future.dir.clone())
     }
 
     /// Returns the directory, size and lag of the copy, if a move is in progress.
     pub(crate) fn future_log(&self) -> Option<FutureLog> {
-        self.future().as_ref().map(|future| FutureLog {
+        self.future().map(|future| FutureLog {
             dir: future.dir.clone(),
             size_bytes: future.log.size_bytes(),
             lag: (self.log().end_offset() - future.log.end_offset()).max(0),
         })
     }
 
-    /// Ends the move and passes the copy's directory to `consume`.
-    pub(crate) fn end_move<T>(&self, consume: impl FnOnce(&LogDir, &Path) -> T) -> Option<T> {
-        let future = self.future().take()?;
-        future.log.retire();
-        Some(consume(&future.dir, future.log.dir()))
+    /// Ends the move and passes the copy's directory to `consume`. The last argument is false if the target directory is stalled
+    /// or has failed. A copy step may then still be running, and `consume` must make no disk call.
+    pub(crate) fn end_move(&self, consume: impl FnOnce(&LogDir, &Path, bool)) {
+        let Some(future) = self.lock_future().take() else { return };
+        future.discard();
+        if future.dir.health.check_read().is_err() {
+            return consume(&future.dir, future.log.dir(), false);
+        }
+        self.dir().io.track(|| {
+            let _state = future.lock();
+            future.log.retire();
+            consume(&future.dir, future.log.dir(), true);
+        });
     }
 
     /// Copies the next batches from the log to the copy. Blocks.
     pub(crate) fn copy_some(&self) -> Result<Step, StorageError> {
-        let mut guard = self.future();
-        let Some(future) = guard.as_mut().filter(|_| !self.is_being_cleaned()) else { return Ok(Step::Idle) };
+        let Some(future) = self.future() else { return Ok(Step::Idle) };
+        let mut state = future.lock();
+        if future.is_discarded() || self.is_being_cleaned() {
+            return Ok(Step::Idle);
+        }
         let log = self.log();
         let (end, segment_bytes) = (log.end_offset(), self.segment_bytes());
         if future.must_restart(&log) {
             future.log.truncate_fully(log.start_offset())?;
-            future.restore_producers()?;
+            future.restore_producers(&mut state)?;
         }
-        let copied = match future.copy_step(&log, segment_bytes) {
+        let copied = match future.copy_step(&mut state, &log, segment_bytes) {
             // The next records were deleted from the log in the meantime.
             Err(StorageError::OutOfRange { .. }) if future.must_restart(&log) => {
                 return Ok(Step::Copied(0));
@@ -148,14 +194,25 @@ impl Partition {
 
     /// Truncates the copy to match the log. The caller has truncated the log and still holds its lock.
     pub(super) fn truncate_future(&self) {
-        let Some(future) = &mut *self.future() else { return };
+        match self.future() {
+            Some(future) if future.dir.health.check_read().is_err() => future.discard(),
+            Some(future) => self.dir().io.track(|| self.truncate_copy(&future)),
+            None => {}
+        }
+    }
+
+    fn truncate_copy(&self, future: &LogCopy) {
+        let mut state = future.lock();
+        if future.is_discarded() {
+            return;
+        }
         let (start, end) = (self.log().start_offset(), self.log().end_offset());
         let truncated = if future.log.start_offset() > end || future.log.end_offset() < start {
             future.log.truncate_fully(start)
         } else {
             future.log.truncate_to(end).map(drop)
         };
-        if let Err(error) = truncated.and_then(|()| future.restore_producers()) {
+        if let Err(error) = truncated.and_then(|()| future.restore_producers(&mut state)) {
             future.log.abandon();
             future.dir.health.report(&error);
             tracing::error!(topic = %self.topic, partition = self.index.0, %error, "cannot truncate the copy of a log; closing it");
@@ -169,20 +226,25 @@ impl Partition {
         disk: &Arc<dyn Disk>,
         renamed: &str,
     ) -> Result<Option<Arc<LogDir>>, StorageError> {
-        // Sync most of the data before taking the locks that block appends.
-        if let Some(future) = &*self.future() {
-            future.log.flush()?;
-        }
         let Some(_cleaner_guard) = self.try_lock_for_cleaning() else { return Ok(None) };
-        let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_retired = match self.is_retired.try_lock() {
+            Ok(guard) => guard,
+            Err(TryLockError::Poisoned(error)) => error.into_inner(),
+            // Retention holds this lock during long syncs.
+            Err(TryLockError::WouldBlock) => return Ok(None),
+        };
         let _writes = self.lock_writes();
-        let mut guard = self.future();
-        let (Some(future), former) = (guard.as_mut(), self.log.load_full()) else { return Ok(None) };
-        if *is_retired || self.close_cause().is_some() || future.must_restart(&former) {
+        let (Some(future), former) = (self.future(), self.log.load_full()) else { return Ok(None) };
+        let mut state = future.lock();
+        if *is_retired
+            || future.is_discarded()
+            || self.close_cause().is_some()
+            || future.must_restart(&former)
+        {
             return Ok(None);
         }
         // Under continuous writes, the copy can catch up completely only while appends are blocked.
-        future.copy_step(&former, self.segment_bytes())?;
+        future.copy_step(&mut state, &former, self.segment_bytes())?;
         if future.log.end_offset() != former.end_offset() {
             return Ok(None);
         }
@@ -190,10 +252,11 @@ impl Partition {
         future.log.write_snapshot(&DeferredProducers::new(self))?;
         future.log.close()?;
         let log_dir = self.dir();
-        let log = self.swap_dirs(disk, future, &former, &log_dir.path.join(renamed))?;
+        let log = self.swap_dirs(disk, &future, &former, &log_dir.path.join(renamed))?;
         self.dir.store(future.dir.clone());
         self.log.store(Arc::new(log));
-        *guard = None;
+        *self.lock_future() = None;
+        future.discard();
         former.retire();
         self.publish(&self.lock());
         Ok(Some(log_dir))
@@ -205,7 +268,7 @@ impl Partition {
     fn swap_dirs(
         &self,
         disk: &Arc<dyn Disk>,
-        future: &Future,
+        future: &LogCopy,
         former: &Log,
         deleted: &Path,
     ) -> Result<Log, StorageError> {
@@ -242,25 +305,46 @@ impl Partition {
         usize::try_from(self.config.load().segment_bytes).unwrap_or(usize::MAX)
     }
 
-    fn future(&self) -> MutexGuard<'_, Option<Future>> {
+    fn future(&self) -> Option<Future> {
+        self.lock_future().clone()
+    }
+
+    fn lock_future(&self) -> MutexGuard<'_, Option<Future>> {
         self.future.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Future {
+impl LogCopy {
+    /// Returns true if this new, empty copy would omit records of `partition`, because its log has restarted at a lower offset.
+    pub(crate) fn starts_after(&self, partition: &Partition) -> bool {
+        self.log.end_offset() > partition.log_start_offset()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Replica> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn discard(&self) {
+        self.is_discarded.store(true, Ordering::Release);
+    }
+
+    fn is_discarded(&self) -> bool {
+        self.is_discarded.load(Ordering::Acquire)
+    }
+
     /// Returns true if the copy ends below the start of `log` and must therefore restart from there.
     fn must_restart(&self, log: &Log) -> bool {
         self.log.end_offset() < log.start_offset()
     }
 
-    fn restore_producers(&mut self) -> Result<(), StorageError> {
-        self.state.truncated(self.log.end_offset());
-        self.state.update_high_watermark(self.log.end_offset());
-        producers::restore(&self.log, &mut self.state, now())
+    fn restore_producers(&self, state: &mut Replica) -> Result<(), StorageError> {
+        state.truncated(self.log.end_offset());
+        state.update_high_watermark(self.log.end_offset());
+        producers::restore(&self.log, state, now())
     }
 
     /// Copies the next batches from `log`: at most [`STEP_BYTES`], but at least one batch. Returns the number of bytes.
-    fn copy_step(&mut self, log: &Log, segment_bytes: usize) -> Result<usize, StorageError> {
+    fn copy_step(&self, state: &mut Replica, log: &Log, segment_bytes: usize) -> Result<usize, StorageError> {
         let (from, end) = (self.log.end_offset(), log.end_offset());
         if from >= end {
             return Ok(0);
@@ -284,8 +368,8 @@ impl Future {
             for batch in assigned.iter_mut().filter(|batch| Some(batch.leader_epoch) > log.last_epoch()) {
                 batch.leader_epoch = log.epoch_of(batch.base_offset).unwrap_or(batch.leader_epoch);
             }
-            self.log.append_copied(&assigned, now(), &mut ReplicaProducers::new(&mut self.state, now()))?;
-            self.state.update_high_watermark(self.log.end_offset());
+            self.log.append_copied(&assigned, now(), &mut ReplicaProducers::new(state, now()))?;
+            state.update_high_watermark(self.log.end_offset());
         }
         Ok(copied)
     }

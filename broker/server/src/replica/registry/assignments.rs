@@ -20,6 +20,10 @@ use crate::rpc::update_queue::{BatchLimits, Key, UpdateQueue};
 /// Apache Kafka's controller accepts at most this many partitions in one request.
 const BATCH_LIMITS: BatchLimits = BatchLimits { partitions_max: 2_250, pause: Duration::from_millis(200) };
 
+/// How often and how long a caller waits for earlier assignments to be sent.
+const QUEUE_CHECKS_MAX: usize = 50;
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Pending directory assignments. Clones share the queue.
 #[derive(Clone, Default)]
 pub(crate) struct Assignments(UpdateQueue<Uuid>);
@@ -28,6 +32,24 @@ impl Assignments {
     /// Queues a report to the controller that the log is in the directory `id`.
     pub(super) fn submit(&self, key: Key, id: Uuid) {
         self.0.submit(key, id);
+    }
+
+    /// Removes the queued report of a log if it names the directory `id`.
+    pub(super) fn cancel(&self, key: &Key, id: Uuid) {
+        let mut waiting = self.0.waiting();
+        if waiting.get(key) == Some(&id) {
+            waiting.remove(key);
+        }
+    }
+
+    /// Waits a limited time until the queued assignments fit into one request.
+    pub(super) async fn await_short_queue(&self) {
+        for _ in 0..QUEUE_CHECKS_MAX {
+            if self.0.waiting().len() <= BATCH_LIMITS.partitions_max {
+                return;
+            }
+            tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
+        }
     }
 
     #[cfg(test)]

@@ -7,16 +7,16 @@
 //! The directory keeps all lines in memory. The lines of an offline or missing log are left unchanged. Nothing is written to a
 //! failed directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use milena_protocol::Offset;
 use milena_storage::dir::{self, Offsets};
 use milena_storage::{Disk, PartitionKey, StorageError};
 
-use super::{HostedPartitions, Inner, LogDir, Partitions};
-use crate::replica::partition::Partition;
+use super::{HostedPartitions, Inner, LogDir, Partitions, lock};
+use crate::replica::partition::{Partition, Work};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum File {
@@ -51,12 +51,12 @@ impl File {
         }
     }
 
-    fn write(self, disk: &dyn Disk, dir_path: &Path, offsets: &Offsets) -> Result<(), StorageError> {
+    fn name(self) -> &'static str {
         match self {
-            Self::RecoveryPoints => dir::write_recovery_points(disk, dir_path, offsets),
-            Self::StartOffsets => dir::write_start_offsets(disk, dir_path, offsets),
-            Self::HighWatermarks => dir::write_high_watermarks(disk, dir_path, offsets),
-            Self::CleanerOffsets => dir::write_cleaner_offsets(disk, dir_path, offsets),
+            Self::RecoveryPoints => dir::RECOVERY_POINTS,
+            Self::StartOffsets => dir::START_OFFSETS,
+            Self::HighWatermarks => dir::HIGH_WATERMARKS,
+            Self::CleanerOffsets => dir::CLEANER_OFFSETS,
         }
     }
 }
@@ -67,10 +67,12 @@ pub(super) struct Checkpoints {
     lines: BTreeMap<PartitionKey, [Offset; 4]>,
     /// True if the file was missing or corrupt at startup.
     was_absent: [bool; 4],
-    /// True if the file on disk differs from `lines`.
-    is_stale: [bool; 4],
-    /// Partitions whose offsets were lowered or removed in memory. The files on disk may still have the old lines.
-    lowered: BTreeSet<PartitionKey>,
+    /// Counts the changes of the lines.
+    versions: [u64; 4],
+    /// The version that is on disk.
+    written: [u64; 4],
+    /// Partitions whose offset was lowered or removed in a version that is not on disk yet, with that version.
+    lowered: [BTreeMap<PartitionKey, u64>; 4],
 }
 
 impl Checkpoints {
@@ -81,7 +83,7 @@ impl Checkpoints {
             checkpoints.was_absent[file as usize] = offsets.is_none();
             offsets.iter().flatten().for_each(|(key, offset)| checkpoints.set(file, key, *offset));
         }
-        checkpoints.is_stale = checkpoints.was_absent;
+        checkpoints.versions = checkpoints.was_absent.map(u64::from);
         Ok(checkpoints)
     }
 
@@ -94,7 +96,19 @@ impl Checkpoints {
     }
 
     pub(super) fn offsets(&self, file: File) -> Offsets {
-        self.lines.keys().filter_map(|key| Some((key.clone(), self.offset(file, key)?))).collect()
+        self.lines_of(file).map(|(key, offset)| (key.clone(), offset)).collect()
+    }
+
+    fn lines_of(&self, file: File) -> impl Iterator<Item = (&PartitionKey, Offset)> + Clone {
+        self.lines
+            .iter()
+            .map(move |(key, line)| (key, line[file as usize]))
+            .filter(|(_, offset)| *offset >= Offset::ZERO)
+    }
+
+    /// Returns true if the file on disk differs from the lines.
+    fn is_stale(&self, file: File) -> bool {
+        self.versions[file as usize] != self.written[file as usize]
     }
 
     pub(super) fn set(&mut self, file: File, key: &PartitionKey, offset: Offset) {
@@ -102,16 +116,26 @@ impl Checkpoints {
         if offset == before {
             return;
         }
+        let column = file as usize;
+        self.versions[column] += 1;
         if offset < before {
-            self.lowered.insert(key.clone());
+            self.lowered[column].insert(key.clone(), self.versions[column]);
         }
-        self.lines.entry(key.clone()).or_insert([Offset::NONE; 4])[file as usize] = offset;
-        self.is_stale[file as usize] = true;
+        match self.lines.get_mut(key) {
+            Some(line) => line[column] = offset,
+            None => self.lines.entry(key.clone()).or_insert([Offset::NONE; 4])[column] = offset,
+        }
     }
 
     /// Sets the lines of `files` to the current offsets of a partition.
     pub(super) fn update(&mut self, files: &[File], partition: &Partition) {
-        files.iter().for_each(|file| self.set(*file, &partition.key, file.offset(partition)));
+        let line = self.lines.get(&partition.key).copied().unwrap_or([Offset::NONE; 4]);
+        for file in files.iter().copied() {
+            let offset = file.offset(partition);
+            if offset != line[file as usize] {
+                self.set(file, &partition.key, offset);
+            }
+        }
     }
 
     /// Lowers each checkpointed offset of a partition to at most `end`.
@@ -134,7 +158,7 @@ impl Checkpoints {
 
 impl LogDir {
     pub(super) fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
-        self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.checkpoints)
     }
 
     /// Writes each file in `files` that is stale. If a write fails, the file stays stale, and the error updates the directory's
@@ -143,88 +167,100 @@ impl LogDir {
         if !self.is_online() {
             return Err(StorageError::Closed { path: self.path.clone() });
         }
-        let mut checkpoints = self.checkpoints();
-        for file in files.iter().copied() {
-            if checkpoints.is_stale[file as usize] {
-                file.write(disk, &self.path, &checkpoints.offsets(file)).inspect_err(|error| {
-                    if !self.health.report(error) {
-                        tracing::error!(%error, "cannot write checkpoint; its offsets may be outdated");
-                    }
-                })?;
-                checkpoints.is_stale[file as usize] = false;
+        files.iter().try_for_each(|file| self.write_checkpoint(disk, *file)).inspect_err(|error| {
+            if !self.health.report(error) {
+                tracing::error!(%error, "cannot write checkpoint; its offsets may be outdated");
             }
+        })
+    }
+
+    /// One write covers the changes of all callers that wait for it.
+    fn write_checkpoint(&self, disk: &dyn Disk, file: File) -> Result<(), StorageError> {
+        let column = file as usize;
+        let required = self.checkpoints().versions[column];
+        let _writes = lock(&self.checkpoint_writes);
+        let checkpoints = self.checkpoints();
+        if checkpoints.written[column] >= required {
+            return Ok(());
         }
-        if !checkpoints.is_stale.contains(&true) {
-            checkpoints.lowered.clear();
-        }
+        let (version, text) = (checkpoints.versions[column], dir::format_offsets(checkpoints.lines_of(file)));
+        drop(checkpoints);
+        disk.replace(&self.path.join(file.name()), text.as_bytes(), true)?;
+        let mut checkpoints = self.checkpoints();
+        checkpoints.written[column] = version;
+        checkpoints.lowered[column].retain(|_, lowered_in| *lowered_in > version);
         Ok(())
     }
 
-    /// Writes the checkpoint files if this partition's offsets were lowered or removed in memory. The write also stores the
-    /// changes of all other partitions in the directory.
+    /// Writes the checkpoint files in which this partition's offset was lowered or removed. The write also stores the changes of
+    /// all other partitions in the directory.
     pub(super) fn write_lowered(&self, disk: &dyn Disk, key: &PartitionKey) -> Result<(), StorageError> {
-        let is_lowered = self.checkpoints().lowered.contains(key);
-        if is_lowered { self.write_checkpoints(disk, &File::ALL) } else { Ok(()) }
+        let is_lowered = |file: &File| self.checkpoints().lowered[*file as usize].contains_key(key);
+        File::ALL.into_iter().filter(is_lowered).try_for_each(|file| self.write_checkpoints(disk, &[file]))
+    }
+
+    /// Like [`LogDir::write_checkpoints`], when the lines list all hosted logs. `.milena_made` is then no longer needed.
+    fn write_all_logs(&self, disk: &dyn Disk, files: &[File]) -> Result<(), StorageError> {
+        let listed = self.created.added();
+        let lists_new_logs =
+            files.contains(&File::HighWatermarks) && self.checkpoints().is_stale(File::HighWatermarks);
+        self.write_checkpoints(disk, files)?;
+        if lists_new_logs {
+            self.created.clear(disk, &self.path, listed);
+        }
+        Ok(())
     }
 }
 
 impl Partitions {
-    /// Advances recovery points that are far behind, then writes the recovery point files.
-    pub(super) fn write_recovery_points(&self) -> Result<(), StorageError> {
-        for partition in self.all() {
-            // After a failure, the recovery point is unchanged.
-            partition.checkpoint_if_far().ok();
+    /// The periodic write of one file. Recovery points that are far behind are advanced first.
+    pub(super) fn checkpoint_in(&self, dir: &LogDir, file: File) -> Result<(), StorageError> {
+        if file == File::RecoveryPoints {
+            for partition in self.0.due(dir, Work::AdvanceRecoveryPoint) {
+                // After a failure, the recovery point is unchanged.
+                partition.checkpoint_if_far().ok();
+            }
         }
-        self.write_checkpoint(File::RecoveryPoints)
+        self.0.write_current(dir, &[file])
     }
 
-    pub(super) fn write_start_offsets(&self) -> Result<(), StorageError> {
-        self.write_checkpoint(File::StartOffsets)
-    }
-
-    pub(super) fn write_high_watermarks(&self) -> Result<(), StorageError> {
-        self.write_checkpoint(File::HighWatermarks)
-    }
-
-    fn write_checkpoint(&self, file: File) -> Result<(), StorageError> {
-        let _changes = self.0.lock_changes();
-        self.0.write_checkpoints(&self.0.hosted.load(), &[file])
-    }
-
-    /// Writes one checkpoint file in the partition's log directory, with the current offsets.
+    /// Makes the partition's current offset durable in one checkpoint file.
     pub(super) fn write_checkpoint_for(&self, partition: &Partition, file: File) -> Result<(), StorageError> {
-        let _changes = self.0.lock_changes();
-        self.0.write_checkpoints_in(&partition.dir(), &self.0.hosted.load(), &[file])
+        loop {
+            let dir = partition.dir();
+            dir.activity.add(partition);
+            self.0.write_current(&dir, &[file])?;
+            // Repeat only if a move has completed in the meantime.
+            if partition.is_in(&dir) {
+                return Ok(());
+            }
+        }
     }
 }
 
 impl Inner {
-    /// Writes `files` in every directory, with the current offsets. The caller must hold the `changes` lock.
-    pub(super) fn write_checkpoints(
-        &self,
-        hosted: &HostedPartitions,
-        files: &[File],
-    ) -> Result<(), StorageError> {
-        let written: Vec<_> =
-            self.dirs.online().map(|dir| self.write_checkpoints_in(dir, hosted, files)).collect();
-        written.into_iter().collect()
+    /// Copies the offsets of the changed partitions to the lines, and writes the stale ones of `files`.
+    pub(super) fn write_current(&self, dir: &LogDir, files: &[File]) -> Result<(), StorageError> {
+        let truncations = lock(&dir.truncations);
+        for partition in self.due(dir, Work::StoreOffsets) {
+            let mut checkpoints = dir.checkpoints();
+            // Checked under the lock, so that the removed lines of a deleted log are not added again.
+            if self.hosted.load().has_in(dir, &partition) {
+                checkpoints.update(&File::ALL, &partition);
+            }
+        }
+        drop(truncations);
+        dir.write_all_logs(&*self.disk, files)
     }
 
+    /// Writes `files` with the offsets of all partitions. For startup and shutdown, when no log is truncated or deleted.
     pub(super) fn write_checkpoints_in(
         &self,
         dir: &LogDir,
         hosted: &HostedPartitions,
         files: &[File],
     ) -> Result<(), StorageError> {
-        let lists_new_logs = {
-            let mut checkpoints = dir.checkpoints();
-            hosted.partitions().filter(|it| it.is_in(dir)).for_each(|it| checkpoints.update(files, it));
-            files.contains(&File::HighWatermarks) && checkpoints.is_stale[File::HighWatermarks as usize]
-        };
-        dir.write_checkpoints(&*self.disk, files)?;
-        if lists_new_logs {
-            dir.created.clear(&*self.disk, &dir.path);
-        }
-        Ok(())
+        hosted.partitions().filter(|it| it.is_in(dir)).for_each(|it| dir.checkpoints().update(files, it));
+        dir.write_all_logs(&*self.disk, files)
     }
 }

@@ -12,8 +12,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::checkpoints::File;
-use super::{Partitions, maintain::millis};
-use crate::replica::partition::{CompactionStats, Failure, Partition, TableLimits, now};
+use super::stalls::run_unless_stalled;
+use super::{LogDir, Partitions, maintain::millis};
+use crate::replica::partition::{CompactionStats, Failure, Partition, TableLimits, Work, now};
 use crate::runtime::task;
 
 /// Maximum length of one throttle sleep. After each sleep, the cleaner checks whether it must stop.
@@ -27,13 +28,10 @@ impl Partitions {
         }
         let threads = self.0.properties.int(&log::LOG_CLEANER_THREADS).max(0).unsigned_abs();
         for _ in 0..threads {
-            let (partitions, stop) = (self.clone(), stop.clone());
+            let (partitions, tracker, stop) = (self.clone(), tasks.clone(), stop.clone());
             let clean = async move {
                 while !stop.is_cancelled() {
-                    let (worker, stopped) = (partitions.clone(), stop.clone());
-                    let clean = move || worker.compact_dirtiest(threads, &stopped);
-                    let done = task::spawn_blocking(task::report_panic("log cleaner", clean));
-                    if done.await.unwrap_or(false) {
+                    if partitions.compact_next(threads, &tracker, &stop).await {
                         continue;
                     }
                     let pause = millis(partitions.0.live.current().long(&log::LOG_CLEANER_BACKOFF_MS));
@@ -48,12 +46,34 @@ impl Partitions {
     }
 
     /// Cleans the dirtiest log. Returns false if no log needs cleaning or the cleaning failed, so that the caller pauses.
-    pub(super) fn compact_dirtiest(&self, threads: u32, stop: &CancellationToken) -> bool {
-        let may_grow = |partition: &Arc<Partition>| partition.dir().health.check_write().is_ok();
-        let Some((partition, plan)) = dirtiest(self.all().into_iter().filter(may_grow).filter_map(planned))
-        else {
-            return false;
+    async fn compact_next(&self, threads: u32, tasks: &TaskTracker, stop: &CancellationToken) -> bool {
+        let mut candidates = Vec::new();
+        for dir in self.dirs() {
+            let (worker, searched) = (self.clone(), dir.clone());
+            candidates.extend(dir.io.read(move || worker.dirtiest_in(&searched)).await.ok().flatten());
+        }
+        let Some((partition, plan)) = dirtiest(candidates) else { return false };
+        let (worker, stop, token, dir) = (self.clone(), stop.clone(), tasks.token(), partition.dir());
+        let clean = move || {
+            let _running = token;
+            worker.compact(&partition, &plan, threads, &stop)
         };
+        run_unless_stalled("log cleaner", [dir.clone(), dir], clean).await.unwrap_or(false)
+    }
+
+    pub(super) fn dirtiest_in(&self, dir: &LogDir) -> Option<(Arc<Partition>, CleaningPlan)> {
+        dir.health.check_write().ok()?;
+        dirtiest(self.0.due(dir, Work::Compact).into_iter().filter_map(planned))
+    }
+
+    /// Returns false if the cleaning failed. Blocks.
+    pub(super) fn compact(
+        &self,
+        partition: &Partition,
+        plan: &CleaningPlan,
+        threads: u32,
+        stop: &CancellationToken,
+    ) -> bool {
         // Another cleaner thread may have locked this partition first.
         let Some(_cleaner_guard) = partition.try_lock_for_cleaning() else { return true };
         let properties = self.0.live.current();
@@ -68,11 +88,12 @@ impl Partitions {
         let started = Instant::now();
         let prepared = partition.prepare_cleaning();
         let prepared = prepared.and_then(|()| {
-            self.write_checkpoint_for(&partition, File::RecoveryPoints).map_err(|_| Failure::Undone)
+            self.write_checkpoint_for(partition, File::RecoveryPoints).map_err(|_| Failure::Undone)
         });
-        let done = prepared
-            .and_then(|()| partition.compact(&plan, limits, &mut |bytes| throttle.spend(bytes, stop)));
-        self.conclude(&partition, &plan, done, started.elapsed())
+        let done =
+            prepared.and_then(|()| partition.compact(plan, limits, &mut |bytes| throttle.spend(bytes, stop)));
+        partition.mark_changed();
+        self.conclude(partition, plan, done, started.elapsed())
     }
 
     fn conclude(

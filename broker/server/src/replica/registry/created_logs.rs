@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_protocol::{PartitionIndex, TopicId};
@@ -16,9 +17,12 @@ use crate::rpc::update_queue::Key;
 
 const NAME: &str = ".milena_made";
 
-/// The open file and its length, once a line has been written.
 #[derive(Debug, Default)]
-pub(super) struct CreatedLogs(Mutex<Option<(Arc<dyn DiskFile>, u64)>>);
+pub(super) struct CreatedLogs {
+    /// The open file and its length, once a line has been written.
+    file: Mutex<Option<(Arc<dyn DiskFile>, u64)>>,
+    added: AtomicU64,
+}
 
 /// Returns the logs that the previous run listed in the file.
 pub(super) fn read(disk: &dyn Disk, dir_path: &Path) -> Result<BTreeSet<Key>, StorageError> {
@@ -36,7 +40,7 @@ pub(super) fn read(disk: &dyn Disk, dir_path: &Path) -> Result<BTreeSet<Key>, St
 
 impl CreatedLogs {
     fn file(&self) -> MutexGuard<'_, Option<(Arc<dyn DiskFile>, u64)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a log that is not yet listed in `.milena_made` or `replication-offset-checkpoint`.
@@ -48,6 +52,7 @@ impl CreatedLogs {
 
     fn write(&self, disk: &dyn Disk, path: &Path, (topic, index): Key) -> io::Result<()> {
         let mut opened = self.file();
+        self.added.fetch_add(1, Ordering::AcqRel);
         let (file, end) = match opened.take() {
             Some(opened) => opened,
             None => {
@@ -64,9 +69,17 @@ impl CreatedLogs {
         Ok(())
     }
 
-    /// Removes the file. Call it once `replication-offset-checkpoint` lists every log.
-    pub(super) fn clear(&self, disk: &dyn Disk, dir_path: &Path) {
+    /// Returns the number of logs that this process has added.
+    pub(super) fn added(&self) -> u64 {
+        self.added.load(Ordering::Acquire)
+    }
+
+    /// Removes the file if `replication-offset-checkpoint` lists every log. It lists the first `listed` logs that were added.
+    pub(super) fn clear(&self, disk: &dyn Disk, dir_path: &Path, listed: u64) {
         let mut opened = self.file();
+        if self.added() != listed {
+            return;
+        }
         *opened = None;
         // A failed removal is harmless, because the lines are still correct.
         let _ = disk.remove_file(&dir_path.join(NAME));

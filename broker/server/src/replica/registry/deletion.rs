@@ -4,14 +4,13 @@
 //! they succeed. A retried rename checks the topic id first, because the name may belong to another log by then.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use milena_core::metadata::MetadataImage;
 use milena_protocol::{ErrorCode, Offset, Timestamp, TopicId, Uuid};
 use milena_storage::{PartitionKey, StorageError, dir};
 
 use super::checkpoints::File;
-use super::{Inner, Partitions};
+use super::{Inner, LogDir, Partitions, lock};
 use crate::replica::partition::{Partition, now};
 
 /// The pause before a failed removal is retried.
@@ -37,6 +36,10 @@ impl PendingDeletes {
         lock(&self.renamed).push((Timestamp(now().0.saturating_add(delay_ms)), path));
     }
 
+    pub(super) fn has_renames_in(&self, dir: &LogDir) -> bool {
+        lock(&self.pending_renames).iter().any(|log| log.log_dir == dir.path)
+    }
+
     /// Adds a deleted log whose directory has not been renamed yet.
     pub(super) fn add_pending_rename(&self, log_dir: &Path, key: PartitionKey, topic_id: TopicId) {
         lock(&self.pending_renames).push(PendingRename { log_dir: log_dir.to_owned(), key, topic_id });
@@ -51,14 +54,16 @@ pub(crate) struct NewStart {
 }
 
 impl Partitions {
-    /// Removes the deleted logs that have waited for `file.delete.delay.ms`. Blocks.
-    pub(super) fn sweep_logs(&self) {
-        if !lock(&self.0.pending_deletes.pending_renames).is_empty() {
-            let _changes = self.0.lock_changes();
-            self.0.rename_deleted(&self.0.hosted.load().image);
+    /// Removes the deleted logs of `dir` that have waited for `file.delete.delay.ms`. Blocks.
+    pub(super) fn sweep_logs_in(&self, dir: &LogDir) {
+        if self.0.pending_deletes.has_renames_in(dir) {
+            let _changes = lock(&dir.changes);
+            self.0.rename_deleted(dir);
         }
-        let due: Vec<_> =
-            lock(&self.0.pending_deletes.renamed).extract_if(.., |(due, _)| *due <= now()).collect();
+        let now = now();
+        let is_due =
+            |(due, path): &mut (Timestamp, PathBuf)| *due <= now && path.parent() == Some(&*dir.path);
+        let due: Vec<_> = lock(&self.0.pending_deletes.renamed).extract_if(.., is_due).collect();
         for (_, path) in due {
             match self.0.disk.remove_dir_all(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -80,34 +85,30 @@ impl Partitions {
             Ok((partition.move_start(offset)?, partition))
         };
         let moved: Vec<Result<_, ErrorCode>> = plans.into_iter().map(move_start).collect();
-        let _changes = self.0.lock_changes();
-        let is_moved_in = |dir| moved.iter().flatten().any(|(_, partition)| partition.is_in(dir));
-        let write = |dir| self.0.write_checkpoints_in(dir, &self.0.hosted.load(), &[File::StartOffsets]);
-        let failed: Vec<_> =
-            self.dirs().iter().filter(|dir| is_moved_in(dir) && write(dir).is_err()).collect();
-        let result = |moved: &Result<(Offset, Arc<Partition>), ErrorCode>| match moved {
-            Ok((_, partition)) if failed.iter().any(|dir| partition.is_in(dir)) => {
-                Err(ErrorCode::KafkaStorageError)
-            }
-            Ok((start, _)) => Ok(*start),
-            Err(code) => Err(*code),
+        // The first write in a directory stores the offsets of all these partitions.
+        let store = |moved: Result<(Offset, Arc<Partition>), ErrorCode>| {
+            let (start, partition) = moved?;
+            let written = self.write_checkpoint_for(&partition, File::StartOffsets);
+            written.map(|()| start).map_err(|_| ErrorCode::KafkaStorageError)
         };
-        moved.iter().map(result).collect()
+        moved.into_iter().map(store).collect()
     }
 }
 
 impl Inner {
-    /// Deletes the logs of partitions that are no longer on this broker. The caller must hold the `changes` lock.
-    pub(super) fn delete(&self, removed: &[Arc<Partition>]) {
-        removed.iter().for_each(|partition| partition.dir().checkpoints().remove(&partition.key));
-        for dir in self.dirs.online().filter(|dir| removed.iter().any(|partition| partition.is_in(dir))) {
+    /// Deletes the logs in `dir` of partitions that are no longer hosted. The caller must hold the directory's `changes` lock.
+    pub(super) fn delete(&self, dir: &LogDir, mut removed: Vec<Arc<Partition>>) {
+        removed.retain(|partition| partition.is_in(dir));
+        removed.iter().for_each(|partition| dir.checkpoints().remove(&partition.key));
+        if !removed.is_empty() {
+            // Startup treats a missing log as lost if this file lists its name. The other files can be written later.
             // Continue after an error: on a full disk, this write succeeds only after the deletion has freed space. Continuing is
             // safe, because a new log with the same name is created only after the old checkpoint lines are removed from disk.
-            dir.write_checkpoints(&*self.disk, &File::ALL).ok();
+            dir.write_checkpoints(&*self.disk, &[File::HighWatermarks]).ok();
         }
-        for partition in removed {
+        for partition in &removed {
             self.cancel_move(partition);
-            let dir = partition.dir();
+            dir.activity.add(partition);
             dir.decrement_log_count();
             let renamed = dir.path.join(partition.key.deleted_dir_name(Uuid::new_v4()));
             match partition.retire(|path| self.disk.rename(path, &renamed)) {
@@ -124,16 +125,19 @@ impl Inner {
         }
     }
 
-    /// Retries renaming the directories of deleted logs. The caller must hold the `changes` lock.
-    pub(super) fn rename_deleted(&self, image: &MetadataImage) {
-        let is_online = |log: &PendingRename| self.dirs.online().any(|dir| dir.path == log.log_dir);
+    /// Retries renaming the deleted logs of `dir`. The caller must hold the directory's `changes` lock.
+    pub(super) fn rename_deleted(&self, dir: &LogDir) {
+        let changes = self.lock_changes();
+        let (hosted, pending) = (self.hosted.load_full(), &self.pending_deletes.pending_renames);
+        let mut logs: Vec<_> = lock(pending).extract_if(.., |log| log.log_dir == dir.path).collect();
+        drop(changes);
         // Skip a replica that was assigned to this broker again, because the new replica uses the existing log.
         let is_deleted =
-            |log: &PendingRename| self.assignment(image, &(log.topic_id, log.key.index)).is_none();
+            |log: &PendingRename| self.assignment(&hosted.image, &(log.topic_id, log.key.index)).is_none();
         // Postpone the rename while a log with the same name is being opened. That log can replace the directory at any moment.
         let must_retry = |log: &PendingRename| self.is_opening(&log.key) || self.rename_if_same(log).is_err();
-        lock(&self.pending_deletes.pending_renames)
-            .retain(|log| is_online(log) && is_deleted(log) && must_retry(log));
+        logs.retain(|log| dir.is_online() && is_deleted(log) && must_retry(log));
+        lock(pending).append(&mut logs);
     }
 
     fn rename_if_same(&self, log: &PendingRename) -> Result<(), StorageError> {
@@ -149,8 +153,4 @@ impl Inner {
         }
         Ok(())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

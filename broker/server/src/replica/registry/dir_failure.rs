@@ -14,7 +14,7 @@ use milena_core::clamp;
 use milena_core::config::broker::log;
 use milena_protocol::Uuid;
 
-use super::{LogDir, Partitions};
+use super::{LogDir, Partitions, lock};
 use crate::quorum::QuorumHandle;
 use crate::runtime::task;
 
@@ -69,17 +69,13 @@ impl Partitions {
     /// Takes all logs of a directory offline.
     pub(super) fn take_dir_offline(&self, dir: &LogDir) {
         self.0.dirs.unmark_failed(&*self.0.disk);
-        let mut lost = 0;
-        self.0.change_hosted(|hosted| {
-            for partition in self.all() {
-                if partition.is_in(dir) {
-                    self.0.take_offline(hosted, &partition);
-                    lost += 1;
-                } else if partition.future_dir().is_some_and(|target| std::ptr::eq(&*target, dir)) {
-                    self.0.cancel_move(&partition);
-                }
+        let _changes = lock(&dir.changes);
+        let lost = self.0.take_offline(dir, |_| true);
+        for partition in self.0.moves.partitions() {
+            if partition.future_dir().is_some_and(|target| std::ptr::eq(&*target, dir)) {
+                self.0.cancel_move(&partition);
             }
-        });
+        }
         if lost > 0 {
             tracing::error!(path = %dir.path.display(), lost, "took the logs of a failed directory offline");
         }

@@ -4,6 +4,7 @@
 //! |---|---|---|---|---|
 //! | online | | yes | yes | |
 //! | full | a write failed for lack of space | KAFKA_STORAGE_ERROR | yes | automatically, when a probe finds free space |
+//! | stalled | a disk call hangs | KAFKA_STORAGE_ERROR | KAFKA_STORAGE_ERROR | when the call returns and roles are current |
 //! | failed | a failed sync or any other disk error | KAFKA_STORAGE_ERROR | KAFKA_STORAGE_ERROR | when the process restarts |
 //!
 //! A write that fails for lack of space leaves the log unchanged, so no recovery is needed once space is free. After a failed
@@ -12,6 +13,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_protocol::ErrorCode;
@@ -19,6 +21,7 @@ use milena_storage::{Disk, Open, StorageError};
 use rustix::io::Errno;
 use tokio::sync::watch;
 
+use crate::disk_io::DirIo;
 use crate::metrics::StorageMetrics;
 
 /// The file that a probe writes and removes.
@@ -39,12 +42,15 @@ const DISK_ERRORS: [Errno; 9] = [
     Errno::NOMEDIUM,
 ];
 
-/// Tracks whether a log directory is online, full or failed.
+/// Tracks whether a log directory is online, full, stalled or failed.
 #[derive(Debug)]
 pub(crate) struct DirHealth {
     path: PathBuf,
     state: watch::Sender<State>,
     has_failed_probe: AtomicBool,
+    pub(super) io: Arc<DirIo>,
+    /// True while the replicas lack metadata changes that the rest of the broker has applied.
+    is_outdated: AtomicBool,
     metrics: StorageMetrics,
 }
 
@@ -58,23 +64,39 @@ enum State {
 impl DirHealth {
     pub(crate) fn new(path: &Path, metrics: StorageMetrics) -> Self {
         let state = watch::Sender::new(State::Online);
-        Self { path: path.to_owned(), state, has_failed_probe: AtomicBool::new(false), metrics }
+        Self {
+            path: path.to_owned(),
+            state,
+            has_failed_probe: AtomicBool::new(false),
+            io: DirIo::new(path),
+            is_outdated: AtomicBool::new(false),
+            metrics,
+        }
     }
 
     /// Fails if logs in the directory cannot be read.
     pub(crate) fn check_read(&self) -> Result<(), ErrorCode> {
-        match *self.state.borrow() {
-            State::Failed(_) => Err(ErrorCode::KafkaStorageError),
-            State::Online | State::Full => Ok(()),
-        }
+        if self.has_failed() || self.is_stalled() { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
     }
 
     /// Fails if logs in the directory cannot be appended to.
     pub(crate) fn check_write(&self) -> Result<(), ErrorCode> {
-        match *self.state.borrow() {
-            State::Online => Ok(()),
-            State::Full | State::Failed(_) => Err(ErrorCode::KafkaStorageError),
-        }
+        let is_online = *self.state.borrow() == State::Online;
+        if is_online && !self.is_stalled() { Ok(()) } else { Err(ErrorCode::KafkaStorageError) }
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(*self.state.borrow(), State::Failed(_))
+    }
+
+    /// Returns true during a stall, and until the replicas have caught up with the metadata.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.io.is_stalled() || self.is_outdated.load(Ordering::Acquire)
+    }
+
+    /// Returns the previous value.
+    pub(super) fn set_outdated(&self, is_outdated: bool) -> bool {
+        self.is_outdated.swap(is_outdated, Ordering::AcqRel)
     }
 
     pub(crate) fn is_full(&self) -> bool {

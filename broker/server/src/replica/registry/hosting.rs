@@ -105,20 +105,35 @@ impl Inner {
         self.dirs.place(assigned.directory(self.node_id).unwrap_or(UNASSIGNED))
     }
 
-    /// Reports a replica's directory to the controller unless the metadata already has it. If the directory stays full and
-    /// another replica can lead, reports [`CLOSED`] instead, so that this replica gives up its leadership and leaves the ISR.
+    /// Reports a replica's directory to the controller unless the metadata already has it. If the directory is stalled or stays
+    /// full and another replica can lead, reports [`CLOSED`] instead, so that this replica stops leading and leaves the ISR.
     pub(super) fn report_directory(&self, image: &MetadataImage, partition: &Partition) {
-        let (id, dir) = ((partition.topic_id, partition.index), partition.dir());
-        let Some((_, assigned)) = self.assignment(image, &id) else { return };
-        let stored = assigned.directory(self.node_id);
-        let directory = match partition.future_dir() {
-            Some(target) if self.moves.has_reported(&id, stored == Some(target.id)) => target.id,
-            _ if dir.health.stays_full() && self.can_another_lead(image, assigned) => CLOSED,
-            _ => dir.id,
+        if let Some((_, assigned)) = self.assignment(image, &(partition.topic_id, partition.index)) {
+            self.report_assigned(image, partition, assigned);
+        }
+    }
+
+    /// Like [`Inner::report_directory`]. `assigned` is the partition's entry in `image`.
+    pub(super) fn report_assigned(
+        &self,
+        image: &MetadataImage,
+        partition: &Partition,
+        assigned: &PartitionImage,
+    ) {
+        let (id, stored) = ((partition.topic_id, partition.index), assigned.directory(self.node_id));
+        let target = partition.future_dir().filter(|it| self.moves.has_reported(&id, stored == Some(it.id)));
+        // Read after the target, so that a move that completes now cannot cause a report of the former directory.
+        let dir = partition.dir();
+        let directory = match target {
+            _ if self.is_closed_by_stall(image, partition, assigned) => CLOSED,
+            Some(target) => target.id,
+            None if dir.health.stays_full() && self.can_another_lead(image, assigned) => CLOSED,
+            None => dir.id,
         };
         // When Kafka's controller handles a directory assignment, it bases the election on the replica's previous directory. An
         // offline partition therefore gets a leader only after the same assignment is sent a second time.
         let awaits_election = assigned.leader == NodeId::NONE
+            && directory != CLOSED
             && is_electable(self.node_id, assigned)
             && image.is_active(self.node_id);
         if stored != Some(directory) || awaits_election {
@@ -172,13 +187,20 @@ impl Inner {
         let is_listed =
             high_watermark.is_some() || log_dir.created_in_last_run.contains(&(topic.id, log.index));
         if found != Some(topic.id) || !is_listed {
+            if high_watermark.is_none() {
+                // The next checkpoint replaces `.milena_made`, even if this log is not hosted by then.
+                log_dir.checkpoints().set(File::HighWatermarks, &key, Offset::ZERO);
+            }
             log_dir.created.add(disk, &log_dir.path, (topic.id, log.index))?;
         }
         let cleaned_to = log_dir.checkpoints().offset(File::CleanerOffsets, &key);
         partition.resume_cleaning(
             cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())),
         );
-        if !log.has_lost_records(&partition) {
+        if log.has_lost_records(&partition) {
+            // The next startup must also detect the loss. The periodic checkpoint task retries a failed write.
+            log_dir.write_checkpoints(disk, &[File::HighWatermarks]).ok();
+        } else {
             self.lower_checkpoints(&partition)?;
         }
         Ok(partition)

@@ -5,8 +5,8 @@
 //! metadata log directory or the last remaining directory fails.
 //!
 //! A new log goes to the directory that the metadata assigns. Without an assignment, it goes to the directory with the fewest
-//! logs. Full and cordoned directories are avoided (KIP-1066). A log that may be in an offline directory is not recreated
-//! elsewhere.
+//! logs. Stalled, full and cordoned directories are avoided (KIP-1066). A log that may be in an offline directory is not
+//! recreated elsewhere.
 //!
 //! Source: `LogManager` and `Partition.createLogInAssignedDirectoryId` of Apache Kafka.
 
@@ -28,8 +28,10 @@ use milena_storage::{
     machine_has_rebooted,
 };
 
+use super::activity::Activity;
 use super::checkpoints::Checkpoints;
 use super::created_logs::{self, CreatedLogs};
+use super::dir_job::DirJob;
 use super::health::DirHealth;
 use crate::config::{Config, LiveProperties};
 use crate::disk_io::{DirIo, DiskIo};
@@ -60,6 +62,14 @@ pub(crate) struct LogDir {
     has_power_loss: AtomicBool,
     /// True if the last run ended with a clean shutdown that closed every log.
     pub(super) closed_all_logs: bool,
+    /// See the table of locks in [`super`].
+    pub(super) changes: Mutex<()>,
+    pub(super) truncations: Mutex<()>,
+    pub(super) job: DirJob,
+    pub(crate) activity: Activity,
+    /// Held while a checkpoint file is written.
+    pub(super) checkpoint_writes: Mutex<()>,
+    /// Never held during a disk call.
     pub(super) checkpoints: Mutex<Checkpoints>,
     /// True if a log was closed after a failure and has not been taken offline yet.
     pub(crate) has_closed_logs: AtomicBool,
@@ -80,17 +90,23 @@ pub(crate) struct LogDir {
 impl LogDir {
     /// Creates the state of a directory without reading from disk.
     pub(crate) fn new(path: &Path, id: Uuid, metrics: StorageMetrics) -> Self {
+        let health = DirHealth::new(path, metrics);
         Self {
             path: path.to_owned(),
             id,
-            health: DirHealth::new(path, metrics),
-            io: DirIo::new(path),
+            io: health.io.clone(),
+            health,
             was_online: true,
             clean_shutdown: None,
             last_run: None,
             machine_crashed: false,
             has_power_loss: AtomicBool::new(false),
             closed_all_logs: false,
+            changes: Mutex::default(),
+            truncations: Mutex::default(),
+            job: DirJob::default(),
+            activity: Activity::default(),
+            checkpoint_writes: Mutex::default(),
             checkpoints: Mutex::default(),
             has_closed_logs: AtomicBool::new(false),
             logs: AtomicUsize::new(0),
@@ -110,6 +126,7 @@ impl LogDir {
     ) -> Result<Self, StorageError> {
         let mut dir = Self::new(&directory.path, directory.id.unwrap_or_default(), metrics);
         dir.io = disk_io.dir(&dir.path);
+        dir.health.io = dir.io.clone();
         match directory.id {
             Some(_) => match dir.read_last_run(disk) {
                 // Running out of file descriptors is not a fault of the directory. Fail the startup instead of keeping the
@@ -197,9 +214,9 @@ impl LogDir {
         }
     }
 
-    /// Returns true unless the directory has failed. A full directory is online.
+    /// Returns true unless the directory has failed. A full or stalled directory is online.
     pub(crate) fn is_online(&self) -> bool {
-        self.health.check_read().is_ok()
+        !self.health.has_failed()
     }
 
     pub(super) fn has_power_loss(&self) -> bool {
@@ -280,11 +297,12 @@ impl LogDirs {
         Some(dir.clone())
     }
 
-    /// Returns the online directory with the fewest logs. Chooses a full or cordoned one only if there is no other.
+    /// Returns the online directory with the fewest logs. Chooses a stalled, full or cordoned one only if there is no other.
     fn emptiest(&self) -> Option<&Arc<LogDir>> {
         let cordoned = self.cordoned();
         let is_unfit = |dir: &Arc<LogDir>| dir.health.check_write().is_err() || cordoned.contains(&dir.id);
-        self.online().min_by_key(|dir| (is_unfit(dir), dir.logs.load(Ordering::Relaxed)))
+        self.online()
+            .min_by_key(|dir| (is_unfit(dir), dir.io.status().is_unstable, dir.logs.load(Ordering::Relaxed)))
     }
 
     /// Returns the ids of the directories that accept no new replicas.

@@ -1,23 +1,26 @@
 //! Background maintenance of logs: flushing finished segments, checkpoints, retention and compaction.
+//!
+//! Each directory has its own tasks, and each task uses at most one thread. A stalled directory therefore blocks only its own.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_core::config::broker::{coordinators, log, server};
-use milena_storage::StorageError;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::Partitions;
+use super::checkpoints::File;
+use super::{LogDir, Partitions};
+use crate::replica::partition::Work;
 use crate::runtime::task;
 
-/// Interval at which one scan checks all logs for segments to flush and deleted files to remove. This scan is most of an idle
-/// broker's work. The interval is also the resolution of `flush.ms` and `file.delete.delay.ms`.
+/// Interval at which segments are flushed and deleted files are removed. It is the resolution of `flush.ms` and
+/// `file.delete.delay.ms`.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Writes one of the checkpoint files.
-type Write = fn(&Partitions) -> Result<(), StorageError>;
+/// The periodic work of one directory.
+type DirTask = fn(&Partitions, &Arc<LogDir>);
 
 /// How often full log directories are probed, and offline replicas are reported and opened again.
 const RESUME_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,19 +34,23 @@ impl Partitions {
         let recovery_points = interval(&log::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
         let start_offsets = interval(&log::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
         let high_watermarks = millis(properties.long(&server::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
-        self.every("log flush", SCAN_INTERVAL, tasks, stop, Self::flush_and_sweep);
-        self.every("offline replicas", RESUME_INTERVAL, tasks, stop, Self::report_failures);
-        self.every("log recovery", RESUME_INTERVAL, tasks, stop, Self::reopen_logs);
-        let checkpoints: [(Duration, Write); 3] = [
-            (recovery_points, Self::write_recovery_points),
-            (start_offsets, Self::write_start_offsets),
-            (high_watermarks, Self::write_high_watermarks),
+        // A failed checkpoint write is retried after the next interval.
+        let dir_tasks: [(&str, Duration, DirTask); 8] = [
+            ("log flush", SCAN_INTERVAL, |it, dir| it.flush_and_sweep_in(dir)),
+            ("offline replicas", RESUME_INTERVAL, Self::report_failures_in),
+            ("log recovery", RESUME_INTERVAL, Self::reopen_logs_in),
+            ("checkpoints", recovery_points, |it, dir| _ = it.checkpoint_in(dir, File::RecoveryPoints)),
+            ("checkpoints", start_offsets, |it, dir| _ = it.checkpoint_in(dir, File::StartOffsets)),
+            ("checkpoints", high_watermarks, |it, dir| _ = it.checkpoint_in(dir, File::HighWatermarks)),
+            ("checkpoints", recovery_points, |it, dir| _ = it.checkpoint_in(dir, File::CleanerOffsets)),
+            ("retention", retention, |it, dir| it.clean_in(dir)),
         ];
-        for (interval, write) in checkpoints {
-            // A failed write is retried after the next interval.
-            self.every("checkpoints", interval, tasks, stop, move |partitions| drop(write(partitions)));
+        for (name, interval, work) in dir_tasks {
+            for dir in self.dirs().iter().cloned() {
+                self.every(name, interval, tasks, stop, move |partitions| work(partitions, &dir));
+            }
         }
-        self.every("retention", retention, tasks, stop, Self::clean);
+        self.every("run markers", RESUME_INTERVAL, tasks, stop, |it| it.0.dirs.retry_mark(&*it.0.disk));
         let expiry = millis(properties.int(&coordinators::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS).into());
         self.every("producer expiry", expiry, tasks, stop, Self::expire_producers);
         self.compact_in_background(tasks, stop);
@@ -84,17 +91,17 @@ impl Partitions {
         }
     }
 
-    pub(super) fn flush_and_sweep(&self) {
-        self.sweep_logs();
-        for partition in self.all() {
+    pub(super) fn flush_and_sweep_in(&self, dir: &LogDir) {
+        self.sweep_logs_in(dir);
+        for partition in self.0.due(dir, Work::FlushAndSweep) {
             // Ignore errors: if the log is still open, the next scan retries the failed step.
             partition.flush_if_old().ok();
             partition.sweep().ok();
         }
     }
 
-    pub(super) fn clean(&self) {
-        for partition in self.all() {
+    pub(super) fn clean_in(&self, dir: &LogDir) {
+        for partition in self.all().into_iter().filter(|partition| partition.is_in(dir)) {
             if let Ok(segments @ 1..) = partition.clean() {
                 let start = partition.log_start_offset().0;
                 tracing::info!(topic = %partition.topic, partition = partition.index.0, segments, start, "deleted old segments");

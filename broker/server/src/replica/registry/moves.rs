@@ -13,22 +13,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use milena_core::config::broker::server;
-use milena_protocol::{ErrorCode, Offset, PartitionIndex, TopicId, Uuid};
+use milena_protocol::{ErrorCode, PartitionIndex, TopicId, Uuid};
 use milena_storage::{PartitionKey, StorageError, dir};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use super::checkpoints::File;
-use super::{HostedPartitions, Inner, LogDir, Partitions, absolute};
-use crate::replica::partition::{Partition, Step, future_dir_name};
+use super::stalls::run_unless_stalled;
+use super::{HostedPartitions, Inner, LogDir, Partitions, absolute, lock};
+use crate::replica::partition::{LogCopy, Partition, future_dir_name};
 use crate::replica::throttle::Throttle;
-use crate::runtime::task;
 
-/// How long an idle mover task sleeps.
-const PAUSE: Duration = Duration::from_millis(100);
+mod mover;
+
 /// Maximum number of preferred directories stored for replicas that are not on this broker yet.
 const PREFERRED_DIRS_MAX: usize = 10_000;
 /// Maximum length of a directory name, in bytes.
@@ -44,7 +39,6 @@ pub(super) struct Moves {
     throttle: Throttle,
 }
 
-#[derive(Clone)]
 struct Move {
     partition: Arc<Partition>,
     /// True if the target directory may have been reported to the controller.
@@ -56,9 +50,9 @@ impl Moves {
         Self { moving: Mutex::default(), preferred_dirs: Mutex::default(), throttle }
     }
 
-    /// Removes and returns the preferred directory of a replica, if that directory is online.
+    /// Removes and returns the preferred directory of a replica, if that directory is online and not stalled.
     pub(super) fn take_preferred_dir(&self, key: &PartitionKey) -> Option<Arc<LogDir>> {
-        self.preferred_dirs().remove(key).filter(|dir| dir.is_online())
+        self.preferred_dirs().remove(key).filter(|dir| dir.health.check_read().is_ok())
     }
 
     /// Returns true if the target directory of a move may have been reported to the controller. `is_stored` is true if the
@@ -68,6 +62,11 @@ impl Moves {
             moving.is_reported |= is_stored;
             moving.is_reported
         })
+    }
+
+    /// Returns the partitions that are being moved.
+    pub(super) fn partitions(&self) -> Vec<Arc<Partition>> {
+        self.moving().values().map(|it| it.partition.clone()).collect()
     }
 
     fn moving(&self) -> MutexGuard<'_, BTreeMap<Key, Move>> {
@@ -80,6 +79,26 @@ impl Moves {
 }
 
 impl Partitions {
+    /// Runs [`Partitions::move_replica`], unless the replica's directory or the target stalls.
+    pub(crate) async fn request_move(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+        path: &str,
+    ) -> Result<(), ErrorCode> {
+        // The rejection of an unknown directory does not block.
+        let Some(target) = self.dir_at(path) else { return self.move_replica(topic, index, path) };
+        let source = self.by_name(topic, index).map_or_else(|_| target.clone(), |partition| partition.dir());
+        let (partitions, topic, path) = (self.clone(), topic.to_owned(), path.to_owned());
+        let begin = move || partitions.move_replica(&topic, index, &path);
+        let begun = run_unless_stalled("log mover", [source, target.clone()], begin).await;
+        begun.unwrap_or(Err(ErrorCode::KafkaStorageError))
+    }
+
+    fn dir_at(&self, path: &str) -> Option<&Arc<LogDir>> {
+        self.dirs().iter().find(|dir| absolute(&dir.path) == Path::new(path))
+    }
+
     /// Starts moving a replica to the directory `path` and cancels any move to another directory. If the replica is not on this
     /// broker, stores `path` as its preferred directory. Blocks.
     pub(crate) fn move_replica(
@@ -92,17 +111,18 @@ impl Partitions {
         if future_dir_name(&key.to_string(), Uuid::nil()).len() > DIR_NAME_BYTES_MAX {
             return Err(ErrorCode::InvalidTopicException);
         }
-        let requested = self.dirs().iter().find(|dir| absolute(&dir.path) == Path::new(path));
-        let dir = requested.ok_or(ErrorCode::LogDirNotFound)?;
-        if !dir.is_online() {
-            return Err(ErrorCode::KafkaStorageError);
-        }
+        let dir = self.dir_at(path).ok_or(ErrorCode::LogDirNotFound)?;
+        dir.health.check_read()?;
         if self.cordoned().contains(&dir.id) {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
-        let _changes = self.0.lock_changes();
+        let changes = self.0.lock_changes();
         match self.by_name(topic, index) {
-            Ok(partition) => self.0.move_to(&partition, dir),
+            Ok(partition) => {
+                self.0.moves.preferred_dirs().remove(&key);
+                drop(changes);
+                self.0.move_to(&partition, dir)
+            }
             Err(ErrorCode::KafkaStorageError) => Err(ErrorCode::KafkaStorageError),
             Err(_) => {
                 let mut preferred_dirs = self.0.moves.preferred_dirs();
@@ -113,130 +133,6 @@ impl Partitions {
             }
         }
     }
-
-    /// Starts the mover tasks. They run until `stop` is cancelled.
-    pub(super) fn move_in_background(&self, tasks: &TaskTracker, stop: &CancellationToken) {
-        if self.dirs().len() < 2 {
-            return;
-        }
-        let configured = self.0.properties.integer(&server::NUM_REPLICA_ALTER_LOG_DIRS_THREADS);
-        let movers = configured.and_then(|count| usize::try_from(count).ok()).unwrap_or(self.dirs().len());
-        for _ in 0..movers {
-            let (partitions, stop) = (self.clone(), stop.clone());
-            let move_logs = async move {
-                while !stop.is_cancelled() {
-                    let worker = partitions.clone();
-                    let is_idle = partitions.0.moves.moving().is_empty();
-                    let done = || {
-                        task::spawn_blocking(task::report_panic("log mover", move || worker.advance_moves()))
-                    };
-                    if !is_idle && done().await.unwrap_or(false) {
-                        continue;
-                    }
-                    stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await;
-                }
-            };
-            task::spawn_essential("log mover", tasks.track_future(move_logs));
-        }
-    }
-
-    /// Runs one step of every move. Returns true if any copy is still behind.
-    pub(super) fn advance_moves(&self) -> bool {
-        let moving: Vec<(Key, Move)> =
-            self.0.moves.moving().iter().map(|(key, it)| (*key, it.clone())).collect();
-        let mut has_more = false;
-        for (key, Move { partition, is_reported }) in moving {
-            let Some(target) = partition.future_dir() else {
-                self.0.moves.moving().remove(&key);
-                continue;
-            };
-            if self.0.moves.throttle.is_exceeded() || target.health.check_write().is_err() {
-                continue;
-            }
-            if partition.is_future_closed() {
-                self.move_failed(&partition, &StorageError::Closed { path: target.path.clone() });
-                continue;
-            }
-            let stepped = partition.copy_some().and_then(|step| match step {
-                Step::Copied(bytes) => {
-                    self.0.moves.throttle.record(bytes);
-                    has_more = true;
-                    Ok(())
-                }
-                Step::CaughtUp(bytes) => {
-                    self.0.moves.throttle.record(bytes);
-                    self.complete_move(&partition, &target, is_reported)
-                }
-                Step::Idle => Ok(()),
-            });
-            if let Err(error) = stepped {
-                self.move_failed(&partition, &error);
-            }
-        }
-        has_more
-    }
-
-    /// Reports a caught-up copy to the controller. Once the metadata shows the target directory, replaces the log with the copy.
-    fn complete_move(
-        &self,
-        partition: &Arc<Partition>,
-        target: &LogDir,
-        is_reported: bool,
-    ) -> Result<(), StorageError> {
-        let key = (partition.topic_id, partition.index);
-        let image = self.0.hosted.load().image.clone();
-        let assigned = image.partition(&partition.topic, partition.index);
-        if assigned.and_then(|assigned| assigned.directory(self.0.node_id)) != Some(target.id) {
-            if !is_reported {
-                // Sync the target directory before it is reported. Otherwise, a log that moved out of the target earlier could
-                // reappear there after a power loss.
-                self.0.disk.sync_dir(&target.path).map_err(|source| StorageError::Io {
-                    action: "sync directory",
-                    path: target.path.clone(),
-                    source,
-                })?;
-            }
-            if !is_reported && let Some(moving) = self.0.moves.moving().get_mut(&key) {
-                moving.is_reported = true;
-                self.0.assignments.submit(key, target.id);
-            }
-            return Ok(());
-        }
-        let renamed = partition.key.deleted_dir_name(Uuid::new_v4());
-        let _changes = self.0.lock_changes();
-        if partition.future_dir().is_none_or(|dir| !std::ptr::eq(&*dir, target)) {
-            return Ok(());
-        }
-        // After a crash, the checkpoint lines must describe the copy and not an earlier log with the same name.
-        target.checkpoints().update(&File::ALL, partition);
-        target.checkpoints().set(File::RecoveryPoints, &partition.key, Offset::ZERO);
-        target.write_checkpoints(&*self.0.disk, &File::ALL)?;
-        let Some(former) = partition.promote(&self.0.disk, &renamed)? else { return Ok(()) };
-        former.checkpoints().remove(&partition.key);
-        self.0.moves.moving().remove(&key);
-        former.decrement_log_count();
-        self.0.pending_deletes.add(former.path.join(renamed), partition.file_delete_delay_ms());
-        let (from, to) = (former.path.display(), target.path.display());
-        tracing::info!(topic = %partition.topic, partition = partition.index.0, %from, %to, "replica moved");
-        self.0.write_checkpoints(&self.0.hosted.load(), &File::ALL)
-    }
-
-    /// Handles a failed move step. A transient failure is retried in the next step; any other failure cancels the move.
-    fn move_failed(&self, partition: &Partition, error: &StorageError) {
-        let path = match error {
-            StorageError::Io { path, .. } => path.as_path(),
-            _ => Path::new(""),
-        };
-        let dir = self.dirs().iter().find(|dir| path.starts_with(&dir.path));
-        if let Some(dir) = dir {
-            dir.health.report(error);
-        }
-        if partition.future_dir().is_some() && (!error.is_transient() || partition.is_future_closed()) {
-            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cancelling the move to another log directory");
-            let _changes = self.0.lock_changes();
-            self.0.cancel_move(partition);
-        }
-    }
 }
 
 impl Inner {
@@ -245,7 +141,7 @@ impl Inner {
         if target.as_ref().is_some_and(|target| Arc::ptr_eq(target, dir)) {
             return Ok(());
         }
-        self.cancel_move(partition);
+        self.while_hosted(partition, || self.cancel_move(partition)).ok_or(ErrorCode::ReplicaNotAvailable)?;
         if partition.is_in(dir) {
             return Ok(());
         }
@@ -253,37 +149,62 @@ impl Inner {
             return Err(ErrorCode::KafkaStorageError);
         }
         let path = dir.path.join(future_dir_name(&partition.key.to_string(), Uuid::new_v4()));
-        self.begin_move(partition, dir, &path).map_err(|error| {
+        let copy = self.open_copy(partition, dir, &path).map_err(|error| {
             if !dir.health.report(&error) {
                 tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot start the move to another log directory");
             }
             ErrorCode::KafkaStorageError
+        })?;
+        let begun = self.while_hosted(partition, || {
+            let is_valid = dir.is_online()
+                && partition.future_dir().is_none()
+                && !partition.is_in(dir)
+                && !copy.starts_after(partition);
+            is_valid.then(|| self.begin_move(partition, dir, copy))
+        });
+        begun.flatten().ok_or_else(|| {
+            self.delete_copy(&partition.key, dir, &path, 0);
+            ErrorCode::ReplicaNotAvailable
         })
     }
 
-    fn begin_move(
+    /// Runs `work` while the log cannot be deleted, truncated or moved. Returns `None` if it has just been deleted or moved.
+    fn while_hosted<T>(&self, partition: &Partition, work: impl FnOnce() -> T) -> Option<T> {
+        let dir = partition.dir();
+        let _locks = (lock(&dir.changes), lock(&dir.truncations));
+        let is_hosted = self.hosted.load().has_in(&dir, partition);
+        is_hosted.then(work)
+    }
+
+    fn open_copy(
         &self,
-        partition: &Arc<Partition>,
+        partition: &Partition,
         dir: &Arc<LogDir>,
         path: &Path,
-    ) -> Result<(), StorageError> {
-        let begun = partition.begin_move(&self.disk, dir, path);
-        begun.inspect_err(|_| self.delete_copy(&partition.key, dir, path, 0))?;
+    ) -> Result<LogCopy, StorageError> {
+        partition
+            .open_copy(&self.disk, dir, path)
+            .inspect_err(|_| self.delete_copy(&partition.key, dir, path, 0))
+    }
+
+    fn begin_move(&self, partition: &Arc<Partition>, dir: &LogDir, copy: LogCopy) {
+        partition.begin_move(copy);
         dir.increment_log_count();
         let moving = Move { partition: partition.clone(), is_reported: false };
         self.moves.moving().insert((partition.topic_id, partition.index), moving);
-        Ok(())
     }
 
     /// Cancels a move and deletes the copy. If the target was already reported, reports the log's current directory again.
     pub(super) fn cancel_move(&self, partition: &Partition) {
         let key = (partition.topic_id, partition.index);
         let moving = self.moves.moving().remove(&key);
-        partition.end_move(|dir, path| {
+        partition.end_move(|dir, path, is_usable| {
             dir.decrement_log_count();
-            dir.checkpoints().remove(&partition.key);
-            if dir.is_online() {
+            if is_usable {
                 self.delete_copy(&partition.key, dir, path, partition.file_delete_delay_ms());
+            } else if dir.is_online() {
+                dir.has_stale_copy.store(true, Ordering::Relaxed);
+                self.pending_deletes.add(path.to_owned(), 0);
             }
         });
         if moving.is_some_and(|moving| moving.is_reported) {
@@ -344,7 +265,8 @@ impl Inner {
             self.delete_copy(&partition.key, dir, &path, 0);
             path = dir.path.join(future_dir_name(&partition.key.to_string(), Uuid::new_v4()));
         }
-        if let Err(error) = self.begin_move(partition, dir, &path) {
+        let opened = self.open_copy(partition, dir, &path);
+        if let Err(error) = opened.map(|copy| self.begin_move(partition, dir, copy)) {
             dir.health.report(&error);
             tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot resume the move; the log stays in its directory");
         }

@@ -27,7 +27,7 @@ use milena_storage::{PartitionKey, StorageError};
 
 use super::checkpoints::File;
 use super::hosting::{LogToOpen, Recovery};
-use super::{HostedPartitions, Inner, LogDir, lost};
+use super::{Inner, LogDir, lost};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
@@ -43,7 +43,7 @@ pub(super) struct OfflineReplica {
     /// Number of consecutive failures, including cases in which the log opened but was closed again soon.
     pub(super) failures: u32,
     pub(super) ticks_to_wait: u32,
-    /// True while a retry runs without the `changes` lock. The replica must not be deleted during that time.
+    /// True while a retry runs without the registry's lock. The replica must not be deleted during that time.
     pub(super) is_opening: bool,
     /// True once the metadata has marked this incomplete replica as [`INCOMPLETE`] or [`LOST`].
     was_reported: bool,
@@ -95,8 +95,6 @@ impl Inner {
                     log_end,
                     "log has lost committed records; reporting it to the controller"
                 );
-                // The next startup must also detect the loss. The periodic checkpoint task retries a failed write.
-                log.dir.write_checkpoints(&*self.disk, &[File::HighWatermarks]).ok();
                 State::Incomplete(Arc::new(partition))
             }
             Err(error) => {
@@ -129,11 +127,33 @@ impl Inner {
         None
     }
 
-    /// Takes a partition out of service after its log was closed or its directory failed.
-    pub(super) fn take_offline(&self, hosted: &mut HostedPartitions, partition: &Partition) {
-        self.cancel_move(partition);
-        partition.abandon();
-        hosted.remove_partition(partition);
+    pub(super) fn has_offline_in(&self, dir: &Arc<LogDir>) -> bool {
+        self.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir))
+    }
+
+    /// Takes the selected partitions of `dir` out of service, and returns their number. The caller must hold the directory's
+    /// `changes` lock. Blocks.
+    pub(super) fn take_offline(&self, dir: &LogDir, is_selected: impl Fn(&Partition) -> bool) -> usize {
+        let before = self.hosted.load_full();
+        let selected: Vec<_> = before.partitions().filter(|it| it.is_in(dir) && is_selected(it)).collect();
+        for partition in &selected {
+            self.cancel_move(partition);
+            partition.abandon();
+        }
+        self.change_hosted(|hosted| {
+            for partition in &selected {
+                // Otherwise, its deletion was queued in the meantime.
+                if hosted.has_in(dir, partition) {
+                    hosted.remove_partition(partition);
+                    self.add_closed(partition);
+                }
+            }
+        });
+        selected.len()
+    }
+
+    /// Records an abandoned partition as offline.
+    pub(super) fn add_closed(&self, partition: &Partition) {
         let dir = partition.dir();
         dir.checkpoints().update(&File::ALL, partition);
         let is_damaged = partition.close_cause().is_some_and(|cause| cause.is_damage);

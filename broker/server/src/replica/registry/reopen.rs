@@ -1,80 +1,79 @@
 //! Periodic failure handling: takes closed logs offline, probes full directories, and reopens offline logs.
 //!
-//! Log recovery can be slow, so it runs without the `changes` lock, and a separate task reports failures to the controller. No
+//! Log recovery can be slow, so it runs without any lock, and a separate task reports failures to the controller. No
 //! log is created under the name of a log that is being opened.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use milena_core::metadata::MetadataImage;
 use milena_storage::PartitionKey;
 
 use super::hosting::LogToOpen;
 use super::offline::State;
-use super::{HostedPartitions, Inner, LogDir, Partitions};
+use super::{Inner, LogDir, Partitions, lock};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
 impl Partitions {
-    /// Takes closed logs offline, probes full directories and informs the controller. Blocks.
-    pub(super) fn report_failures(&self) {
-        let full: Vec<_> = self.dirs().iter().filter(|dir| dir.health.is_full()).collect();
-        for dir in full.iter().filter(|dir| dir.health.probe(&*self.0.disk)) {
+    /// Takes the closed logs of `dir` offline, probes it if it is full, and informs the controller. Blocks.
+    pub(super) fn report_failures_in(&self, dir: &Arc<LogDir>) {
+        let was_full = dir.health.is_full();
+        if was_full && dir.health.probe(&*self.0.disk) {
             self.0
                 .offline()
                 .values_mut()
                 .filter(|it| Arc::ptr_eq(&it.dir, dir))
                 .for_each(|it| it.ticks_to_wait = 0);
         }
-        self.0.dirs.retry_mark(&*self.0.disk);
-        let has_closed =
-            self.dirs().iter().filter(|dir| dir.has_closed_logs.swap(false, Ordering::Acquire)).count() > 0;
-        if full.is_empty() && !has_closed && self.0.offline().is_empty() {
-            return;
+        if dir.has_closed_logs.swap(false, Ordering::Acquire) {
+            let _changes = lock(&dir.changes);
+            self.0.take_offline(dir, |partition| partition.close_cause().is_some());
         }
-        self.0.change_hosted(|hosted| {
-            let closed: Vec<_> =
-                hosted.partitions().filter(|it| it.close_cause().is_some()).cloned().collect();
-            closed.iter().for_each(|partition| self.0.take_offline(hosted, partition));
-            for partition in hosted.partitions().filter(|it| full.iter().any(|dir| it.is_in(dir))) {
-                self.0.report_directory(&hosted.image, partition);
-            }
-        });
+        if was_full || self.0.has_offline_in(dir) {
+            self.0.change_hosted(|hosted| {
+                if was_full {
+                    self.0.report_replicas_in(dir, hosted, &hosted.image, |_| true);
+                }
+            });
+            self.start_job(dir);
+        }
     }
 
-    /// Runs one round of retries: opens the offline logs whose backoff has expired. Blocks.
-    pub(super) fn reopen_logs(&self) {
+    /// Runs one round of retries: opens the offline logs of `dir` whose backoff has expired. Blocks.
+    pub(super) fn reopen_logs_in(&self, dir: &Arc<LogDir>) {
         let mut due = Vec::new();
-        for (id, replica) in self.0.offline().iter_mut() {
+        for (id, replica) in self.0.offline().iter_mut().filter(|(_, it)| Arc::ptr_eq(&it.dir, dir)) {
             replica.ticks_to_wait = replica.ticks_to_wait.saturating_sub(1);
             due.extend((replica.ticks_to_wait == 0).then_some(*id));
         }
-        due.iter().for_each(|id| _ = self.0.reopen(id));
+        if due.iter().filter_map(|id| self.0.reopen(dir, id)).count() > 0 {
+            self.start_job(dir);
+        }
     }
 }
 
 impl Inner {
-    fn reopen(&self, id: &Key) -> Option<()> {
-        let changes = self.lock_changes();
+    fn reopen(&self, dir: &Arc<LogDir>, id: &Key) -> Option<()> {
+        let changes = (lock(&dir.changes), self.lock_changes());
         let image = self.hosted.load().image.clone();
         let (topic, assigned) = self.assignment(&image, id)?;
-        let (dir, recovery) = {
+        let recovery = {
             let mut offline = self.offline();
-            let replica = offline
-                .get_mut(id)
-                .filter(|it| !matches!(it.state, State::Incomplete(_)) && self.may_return(assigned, it))?;
+            let replica = offline.get_mut(id).filter(|it| {
+                Arc::ptr_eq(&it.dir, dir)
+                    && !matches!(it.state, State::Incomplete(_))
+                    && self.may_return(assigned, it)
+            })?;
             replica.is_opening = true;
-            (replica.dir.clone(), replica.recovery)
+            replica.recovery
         };
         drop(changes);
-        let log =
-            LogToOpen { topic, index: id.1, config: self.topic_config(&image, &topic.name), dir, recovery };
+        let config = self.topic_config(&image, &topic.name);
+        let log = LogToOpen { topic, index: id.1, config, dir: dir.clone(), recovery };
         let opened = self.open_partition(&log);
-        self.change_hosted(|hosted| {
-            if let Some(partition) = self.serve_or_take_offline(&log, opened) {
-                self.return_to_service(hosted, partition);
-            }
-            self.delete_unassigned(&hosted.image);
-        });
+        let _changes = lock(&dir.changes);
+        self.return_to_service(dir, || Vec::from_iter(self.serve_or_take_offline(&log, opened)));
         Some(())
     }
 
@@ -83,58 +82,96 @@ impl Inner {
         self.offline().values().any(|replica| replica.is_opening && replica.key == *key)
     }
 
-    /// Applies `change` to the hosted partitions, updates the offline replicas to match the image, and publishes the result.
-    pub(super) fn change_hosted(&self, change: impl FnOnce(&mut HostedPartitions)) {
-        let _changes = self.lock_changes();
-        let mut hosted = HostedPartitions::clone(&self.hosted.load());
-        change(&mut hosted);
-        self.accept_incomplete(&mut hosted);
-        self.report_offline(&hosted.image);
-        self.clear_power_losses();
-        let has_reopened = std::mem::take(&mut hosted.has_reopened);
-        self.hosted.store(Arc::new(hosted));
-        if has_reopened {
-            self.reopened.notify_one();
-        }
-    }
-
-    /// Brings each log that lost committed records back online if the metadata allows it. One checkpoint write covers all of
-    /// these logs.
-    fn accept_incomplete(&self, hosted: &mut HostedPartitions) {
-        let mut accepted = Vec::new();
-        for (id, replica) in self.offline().iter() {
+    /// Brings each log of `dir` that lost committed records back online if the metadata allows it. One checkpoint write covers
+    /// all of these logs. The caller must hold the directory's `changes` lock.
+    pub(super) fn accept_incomplete(&self, dir: &Arc<LogDir>) {
+        let changes = self.lock_changes();
+        let (hosted, mut accepted) = (self.hosted.load_full(), Vec::new());
+        for (id, replica) in self.offline().iter_mut().filter(|(_, it)| Arc::ptr_eq(&it.dir, dir)) {
             if let (State::Incomplete(partition), Some((_, assigned))) =
                 (&replica.state, self.assignment(&hosted.image, id))
                 && self.may_return(assigned, replica)
             {
-                replica.dir.checkpoints().lower(&replica.key, partition.log_end_offset());
+                dir.checkpoints().lower(&replica.key, partition.log_end_offset());
                 accepted.push(partition.clone());
+                replica.is_opening = true;
             }
+        }
+        drop(changes);
+        if accepted.is_empty() {
+            return;
         }
         // After a failed write, the log stays offline until the next attempt.
         let is_stored =
             |it: &Arc<Partition>| it.forget_lost_batches().is_ok() && self.lower_checkpoints(it).is_ok();
-        for partition in accepted.into_iter().filter(is_stored) {
-            self.offline().remove(&(partition.topic_id, partition.index));
-            self.return_to_service(hosted, partition);
+        let (stored, failed): (Vec<_>, Vec<_>) = accepted.into_iter().partition(is_stored);
+        self.return_to_service(dir, || {
+            let mut offline = self.offline();
+            for partition in failed {
+                offline.entry((partition.topic_id, partition.index)).and_modify(|it| it.is_opening = false);
+            }
+            stored.iter().for_each(|partition| _ = offline.remove(&(partition.topic_id, partition.index)));
+            stored
+        });
+    }
+
+    /// Like [`Inner::start_serving`], for partitions that were offline.
+    fn return_to_service(&self, dir: &LogDir, opened: impl FnOnce() -> Vec<Arc<Partition>>) {
+        let is_serving = self.start_serving(dir, |image| {
+            let opened = opened();
+            opened
+                .iter()
+                .for_each(|partition| partition.configure(self.topic_config(image, &partition.topic)));
+            opened
+        });
+        if is_serving {
+            self.reopened.notify_one();
         }
     }
 
-    /// Puts a reopened partition back into service. Checks the metadata and the directory again, because they may have changed
-    /// while the log was being opened.
-    fn return_to_service(&self, hosted: &mut HostedPartitions, partition: Arc<Partition>) {
-        let Some((topic, assigned)) = self.assignment(&hosted.image, &(partition.topic_id, partition.index))
-        else {
-            return self.delete(&[partition]);
-        };
-        if !partition.dir().is_online() {
-            return self.take_offline(hosted, &partition);
+    /// Publishes the partitions that `opened` returns under the registry's lock. Checks the metadata and the directory again,
+    /// because they may have changed while the logs were being opened. Returns true if any partition serves. The caller must hold
+    /// the directory's `changes` lock.
+    pub(super) fn start_serving(
+        &self,
+        dir: &LogDir,
+        opened: impl FnOnce(&MetadataImage) -> Vec<Arc<Partition>>,
+    ) -> bool {
+        let (mut serving, mut unassigned) = (Vec::new(), Vec::new());
+        self.change_hosted(|hosted| {
+            // No other thread uses these partitions, so their locks are free.
+            for partition in opened(&hosted.image) {
+                match self.assignment(&hosted.image, &(partition.topic_id, partition.index)) {
+                    Some((_, assigned)) if dir.is_online() => {
+                        self.report_assigned(&hosted.image, &partition, assigned);
+                        hosted.insert_partition(partition.clone());
+                        serving.push(partition);
+                    }
+                    Some(_) => {
+                        partition.abandon();
+                        self.add_closed(&partition);
+                    }
+                    None => {
+                        if hosted.image.topic_by_id(partition.topic_id).is_none() {
+                            self.traffic.remove(partition.topic_id);
+                        }
+                        unassigned.push(partition);
+                    }
+                }
+            }
+        });
+        // A role change can sync the log. The directory's lock delays the roles of later images until this loop ends.
+        let hosted = self.hosted.load_full();
+        for partition in &serving {
+            if let Some((_, assigned)) =
+                self.assignment(&hosted.image, &(partition.topic_id, partition.index))
+            {
+                self.take_role(&hosted.image, partition, assigned);
+            }
+            dir.activity.add(partition);
         }
-        partition.configure(self.topic_config(&hosted.image, &topic.name));
-        self.take_role(&hosted.image, &partition, assigned);
-        self.report_directory(&hosted.image, &partition);
-        hosted.insert_partition(partition);
-        hosted.has_reopened = true;
+        self.delete(dir, unassigned);
+        !serving.is_empty()
     }
 
     /// Clears the power loss flag of each directory whose logs are all online again.
@@ -143,7 +180,10 @@ impl Inner {
             // Startup has not opened all logs yet.
             return;
         }
-        let is_recovered = |dir: &&Arc<LogDir>| !self.offline().values().any(|it| Arc::ptr_eq(&it.dir, dir));
+        let is_recovered = |dir: &&Arc<LogDir>| {
+            let _changes = self.lock_changes();
+            !self.has_offline_in(dir)
+        };
         for dir in self.dirs.online().filter(|dir| dir.has_power_loss()).filter(is_recovered) {
             self.dirs.clear_power_loss(&*self.disk, dir);
         }

@@ -16,6 +16,7 @@ use super::*;
 use crate::replica::partition::tests::UNCHECKED;
 use crate::replica::partition::{Isolation, ProduceOptions, ReadRequest, TableLimits};
 
+mod activity;
 mod crashes;
 mod dirs;
 mod disk;
@@ -23,7 +24,9 @@ mod lost;
 mod model;
 mod moves;
 mod offline;
+mod rounds;
 mod run_markers;
+mod stalls;
 
 const TOPIC: &str = "truck_gps";
 
@@ -108,7 +111,7 @@ async fn checkpoints_of_a_deleted_topic_do_not_hide_records_of_the_next() {
         produce(&old, crate::replica::partition::now());
     });
     assert!(old.clean().unwrap() > 0);
-    partitions.0.write_checkpoints(&partitions.0.hosted.load(), &checkpoints::File::ALL).unwrap();
+    partitions.0.write_current(&old.dir(), &checkpoints::File::ALL).unwrap();
     partitions.apply(&second);
     for offset in 0..3 {
         assert_eq!(produce(&only_partition(&partitions), crate::replica::partition::now()), Offset(offset));

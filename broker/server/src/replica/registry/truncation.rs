@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_core::fetcher::{Position, StepError};
 use milena_protocol::LeaderEpoch;
 
-use super::Partitions;
+use super::{Partitions, lock};
 use crate::replica::partition::{Partition, TruncationTarget};
 
 /// A truncation that the leader of `leader_epoch` requires.
@@ -17,19 +17,27 @@ pub(crate) struct Truncation {
 }
 
 impl Partitions {
-    /// Truncates the logs, with at most one write of the checkpoints of each directory. Returns a result for each. Blocks.
+    /// Truncates logs of one directory, and returns a result for each. Writes a checkpoint file only if it has an offset above a
+    /// new log end, and at most once. Blocks.
     pub(crate) fn truncate(&self, truncations: &[Truncation]) -> Vec<Result<Position, StepError>> {
+        let Some(dir) = truncations.first().map(|it| it.partition.dir()) else { return Vec::new() };
         // The lock prevents a checkpoint from storing the old offsets again before the logs are truncated.
-        let _changes = self.0.lock_changes();
+        let _truncations = lock(&dir.truncations);
         let plan = |Truncation { partition, leader_epoch, target }: &Truncation| {
             let (target, end) = partition.plan_truncation(*leader_epoch, *target)?;
-            partition.dir().checkpoints().lower(&partition.key, end);
+            let mut checkpoints = dir.checkpoints();
+            // The lines no longer belong to a partition that was deleted, moved or closed.
+            if partition.progress().has_failed || !self.0.hosted.load().has_in(&dir, partition) {
+                return Err(partition.rejected());
+            }
+            checkpoints.lower(&partition.key, end);
+            partition.mark_changed();
             Ok(target)
         };
         let plans: Vec<_> = truncations.iter().map(plan).collect();
         let truncate = |(truncation, target): (&Truncation, Result<TruncationTarget, StepError>)| {
             let (partition, target) = (&truncation.partition, target?);
-            let written = partition.dir().write_lowered(&*self.0.disk, &partition.key);
+            let written = dir.write_lowered(&*self.0.disk, &partition.key);
             written.map_err(|_| partition.rejected())?;
             partition.truncate_as_follower(truncation.leader_epoch, target)
         };

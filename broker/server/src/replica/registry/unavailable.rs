@@ -33,6 +33,8 @@ pub(crate) enum Reason {
     DirectoryFailed,
     /// The log directory has no free space.
     DirectoryFull,
+    /// The log directory is stalled, or the replica has not returned since a stall.
+    DirectoryStalled,
 }
 
 impl Reason {
@@ -46,15 +48,18 @@ impl Reason {
             Self::Missing => "missing",
             Self::DirectoryFailed => "directory_failed",
             Self::DirectoryFull => "directory_full",
+            Self::DirectoryStalled => "directory_stalled",
         }
     }
 
-    fn for_open(partition: &Partition) -> Option<Self> {
+    fn for_open(partition: &Partition, is_reported_closed: bool) -> Option<Self> {
         let dir = partition.dir();
         if !dir.is_online() {
             Some(Self::DirectoryFailed)
         } else if partition.close_cause().is_some() {
             Some(Self::Closed)
+        } else if dir.health.is_stalled() || is_reported_closed && dir.io.status().is_unstable {
+            Some(Self::DirectoryStalled)
         } else if dir.health.is_full() {
             Some(Self::DirectoryFull)
         } else {
@@ -66,6 +71,7 @@ impl Reason {
         match replica.state {
             _ if !replica.dir.is_online() => Self::DirectoryFailed,
             State::Incomplete(_) => Self::Incomplete,
+            _ if replica.dir.health.is_stalled() => Self::DirectoryStalled,
             _ if replica.dir.health.is_full() => Self::DirectoryFull,
             State::Closed => Self::Closed,
             State::NotCreated | State::Unopened => Self::CannotOpen,
@@ -74,15 +80,17 @@ impl Reason {
 }
 
 impl Partitions {
-    /// Returns the unavailable replicas of this broker, ordered by topic and partition. May wait for a lock.
+    /// Returns the unavailable replicas of this broker, ordered by topic and partition.
     pub(crate) fn unavailable(&self) -> Vec<UnavailableReplica> {
         let hosted = self.0.hosted.load_full();
         let mut replicas = Vec::new();
         for topic in hosted.image.topics() {
             let open = hosted.by_id.get(&topic.id);
-            for (index, _) in topic.partitions().filter(|(_, it)| it.replicas.contains(&self.0.node_id)) {
+            for (index, assigned) in
+                topic.partitions().filter(|(_, it)| it.replicas.contains(&self.0.node_id))
+            {
                 let reason = match open.and_then(|partitions| partitions.get(&index)) {
-                    Some(partition) => Reason::for_open(partition),
+                    Some(partition) => Reason::for_open(partition, self.0.is_closed(assigned)),
                     None => self.0.reason_without_log(&(topic.id, index)),
                 };
                 replicas.extend(reason.map(|reason| UnavailableReplica { key: key(topic, index), reason }));
@@ -96,6 +104,9 @@ impl Partitions {
 impl Inner {
     /// Returns the reason for a replica that has no open log, or `None` if its log was just opened and is about to serve.
     fn reason_without_log(&self, id: &Key) -> Option<Reason> {
+        if let Some(dir) = self.creating_dir(id) {
+            return dir.health.is_stalled().then_some(Reason::DirectoryStalled);
+        }
         let offline_reason = self.offline().get(id).map(Reason::for_offline);
         match offline_reason {
             Some(reason) => Some(reason),

@@ -1,0 +1,59 @@
+//! Tells the log directory that a partition has changed, and decides which periodic work the partition needs.
+
+use std::sync::atomic::Ordering;
+
+use super::Partition;
+use super::open::CHECKPOINT_BYTES;
+
+/// The kinds of periodic work that only a change of the partition can make necessary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Work {
+    FlushAndSweep,
+    AdvanceRecoveryPoint,
+    Compact,
+    /// Copies the offsets to the checkpoint lines, once after each change.
+    StoreOffsets,
+}
+
+impl Work {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::FlushAndSweep, Self::AdvanceRecoveryPoint, Self::Compact, Self::StoreOffsets];
+}
+
+impl Partition {
+    /// Must follow each change of a checkpointed offset, or of a value that [`Partition::needs`] reads.
+    pub(crate) fn mark_changed(&self) {
+        if self.is_unchanged.swap(false, Ordering::AcqRel) {
+            self.dir.load().activity.add(self);
+        }
+    }
+
+    /// The caller sees all earlier changes, and the next change is reported again.
+    pub(crate) fn mark_unchanged(&self) {
+        self.is_unchanged.swap(true, Ordering::AcqRel);
+    }
+
+    /// Returns true if `work` is due, or can become due without a further change.
+    pub(crate) fn needs(&self, work: Work) -> bool {
+        let log = self.log();
+        match work {
+            Work::FlushAndSweep => {
+                log.recovery_point() < log.active_base_offset()
+                    || self.progress().held_from.is_some()
+                    || log.durable_end() < log.end_offset() && self.config.load().flush_ms < i64::MAX
+                    || log.has_pending_deletes()
+                    || self.producer_count() > 0 && log.lacks_snapshot()
+            }
+            Work::AdvanceRecoveryPoint => {
+                let unchecked = log.unchecked_bytes();
+                unchecked >= CHECKPOINT_BYTES || unchecked != self.unchecked_bytes.load(Ordering::Relaxed)
+            }
+            Work::Compact => {
+                self.config.load().cleanup_compact
+                    && log.segment_count() > 1
+                    && self.cleaned_to() != log.active_base_offset()
+            }
+            Work::StoreOffsets => true,
+        }
+    }
+}

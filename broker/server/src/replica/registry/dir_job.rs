@@ -1,0 +1,121 @@
+//! The job that applies metadata changes to the logs of one directory. Each directory runs at most one job at a time.
+//!
+//! If the directory stalls, [`Partitions::apply`] stops waiting for the job. The replica roles may then be outdated, so the
+//! directory rejects reads and writes until the job has ended.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::{fmt, mem};
+
+use super::apply::Updates;
+use super::{LogDir, Partitions, lock};
+use crate::runtime::task;
+
+#[derive(Default)]
+pub(super) struct DirJob {
+    state: Mutex<State>,
+    /// Notified when the job ends or the directory stalls.
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    updates: Updates,
+    is_running: bool,
+    needs_round: bool,
+}
+
+impl DirJob {
+    pub(super) fn with_updates<T>(&self, access: impl FnOnce(&mut Updates) -> T) -> T {
+        access(&mut lock(&self.state).updates)
+    }
+
+    pub(super) fn on_stall(&self) {
+        let _state = lock(&self.state);
+        self.changed.notify_all();
+    }
+}
+
+impl fmt::Debug for DirJob {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("DirJob").finish_non_exhaustive()
+    }
+}
+
+impl LogDir {
+    /// Blocks until the job has ended or the directory is stalled.
+    pub(super) fn wait_for_job(&self) {
+        let must_wait = |state: &mut State| state.is_running && !self.io.is_stalled();
+        let state = self.job.changed.wait_while(lock(&self.job.state), must_wait);
+        let state = state.unwrap_or_else(PoisonError::into_inner);
+        if state.is_running {
+            self.health.set_outdated(true);
+        }
+    }
+}
+
+impl Partitions {
+    /// Starts the job of `dir` if it can have work. Before [`Partitions::watch_stalls`], the job runs on the calling thread,
+    /// because a stall would not end the wait for another thread.
+    pub(super) fn start_job(&self, dir: &Arc<LogDir>) {
+        let has_other_work =
+            dir.has_power_loss() || self.0.has_offline_in(dir) || self.0.pending_deletes.has_renames_in(dir);
+        let mut state = lock(&dir.job.state);
+        state.needs_round |= has_other_work || !state.updates.is_empty();
+        if !state.needs_round || mem::replace(&mut state.is_running, true) {
+            return;
+        }
+        drop(state);
+        let job = RunningJob { partitions: self.clone(), dir: dir.clone(), has_ended: false };
+        if self.0.watches_stalls.load(Ordering::Acquire) {
+            task::spawn_blocking(task::report_panic("log directory updates", move || job.run()));
+        } else {
+            job.run();
+        }
+    }
+}
+
+struct RunningJob {
+    partitions: Partitions,
+    dir: Arc<LogDir>,
+    has_ended: bool,
+}
+
+impl RunningJob {
+    fn run(mut self) {
+        while self.next_round() {
+            self.partitions.0.update_dir(&self.dir);
+        }
+        // This writes to all directories, so the job must have ended.
+        self.partitions.0.clear_power_losses();
+    }
+
+    /// Ends the job unless another round is needed.
+    fn next_round(&mut self) -> bool {
+        let mut state = lock(&self.dir.job.state);
+        if mem::take(&mut state.needs_round) {
+            return true;
+        }
+        (state.is_running, self.has_ended) = (false, true);
+        if self.dir.health.set_outdated(false) {
+            self.partitions.0.reopened.notify_one();
+        }
+        self.dir.job.changed.notify_all();
+        false
+    }
+}
+
+impl Drop for RunningJob {
+    /// Ends the wait for a job that panicked, or that the runtime dropped at its shutdown.
+    fn drop(&mut self) {
+        if self.has_ended {
+            return;
+        }
+        if std::thread::panicking() {
+            self.dir.health.fail("the job that applies metadata changes panicked");
+        }
+        self.dir.health.set_outdated(true);
+        lock(&self.dir.job.state).is_running = false;
+        self.dir.job.changed.notify_all();
+    }
+}

@@ -1,0 +1,113 @@
+//! Tests of stalled directories. A held lock of the directory stands for a disk call that does not return.
+
+use std::time::Duration;
+
+use milena_core::metadata::directory::{CLOSED, UNASSIGNED};
+use tokio_util::sync::CancellationToken;
+
+use super::dirs::{DIR_PATHS, IDS, mk_image, names, open, partition_at};
+use super::lost::{NO_LEADER, reported, with_leader};
+use super::*;
+use crate::disk_io::DirStatus;
+use crate::replica::partition::now;
+
+const STALLED: DirStatus = DirStatus { is_slow: true, is_stalled: true, is_unstable: true };
+const UNSTABLE: DirStatus = DirStatus { is_slow: false, is_stalled: false, is_unstable: true };
+const DEADLINE: Duration = Duration::from_secs(60);
+
+async fn open_watched(disk: &MemDisk, image: &MetadataImage) -> Partitions {
+    let partitions = open(disk, image, &[]).await;
+    let inner = partitions.0.clone();
+    partitions.watch_stalls(move || Arc::new(inner.hosted.load().image.clone()), &CancellationToken::new());
+    partitions
+}
+
+async fn await_reports(partitions: &Partitions, expected: &[(i32, Uuid)]) {
+    let matched = async {
+        while reported(partitions) != expected {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    assert!(tokio::time::timeout(DEADLINE, matched).await.is_ok(), "{:?}", reported(partitions));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_directories_work_during_a_stall_and_an_outdated_leader_rejects_writes() {
+    let partitions = open_watched(&MemDisk::new(), &mk_image(&IDS)).await;
+    let (dir, stalled) = (&partitions.dirs()[0], partition_at(&partitions, 0).unwrap());
+    let grown = mk_image(&[IDS[0], IDS[1], UNASSIGNED, IDS[0]]);
+    let image = with_leader(&with_leader(&grown, 0, 2, IDS[0]), 1, 2, IDS[1]);
+    std::thread::scope(|scope| {
+        let _hung = lock(&dir.changes);
+        scope.spawn(|| {
+            while partition_at(&partitions, 1).unwrap().progress().is_leader {
+                std::thread::yield_now();
+            }
+            dir.io.set_status(STALLED);
+        });
+        partitions.apply(&with_leader(&with_leader(&mk_image(&IDS), 0, 2, IDS[0]), 1, 2, IDS[1]));
+        partitions.apply(&image);
+        assert_eq!(partition_at(&partitions, 2).unwrap().dir().id, IDS[1]);
+        produce(&partition_at(&partitions, 2).unwrap(), now());
+        partitions.write_high_watermarks().unwrap();
+        let listed: Vec<_> =
+            partitions.unavailable().iter().map(|it| (it.key.index.0, it.reason.label())).collect();
+        assert_eq!(listed, [(0, "directory_stalled"), (3, "directory_stalled")]);
+        dir.io.set_status(UNSTABLE);
+        assert_eq!(crashes::append(&stalled, 1), Err(ErrorCode::KafkaStorageError));
+    });
+    tokio::time::timeout(DEADLINE, partitions.reopened()).await.unwrap();
+    assert!(stalled.progress().is_follower);
+    produce(&partition_at(&partitions, 3).unwrap(), now());
+}
+
+#[tokio::test]
+async fn topic_that_is_recreated_during_a_stall_starts_empty() {
+    let disk = MemDisk::new();
+    let partitions = super::open(&disk, &super::mk_image(1)).await;
+    partitions.watch_stalls(Arc::default, &CancellationToken::new());
+    produce(&only_partition(&partitions), now());
+    let dir = &partitions.dirs()[0];
+    {
+        let _hung = lock(&dir.changes);
+        dir.io.set_status(STALLED);
+        (2..5).for_each(|topic_id| partitions.apply(&super::mk_image(topic_id)));
+        dir.io.set_status(UNSTABLE);
+    }
+    tokio::time::timeout(DEADLINE, partitions.reopened()).await.unwrap();
+    assert_eq!(produce(&only_partition(&partitions), now()), Offset(0));
+    assert_eq!(names(&disk, DIR_PATHS[0]).len(), 2, "the deleted log and the newest one");
+}
+
+#[tokio::test]
+async fn replicas_are_closed_during_a_stall_and_return_early_only_if_they_are_needed() {
+    let image = (0..3).fold(mk_image(&[IDS[0]; 4]), |image, index| with_leader(&image, index, 2, IDS[0]));
+    let partitions = open_watched(&MemDisk::new(), &image).await;
+    configure(&partition_at(&partitions, 2).unwrap(), |config| config.min_insync_replicas = 2);
+    let io = &partitions.dirs()[0].io;
+    io.set_status(STALLED);
+    await_reports(&partitions, &[(0, CLOSED), (1, CLOSED), (2, CLOSED)]).await;
+    let closed = (0..3).fold(image, |image, index| with_leader(&image, index, 2, CLOSED));
+    partitions.apply(&with_leader(&closed, 1, NO_LEADER, CLOSED));
+    assert!(reported(&partitions).iter().all(|(_, directory)| *directory == CLOSED));
+    io.set_status(UNSTABLE);
+    await_reports(&partitions, &[(1, IDS[0]), (2, IDS[0])]).await;
+    io.set_status(DirStatus::default());
+    await_reports(&partitions, &[(0, IDS[0]), (1, IDS[0]), (2, IDS[0])]).await;
+}
+
+#[tokio::test]
+async fn move_to_a_stalled_directory_is_rejected_and_is_cancelled_without_its_disk() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(&[IDS[0]]), &[]).await;
+    let move_to = |dir: usize| partitions.request_move(TOPIC, PartitionIndex(0), DIR_PATHS[dir]);
+    move_to(1).await.unwrap();
+    let copies = names(&disk, DIR_PATHS[1]);
+    partitions.dirs()[1].io.set_status(STALLED);
+    move_to(0).await.unwrap();
+    assert_eq!(move_to(1).await, Err(ErrorCode::KafkaStorageError));
+    assert_eq!(names(&disk, DIR_PATHS[1]), copies);
+    partitions.dirs()[1].io.set_status(UNSTABLE);
+    partitions.sweep_logs();
+    assert!(names(&disk, DIR_PATHS[1]).is_empty());
+}
