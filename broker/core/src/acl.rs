@@ -168,6 +168,11 @@ pub struct Acls {
 }
 
 impl Acls {
+    /// Returns true if both share their data, so that they are equal. Takes constant time.
+    pub fn is_clone_of(&self, other: &Self) -> bool {
+        self.by_key.is_clone_of(&other.by_key)
+    }
+
     pub(crate) fn add(&mut self, record: &AccessControlEntryRecord) {
         let (acl_key, acl) = key_and_entry(record);
         self.by_resource.change(&without_principal(&acl_key), |count| *count += 1);

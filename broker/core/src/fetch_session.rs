@@ -18,6 +18,9 @@
 //! first request finishes. The first request then gets INVALID_FETCH_SESSION_EPOCH and changes nothing. The epoch wraps from
 //! `i32::MAX` to 1.
 //!
+//! An incremental fetch reads only the *active* partitions. A partition becomes idle through [`Outcome::is_idle`]. It becomes
+//! active again when a request lists it, or when the handler reports a change with [`Sessions::activate`].
+//!
 //! The cache is full if it has no free slot or holds [`PARTITIONS_MAX`] partitions. It then evicts, in this order:
 //!
 //! 1. A session that was unused for [`EVICTION_MS`].
@@ -81,6 +84,8 @@ pub struct FetchTarget {
     pub name: Option<ByteString>,
     /// The fetch offset and size limit.
     pub params: FetchPartition,
+    /// The place in the read order. It does not change while the partition is idle, and no other partition reuses it.
+    pub position: u64,
 }
 
 /// The part of a Fetch request that concerns its session.
@@ -108,6 +113,13 @@ pub struct SessionFetch {
     kind: Kind,
 }
 
+impl SessionFetch {
+    /// Returns true if the fetch neither continues a session nor asks for one.
+    pub fn is_sessionless(&self) -> bool {
+        self.kind == Kind::Sessionless
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Sessionless,
@@ -128,6 +140,8 @@ pub struct Outcome {
     pub error: ErrorCode,
     /// True if the result has a diverging epoch or a preferred read replica.
     pub is_redirected: bool,
+    /// True if there is nothing to read, and the caller will pass the partition to [`Sessions::activate`] when that changes.
+    pub is_idle: bool,
 }
 
 /// The session fields of a fetch response, and the partitions to include.
@@ -141,13 +155,14 @@ pub struct SessionResponse {
     pub is_included: Vec<bool>,
 }
 
-/// All fetch sessions of a broker.
+/// All fetch sessions of a broker. Between two requests, a session stores a `W`, with which the caller watches the idle
+/// partitions.
 #[derive(Debug)]
-pub struct Sessions {
-    cache: Cache,
+pub struct Sessions<W = ()> {
+    cache: Cache<W>,
 }
 
-impl Sessions {
+impl<W> Sessions<W> {
     /// Creates a cache for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
     pub fn new(slots: usize) -> Self {
         Self { cache: Cache::new(slots) }
@@ -233,6 +248,41 @@ impl Sessions {
         Ok(SessionFetch { partitions, kind: Kind::Incremental { session_id, epoch_next } })
     }
 
+    /// Takes the watcher that the previous request stored. There is none if that request has not finished.
+    pub fn take_watcher(&mut self, fetch: &SessionFetch) -> Option<W> {
+        self.session_of(fetch)?.watcher.take()
+    }
+
+    /// Stores the watcher for the request that follows `response`.
+    pub fn store_watcher(&mut self, response: &SessionResponse, watcher: W) {
+        if response.error == ErrorCode::None
+            && let Some(session) = self.cache.session_mut(response.session_id)
+        {
+            session.watcher = Some(watcher);
+        }
+    }
+
+    /// Activates the idle partitions at `positions` and returns them. The caller must add them to `fetch.partitions` before it
+    /// calls [`Sessions::finish`]. Returns `None` unless `fetch` is the latest request of an open session.
+    pub fn activate(&mut self, fetch: &SessionFetch, positions: &[u64]) -> Option<Vec<FetchTarget>> {
+        Some(self.session_of(fetch)?.partitions.activate(positions))
+    }
+
+    /// Like [`Sessions::activate`], for all idle partitions.
+    pub fn activate_all(&mut self, fetch: &SessionFetch) -> Option<Vec<FetchTarget>> {
+        Some(self.session_of(fetch)?.partitions.activate_all())
+    }
+
+    /// Returns true if the session of `fetch` has idle partitions.
+    pub fn has_idle(&mut self, fetch: &SessionFetch) -> bool {
+        self.session_of(fetch).is_some_and(|session| session.partitions.has_idle())
+    }
+
+    fn session_of(&mut self, fetch: &SessionFetch) -> Option<&mut Session<W>> {
+        let Kind::Incremental { session_id, epoch_next } = fetch.kind else { return None };
+        self.cache.session_mut(session_id).filter(|session| session.epoch == epoch_next)
+    }
+
     /// Ends a request with an empty response because the client exceeded its quota. The results are sent by a later fetch. An
     /// existing session continues, but no new session is created.
     pub fn postpone(&mut self, fetch: &SessionFetch) -> SessionResponse {
@@ -276,6 +326,7 @@ impl Sessions {
                     uses_topic_ids,
                     is_follower,
                     epoch: epoch_after(EPOCH_INITIAL),
+                    watcher: None,
                 };
                 everything(self.cache.insert(now, random, session))
             }
@@ -299,7 +350,8 @@ impl Sessions {
 
 /// One session.
 #[derive(Debug)]
-struct Session {
+struct Session<W> {
+    watcher: Option<W>,
     partitions: CachedPartitions,
     uses_topic_ids: bool,
     is_follower: bool,
@@ -330,7 +382,7 @@ fn targets_from_request(
         }
         positions.insert(key.clone(), targets.len());
         let name = name(&key, &name_of);
-        targets.push(FetchTarget { key, name, params });
+        targets.push(FetchTarget { key, name, params, position: targets.len() as u64 });
     }
     targets
 }

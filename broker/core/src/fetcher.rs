@@ -14,6 +14,8 @@
 //! | resetting | [`Fetcher::on_leader_offsets`] | truncate or restart with an empty log, then fetching |
 //! | fetching, resetting | FENCED_LEADER_EPOCH for the current epoch | failed |
 //! | fetching, resetting | another error, or a corrupt batch | retry after a backoff that starts at [`DELAY_MS_MIN`] and doubles |
+//! | any | [`Fetcher::pause`] | paused |
+//! | paused | [`Fetcher::on_position`] | fetching |
 //! | any | the log failed | failed |
 //! | any | [`Fetcher::follow`] with another epoch | fetching |
 //! | any | [`Fetcher::unfollow`] | removed |
@@ -22,16 +24,13 @@
 //! log has records without epochs, it is truncated to its high watermark before fetching starts. Source: `AbstractFetcherThread`
 //! and `RemoteLeaderEndPoint` of Apache Kafka.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
-use milena_protocol::messages::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, PartitionData, ReplicaState,
-};
-use milena_protocol::{
-    ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Records, Timestamp, TopicId, Uuid,
-};
+use milena_protocol::messages::fetch::{FetchResponse, PartitionData};
+use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Records, Timestamp, TopicId};
 
+mod request;
 mod session;
 mod step;
 pub mod truncation;
@@ -43,6 +42,8 @@ use truncation::{EpochEnd, Reset, reset};
 /// The initial backoff of a partition after an error. It is short, because a new leader often returns errors only until it has
 /// read its own election from the metadata log.
 pub const DELAY_MS_MIN: i64 = 20;
+/// The size of the largest session that is given up to fetch added partitions sooner.
+const CANCELLED_PARTITIONS_MAX: usize = 1_000;
 
 /// The fetching broker's id and the `replica.fetch.*` settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +82,8 @@ pub struct Position {
 
 /// The current state of the local logs, provided by the caller.
 pub trait Logs {
-    /// Returns the log start offset, or `None` if the partition must not be fetched now.
+    /// Returns the log start offset, or `None` if the partition must not be fetched now. When it may be fetched again, call
+    /// [`Fetcher::mark_all`].
     fn log_start(&self, key: Key) -> Option<Offset>;
     /// Returns true if the replication throttle is exceeded for the partition. The fetcher ignores this for in-sync partitions.
     fn is_throttled(&self, key: Key) -> bool;
@@ -91,6 +93,7 @@ pub trait Logs {
 enum FetchState {
     Fetching,
     Resetting,
+    Paused,
     Failed,
 }
 
@@ -114,10 +117,12 @@ impl FollowedPartition {
         self.leader_high_watermark.is_some_and(|reached| self.position.log_end >= reached)
     }
 
-    fn delay(&mut self, now: Timestamp, ms_max: i64) {
+    /// Starts a backoff and returns its end.
+    fn delay(&mut self, now: Timestamp, ms_max: i64) -> Timestamp {
         let ms = DELAY_MS_MIN.checked_shl(self.errors.min(32)).unwrap_or(ms_max).min(ms_max);
         self.delayed_until = Some(now.plus_ms(ms));
         self.errors = self.errors.saturating_add(1);
+        now.plus_ms(ms)
     }
 
     fn is_due(&self, state: FetchState, now: Timestamp) -> bool {
@@ -130,6 +135,15 @@ impl FollowedPartition {
 pub struct Fetcher {
     settings: FetcherSettings,
     partitions: BTreeMap<Key, FollowedPartition>,
+    /// The partitions whose entry in the session may be out of date.
+    changed: BTreeSet<Key>,
+    /// The ends of the backoffs.
+    delayed: BTreeSet<(Timestamp, Key)>,
+    /// Contains every partition that is resetting.
+    resetting: BTreeSet<Key>,
+    /// Where and when the scan for moved log start offsets stopped.
+    scan_from: Option<Key>,
+    scanned_at: Timestamp,
     session: Session,
     requests: u64,
 }
@@ -137,7 +151,17 @@ pub struct Fetcher {
 impl Fetcher {
     /// Creates a fetcher without partitions.
     pub fn new(settings: FetcherSettings) -> Self {
-        Self { settings, partitions: BTreeMap::new(), session: Session::default(), requests: 0 }
+        Self {
+            settings,
+            partitions: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            delayed: BTreeSet::new(),
+            resetting: BTreeSet::new(),
+            scan_from: None,
+            scanned_at: Timestamp(0),
+            session: Session::default(),
+            requests: 0,
+        }
     }
 
     /// Starts following a partition in `leader_epoch` from `position`.
@@ -156,6 +180,15 @@ impl Fetcher {
             last_served: 0,
         };
         self.partitions.insert(key, followed);
+        self.changed.insert(key);
+    }
+
+    /// Stops fetching a partition that is followed in `leader_epoch`, until [`Fetcher::on_position`] reports its new position.
+    pub fn pause(&mut self, key: Key, leader_epoch: LeaderEpoch) {
+        if let Some(followed) = self.partitions.get_mut(&key).filter(|it| it.leader_epoch == leader_epoch) {
+            followed.state = FetchState::Paused;
+            self.changed.insert(key);
+        }
     }
 
     /// Returns true if the partition is already followed in `leader_epoch`.
@@ -166,6 +199,12 @@ impl Fetcher {
     /// Stops following a partition.
     pub fn unfollow(&mut self, key: Key) {
         self.partitions.remove(&key);
+        self.resetting.remove(&key);
+        if self.session.requested(key).is_some() {
+            self.changed.insert(key);
+        } else {
+            self.changed.remove(&key);
+        }
     }
 
     /// Returns true if no partitions are followed.
@@ -190,71 +229,25 @@ impl Fetcher {
         self.partitions.values().filter_map(lag).max().unwrap_or(0).max(0)
     }
 
-    /// Returns the next request, or `None` if there is nothing to fetch now. `broker_epoch` is this broker's registration epoch.
-    pub fn next_fetch(&mut self, now: Timestamp, broker_epoch: i64, logs: &dyn Logs) -> Option<FetchRequest> {
-        let FetcherSettings { node_id, partition_bytes_max, .. } = self.settings;
-        let mut partitions: Vec<(u64, Key, FetchPartition)> = Vec::new();
-        for (key, followed) in &self.partitions {
-            let is_throttled = !followed.is_in_sync() && logs.is_throttled(*key);
-            let Some(log_start) = logs.log_start(*key) else { continue };
-            if !followed.is_due(FetchState::Fetching, now) || is_throttled {
-                continue;
-            }
-            let requested = FetchPartition {
-                partition: key.partition.0,
-                current_leader_epoch: followed.leader_epoch.0,
-                fetch_offset: followed.position.log_end.0,
-                last_fetched_epoch: followed.position.last_epoch.0,
-                log_start_offset: log_start.0,
-                partition_max_bytes: partition_bytes_max,
-                replica_directory_id: Uuid::nil(),
-                high_watermark: i64::MAX,
-            };
-            partitions.push((followed.last_served, *key, requested));
-        }
-        // Put the least recently served partitions first. This keeps fetching fair when there is no session.
-        partitions.sort_by_key(|(served, key, _)| (*served, *key));
-        let requested = self
-            .session
-            .next(partitions.into_iter().map(|(_, key, requested)| (key, requested)).collect())?;
-        self.requests += 1;
-        Some(FetchRequest {
-            cluster_id: None,
-            replica_id: node_id.0,
-            replica_state: ReplicaState { replica_id: node_id.0, replica_epoch: broker_epoch },
-            max_wait_ms: self.wait_ms(now),
-            min_bytes: self.settings.bytes_min,
-            max_bytes: self.settings.response_bytes_max,
-            isolation_level: 0,
-            session_id: requested.session_id,
-            session_epoch: requested.epoch,
-            topics: requested.topics,
-            forgotten_topics_data: requested.forgotten,
-            rack_id: ByteString::new(),
-        })
-    }
-
-    /// Returns the fetch wait time, shortened so that the request ends when the next backoff expires.
-    fn wait_ms(&self, now: Timestamp) -> i32 {
-        let left = self.next_deadline(now).map(|at| at.ms_since(now));
-        let left = left.and_then(|ms| i32::try_from(ms).ok()).unwrap_or(i32::MAX);
-        left.min(self.settings.wait_ms_max)
-    }
-
     /// Returns the time at which the next backoff expires.
     pub fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
-        let alive = self.partitions.values().filter(|followed| followed.state != FetchState::Failed);
-        alive.filter_map(|followed| followed.delayed_until).filter(|until| *until > now).min()
+        self.delayed.iter().map(|(until, _)| *until).find(|until| *until > now)
     }
 
     /// Returns true if every partition of the last request has reached the leader's high watermark. Only then does the leader
     /// delay its response to wait for new records.
     pub fn is_caught_up(&self) -> bool {
-        let is_requested = |(key, followed): &(&Key, &FollowedPartition)| {
-            let requested = self.session.requested(**key);
-            requested.is_some_and(|requested| requested.current_leader_epoch == followed.leader_epoch.0)
-        };
-        self.partitions.iter().filter(is_requested).all(|(_, followed)| followed.is_in_sync())
+        self.session.partitions().iter().all(|(key, requested)| {
+            self.partitions.get(key).is_none_or(|followed| {
+                requested.current_leader_epoch != followed.leader_epoch.0 || followed.is_in_sync()
+            })
+        })
+    }
+
+    /// Returns true if the request in flight should be cancelled, so that added partitions are fetched sooner. That ends the
+    /// session, so it must be small. It must also be caught up, because records that are arriving would be fetched twice.
+    pub fn may_cancel(&self) -> bool {
+        self.is_empty() || self.session.partitions().len() <= CANCELLED_PARTITIONS_MAX && self.is_caught_up()
     }
 
     /// Handles a request that got no response. The connection is lost, and the session may be lost too.
@@ -323,17 +316,24 @@ impl Fetcher {
 
     fn on_error(&mut self, now: Timestamp, key: Key, code: ErrorCode) {
         let Some(followed) = self.partitions.get_mut(&key) else { return };
+        self.changed.insert(key);
         match code {
-            ErrorCode::OffsetOutOfRange => followed.state = FetchState::Resetting,
+            ErrorCode::OffsetOutOfRange => {
+                followed.state = FetchState::Resetting;
+                self.resetting.insert(key);
+            }
             // The leader has a newer epoch. Wait for a metadata update to deliver it.
             ErrorCode::FencedLeaderEpoch => followed.state = FetchState::Failed,
-            _ => followed.delay(now, self.settings.backoff_ms),
+            _ => {
+                self.delayed.insert((followed.delay(now, self.settings.backoff_ms), key));
+            }
         }
     }
 
     fn delay_all(&mut self, now: Timestamp) {
         let ms_max = self.settings.backoff_ms;
-        self.partitions.values_mut().for_each(|followed| followed.delay(now, ms_max));
+        self.delayed
+            .extend(self.partitions.iter_mut().map(|(key, followed)| (followed.delay(now, ms_max), *key)));
     }
 
     /// Records the result of a step: the new log position, or an error.
@@ -347,6 +347,10 @@ impl Fetcher {
         let backoff_ms = self.settings.backoff_ms;
         let followed = self.partitions.get_mut(&key).filter(|followed| followed.leader_epoch == leader_epoch);
         let Some(followed) = followed else { return };
+        self.changed.insert(key);
+        if followed.state == FetchState::Paused {
+            followed.state = FetchState::Fetching;
+        }
         match position {
             Ok(position) => {
                 followed.position = position;
@@ -354,7 +358,7 @@ impl Fetcher {
             }
             Err(StepError::Rejected(position)) => {
                 followed.position = position;
-                followed.delay(now, backoff_ms);
+                self.delayed.insert((followed.delay(now, backoff_ms), key));
             }
             Err(StepError::Failed) => followed.state = FetchState::Failed,
         }
@@ -362,7 +366,8 @@ impl Fetcher {
 
     /// Returns the partitions that need the leader's log start and end offsets, each with its topic name and leader epoch.
     pub fn resetting(&self, now: Timestamp) -> Vec<(Key, ByteString, LeaderEpoch)> {
-        let due = self.partitions.iter().filter(|(_, followed)| followed.is_due(FetchState::Resetting, now));
+        let resetting = self.resetting.iter().filter_map(|key| self.partitions.get_key_value(key));
+        let due = resetting.filter(|(_, followed)| followed.is_due(FetchState::Resetting, now));
         due.map(|(key, followed)| (*key, followed.topic.clone(), followed.leader_epoch)).collect()
     }
 
@@ -379,6 +384,7 @@ impl Fetcher {
         if followed.leader_epoch != leader_epoch || followed.state != FetchState::Resetting {
             return None;
         }
+        self.changed.insert(key);
         let ends = match ends {
             Ok(ends) => ends,
             // The lookup of the leader's offsets itself failed with OFFSET_OUT_OF_RANGE. Assume that the fetch offset is back in
@@ -398,7 +404,7 @@ impl Fetcher {
             Reset::Truncate(offset) => Action::Truncate(offset),
             Reset::Restart(offset) => Action::Restart(offset),
             Reset::Keep => {
-                followed.delay(now, self.settings.backoff_ms);
+                self.delayed.insert((followed.delay(now, self.settings.backoff_ms), key));
                 return None;
             }
         };

@@ -19,6 +19,10 @@ struct Names<T: Clone> {
 }
 
 impl<T: Clone + Default + PartialEq> ResourceIndex<T> {
+    pub(super) fn is_clone_of(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+
     /// Updates the value of a key. Removes the entry if the new value is the default.
     pub(super) fn change(&mut self, acl_key: &AclKey, change: impl FnOnce(&mut T)) {
         if ![LITERAL, PREFIXED].contains(&acl_key.pattern) {

@@ -16,9 +16,9 @@ const IDLE_MS_MAX: i64 = 600_000;
 type EvictionRank = (bool, usize, i32);
 
 #[derive(Debug)]
-pub(super) struct Cache {
+pub(super) struct Cache<W> {
     slots: usize,
-    entries: HashMap<i32, Entry>,
+    entries: HashMap<i32, Entry<W>>,
     partitions: usize,
     by_last_use: BTreeSet<(Timestamp, i32)>,
     /// The sessions that a new consumer session may evict.
@@ -28,21 +28,21 @@ pub(super) struct Cache {
 }
 
 #[derive(Debug)]
-struct Entry {
-    session: Session,
+struct Entry<W> {
+    session: Session<W>,
     created: Timestamp,
     last_used: Timestamp,
     /// The number of partitions at the last use. It determines the cache's partition count and the eviction rank.
     size: usize,
 }
 
-impl Entry {
+impl<W> Entry<W> {
     fn rank(&self, id: i32) -> EvictionRank {
         (self.session.is_follower, self.size, id)
     }
 }
 
-impl Cache {
+impl<W> Cache<W> {
     pub(super) fn new(slots: usize) -> Self {
         Self {
             slots,
@@ -62,7 +62,7 @@ impl Cache {
         self.partitions
     }
 
-    pub(super) fn session_mut(&mut self, id: i32) -> Option<&mut Session> {
+    pub(super) fn session_mut(&mut self, id: i32) -> Option<&mut Session<W>> {
         self.entries.get_mut(&id).map(|entry| &mut entry.session)
     }
 
@@ -91,7 +91,7 @@ impl Cache {
     }
 
     /// Inserts a session under a new positive id and returns the id. The caller must have made room for it.
-    pub(super) fn insert(&mut self, now: Timestamp, random: u32, session: Session) -> i32 {
+    pub(super) fn insert(&mut self, now: Timestamp, random: u32, session: Session<W>) -> i32 {
         let id = self.free_id(random);
         self.entries.insert(id, Entry { session, created: now, last_used: now, size: 0 });
         self.touch(id, now);

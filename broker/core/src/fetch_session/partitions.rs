@@ -3,7 +3,7 @@
 //! Partitions are read in order. A partition that returns records moves to the end, so that no partition starves when the
 //! response is too small for all of them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytestring::ByteString;
 use milena_protocol::messages::fetch::FetchPartition;
@@ -17,7 +17,10 @@ const NOT_SENT: Offset = Offset(-1);
 #[derive(Debug, Default)]
 pub(super) struct CachedPartitions {
     positions: HashMap<PartitionKey, u64>,
-    in_order: BTreeMap<u64, CachedPartition>,
+    /// The entries are boxed, because insertion at the end leaves the nodes of the tree half empty.
+    in_order: BTreeMap<u64, Box<CachedPartition>>,
+    /// The positions of the partitions that the next fetch reads.
+    active: BTreeSet<u64>,
     next_position: u64,
 }
 
@@ -39,7 +42,7 @@ impl CachedPartitions {
                 log_start_offset: NOT_SENT,
             };
             entry.record_result(outcome);
-            cached.push(entry);
+            cached.push(Box::new(entry), outcome.is_idle);
         }
         cached
     }
@@ -61,53 +64,81 @@ impl CachedPartitions {
                     cached.high_watermark = NOT_SENT;
                 }
                 cached.target.params = requested.clone();
+                self.active.insert(cached.target.position);
             }
-            None => self.push(CachedPartition {
-                target: FetchTarget { key: key.clone(), name: None, params: requested.clone() },
-                high_watermark: NOT_SENT,
-                log_start_offset: NOT_SENT,
-            }),
+            None => {
+                let (params, position) = (requested.clone(), self.next_position);
+                let target = FetchTarget { key: key.clone(), name: None, params, position };
+                let cached = CachedPartition { target, high_watermark: NOT_SENT, log_start_offset: NOT_SENT };
+                self.push(Box::new(cached), false);
+            }
         }
     }
 
     pub(super) fn remove(&mut self, key: &PartitionKey) {
         if let Some(position) = self.positions.remove(key) {
             self.in_order.remove(&position);
+            self.active.remove(&position);
         }
     }
 
-    /// Returns the partitions to read, in order. Retries the lookup of topic names that were unknown.
+    pub(super) fn has_idle(&self) -> bool {
+        self.active.len() < self.len()
+    }
+
+    /// Returns the active partitions, in order. Retries the lookup of topic names that were unknown.
     pub(super) fn targets(&mut self, name_of: impl Fn(TopicId) -> Option<ByteString>) -> Vec<FetchTarget> {
-        let with_name = |cached: &mut CachedPartition| {
-            let target = &mut cached.target;
+        let with_name = |position: &u64| {
+            let target = &mut self.in_order.get_mut(position)?.target;
             if target.name.is_none() {
                 target.name = name(&target.key, &name_of);
             }
-            target.clone()
+            Some(target.clone())
         };
-        self.in_order.values_mut().map(with_name).collect()
+        self.active.iter().filter_map(with_name).collect()
+    }
+
+    /// Activates the idle partitions at `positions` and returns them. Ignores other positions.
+    pub(super) fn activate(&mut self, positions: &[u64]) -> Vec<FetchTarget> {
+        let activate = |position: &u64| {
+            let cached = self.in_order.get(position)?;
+            self.active.insert(*position).then(|| cached.target.clone())
+        };
+        positions.iter().filter_map(activate).collect()
+    }
+
+    pub(super) fn activate_all(&mut self) -> Vec<FetchTarget> {
+        let positions: Vec<u64> = self.in_order.keys().copied().collect();
+        self.activate(&positions)
     }
 
     /// Records the read results. Returns for each partition whether the response must include it.
     pub(super) fn record_results(&mut self, partitions: &[FetchTarget], outcomes: &[Outcome]) -> Vec<bool> {
         let learn = |(target, outcome): (&FetchTarget, &Outcome)| {
-            let Some(position) = self.positions.get(&target.key).copied() else { return false };
-            let is_included =
-                self.in_order.get_mut(&position).is_some_and(|cached| cached.record_result(outcome));
-            if outcome.records_bytes > 0
-                && let Some(cached) = self.in_order.remove(&position)
+            let Some(cached) = self.in_order.get_mut(&target.position) else { return false };
+            let is_included = cached.record_result(outcome);
+            if outcome.is_idle {
+                self.active.remove(&target.position);
+            } else if outcome.records_bytes > 0
+                && let Some(cached) = self.in_order.remove(&target.position)
             {
-                self.push(cached);
+                self.active.remove(&target.position);
+                self.push(cached, false);
             }
             is_included
         };
         partitions.iter().zip(outcomes).map(learn).collect()
     }
 
-    fn push(&mut self, cached: CachedPartition) {
-        self.positions.insert(cached.target.key.clone(), self.next_position);
-        self.in_order.insert(self.next_position, cached);
+    fn push(&mut self, mut cached: Box<CachedPartition>, is_idle: bool) {
+        let position = self.next_position;
         self.next_position += 1;
+        cached.target.position = position;
+        self.positions.insert(cached.target.key.clone(), position);
+        self.in_order.insert(position, cached);
+        if !is_idle {
+            self.active.insert(position);
+        }
     }
 }
 

@@ -33,7 +33,14 @@ fn mk_request(session_id: i32, epoch: i32, partitions: &[PartitionKey]) -> Sessi
 
 fn mk_outcome(records_bytes: usize, high_watermark: i64) -> Outcome {
     let (high_watermark, log_start_offset) = (Offset(high_watermark), Offset(0));
-    Outcome { records_bytes, high_watermark, log_start_offset, error: ErrorCode::None, is_redirected: false }
+    Outcome {
+        records_bytes,
+        high_watermark,
+        log_start_offset,
+        error: ErrorCode::None,
+        is_redirected: false,
+        is_idle: false,
+    }
 }
 
 fn mk_error(error: ErrorCode) -> Outcome {
@@ -134,6 +141,41 @@ fn errors_and_the_recovery_from_them_are_always_sent() {
     }
     assert_eq!(broker.incremental_fetch(id, 3, &[mk_outcome(0, HW)]).1, mk_response(id, &[true]));
     assert_eq!(broker.incremental_fetch(id, 4, &[mk_outcome(0, HW)]).1, mk_response(id, &[false]));
+}
+
+#[test]
+fn idle_partitions_are_read_only_after_a_change_or_a_request() {
+    let mut broker = Broker::new(10);
+    let id = broker.open(true, 3);
+    let idle = Outcome { is_idle: true, ..mk_outcome(0, HW) };
+    broker.incremental_fetch(id, 1, &[idle; 3]);
+    assert_eq!(broker.incremental_fetch(id, 2, &[]), (vec![], mk_response(id, &[])));
+    let mut fetch = broker.begin(mk_request(id, 3, &[mk_key("t", 0)])).unwrap();
+    let changed = broker.sessions.activate(&fetch, &[0, 2, 2, 99]).unwrap();
+    fetch.partitions.extend(changed);
+    assert_eq!(order(&fetch), [0, 2]);
+    assert!(broker.sessions.has_idle(&fetch));
+    broker.sessions.postpone(&fetch);
+    let after_throttling = broker.incremental_fetch(id, 4, &[idle, mk_outcome(9, HW)]);
+    assert_eq!(after_throttling, (vec![0, 2], mk_response(id, &[false, true])));
+    let fetch = broker.begin(mk_request(id, 5, &[])).unwrap();
+    assert_eq!(order(&fetch), [2]);
+    assert_eq!(broker.sessions.activate_all(&fetch).unwrap().len(), 2);
+    assert!(!broker.sessions.has_idle(&fetch));
+}
+
+#[test]
+fn overtaken_request_does_not_return_its_watcher() {
+    let mut broker = Broker::new(10);
+    let id = broker.open(false, 1);
+    broker.sessions.store_watcher(&mk_response(id, &[]), ());
+    let pending = broker.begin(mk_request(id, 1, &[])).unwrap();
+    assert!(broker.sessions.take_watcher(&pending).is_some());
+    let next = broker.begin(mk_request(id, 2, &[])).unwrap();
+    assert_eq!(broker.sessions.activate(&pending, &[0]), None);
+    let overtaken = broker.finish(&pending, &[mk_outcome(0, HW)]);
+    broker.sessions.store_watcher(&overtaken, ());
+    assert!(broker.sessions.take_watcher(&next).is_none());
 }
 
 #[test]
@@ -378,7 +420,7 @@ fn abandoned_sessions_expire_in_a_cache_that_is_not_full() {
 #[test]
 fn ids_are_positive_and_free() {
     for (random, id) in [(0, 1), (1, 1), (2, 1), (7, 3), (u32::MAX, i32::MAX)] {
-        let mut sessions = Sessions::new(10);
+        let mut sessions: Sessions = Sessions::new(10);
         let fetch = sessions.begin(START, mk_request(0, 0, &[mk_key("t", 0)]), nameless).unwrap();
         let ids = [0; 2].map(|_| sessions.finish(START, random, &fetch, &[mk_outcome(0, HW)]).session_id);
         assert_eq!(ids, [id, epoch_after(id)], "{random}");

@@ -39,16 +39,30 @@ pub(super) struct SessionFields {
 }
 
 impl Session {
-    /// Returns the session fields of the next request for these partitions, or `None` if there is nothing to fetch or remove.
-    pub(super) fn next(&mut self, partitions: Vec<(Key, FetchPartition)>) -> Option<SessionFields> {
-        let is_full = self.epoch == EPOCH_INITIAL;
-        let is_changed =
-            |(key, requested): &&(Key, FetchPartition)| is_full || self.requested.get(key) != Some(requested);
-        let topics = topics(partitions.iter().filter(is_changed));
-        let all: BTreeMap<Key, FetchPartition> = partitions.into_iter().collect();
-        let before = if is_full { BTreeMap::new() } else { std::mem::take(&mut self.requested) };
-        let gone: Vec<Key> = before.into_keys().filter(|key| !all.contains_key(key)).collect();
-        self.requested = all;
+    /// Returns true if the next request must list all partitions.
+    pub(super) fn is_full(&self) -> bool {
+        self.epoch == EPOCH_INITIAL
+    }
+
+    /// Returns the partitions in the session, with their last fetch parameters.
+    pub(super) fn partitions(&self) -> &BTreeMap<Key, FetchPartition> {
+        &self.requested
+    }
+
+    /// Adds or updates `partitions` and removes `gone`. Returns the session fields of the next request, or `None` if there is
+    /// nothing to fetch or remove.
+    pub(super) fn next(
+        &mut self,
+        mut partitions: Vec<(Key, FetchPartition)>,
+        mut gone: Vec<Key>,
+    ) -> Option<SessionFields> {
+        if self.is_full() {
+            self.requested.clear();
+        }
+        partitions
+            .retain(|(key, params)| self.requested.insert(*key, params.clone()).as_ref() != Some(params));
+        gone.retain(|key| self.requested.remove(key).is_some());
+        let topics = topics(partitions.iter());
         if self.requested.is_empty() && gone.is_empty() {
             return None;
         }

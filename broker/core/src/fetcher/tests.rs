@@ -1,9 +1,11 @@
 //! Tests of one fetcher with simulated leader responses, including errors and resets.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
-use milena_protocol::messages::fetch::{EpochEndOffset, FetchableTopicResponse};
+use milena_protocol::Uuid;
+use milena_protocol::messages::fetch::{EpochEndOffset, FetchRequest, FetchableTopicResponse, ReplicaState};
 
+use super::request::{SCAN_INTERVAL_MS, SCAN_PARTITIONS_MAX};
 use super::*;
 
 const SETTINGS: FetcherSettings = FetcherSettings {
@@ -20,11 +22,14 @@ const EPOCH: LeaderEpoch = LeaderEpoch(5);
 #[derive(Default)]
 struct FakeLogs {
     throttled: RefCell<Vec<Key>>,
+    start: i64,
+    lookups: Cell<usize>,
 }
 
 impl Logs for FakeLogs {
     fn log_start(&self, _key: Key) -> Option<Offset> {
-        Some(Offset::ZERO)
+        self.lookups.set(self.lookups.get() + 1);
+        Some(Offset(self.start))
     }
 
     fn is_throttled(&self, key: Key) -> bool {
@@ -97,6 +102,54 @@ fn session_names_only_what_changed() {
     assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 3, vec![], vec![1, 5]));
     fetcher.on_response(NOW, mk_response(0, vec![]));
     assert_eq!(next(&mut fetcher), None, "there is nothing to fetch");
+}
+
+/// Returns a fetcher whose `count` partitions are caught up in session 77. The next session epoch is 2.
+fn mk_idle_fetcher(count: i32) -> Fetcher {
+    let mut fetcher = mk_fetcher(count);
+    next(&mut fetcher);
+    fetcher.on_response(NOW, mk_response(77, (0..count).map(|index| mk_data(index, 10, b"")).collect()));
+    next(&mut fetcher);
+    fetcher.on_response(NOW, mk_response(77, vec![]));
+    fetcher
+}
+
+#[test]
+fn large_session_is_kept_and_only_changed_partitions_are_visited() {
+    assert!(mk_idle_fetcher(2).may_cancel());
+    let (mut fetcher, logs) = (mk_idle_fetcher(5_000), FakeLogs::default());
+    fetcher.on_position(NOW, key(7), EPOCH, Ok(at(12, 5)));
+    fetcher.follow(key(5_000), "truck_gps".into(), EPOCH, at(0, -1));
+    assert!(!fetcher.may_cancel());
+    let request = fetcher.next_fetch(NOW, 31, &logs).unwrap();
+    assert_eq!(shape(request), (77, 2, vec![(7, 12), (5_000, 0)], vec![]));
+    assert_eq!(logs.lookups.get(), 2);
+}
+
+#[test]
+fn log_start_offsets_of_idle_partitions_are_reported_in_turn() {
+    let mut fetcher = mk_idle_fetcher(i32::try_from(SCAN_PARTITIONS_MAX).unwrap() + 1);
+    let logs = FakeLogs { start: 3, ..FakeLogs::default() };
+    let listed = [1, 2, 3].map(|turn| {
+        shape(fetcher.next_fetch(NOW.plus_ms(turn * SCAN_INTERVAL_MS), 31, &logs).unwrap()).2.len()
+    });
+    assert_eq!(listed, [1, SCAN_PARTITIONS_MAX, 0]);
+}
+
+#[test]
+fn paused_delayed_and_throttled_partitions_return_to_the_session() {
+    let (mut fetcher, logs) = (mk_idle_fetcher(4), FakeLogs::default());
+    next(&mut fetcher);
+    let partitions = vec![mk_error(1, ErrorCode::KafkaStorageError), mk_data(2, 20, b"xx")];
+    fetcher.on_response(NOW, mk_response(77, partitions));
+    fetcher.pause(key(0), EPOCH);
+    fetcher.on_position(NOW, key(2), EPOCH, Ok(at(12, 5)));
+    logs.throttled.borrow_mut().push(key(2));
+    assert_eq!(shape(fetcher.next_fetch(NOW, 31, &logs).unwrap()), (77, 3, vec![], vec![0, 1, 2]));
+    fetcher.on_response(NOW, mk_response(77, vec![]));
+    fetcher.on_position(NOW, key(0), EPOCH, Ok(at(8, 4)));
+    let request = fetcher.next_fetch(NOW.plus_ms(DELAY_MS_MIN), 31, &FakeLogs::default()).unwrap();
+    assert_eq!(shape(request), (77, 4, vec![(0, 8), (1, 10), (2, 12)], vec![]));
 }
 
 #[test]

@@ -76,8 +76,7 @@ impl Follower {
     }
 
     pub(super) fn fetched(&mut self, fetch: &FollowerFetch, now: Timestamp) -> Result<(), ErrorCode> {
-        let is_stale = |live: LiveBroker| fetch.broker_epoch != -1 && live.epoch > fetch.broker_epoch;
-        if self.live.is_some_and(is_stale) {
+        if self.is_stale(fetch.broker_epoch) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         if fetch.offset >= fetch.leader_end {
@@ -90,6 +89,15 @@ impl Follower {
         self.fetched_at = now;
         self.broker_epoch = Some(fetch.broker_epoch);
         Ok(())
+    }
+
+    /// Returns true if the broker has registered again since `broker_epoch`.
+    pub(super) fn is_stale(&self, broker_epoch: i64) -> bool {
+        broker_epoch != -1 && self.live.is_some_and(|live| live.epoch > broker_epoch)
+    }
+
+    pub(super) fn fetched_while_idle(&mut self, at: Timestamp) {
+        self.caught_up_at = self.caught_up_at.max(at);
     }
 
     /// Returns true if the follower has all records now, or had them at most `lag_ms_max` ago.

@@ -75,6 +75,25 @@ impl Replica {
         Ok(proposal)
     }
 
+    /// Returns true if the follower has all records, and a repetition of its last fetch would change only the time at which it
+    /// was caught up. The caller may skip such fetches, and must report the last one to [`Replica::on_idle_fetch`].
+    pub fn is_follower_idle(&self, node: NodeId, broker_epoch: i64) -> bool {
+        self.follower(node).is_some_and(|follower| {
+            let can_join = self.pending.is_none() && !self.isr().contains(&node) && follower.may_be_in_sync();
+            follower.log_end == self.log_end
+                && follower.broker_epoch == Some(broker_epoch)
+                && !follower.is_stale(broker_epoch)
+                && !can_join
+        })
+    }
+
+    /// Records that the follower fetched at `at`, while it was idle. Call this before [`Replica::shrink`].
+    pub fn on_idle_fetch(&mut self, node: NodeId, at: Timestamp) {
+        if let Some(follower) = self.followers.iter_mut().find(|follower| follower.node == node) {
+            follower.fetched_while_idle(at);
+        }
+    }
+
     fn expand(&mut self, follower: &Follower) -> Option<IsrProposal> {
         let leadership = self.leadership.as_ref().filter(|_| self.pending.is_none())?;
         let has_reached = follower.log_end >= self.high_watermark && follower.log_end >= self.epoch_start;

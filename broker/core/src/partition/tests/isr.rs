@@ -84,6 +84,37 @@ fn fenced_stopping_or_stale_follower_does_not_join() {
 }
 
 #[test]
+fn follower_is_idle_only_while_its_fetch_would_change_nothing() {
+    let mut replica = mk_leader_of_three(&[1, 2]);
+    let is_idle = |replica: &Replica| replica.is_follower_idle(NodeId(3), 3);
+    replica.update_live_brokers(&|_| None, NOW);
+    assert!(!is_idle(&replica), "it has not fetched");
+    assert_eq!(fetch(&mut replica, 3, 10), None);
+    assert!(is_idle(&replica), "a fenced follower cannot join");
+    replica.update_live_brokers(&alive, NOW);
+    assert!(!is_idle(&replica), "an unfenced follower can join");
+    let proposal = fetch(&mut replica, 3, 10).unwrap();
+    assert!(is_idle(&replica), "the proposal is pending");
+    replica.on_isr_response(&proposal, Err(ErrorCode::IneligibleReplica), NOW);
+    assert!(!is_idle(&replica), "the proposal must be repeated");
+    let proposal = fetch(&mut replica, 3, 10).unwrap();
+    replica.on_isr_response(&proposal, Ok(mk_response(1, &[1, 2, 3])), NOW);
+    assert!(is_idle(&replica) && !replica.is_follower_idle(NodeId(3), 4));
+    append(&mut replica, &mk_batch(0, 10, 5)).unwrap();
+    assert!(!is_idle(&replica));
+}
+
+#[test]
+fn lag_of_an_idle_follower_starts_at_its_last_fetch() {
+    let mut replica = mk_leader_of_three(&[1, 2, 3]);
+    let later = NOW.plus_ms(10 * LAG_MS_MAX);
+    append(&mut replica, &mk_batch(0, 10, 5)).unwrap();
+    replica.on_idle_fetch(NodeId(2), later.plus_ms(-LAG_MS_MAX));
+    replica.on_idle_fetch(NodeId(3), later.plus_ms(-LAG_MS_MAX - 1));
+    assert_eq!(replica.shrink(later), Some(mk_proposal(&[(1, -1), (2, 2)])));
+}
+
+#[test]
 fn silent_follower_leaves_and_counts_until_that_is_agreed() {
     let mut replica = mk_leader_of_three(&[1, 2, 3]);
     append(&mut replica, &mk_batch(0, 10, 5)).unwrap();
