@@ -4,3 +4,4 @@ pub(crate) mod mailbox;
 pub(crate) mod net;
 pub(crate) mod order;
 pub(crate) mod task;
+pub(crate) mod turn;

@@ -12,6 +12,8 @@
 //! - With a fetch session, the request lists only changed partitions, and so does the response (version 7, KIP-227;
 //!   `milena_core::fetch_session`). If a topic in the session was deleted and recreated with the same name, it gets
 //!   INCONSISTENT_TOPIC_ID. Without a session, the response contains every requested partition.
+//! - A fetch in a session skips the partitions that had nothing to read and have not reported a change since. It reads all of
+//!   them if its [`FetchScope`] differs from that of the previous request, for example after a change of the ACLs.
 //! - `read_committed` reads up to the last stable offset and also gets the aborted transactions (KIP-98).
 //! - A request with a replica id comes from a follower. A follower reads up to the log end offset, and `fetch.max.bytes` does not
 //!   apply. The leader records the fetch offset as the follower's position once, when the request arrives. Version 15 adds the
@@ -21,6 +23,7 @@
 //!   `replica.selector.class=...RackAwareReplicaSelector`, the leader redirects a consumer to a replica in the consumer's rack
 //!   (KIP-392).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,10 +42,14 @@ use tokio::time::Instant;
 use crate::api::authorize::Access;
 use crate::api::handlers::fetch_metadata;
 use crate::broker::Broker;
-use crate::replica::partition::{FollowerId, Isolation, Partition, Read, ReadRequest};
+use crate::replica::partition::{
+    FetchScope, FollowerId, Isolation, Partition, Permissions, Read, ReadRequest, Watcher,
+};
 use crate::request::RequestContext;
+use crate::runtime::turn::Turn;
 
 mod preferred;
+mod read;
 mod session;
 mod wait;
 
@@ -63,15 +70,14 @@ pub(crate) async fn handle(
     if context.listener.is_controller {
         return fetch_metadata::handle(broker, context, request).await;
     }
-    let session_fetch = match session::begin(broker, context, &request) {
-        Ok(session_fetch) => session_fetch,
+    let mut fetch = match Fetch::begin(broker, context, &request).await {
+        Ok(fetch) => fetch,
         Err(code) => return FetchResponse { error_code: code.code(), ..FetchResponse::default() },
     };
-    let fetch = Fetch::new(broker, context, &request, &session_fetch);
     let wait = clamp::millis(request.max_wait_ms).min(MAX_WAIT);
     let results = fetch.wait_for_records(Instant::now() + wait).await;
     if let Err(throttle_time_ms) = broker.quotas.fetched(context, fetch.consumed_bytes(&results)) {
-        let SessionResponse { error, session_id, .. } = session::postpone(broker, &session_fetch);
+        let SessionResponse { error, session_id, .. } = fetch.postpone();
         return FetchResponse {
             throttle_time_ms,
             error_code: error.code(),
@@ -80,8 +86,8 @@ pub(crate) async fn handle(
         };
     }
     fetch.record_traffic(&results);
-    let finished = session::finish(broker, &session_fetch, &results);
-    let included = session_fetch.partitions.into_iter().zip(results).zip(finished.is_included);
+    let (targets, finished) = fetch.finish(&results).await;
+    let included = targets.into_iter().zip(results).zip(finished.is_included);
     let included = included.filter_map(|(result, is_included)| is_included.then_some(result));
     FetchResponse {
         error_code: finished.error.code(),
@@ -91,143 +97,134 @@ pub(crate) async fn handle(
 }
 
 /// The read parameters for one partition, and the partition if it is on this broker.
-struct ResolvedTarget {
+struct Target {
+    requested: FetchTarget,
     partition: Result<Arc<Partition>, ErrorCode>,
     read: ReadRequest,
-    /// The follower's log start offset. Unused for consumers.
-    log_start: Offset,
+    /// While the fetch waits, the bytes that the partition would add to the response.
+    readable_bytes: usize,
 }
 
-/// The type of client that fetches.
-enum Reader {
-    Consumer(Option<Selector>),
-    Follower(FollowerId),
+impl Target {
+    /// Subscribes to the first change after a successful read. Returns true if the partition is idle.
+    fn subscribe(&self, watcher: &Watcher, result: &Result<Read, ErrorCode>) -> bool {
+        let (Ok(partition), Ok(read)) = (&self.partition, result) else { return false };
+        partition.subscribe(watcher, self.requested.position, &self.read, read)
+    }
 }
 
-/// A fetch in progress. The partitions are in request order.
+/// A fetch in progress.
 struct Fetch<'a> {
     broker: &'a Broker,
-    reader: Reader,
-    targets: Vec<ResolvedTarget>,
+    version: i16,
+    access: Option<Access>,
+    selector: Option<Selector>,
+    /// Its partitions are in `targets` until the fetch ends.
+    session: SessionFetch,
+    watcher: Watcher,
+    /// The partitions to read, by their position in the read order.
+    targets: BTreeMap<u64, Box<Target>>,
+    /// True if the session had idle partitions when the request arrived.
+    has_idle: bool,
     bytes_min: usize,
     bytes_max: usize,
 }
 
+/// The result for each target, in order.
 type Results = Vec<Result<Read, ErrorCode>>;
 
 impl<'a> Fetch<'a> {
-    fn new(
+    async fn begin(
         broker: &'a Broker,
         context: &RequestContext,
         request: &FetchRequest,
-        session_fetch: &SessionFetch,
-    ) -> Self {
+    ) -> Result<Self, ErrorCode> {
         let replica_id = session::replica_id(context.version, request);
         let is_follower = replica_id >= 0;
+        // The ACLs in the scope must not be newer than those that `access` checks.
+        let image = broker.image();
         let access = Access::for_request(broker, context, "Fetch").filter(|_| !is_follower);
-        let found = |requested: &FetchTarget| -> Result<Arc<Partition>, ErrorCode> {
-            let PartitionKey { topic, topic_id, partition } = &requested.key;
-            if let Some(access) = &access {
-                let checked = access.check_topic(Operation::Read, topic, topic_id.0);
-                checked.map_err(|code| deleted_topic_error(broker, requested, code))?;
-            }
-            match context.version {
-                13.. => broker
-                    .partitions
-                    .by_id(*topic_id, *partition)
-                    .map_err(|code| deleted_topic_error(broker, requested, code)),
-                _ => broker.partitions.by_name(topic, *partition),
-            }
+        let selector = Selector::for_request(broker, context, &request.rack_id).filter(|_| !is_follower);
+        let broker_epoch = request.replica_state.replica_epoch;
+        let scope = FetchScope {
+            follower: is_follower.then_some(FollowerId { node: NodeId(replica_id), broker_epoch }),
+            isolation: match request.isolation_level {
+                _ if is_follower => Isolation::LogEnd,
+                READ_COMMITTED => Isolation::Committed,
+                _ => Isolation::Uncommitted,
+            },
+            leader_only: is_follower || replica_id == CONSUMER && context.version < VERSION_ANY_REPLICA,
+            selects_replicas: selector.is_some(),
+            permissions: access.is_some().then(|| Permissions {
+                principal: context.principal.clone(),
+                address: context.peer.ip(),
+                acls: image.acls().clone(),
+            }),
         };
-        let requested = session_fetch.partitions.iter();
-        let isolation = match request.isolation_level {
-            _ if is_follower => Isolation::LogEnd,
-            READ_COMMITTED => Isolation::Committed,
-            _ => Isolation::Uncommitted,
-        };
-        let leader_only = is_follower || replica_id == CONSUMER && context.version < VERSION_ANY_REPLICA;
         let limit = match is_follower {
             true => usize::MAX,
             false => clamp::count(broker.config.properties.int(&server::FETCH_MAX_BYTES))
                 .min(broker.quotas.fetch_bytes_max(context)),
         };
         let bytes_max = clamp::count(request.max_bytes).min(limit);
-        let broker_epoch = request.replica_state.replica_epoch;
-        Self {
+        let session::Started { mut session, watcher, has_idle } =
+            session::begin(broker, context, request, scope)?;
+        let requested = std::mem::take(&mut session.partitions);
+        let mut fetch = Self {
             broker,
-            reader: if is_follower {
-                Reader::Follower(FollowerId { node: NodeId(replica_id), broker_epoch })
-            } else {
-                Reader::Consumer(Selector::for_request(broker, context, &request.rack_id))
-            },
-            targets: requested
-                .map(|requested| ResolvedTarget {
-                    partition: found(requested),
-                    read: ReadRequest { isolation, leader_only, ..read_request(&requested.params) },
-                    log_start: Offset(requested.params.log_start_offset),
-                })
-                .collect(),
+            version: context.version,
+            access,
+            selector,
+            session,
+            watcher,
+            targets: BTreeMap::new(),
+            has_idle,
             bytes_min: clamp::count(request.min_bytes).min(bytes_max),
             bytes_max,
-        }
-    }
-
-    /// Reads all partitions. `is_new` is true for the first read of a request, which also records the follower's position.
-    fn read(&self, is_new: bool) -> Results {
-        let (mut left, mut is_first) = (self.bytes_max, true);
-        let read = |target: &ResolvedTarget| {
-            let partition = target.partition.as_ref().map_err(|code| *code)?;
-            let is_throttled = self.is_throttled(partition);
-            let bytes_max = if is_throttled { 0 } else { target.read.bytes_max.min(left) };
-            let request = ReadRequest { bytes_max, at_least_one: is_first && !is_throttled, ..target.read };
-            let read = match &self.reader {
-                Reader::Follower(follower) if is_new => {
-                    self.read_for_follower(*follower, partition, &request, target.log_start)?
-                }
-                Reader::Consumer(Some(selector)) => selector.read(partition, &request)?,
-                _ => partition.read(&request)?,
-            };
-            left = left.saturating_sub(read.records.len());
-            is_first &= read.records.is_empty();
-            Ok(read)
         };
-        self.targets.iter().map(read).collect()
-    }
-
-    fn read_for_follower(
-        &self,
-        follower: FollowerId,
-        partition: &Arc<Partition>,
-        request: &ReadRequest,
-        log_start: Offset,
-    ) -> Result<Read, ErrorCode> {
-        let (read, proposal) = partition.read_for_follower(request, follower, log_start)?;
-        if let Some(proposal) = proposal {
-            self.broker.isr_changes.submit(partition.clone(), proposal);
+        fetch.add_targets(requested).await;
+        if is_follower {
+            fetch.record_idle_fetch(request);
         }
-        Ok(read)
+        Ok(fetch)
     }
 
-    /// Returns true if the replication quota blocks this read. The quota applies only to out-of-sync followers of a throttled
-    /// partition.
-    fn is_throttled(&self, partition: &Partition) -> bool {
-        let Reader::Follower(follower) = &self.reader else { return false };
-        partition.is_throttled_leader()
-            && self.broker.throttles.leader.is_exceeded()
-            && !partition.is_in_sync(follower.node)
+    async fn add_targets(&mut self, targets: Vec<FetchTarget>) {
+        let FetchScope { isolation, leader_only, .. } = self.watcher.scope;
+        let mut turn = Turn::default();
+        for requested in targets {
+            turn.step().await;
+            let partition =
+                self.find(&requested.key).map_err(|code| deleted_topic_error(self.broker, &requested, code));
+            let read = ReadRequest { isolation, leader_only, ..read_request(&requested.params) };
+            self.targets.insert(
+                requested.position,
+                Box::new(Target { requested, partition, read, readable_bytes: 0 }),
+            );
+        }
+    }
+
+    fn find(&self, key: &PartitionKey) -> Result<Arc<Partition>, ErrorCode> {
+        if let Some(access) = &self.access {
+            access.check_topic(Operation::Read, &key.topic, key.topic_id.0)?;
+        }
+        match self.version {
+            13.. => self.broker.partitions.by_id(key.topic_id, key.partition),
+            _ => self.broker.partitions.by_name(&key.topic, key.partition),
+        }
     }
 
     /// Returns the number of bytes that count against the consumer's quota.
     fn consumed_bytes(&self, results: &Results) -> usize {
-        match self.reader {
-            Reader::Consumer(_) => results.iter().flatten().map(|read| read.records.len()).sum(),
-            Reader::Follower(_) => 0,
+        match self.watcher.scope.follower {
+            None => results.iter().flatten().map(|read| read.records.len()).sum(),
+            Some(_) => 0,
         }
     }
 
     fn record_traffic(&self, results: &Results) {
-        let is_follower = matches!(self.reader, Reader::Follower(_));
-        for (target, result) in self.targets.iter().zip(results) {
+        let is_follower = self.watcher.scope.follower.is_some();
+        for (target, result) in self.targets.values().zip(results) {
             let Ok(partition) = &target.partition else { continue };
             if is_follower {
                 if partition.is_throttled_leader() {

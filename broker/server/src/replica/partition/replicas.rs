@@ -1,9 +1,9 @@
 //! The leader side of a partition: follower fetch progress, ISR changes, and candidates for the preferred read replica.
 
 use milena_core::partition::{FollowerFetch, IsrProposal, IsrResponse, Leadership, LiveBroker};
-use milena_protocol::{ErrorCode, NodeId, Offset};
+use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-use super::{Partition, Read, ReadRequest, now};
+use super::{Partition, Read, now};
 
 /// Identifies a fetching follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,6 +11,16 @@ pub(crate) struct FollowerId {
     pub(crate) node: NodeId,
     /// -1 if the request does not include it.
     pub(crate) broker_epoch: i64,
+}
+
+/// The bounds of a follower's log, from its fetch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FollowerPosition {
+    pub(crate) follower: FollowerId,
+    pub(crate) log_start: Offset,
+    pub(crate) offset: Offset,
+    /// The epoch of this replica before it read the records for the fetch.
+    pub(crate) leader_epoch: LeaderEpoch,
 }
 
 /// A follower that has the offset that a consumer requests.
@@ -54,21 +64,33 @@ impl Partition {
         self.config.load().leader_replication_throttled_replicas.includes(self.index, self.node_id)
     }
 
-    /// Reads for a follower whose log spans from `log_start` to the fetch offset. If the follower can now join the ISR, also
-    /// returns the proposal to send to the controller.
+    /// Reads for a follower whose log starts at `log_start`, and records its position.
+    #[cfg(test)]
     pub(crate) fn read_for_follower(
         &self,
-        request: &ReadRequest,
+        request: &super::ReadRequest,
         follower: FollowerId,
         log_start: Offset,
     ) -> Result<(Read, Option<IsrProposal>), ErrorCode> {
-        let leader_epoch = self.progress().leader_epoch;
-        let read = self.read(request)?;
+        let (offset, leader_epoch) = (request.offset, self.progress().leader_epoch);
+        self.on_follower_read(
+            FollowerPosition { follower, log_start, offset, leader_epoch },
+            self.read(request)?,
+        )
+    }
+
+    /// Records the position from which a follower has read, and updates the offsets in `read`. If the follower can now join the
+    /// ISR, also returns the proposal to send to the controller.
+    pub(crate) fn on_follower_read(
+        &self,
+        position: FollowerPosition,
+        read: Read,
+    ) -> Result<(Read, Option<IsrProposal>), ErrorCode> {
         if read.diverged.is_some() {
             return Ok((read, None));
         }
-        let FollowerId { node, broker_epoch } = follower;
-        let (offset, leader_end) = (request.offset, read.log_end);
+        let FollowerPosition { follower, log_start, offset, leader_epoch } = position;
+        let (FollowerId { node, broker_epoch }, leader_end) = (follower, read.log_end);
         let fetch = FollowerFetch { node, broker_epoch, offset, log_start, leader_end, leader_epoch };
         let mut state = self.lock();
         let proposal = state.on_follower_fetch(&fetch, now())?;
@@ -80,7 +102,12 @@ impl Partition {
     /// Returns an ISR proposal for the controller if followers have lagged for too long.
     pub(crate) fn shrink_isr(&self) -> Option<IsrProposal> {
         let mut state = self.lock();
-        if state.has_followers() { state.shrink(now()) } else { None }
+        // No follower can fetch from a stalled directory. They must stay in the ISR, so that one of them can take over.
+        if !state.has_followers() || self.dir.load().io.is_stalled() {
+            return None;
+        }
+        self.apply_idle_fetches(&mut state);
+        state.shrink(now())
     }
 
     /// Applies the controller's response to an ISR proposal. Returns true if the proposal must be sent again.
@@ -90,12 +117,7 @@ impl Partition {
         response: Result<IsrResponse, ErrorCode>,
     ) -> bool {
         let mut state = self.lock();
-        let before = state.isr().to_vec();
         let should_retry = state.on_isr_response(proposal, response, now());
-        if state.isr() != before {
-            let (from, to) = (format_node_ids(&before), format_node_ids(state.isr()));
-            tracing::info!(topic = %self.topic, partition = self.index.0, epoch = state.leader_epoch().0, from, to, "in-sync replicas changed");
-        }
         self.publish(&state);
         should_retry
     }
@@ -106,6 +128,11 @@ impl Partition {
         let logs =
             state.follower_logs().filter(|(node, log)| log.contains(&offset) && state.isr().contains(node));
         logs.map(|(node, log)| Candidate { node, log_end: *log.end() }).collect()
+    }
+
+    /// Returns the ISR. It is empty if this replica is not the leader.
+    pub(crate) fn in_sync_replicas(&self) -> Vec<NodeId> {
+        self.lock().isr().to_vec()
     }
 
     /// Whether this replica leads and `node` is in sync with it.
@@ -136,8 +163,4 @@ impl Partition {
             _ => Err(ErrorCode::NotLeaderOrFollower),
         }
     }
-}
-
-fn format_node_ids(nodes: &[NodeId]) -> String {
-    nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",")
 }

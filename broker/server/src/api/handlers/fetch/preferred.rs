@@ -10,10 +10,10 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_core::config::broker::server;
 use milena_core::metadata::MetadataImage;
-use milena_protocol::{ErrorCode, NodeId, Offset};
+use milena_protocol::{NodeId, Offset};
 
 use crate::broker::Broker;
-use crate::replica::partition::{Partition, Read, ReadRequest};
+use crate::replica::partition::Partition;
 use crate::request::RequestContext;
 
 /// The only supported value of `replica.selector.class`. Without this setting, consumers always read from the leader.
@@ -38,16 +38,8 @@ impl Selector {
         Some(Self { image, node_id: broker.node_id, rack: rack.clone(), listener })
     }
 
-    /// Reads from the partition, or returns the preferred read replica without records.
-    pub(super) fn read(&self, partition: &Partition, request: &ReadRequest) -> Result<Read, ErrorCode> {
-        let Some(preferred) = self.preferred_replica(partition, request.offset) else {
-            return partition.read(request);
-        };
-        let read = partition.read(&ReadRequest { bytes_max: 0, at_least_one: false, ..*request })?;
-        Ok(Read { preferred: Some(preferred), ..read })
-    }
-
-    fn preferred_replica(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
+    /// Returns the replica that the consumer should read from instead of this one.
+    pub(super) fn preferred_replica(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
         if !partition.progress().is_leader || self.is_in_client_rack(self.node_id) {
             return None;
         }
