@@ -22,8 +22,12 @@ use tokio_util::sync::CancellationToken;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::rpc::update_queue::{BatchLimits, Key, UpdateQueue};
+use crate::runtime::task;
 
-const BATCH_LIMITS: BatchLimits = BatchLimits { partitions_max: 10_000, pause: Duration::from_millis(50) };
+/// The changes in one response that are logged one by one at level INFO.
+const LOGGED_CHANGES_MAX: usize = 20;
+/// A response is applied without yielding, so the batch size bounds how long other tasks wait.
+const BATCH_LIMITS: BatchLimits = BatchLimits { partitions_max: 1_000, pause: Duration::from_millis(50) };
 /// The leader recovery state RECOVERED. Milena's leaders never report that they are recovering from an unclean election.
 const RECOVERED: i8 = 0;
 
@@ -34,23 +38,31 @@ pub(crate) struct IsrChanges(UpdateQueue<Change>);
 struct Change {
     partition: Arc<Partition>,
     proposal: IsrProposal,
+    /// The ISR at the time of the proposal.
+    before: Vec<NodeId>,
 }
 
 impl IsrChanges {
     /// Queues an ISR proposal for the controller.
     pub(crate) fn submit(&self, partition: Arc<Partition>, proposal: IsrProposal) {
-        self.0.submit((partition.topic_id, partition.index), Change { partition, proposal });
+        let before = partition.in_sync_replicas();
+        self.0.submit((partition.topic_id, partition.index), Change { partition, proposal, before });
     }
 
     /// Checks for lagging followers every `lag / 2` and proposes their removal, until `stop` is cancelled.
     pub(crate) async fn shrink(self, partitions: Partitions, lag: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval((lag / 2).max(Duration::from_millis(1)));
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            for partition in partitions.all() {
-                if let Some(proposal) = partition.shrink_isr() {
-                    self.submit(partition, proposal);
+            let (changes, partitions) = (self.clone(), partitions.clone());
+            let check = move || {
+                for partition in partitions.all() {
+                    if let Some(proposal) = partition.shrink_isr() {
+                        changes.submit(partition, proposal);
+                    }
                 }
-            }
+            };
+            // The check visits every partition, which takes too long for a network thread.
+            task::spawn_blocking(task::report_panic("replicas that lag", check)).await.ok();
         }
     }
 
@@ -116,6 +128,7 @@ fn apply_response(
             BTreeMap::new()
         }
     };
+    log_accepted(&changes, &results);
     let should_retry = |(key, change): &(Key, Change)| {
         // The outcome is unknown for a partition that is missing from the response.
         let result = results.get(key).cloned().unwrap_or(Err(ErrorCode::RequestTimedOut));
@@ -126,6 +139,21 @@ fn apply_response(
         change.partition.on_isr_response(&change.proposal, result)
     };
     changes.into_iter().filter(should_retry).collect()
+}
+
+fn log_accepted(changes: &BTreeMap<Key, Change>, results: &BTreeMap<Key, Result<IsrResponse, ErrorCode>>) {
+    let mut accepted =
+        changes.iter().filter_map(|(key, change)| Some((change, results.get(key)?.as_ref().ok()?)));
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",");
+    for (change, response) in accepted.by_ref().take(LOGGED_CHANGES_MAX) {
+        let (topic, partition) = (&change.partition.topic, change.partition.index.0);
+        let (epoch, from, to) = (response.leader_epoch.0, ids(&change.before), ids(&response.isr));
+        tracing::info!(%topic, partition, epoch, from, to, "in-sync replicas changed");
+    }
+    let partitions = accepted.count();
+    if partitions > 0 {
+        tracing::info!(partitions, "in-sync replicas of further partitions changed");
+    }
 }
 
 fn by_partition(response: AlterPartitionResponse) -> BTreeMap<Key, Result<IsrResponse, ErrorCode>> {

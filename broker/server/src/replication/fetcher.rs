@@ -11,16 +11,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_core::config::broker::server;
 use milena_core::fetcher::{FetcherSettings, Key};
-use milena_core::metadata::{MetadataDelta, MetadataImage, TopicImage};
-use milena_protocol::{LeaderEpoch, NodeId, Offset};
+use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
+use milena_protocol::{LeaderEpoch, NodeId};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::config::Config;
 use crate::membership::lifecycle::Lifecycle;
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::{Partition, TruncationTarget};
-use crate::replica::registry::{Partitions, Truncation};
+use crate::replica::partition::Partition;
+use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttle;
 use crate::replication::leader_liveness::LeaderLiveness;
 use crate::runtime::task;
@@ -28,7 +28,7 @@ use crate::runtime::task;
 mod fetching;
 mod link;
 
-use fetching::FetcherTask;
+use fetching::{FetcherTask, follows_in};
 use link::Links;
 
 /// The broker components that the fetchers use.
@@ -96,27 +96,29 @@ impl Followers {
         }))
     }
 
-    /// Updates the followed partitions to match the new image. `delta` is its difference from the previous image.
+    /// Updates the followed partitions to match the new image. `delta` is its difference from the previous image. Makes no
+    /// disk call.
     pub(crate) fn apply(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let mut newest = self.image();
         newest.clone_from(image);
         for topic in &delta.deleted_topics {
             self.release_topic(topic);
         }
-        let changed = delta.changed_topics.iter().map(|(_, topic)| topic);
-        for topic in delta.created_topics.iter().chain(changed) {
-            self.update_topic(topic);
+        for (topic, index, assigned) in delta.changed_partitions() {
+            self.update(Key { topic_id: topic.id, partition: index }, assigned);
         }
     }
 
-    /// Starts following logs when they are reopened outside of an image update. Runs until the future is dropped.
+    /// Starts following logs that are reopened, or get their roles, outside of an image update. Runs until the future is dropped.
     pub(crate) async fn follow_reopened(self) {
         loop {
             self.0.partitions.reopened().await;
-            task::block_in_place(|| {
-                let newest = self.image();
-                newest.topics().for_each(|topic| self.update_topic(topic));
-            });
+            let followers = self.clone();
+            let update = move || {
+                let newest = followers.image();
+                newest.topics().for_each(|topic| followers.update_topic(topic));
+            };
+            task::spawn_blocking(task::report_panic("reopened replicas", update)).await.ok();
         }
     }
 
@@ -131,18 +133,22 @@ impl Followers {
     }
 
     fn update_topic(&self, topic: &TopicImage) {
+        for (partition, assigned) in topic.partitions() {
+            self.update(Key { topic_id: topic.id, partition }, assigned);
+        }
+    }
+
+    fn update(&self, key: Key, assigned: &PartitionImage) {
         let node_id = self.0.settings.node_id;
-        for (index, assigned) in topic.partitions() {
-            let key = Key { topic_id: topic.id, partition: index };
-            let is_followed = assigned.leader != NodeId::NONE
-                && assigned.leader != node_id
-                && assigned.replicas.contains(&node_id);
-            match self.0.partitions.by_id(topic.id, index) {
-                Ok(partition) if is_followed => {
-                    self.follow(key, &partition, assigned.leader, assigned.leader_epoch);
-                }
-                _ => self.release(key),
+        let is_followed = assigned.leader != NodeId::NONE
+            && assigned.leader != node_id
+            && assigned.replicas.contains(&node_id);
+        match self.0.partitions.by_id(key.topic_id, key.partition) {
+            // A replica in a stalled directory gets its role late. Until then, a write of the previous epoch can change its log.
+            Ok(partition) if is_followed && follows_in(&partition, assigned.leader_epoch) => {
+                self.follow(key, &partition, assigned.leader, assigned.leader_epoch);
             }
+            _ => self.release(key),
         }
     }
 
@@ -164,7 +170,6 @@ impl Followers {
         if is_elsewhere {
             self.release(key);
         }
-        self.truncate_if_no_epochs(partition, epoch);
         let mut table = self.table();
         table.assigned.insert(key, id);
         if let Some(fetching) = table.fetchers.get(&id).filter(|fetching| !fetching.is_over()) {
@@ -179,24 +184,6 @@ impl Followers {
         task::spawn_essential("fetcher", async move {
             run.run(&shared.links, &shared.partitions, &shared.stop).instrument(span).await
         });
-    }
-
-    /// Truncates a log without leader epochs to its high watermark, because such records cannot be compared with the leader's.
-    fn truncate_if_no_epochs(&self, partition: &Arc<Partition>, leader_epoch: LeaderEpoch) {
-        if partition
-            .position()
-            .is_none_or(|it| it.last_epoch != LeaderEpoch::NONE || it.log_end == Offset::ZERO)
-        {
-            return;
-        }
-        let truncation = Truncation {
-            partition: partition.clone(),
-            leader_epoch,
-            target: TruncationTarget::ToHighWatermarkIfNoEpochs,
-        };
-        if self.0.partitions.truncate(&[truncation]).iter().any(Result::is_err) {
-            partition.close_for("cannot truncate records without a leader epoch");
-        }
     }
 
     fn release(&self, key: Key) {

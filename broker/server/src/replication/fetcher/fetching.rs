@@ -3,16 +3,18 @@
 //! The task connects, fetches and executes the resulting steps. After a connection failure it reconnects, with a backoff that
 //! grows to `replica.fetch.backoff.ms`. Adding partitions cancels a fetch that is waiting for records at the leader. After a
 //! leader failure, the affected partitions are therefore fetched from their new leader immediately. A fetch is cancelled at
-//! most once per `replica.fetch.wait.max.ms`.
+//! most once per `replica.fetch.wait.max.ms`, and never in a large session, which the next request would have to rebuild.
+//!
+//! Partitions in a stalled directory leave the session until the stall ends, so that the leader sees them lag.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_client::ClientError;
 use milena_core::clamp;
-use milena_core::fetcher::{Action, Fetcher, FetcherSettings, Key, Logs, Position, Step, StepError};
-use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use milena_core::fetcher::{Fetcher, FetcherSettings, Key, Logs, Position, StepError};
+use milena_protocol::messages::fetch::FetchRequest;
 use milena_protocol::{LeaderEpoch, NodeId, Offset};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -22,7 +24,8 @@ use super::link::{Link, Links};
 use crate::replica::partition::{Partition, TruncationTarget, now};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
-use crate::runtime::task;
+
+mod steps;
 
 /// The initial backoff after a connection failure.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -31,7 +34,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 pub(super) struct FetcherTask {
     leader: NodeId,
     settings: FetcherSettings,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     /// Notified when partitions are added or the last partition is removed.
     changed: Notify,
 }
@@ -39,6 +42,10 @@ pub(super) struct FetcherTask {
 struct State {
     fetcher: Fetcher,
     targets: Targets,
+    /// The truncations that have not started. Their partitions are paused.
+    truncations: BTreeMap<Key, Truncation>,
+    /// The number of all stalls and of current stalls, before the last request.
+    stalls: (u64, u64),
     is_over: bool,
 }
 
@@ -50,7 +57,8 @@ struct Targets {
 
 impl Logs for Targets {
     fn log_start(&self, key: Key) -> Option<Offset> {
-        self.partitions.get(&key).map(|partition| partition.log_start_offset())
+        let partition = self.partitions.get(&key)?;
+        (!partition.dir().io.is_stalled()).then(|| partition.log_start_offset())
     }
 
     fn is_throttled(&self, key: Key) -> bool {
@@ -63,8 +71,14 @@ impl Logs for Targets {
 impl FetcherTask {
     pub(super) fn new(leader: NodeId, settings: FetcherSettings, throttle: Arc<Throttle>) -> Self {
         let targets = Targets { partitions: HashMap::new(), throttle };
-        let state = State { fetcher: Fetcher::new(settings), targets, is_over: false };
-        Self { leader, settings, state: Mutex::new(state), changed: Notify::new() }
+        let state = State {
+            fetcher: Fetcher::new(settings),
+            targets,
+            truncations: BTreeMap::new(),
+            stalls: (0, 0),
+            is_over: false,
+        };
+        Self { leader, settings, state: Arc::new(Mutex::new(state)), changed: Notify::new() }
     }
 
     /// Returns true if the task has stopped or is about to stop. Partitions added after that are not fetched.
@@ -75,8 +89,7 @@ impl FetcherTask {
     /// Returns true if the partition is already followed in `epoch`. A reopened log counts as a different partition.
     pub(super) fn follows(&self, key: Key, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
         let state = self.state();
-        state.fetcher.follows(key, epoch)
-            && state.targets.partitions.get(&key).is_some_and(|it| Arc::ptr_eq(it, partition))
+        state.fetcher.follows(key, epoch) && state.is_target(key, partition)
     }
 
     pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) {
@@ -85,12 +98,20 @@ impl FetcherTask {
             // The log was closed and reopened. Discard the fetch position and the failure state of the closed log.
             state.fetcher.unfollow(key);
         }
-        match partition.position() {
+        state.truncations.remove(&key);
+        let position = partition.position();
+        match position {
             Some(position) => state.fetcher.follow(key, partition.topic.clone(), epoch, position),
             // Fetching resumes when the log is reopened.
             None => state.fetcher.unfollow(key),
         }
-        state.targets.partitions.insert(key, partition);
+        state.targets.partitions.insert(key, partition.clone());
+        // Uncommitted records without a leader epoch cannot be compared with the leader's.
+        let committed = partition.high_watermark().max(partition.log_start_offset());
+        if position.is_some_and(|it| it.last_epoch == LeaderEpoch::NONE && it.log_end > committed) {
+            let target = TruncationTarget::ToHighWatermarkIfNoEpochs;
+            state.queue_truncation(key, Truncation { partition, leader_epoch: epoch, target });
+        }
         self.changed.notify_one();
     }
 
@@ -99,6 +120,7 @@ impl FetcherTask {
         let mut state = self.state();
         state.fetcher.unfollow(key);
         state.targets.partitions.remove(&key);
+        state.truncations.remove(&key);
         state.is_over |= state.fetcher.is_empty();
         if state.is_over {
             self.changed.notify_one();
@@ -141,7 +163,9 @@ impl FetcherTask {
         let wait_max = clamp::millis(self.settings.wait_ms_max);
         let opened = Instant::now();
         while !self.is_over() {
-            self.reset(link, partitions).await?;
+            self.reset(link).await?;
+            self.truncate(partitions).await;
+            self.state().check_stalls(partitions);
             let Some(request) = self.next_request(links.broker_epoch()) else {
                 self.idle().await;
                 continue;
@@ -152,7 +176,8 @@ impl FetcherTask {
                 () = self.is_interrupted(opened + wait_max) => return Ok(()),
             };
             *pause = PAUSE_MIN;
-            self.handle_response(response, partitions);
+            let steps = self.state().fetcher.on_response(now(), response);
+            self.do_steps(steps).await;
         }
         Ok(())
     }
@@ -177,16 +202,14 @@ impl FetcherTask {
         tokio::time::sleep_until(earliest).await;
         loop {
             self.changed.notified().await;
-            // Cancel only if the fetcher has caught up. Otherwise a response may be arriving, and its data would be fetched
-            // twice.
-            if self.state().fetcher.is_caught_up() {
+            if self.state().fetcher.may_cancel() {
                 return;
             }
         }
     }
 
     /// Requests the leader's log start and end offsets for partitions whose fetch offset is out of range.
-    async fn reset(&self, link: &Link, partitions: &Partitions) -> Result<(), ClientError> {
+    async fn reset(&self, link: &Link) -> Result<(), ClientError> {
         let requested = self.state().fetcher.resetting(now());
         if requested.is_empty() {
             return Ok(());
@@ -194,76 +217,60 @@ impl FetcherTask {
         let ends = link.ends(requested).await?;
         let step = |(key, epoch, ends)| self.state().fetcher.on_leader_offsets(now(), key, epoch, ends);
         let steps = ends.into_iter().filter_map(step).collect();
-        self.do_steps(steps, partitions);
+        self.do_steps(steps).await;
         Ok(())
     }
 
-    fn handle_response(&self, response: FetchResponse, partitions: &Partitions) {
-        let steps = self.state().fetcher.on_response(now(), response);
-        self.do_steps(steps, partitions);
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
     }
+}
 
-    fn do_steps(&self, steps: Vec<Step>, partitions: &Partitions) {
-        let (mut truncations, mut appends) = (Vec::new(), Vec::new());
-        for Step { key, leader_epoch, action } in steps {
-            let Some(partition) = self.state().targets.partitions.get(&key).cloned() else {
-                self.state().fetcher.on_position(now(), key, leader_epoch, Err(StepError::Failed));
-                continue;
-            };
-            match action {
-                Action::Diverged(leader) => truncations.push(Truncation {
-                    partition,
-                    leader_epoch,
-                    target: TruncationTarget::Diverged(leader),
-                }),
-                Action::Truncate(offset) => truncations.push(Truncation {
-                    partition,
-                    leader_epoch,
-                    target: TruncationTarget::At(offset),
-                }),
-                Action::Restart(offset) => truncations.push(Truncation {
-                    partition,
-                    leader_epoch,
-                    target: TruncationTarget::All(offset),
-                }),
-                Action::Append(fetched) => appends.push((partition, leader_epoch, fetched)),
-            }
+impl State {
+    fn queue_truncation(&mut self, key: Key, truncation: Truncation) {
+        if self.is_target(key, &truncation.partition) && self.fetcher.follows(key, truncation.leader_epoch) {
+            self.fetcher.pause(key, truncation.leader_epoch);
+            self.truncations.insert(key, truncation);
         }
-        if !truncations.is_empty() {
-            let positions = task::block_in_place(|| partitions.truncate(&truncations));
-            for (truncation, position) in truncations.iter().zip(positions) {
-                self.on_position(&truncation.partition, truncation.leader_epoch, position);
-            }
-        }
-        let may_wait_for_disk = appends.iter().any(|(partition, _, fetched)| partition.may_sync(fetched));
-        let append = || {
-            for (partition, leader_epoch, fetched) in appends {
-                if partition.is_throttled_follower() {
-                    self.state().targets.throttle.record(fetched.records.len());
-                }
-                self.on_position(&partition, leader_epoch, partition.append_fetched(fetched, leader_epoch));
-            }
-        };
-        if may_wait_for_disk { task::block_in_place(append) } else { append() }
     }
 
     /// Passes the result of a step to the fetcher. Ignores the result if the log was closed and replaced in the meantime.
     fn on_position(
-        &self,
+        &mut self,
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
         position: Result<Position, StepError>,
     ) {
-        let (key, mut state) =
-            (Key { topic_id: partition.topic_id, partition: partition.index }, self.state());
-        if state.targets.partitions.get(&key).is_none_or(|it| Arc::ptr_eq(it, partition)) {
-            state.fetcher.on_position(now(), key, epoch, position);
+        let key = Key { topic_id: partition.topic_id, partition: partition.index };
+        if self.is_target(key, partition) {
+            self.fetcher.on_position(now(), key, epoch, position);
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn is_target(&self, key: Key, partition: &Arc<Partition>) -> bool {
+        self.targets.partitions.get(&key).is_some_and(|it| Arc::ptr_eq(it, partition))
     }
+
+    /// Makes the next request check all partitions if a stall has started or ended.
+    fn check_stalls(&mut self, partitions: &Partitions) {
+        let dirs = partitions.dirs().iter();
+        let stalls = dirs.fold((0, 0), |(total, current), dir| {
+            (total + dir.io.stall_count(), current + u64::from(dir.io.is_stalled()))
+        });
+        if std::mem::replace(&mut self.stalls, stalls) != stalls {
+            self.fetcher.mark_all();
+        }
+    }
+}
+
+/// Returns true if the replica has taken the role of a follower in `epoch`.
+pub(super) fn follows_in(partition: &Partition, epoch: LeaderEpoch) -> bool {
+    let progress = partition.progress();
+    progress.is_follower && progress.leader_epoch == epoch
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::mpsc;
 
-use milena_core::fetcher::FetchedRecords;
+use milena_core::fetcher::{Action, FetchedRecords, Step};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 use milena_protocol::records::{BatchBuilder, NewRecord};
@@ -13,6 +13,7 @@ use milena_storage::disk::{DirEntry, Disk, DiskFile, MemDisk, Open};
 
 use super::*;
 use crate::config::{Config, LiveProperties};
+use crate::disk_io::DirStatus;
 use crate::metrics::StorageMetrics;
 use crate::quorum::Directory;
 use crate::replica::throttle::Throttles;
@@ -142,7 +143,7 @@ async fn others_run_while_a_follower_waits_for_its_disk() {
     let done = tokio::spawn(async move {
         // The spawned task can run only if `do_steps` releases the only worker thread.
         tokio::spawn(async move { drop(closed) });
-        fetching.do_steps(vec![mk_step()], &partitions);
+        fetching.do_steps(vec![mk_step()]).await;
     });
     done.await.unwrap();
     assert!(partition.dir().is_online(), "no other task ran while the fetcher waited for the disk");
@@ -163,11 +164,11 @@ async fn log_that_was_opened_again_is_fetched_in_the_same_epoch() {
     };
     let (closed, reopened) = (open().await, open().await);
     fetching.follow(KEY, closed.clone(), epoch);
-    fetching.on_position(&closed, epoch, Err(StepError::Failed));
+    fetching.state().on_position(&closed, epoch, Err(StepError::Failed));
     assert!(fetching.next_request(1).is_none());
     assert!(!fetching.follows(KEY, &reopened, epoch));
     fetching.follow(KEY, reopened, epoch);
-    fetching.on_position(&closed, epoch, Err(StepError::Failed));
+    fetching.state().on_position(&closed, epoch, Err(StepError::Failed));
     assert!(fetching.next_request(1).is_some());
 }
 
@@ -181,7 +182,7 @@ async fn log_whose_truncation_failed_is_not_fetched_in_the_next_epoch() {
     partitions.apply(&image);
     let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
     fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
-    fetching.do_steps(vec![mk_step()], &partitions);
+    fetching.do_steps(vec![mk_step()]).await;
     assert_eq!(partition.log_end_offset(), Offset(1));
 
     disk.inject_error(milena_storage::Call::Rename, Some(rustix::io::Errno::NOSPC.raw_os_error()));
@@ -189,4 +190,29 @@ async fn log_whose_truncation_failed_is_not_fetched_in_the_next_epoch() {
     partition.follow(LeaderEpoch(1), 1);
     fetching.follow(KEY, partition, LeaderEpoch(1));
     assert!(fetching.next_request(1).is_none());
+}
+
+#[tokio::test]
+async fn stalled_directory_is_neither_fetched_nor_truncated_until_it_returns() {
+    let (image, config) = (mk_image(), Config::load(None, &[], std::iter::empty()).unwrap());
+    let fetching =
+        FetcherTask::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
+    let partitions = crate::replica::registry::tests::open(&MemDisk::new(), &MetadataImage::default()).await;
+    partitions.apply(&image);
+    let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
+    fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
+    fetching.do_steps(vec![mk_step()]).await;
+    let stall = |is_stalled| partition.dir().io.set_status(DirStatus { is_stalled, ..DirStatus::default() });
+    let fetch_offset =
+        || fetching.next_request(1).map(|request| request.topics[0].partitions[0].fetch_offset);
+    assert_eq!(fetch_offset(), Some(1));
+
+    stall(true);
+    assert_eq!(fetch_offset(), None);
+    fetching.do_steps(vec![Step { action: Action::Truncate(Offset(0)), ..mk_step() }]).await;
+    fetching.truncate(&partitions).await;
+    stall(false);
+    assert_eq!((fetch_offset(), partition.log_end_offset()), (None, Offset(1)), "the truncation is pending");
+    fetching.truncate(&partitions).await;
+    assert_eq!(fetch_offset(), Some(0));
 }
