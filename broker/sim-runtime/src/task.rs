@@ -3,10 +3,11 @@
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::{CURRENT, HostId, SKEW_MS, State, with};
@@ -58,13 +59,42 @@ where
 
 /// Runs blocking work in a new task. No other task runs during the work, unless [`set_blocking_runner`] was called.
 pub fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> JoinHandle<R> {
-    let Some(runner) = BLOCKING_RUNNER.get() else { return spawn(async move { work() }) };
+    spawn(run_blocking(work))
+}
+
+async fn run_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
+    let Some(runner) = BLOCKING_RUNNER.get() else { return work() };
+    let (sender, receiver) = oneshot::channel();
+    runner(Box::new(move || drop(sender.send(catch_unwind(AssertUnwindSafe(work)))))).await;
+    let result = receiver.await.expect("the runner has run the closure");
+    result.unwrap_or_else(|panic| resume_unwind(panic))
+}
+
+/// Simulates a thread that runs only `future`: each poll is blocking work. The tasks that `future` spawns are ordinary tasks.
+pub fn spawn_thread(future: impl Future<Output = ()> + Send + 'static) {
+    let mut future = Box::pin(future);
+    let wakeup = Arc::new(Wakeup(Notify::new()));
     spawn(async move {
-        let (sender, receiver) = oneshot::channel();
-        runner(Box::new(move || drop(sender.send(catch_unwind(AssertUnwindSafe(work)))))).await;
-        let result = receiver.await.expect("the runner has run the closure");
-        result.unwrap_or_else(|panic| resume_unwind(panic))
-    })
+        loop {
+            let waker = Waker::from(wakeup.clone());
+            let poll = move || {
+                let is_pending = future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending();
+                is_pending.then_some(future)
+            };
+            let Some(pending) = run_blocking(poll).await else { return };
+            future = pending;
+            wakeup.0.notified().await;
+        }
+    });
+}
+
+/// Stores a wake-up that arrives while a poll is suspended.
+struct Wakeup(Notify);
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
 }
 
 /// Sets the runner for all later calls of [`spawn_blocking`]. The runner can suspend the blocking work while other tasks run.

@@ -6,11 +6,14 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use milena_sim_runtime::task;
 use tracing::field::{Field, Visit};
 use tracing_subscriber::layer::{Context, Layer};
 
+use crate::disk_waits;
+
 /// The counted log lines: the prefix of the message, and the name of its counter.
-const COUNTED_LOG_LINES: [(&str, &str); 12] = [
+const COUNTED_LOG_LINES: [(&str, &str); 14] = [
     (BROKER_DEAD_MESSAGE, "brokers detected as down"),
     ("truncated log to follow the leader", "truncations"),
     ("truncated the metadata log", "truncations of the metadata log"),
@@ -19,6 +22,8 @@ const COUNTED_LOG_LINES: [(&str, &str); 12] = [
     ("fetched a metadata snapshot", "snapshots fetched"),
     ("wrote a metadata snapshot", "snapshots written"),
     ("log directory has free space again", "full disks that had room again"),
+    ("log directory is stalled", "stalled directories"),
+    ("stalled log directory responds again", "stalls that ended"),
     ("this node leads the metadata quorum", "terms of controllers"),
     ("changing the voters of the metadata quorum", "sets of voters appended"),
     ("updating the endpoints of a metadata quorum voter", "voters updated"),
@@ -57,6 +62,11 @@ impl<S: tracing::Subscriber> Layer<S> for Listener {
         event.record(&mut message);
         let matched = COUNTED_LOG_LINES.iter().find(|(beginning, _)| message.text.starts_with(beginning));
         matched.into_iter().for_each(|(_, name)| count(name, 1));
+        match (message.text.as_str(), task::current()) {
+            ("broker started", Some(host)) => disk_waits::set_serving(host, true),
+            ("broker stopping", Some(host)) => disk_waits::set_serving(host, false),
+            _ => {}
+        }
         if message.text == BROKER_DEAD_MESSAGE {
             let broker = usize::try_from(message.broker).unwrap_or(0);
             DEAD_BROKERS.with_borrow_mut(|gone| gone.push((broker, message.broker_epoch)));

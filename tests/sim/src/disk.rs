@@ -12,7 +12,7 @@ mod injector;
 
 pub(crate) use damage::Damage;
 pub(crate) use faulty::FaultyDisk;
-pub(crate) use injector::{Call, Full, Injector};
+pub(crate) use injector::{Blocked, Call, Full, Hang, Injector};
 
 /// The log directory in which every node keeps its metadata log and partitions.
 pub(crate) const DATA: &str = "/data";

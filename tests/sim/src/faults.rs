@@ -10,6 +10,7 @@
 //! | the network is slow | restoring the normal latency |
 //! | a disk is full, fails, or holds a damaged log: see [`disks`] | freeing space; a restart |
 //! | a disk is lost: see [`losses`] | a restart; an unmounted disk is mounted again later |
+//! | a disk hangs or is slow; all nodes lose power: see [`stalls`] | restoring the disk; power and restarts |
 //! | a clock is wrong | - |
 
 use std::cmp::Reverse;
@@ -30,6 +31,7 @@ use crate::storage::Workload;
 
 mod disks;
 mod losses;
+mod stalls;
 
 const LATENCY_MS: (u64, u64) = (1, 4);
 /// Bounds of the time between two faults of the storage workload, in milliseconds.
@@ -47,6 +49,9 @@ enum Undo {
     Heal(usize, usize),
     RestoreLatency,
     RepairDisk(usize),
+    EndDelays(usize),
+    /// Kills or shuts down a process whose disk hangs.
+    EndStalledProcess(usize),
     RestartAfterEio(usize),
     /// The second disk is mounted again, or restored to an earlier state.
     Remount(usize),
@@ -64,6 +69,8 @@ pub(crate) struct Faults {
     is_storm: bool,
     /// True if process and network faults are rare, so that logs grow and all replicas are often in sync.
     is_calm: bool,
+    /// True if a disk may have lost synced data since all replicas were last in sync.
+    may_lack_synced_data: bool,
 }
 
 impl Faults {
@@ -78,7 +85,17 @@ impl Faults {
         let is_storm = random.one_in(3) || forgets_votes;
         let is_calm = !is_storm && !workload.topics.is_empty() && random.one_in(3);
         let features = workload.features;
-        Self { random, nodes, history, features, workload, undo: BinaryHeap::new(), is_storm, is_calm }
+        Self {
+            random,
+            nodes,
+            history,
+            features,
+            workload,
+            undo: BinaryHeap::new(),
+            is_storm,
+            is_calm,
+            may_lack_synced_data: false,
+        }
     }
 
     /// Injects faults for the duration `length`.
@@ -89,6 +106,8 @@ impl Faults {
         let mut next_storage = if self.workload.topics.is_empty() { end } else { next };
         while next.min(next_storage) < end {
             self.undo_until(next.min(next_storage)).await;
+            self.may_lack_synced_data =
+                self.may_lack_synced_data && !checks::is_healthy(&self.nodes.borrow());
             if next <= next_storage {
                 self.begin_one().await;
                 next += self.pause();
@@ -125,7 +144,7 @@ impl Faults {
 
     /// Ends all faults except clock skew. The contents of the disks are not restored.
     pub(crate) async fn heal(&mut self) {
-        self.undo.retain(|Reverse((_, undo))| !matches!(undo, Undo::Remount(_)));
+        self.undo.retain(|Reverse((_, undo))| !matches!(undo, Undo::Remount(_) | Undo::EndStalledProcess(_)));
         while let Some(Reverse((_, undo))) = self.undo.pop() {
             self.end_one(undo).await;
         }
@@ -214,6 +233,8 @@ impl Faults {
             Undo::Heal(from, to) => milena_sim_runtime::heal(self.host(from), self.host(to)),
             Undo::Remount(at) => self.remount(at).await,
             Undo::RestoreLatency => milena_sim_runtime::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1),
+            Undo::EndDelays(at) => self.node(at, |node| node.injector.end_delays()),
+            Undo::EndStalledProcess(at) => self.end_stalled_process(at).await,
             Undo::RepairDisk(at) => self.node(at, |node| node.injector.clear_faults()),
         }
     }
@@ -308,10 +329,14 @@ impl Faults {
             return;
         }
         occur(Feature::PowerLosses, "losses of power");
-        let seed = self.random.draw();
-        let survival = if self.random.one_in(4) { Survival::None } else { Survival::Some(seed) };
+        let survival = self.survival();
         self.power_off(at, survival).await;
         self.later(1, 8_000, Undo::Start(at));
+    }
+
+    fn survival(&mut self) -> Survival {
+        let seed = self.random.draw();
+        if self.random.one_in(4) { Survival::None } else { Survival::Some(seed) }
     }
 
     fn stop(&mut self, at: usize) {

@@ -48,6 +48,12 @@ pub(crate) enum Feature {
     Kills,
     /// A node lost power.
     PowerLosses,
+    /// A disk call hung.
+    Stalls,
+    /// A read missed the page cache.
+    ColdReads,
+    /// All topics have `flush.messages=1`, and all nodes lost power at the same time.
+    SyncedWrites,
 }
 
 impl Feature {
@@ -65,6 +71,8 @@ impl Feature {
         match self {
             Self::CleanStops | Self::Kills | Self::PowerLosses => 4,
             Self::SmallSegments | Self::Transactions | Self::Damage => 3,
+            // Syncs hide the bugs that only unsynced data can show.
+            Self::SyncedWrites => 1,
             _ => 2,
         }
     }

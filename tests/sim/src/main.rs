@@ -15,6 +15,7 @@ mod clock;
 mod consumers;
 mod counters;
 mod disk;
+mod disk_waits;
 mod faults;
 mod features;
 mod fencing;

@@ -12,9 +12,9 @@ use milena_storage::disk::Volume;
 use milena_storage::{MemDisk, Survival};
 use tokio_util::sync::CancellationToken;
 
-use crate::blocking;
 use crate::disk::{DATA, Damage, FaultyDisk, Injector};
 use crate::shape::{Shape, name};
+use crate::{blocking, disk_waits};
 
 /// The result of a process that exited without being killed.
 type ExitResult = Arc<Mutex<Option<Result<(), String>>>>;
@@ -137,6 +137,7 @@ impl Node {
         self.disk = self.disk.crash(survival);
         self.is_up = false;
         self.injector.process_ended();
+        disk_waits::set_serving(self.host, false);
         blocking::finish(self.host);
     }
 

@@ -13,7 +13,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::features::{self, Switches};
-use crate::{Flaw, blocking, clock, counters, scenario};
+use crate::{Flaw, blocking, clock, counters, disk_waits, scenario};
 
 /// Stack size of the thread in bytes. It is large because all futures are polled on this thread.
 const STACK_BYTES: usize = 64 << 20;
@@ -50,6 +50,7 @@ fn simulate(seed: u64, flaw: Option<Flaw>, log: bool, switches: &Switches) -> bo
         scenario::run(seed, flaw, switches).await
     });
     let mut violations = history.violations();
+    violations.extend(disk_waits::violations());
     violations.extend(PANICS.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
     let (events, deliveries, trace) =
         (milena_sim_runtime::events(), milena_sim_runtime::deliveries(), milena_sim_runtime::trace());

@@ -5,7 +5,8 @@
 //!
 //! The fault model is the broker's. A record that was acknowledged from the page cache of all in-sync replicas survives if at
 //! most `min.insync.replicas` - 1 of them lose unsynced data before all replicas are in sync again. Power losses and disk
-//! failures are therefore injected only while all replicas are in sync. Processes may be killed at any time.
+//! failures are therefore injected only while all replicas are in sync. Processes may be killed at any time. With
+//! `flush.messages=1`, all nodes may lose power together.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -34,6 +35,8 @@ use crate::storage::{self, BackgroundWork, Model, Topic, Workload};
 use crate::transactions::{self, TransactionHistory, Writer};
 use crate::voters::QuorumAdmin;
 use crate::{Flaw, consumers, share_consumers};
+
+mod stalled_leader;
 
 const TOPIC: &str = "kept";
 /// The topic for transactions.
@@ -144,20 +147,24 @@ fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &H
 async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faults: &mut Faults) {
     storage::check_hosted(&nodes.borrow(), &client.history);
     let host = milena_sim_runtime::add_host("verifier");
-    let mut run = async |check| {
+    let run = async |faults: &mut Faults, check| {
         let verifier = task::spawn_on(host, OneThread(check));
         if !eventually(DRAIN_TIMEOUT, faults, || verifier.is_finished()).await {
             client.history.violated("the verification of the storage topics does not end".to_owned());
         }
     };
-    run(Box::pin(storage::verify(client.clone(), workload.clone()))).await;
+    run(faults, Box::pin(storage::verify(client.clone(), workload.clone()))).await;
+    if workload.features.has(Feature::Stalls) {
+        stalled_leader::run(nodes, client, faults).await;
+    }
     if workload.features.has(Feature::FullLeader)
         && let Some(topic) = workload.topics.first()
         && let Some(injector) =
             { storage::leader_of(&nodes.borrow(), topic).map(|leader| leader.injector.clone()) }
     {
         injector.fill(Full::Partitions);
-        run(Box::pin(storage::write_after_failover(client.clone(), workload.model, topic.clone()))).await;
+        run(faults, Box::pin(storage::write_after_failover(client.clone(), workload.model, topic.clone())))
+            .await;
         if injector.had_errors() {
             occur(Feature::FullLeader, "leaders with a full disk");
         }

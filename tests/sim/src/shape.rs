@@ -32,6 +32,8 @@ const MODERN_GROUPS: [(&str, &str); 14] = [
     ("share.coordinator.state.topic.prune.interval.ms", "5000"),
     ("share.coordinator.snapshot.update.records.per.snapshot", "7"),
 ];
+/// The default, and shorter timeouts that let several stalls fit into one run.
+const STALL_TIMEOUTS_MS: [u64; 3] = [5_000, 1_500, 600];
 /// Ports of the client listener, the controller listener, and a second controller listener that exists after some restarts.
 const CLIENTS: u16 = 9092;
 const CONTROLLERS: u16 = 9093;
@@ -64,6 +66,10 @@ pub(crate) struct Shape {
     pub(crate) forgets_votes: bool,
     /// Every node has a second disk, which holds only partitions.
     pub(crate) has_second_disk: bool,
+    /// All topics have `flush.messages=1`.
+    pub(crate) has_synced_writes: bool,
+    /// The value of `log.dir.stall.timeout.ms`.
+    pub(crate) stall_timeout_ms: u64,
     /// Intervals of background work on logs, as configuration keys with milliseconds.
     intervals: [(&'static str, u64); 4],
 }
@@ -87,6 +93,7 @@ impl Shape {
         random: &mut Random,
     ) -> Self {
         let forgets_votes = flaw == Some(Flaw::Vote);
+        let timeouts = if features.has(Feature::Stalls) { STALL_TIMEOUTS_MS.len() as u64 } else { 1 };
         let fixed = Self {
             nodes,
             voters,
@@ -101,6 +108,8 @@ impl Shape {
             has_second_disk: random.one_in(2) || features.has(Feature::Moves),
             has_transactions: random.one_in(2),
             has_modern_groups: false,
+            has_synced_writes: features.has(Feature::SyncedWrites),
+            stall_timeout_ms: STALL_TIMEOUTS_MS[Random::new(random.clone().draw()).below(timeouts) as usize],
             intervals: intervals(&mut random.clone()),
         };
         // A lost vote is detected fastest with fixed voters and short runs.
@@ -161,7 +170,9 @@ impl Shape {
             ("metadata.log.max.record.bytes.between.snapshots", "6000".to_owned()),
             ("metadata.log.segment.ms", "20000".to_owned()),
             ("replica.high.watermark.checkpoint.interval.ms", "1000".to_owned()),
+            ("log.dir.stall.timeout.ms", self.stall_timeout_ms.to_string()),
         ];
+        keys.extend(self.has_synced_writes.then(|| ("log.flush.interval.messages", "1".to_owned())));
         keys.extend(MODERN_GROUPS.map(|(key, value)| (key, value.to_owned())));
         keys.extend(self.intervals.map(|(key, ms)| (key, ms.to_string())));
         if self.has_changing_endpoints || self.is_static {

@@ -58,6 +58,8 @@ impl Damage {
         let contents = disk.read(&self.segment).unwrap_or_default();
         if contents.get(self.position..).is_some_and(|rest| rest.starts_with(&self.damaged)) {
             overwrite(disk, &self.segment, self.position, &self.original);
+        } else if contents.get(self.position..).is_some_and(|rest| rest.starts_with(&self.original)) {
+            count("damaged batches restored from the journal", 1);
         } else {
             count("damaged batches removed by recovery", 1);
         }

@@ -42,10 +42,12 @@ impl Disk for FaultyDisk {
     }
 
     fn file_id(&self, path: &Path) -> Option<String> {
+        self.injector.wait_for_disk(Call::Stat, path);
         self.disk.file_id(path)
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {
+        self.injector.wait_for_disk(Call::Stat, path);
         self.disk.mount_id(path)
     }
 
@@ -112,6 +114,7 @@ impl FaultyFile {
 
 impl DiskFile for FaultyFile {
     fn len(&self) -> io::Result<u64> {
+        self.injector.wait_for_disk(Call::Stat, &self.path);
         self.file.len()
     }
 
@@ -143,10 +146,12 @@ impl DiskFile for FaultyFile {
     }
 
     fn modified(&self) -> io::Result<Option<Timestamp>> {
+        self.injector.wait_for_disk(Call::Stat, &self.path);
         self.file.modified()
     }
 
     fn set_modified(&self, at: Timestamp) -> io::Result<()> {
+        self.injector.wait_for_disk(Call::Overwrite, &self.path);
         self.file.set_modified(at)
     }
 

@@ -17,9 +17,14 @@ use milena_protocol::NodeId;
 use milena_sim_runtime::{Random, task};
 
 use super::SECOND;
-use crate::blocking;
 use crate::features::{Feature, Features, occur};
 use crate::storage::{BackgroundWork, TOPIC_PREFIX};
+use crate::{blocking, disk_waits};
+
+mod delays;
+
+use delays::Delays;
+pub(crate) use delays::{Blocked, Hang};
 
 /// Number of segments that one replica must create before the small segments feature counts as occurred.
 const SEGMENTS_MIN: u32 = 5;
@@ -34,6 +39,8 @@ pub(crate) enum Call {
     CreateDir,
     List,
     Read,
+    /// Reads the attributes of a file. It never fails.
+    Stat,
     Write,
     /// A write to bytes whose disk block is already allocated. It needs no free space on ext4 and XFS.
     Overwrite,
@@ -117,6 +124,7 @@ struct State {
     /// The full part of the disk, and whether it rejects empty files too.
     full: Option<(Full, bool)>,
     broken: Option<Call>,
+    delays: Delays,
     /// Calls so far, by kind.
     calls: BTreeMap<(Call, Target), u64>,
     /// Segments created, by directory.
@@ -144,6 +152,7 @@ impl Injector {
             single: None,
             full: None,
             broken: None,
+            delays: Delays::default(),
             calls: BTreeMap::new(),
             segments: BTreeMap::new(),
             process: Process::default(),
@@ -178,7 +187,7 @@ impl Injector {
         self.state().broken = Some(call);
     }
 
-    /// Ends all faults.
+    /// Ends all faults that make calls fail.
     pub(crate) fn clear_faults(&self) {
         let mut state = self.state();
         (state.single, state.full, state.broken) = (None, None, None);
@@ -219,8 +228,9 @@ impl Injector {
     pub(super) fn before(&self, call: Call, target: Target, path: &Path) -> io::Result<()> {
         if target.is_storage_topic {
             self.delay_recovery();
-            self.interleave(call);
         }
+        self.interleave(call, target);
+        self.delay(call, path)?;
         let mut state = self.state();
         let Some(errno) = state.failure(call, target) else { return Ok(()) };
         state.process.had_errors = true;
@@ -234,11 +244,11 @@ impl Injector {
     }
 
     /// Sometimes delays log recovery. A process's first call on a storage topic is part of recovery if it comes from background
-    /// work.
+    /// work during startup.
     fn delay_recovery(&self) {
         let mut state = self.state();
         let is_first = !std::mem::replace(&mut state.process.has_opened_logs, true);
-        let is_enabled = state.features.has(Feature::RecoveryChanges);
+        let is_enabled = state.features.has(Feature::RecoveryChanges) && !disk_waits::is_serving();
         if !is_first || !is_enabled || !blocking::is_job() || state.random.one_in(2) {
             return;
         }
@@ -249,16 +259,20 @@ impl Injector {
     }
 
     /// Sometimes suspends background work, or runs suspended work in the middle of a request.
-    fn interleave(&self, call: Call) {
+    fn interleave(&self, call: Call, target: Target) {
         let mut state = self.state();
         if !state.features.has(Feature::Interleaving) || !state.process.is_running {
+            return;
+        }
+        // Other files get fewer pauses, so that runs stay fast. Their syncs decide which data survives a power loss.
+        if !target.is_storage_topic && call != Call::Sync && !state.random.one_in(8) {
             return;
         }
         let changes_names = matches!(call, Call::Rename | Call::Remove);
         let (one_in, pause_ms_max) = if changes_names { (3, 30) } else { (8, 10) };
         let is_due = state.random.one_in(if blocking::is_job() { one_in } else { 2 });
         let length = Duration::from_millis(state.random.between(1, pause_ms_max));
-        if is_due && changes_names && blocking::is_job() {
+        if is_due && changes_names && target.is_storage_topic && blocking::is_job() {
             state.background.renames(state.node);
         }
         drop(state);

@@ -11,14 +11,13 @@
 use libc::{EIO, EMFILE, ENOSPC};
 
 use super::{Faults, Undo};
-use crate::checks;
 use crate::counters::count;
 use crate::disk::{Call, Full};
 use crate::features::Feature;
 use crate::node::LogDamage;
 
 impl Faults {
-    /// Starts one of the faults that the storage workload adds to the others.
+    /// Starts some of the faults that the storage workload adds to the others.
     pub(super) async fn begin_storage_fault(&mut self) {
         let at = self.random.below(self.count() as u64) as usize;
         match self.random.below(17) {
@@ -29,11 +28,16 @@ impl Faults {
             15 | 16 => self.lose_power(at).await,
             _ => {}
         }
+        match self.random.below(9) {
+            0 if self.features.has(Feature::Stalls) => self.stall(at),
+            1 if self.features.has(Feature::SyncedWrites) => self.lose_power_everywhere().await,
+            _ => {}
+        }
     }
 
     fn fail_one_call(&mut self, at: usize) {
         let errno = match self.random.below(7) {
-            0 if checks::is_healthy(&self.nodes.borrow()) => EIO,
+            0 if self.permit_data_loss() => EIO,
             0..=3 => EMFILE,
             _ => ENOSPC,
         };
@@ -58,7 +62,7 @@ impl Faults {
     /// Fails a disk with EIO. Its contents are then uncertain, as after a power loss, and its directory is offline until the next
     /// start.
     pub(super) fn fail_disk(&mut self, at: usize) {
-        if !checks::is_healthy(&self.nodes.borrow()) {
+        if !self.permit_data_loss() {
             return;
         }
         count("failing disks", 1);
@@ -82,7 +86,7 @@ impl Faults {
         let Some(topic) = self.random.pick(&self.workload.topics).map(|topic| topic.name.clone()) else {
             return;
         };
-        if !checks::is_healthy(&self.nodes.borrow()) {
+        if !self.permit_data_loss() {
             return;
         }
         let seed = self.random.draw();

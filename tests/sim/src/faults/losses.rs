@@ -13,14 +13,13 @@
 use std::path::Path;
 
 use super::{Faults, Undo};
-use crate::checks;
 use crate::counters::count;
 use crate::disk::{DATA, SECOND, remove_logs};
 
 impl Faults {
     pub(super) async fn lose_disk(&mut self, at: usize) {
         let is_free = self.nodes.borrow().iter().all(|node| node.saved_volume.is_none());
-        if !is_free || !checks::is_healthy(&self.nodes.borrow()) {
+        if !is_free || !self.permit_data_loss() {
             return;
         }
         let shape = self.node(at, |node| node.shape.clone());
@@ -70,7 +69,7 @@ impl Faults {
 
     /// Restores the saved disk of a node, once no data exists only on its current disk.
     pub(super) async fn remount(&mut self, at: usize) {
-        if !checks::is_healthy(&self.nodes.borrow()) {
+        if !self.permit_data_loss() {
             return self.later(500, 1_000, Undo::Remount(at));
         }
         count("disks that came back as they were", 1);
