@@ -20,6 +20,7 @@ use tempfile::TempDir;
 use crate::TIMEOUT;
 
 mod recovery;
+mod stalls;
 
 const TOPIC: &str = "orders";
 const TIMESTAMP: Timestamp = Timestamp(1_700_000_000_000);
@@ -63,11 +64,15 @@ fn batch(timestamp: Timestamp, key: &str, value: &[u8]) -> Bytes {
     builder.build().into_bytes()
 }
 
-fn produce(broker: &TestBroker, topic: &'static str, batch: &Bytes) -> Result<i64, ErrorCode> {
+fn produce_request(topic: &'static str, batch: &Bytes) -> ProduceRequest {
     let partition_data =
         vec![PartitionProduceData { index: 0, records: Some(Records::Bytes(batch.clone())) }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
+    ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() }
+}
+
+fn produce(broker: &TestBroker, topic: &'static str, batch: &Bytes) -> Result<i64, ErrorCode> {
+    let request = produce_request(topic, batch);
     let response = call(broker, 9, &request).responses.remove(0).partition_responses.remove(0);
     if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code.into()) }
 }
@@ -196,4 +201,30 @@ fn memory_of_the_cleaner_does_not_grow_with_the_segment() {
     eprintln!("cleaning {segment_mib} MiB raised the resident memory by {} KiB", growth / 1024);
     assert!(growth <= 16 * MIB, "resident memory grew by {growth} bytes");
     assert_eq!(offsets(&broker, TOPIC, 0), retained);
+}
+
+#[test]
+fn synced_topics_move_to_apache_kafka_and_back_after_clean_stops() {
+    const ROUNDS: i64 = 20;
+    let topics = ["first", "second", "third"];
+    let mut broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
+    for topic in topics {
+        create_topic(&broker, topic, &[("flush.messages", "1")]);
+    }
+    // One request for all topics lets their appends share a sync.
+    let record = batch(TIMESTAMP, "key", b"value");
+    let topic_data =
+        topics.into_iter().flat_map(|topic| produce_request(topic, &record).topic_data).collect();
+    let request = ProduceRequest { topic_data, ..produce_request(TOPIC, &record) };
+    for (next, end) in [(Flavor::Kafka, ROUNDS), (Flavor::Milena, 2 * ROUNDS)] {
+        for _ in 0..ROUNDS {
+            let responses = call(&broker, 9, &request).responses;
+            assert!(responses.iter().all(|it| it.partition_responses[0].error_code == 0), "{responses:?}");
+        }
+        broker.stop();
+        broker.restart_as(next).unwrap();
+        for topic in topics {
+            assert_eq!(offsets(&broker, topic, 0), Vec::from_iter(0..end), "{topic} in {next:?}");
+        }
+    }
 }

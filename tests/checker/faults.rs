@@ -2,7 +2,7 @@
 //!
 //! A round optionally moves replicas or leaders, injects a few faults in sequence with a short delay after each, and then heals
 //! all of them. A node is up, down or paused. A fault picks from the nodes that are up, and does nothing if there is none. In
-//! addition, network links can be cut, and the disk of the last node can be filled.
+//! addition, network links can be cut, the disk of the first node can be frozen, and the disk of the last node can be filled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -12,14 +12,19 @@ use milena_protocol::messages::alter_partition_reassignments::{ReassignableParti
 use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_protocol::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use milena_protocol::messages::{AlterPartitionReassignmentsRequest, ElectLeadersRequest};
-use milena_tests::{Network, Node, Process, Random, SmallDisk, TestCluster, eventually, within};
+use milena_tests::{
+    Frozen, LoopDisk, Network, Node, Process, Random, SmallDisk, TestCluster, eventually, within,
+};
 
 use crate::clients::QuorumView;
 use crate::network_partitions::{Cut, Link, links_to_cut};
 use crate::{TIMEOUT, TOPIC};
 
 mod race;
+mod stall;
 mod undecided;
+
+pub(crate) use stall::FROZEN_NODE;
 
 /// Possible upper bounds for the delay between two faults of a round. The last one exceeds the broker session timeout.
 const DWELL_MS_MAX: [usize; 6] = [1, 400, 400, 4000, 4000, 12_000];
@@ -46,6 +51,8 @@ pub(crate) enum Fault {
     Cut(Cut),
     /// Fills the disk of the last node completely.
     FillDisk,
+    /// Blocks all writes to the disk of the first node. See `stall`.
+    StallDisk,
     /// Kills all nodes, then kills a voter again after it has voted and before it learns the leader. See `race`.
     RaceVotes,
     /// Kills a coordinator between the decision and the completion of a transaction. See `undecided`.
@@ -57,7 +64,7 @@ pub(crate) enum Fault {
 }
 
 /// The weight of each fault. Faults that leave more nodes up are more frequent, because the round continues with those nodes.
-const FAULTS: [(usize, Fault); 20] = [
+const FAULTS: [(usize, Fault); 21] = [
     (25, Fault::Kill),
     (20, Fault::KillActiveController),
     (10, Fault::KillAllButOne),
@@ -76,16 +83,22 @@ const FAULTS: [(usize, Fault); 20] = [
     (5, Fault::Cut(Cut::ClientOneWay)),
     (10, Fault::Cut(Cut::Unplug)),
     (10, Fault::FillDisk),
+    (20, Fault::StallDisk),
     (5, Fault::RaceVotes),
     (15, Fault::KillUndecided),
 ];
 
 /// Every run injects each of these at least once, however short the run is.
-const REQUIRED: [Fault; 4] = [Fault::MoveLeaders, Fault::Kill, Fault::Pause, Fault::Cut(Cut::Isolate)];
+const REQUIRED: [Fault; 5] =
+    [Fault::MoveLeaders, Fault::StallDisk, Fault::Kill, Fault::Pause, Fault::Cut(Cut::Isolate)];
 
 /// A cluster under faults.
 #[derive(Debug)]
 pub(crate) struct Chaos {
+    // Declared first, because a process with a blocked write cannot exit.
+    frozen: Option<Frozen>,
+    /// The disk of the first node.
+    loop_disk: Option<LoopDisk>,
     pub(crate) cluster: TestCluster,
     /// The topics whose leaders and replicas are moved.
     topics: Vec<&'static str>,
@@ -107,7 +120,7 @@ impl Chaos {
     /// `only` names the single node fault to inject. If no fault has that name, all faults are used.
     pub(crate) fn new(
         cluster: TestCluster,
-        disk: Option<SmallDisk>,
+        disks: Option<(LoopDisk, SmallDisk)>,
         topics: Vec<&'static str>,
         quorum_view: QuorumView,
         only: &str,
@@ -115,7 +128,10 @@ impl Chaos {
         let (down, paused, cut, done) = Default::default();
         let mut faults = FAULTS.into_iter().map(|(_, fault)| fault);
         let only = faults.find(|fault| format!("{fault:?}") == only);
+        let (loop_disk, disk) = disks.unzip();
         Self {
+            frozen: None,
+            loop_disk,
             cluster,
             topics,
             quorum_view,
@@ -142,7 +158,8 @@ impl Chaos {
     /// Returns the required faults that were not injected yet.
     fn missing_faults(&self) -> impl Iterator<Item = Fault> {
         let is_done = |fault: &Fault| self.counts.get(fault).is_some_and(|count| *count > 0);
-        REQUIRED.into_iter().filter(move |fault| self.only.is_none() && !is_done(fault))
+        let is_possible = |fault: &Fault| *fault != Fault::StallDisk || self.loop_disk.is_some();
+        REQUIRED.into_iter().filter(is_possible).filter(move |fault| self.only.is_none() && !is_done(fault))
     }
 
     /// Runs one round: injects missing required faults first, then random faults, and then heals the cluster.
@@ -160,6 +177,7 @@ impl Chaos {
             let hit = match fault {
                 Fault::Cut(cut) => self.cut(cut, random),
                 Fault::FillDisk => self.fill_disk(),
+                Fault::StallDisk => stall::freeze(self, random),
                 Fault::RaceVotes => race::votes(self, random),
                 Fault::KillUndecided => undecided::coordinator(self, random),
                 _ => self.hit(fault, random),
@@ -194,24 +212,34 @@ impl Chaos {
             Fault::KillActiveController | Fault::PauseActiveController => self.active(&up),
             _ => one,
         };
+        let has_frozen = self.frozen.is_some() && nodes.contains(&FROZEN_NODE);
         match fault {
             // A controlled shutdown would wait for the unavailable nodes.
             Fault::Stop | Fault::StopAll if !self.is_healthy() => return Vec::new(),
             Fault::Stop => nodes.iter().for_each(|id| self.cluster.stop(*id)),
             Fault::StopAll => self.cluster.stop_all(),
+            // A thread with a blocked write neither stops nor exits until the disk is thawed.
+            Fault::Pause | Fault::PauseActiveController if has_frozen => return Vec::new(),
             Fault::Pause | Fault::PauseActiveController => {
                 nodes.iter().for_each(|id| self.signal(*id, "STOP"));
                 self.paused.extend(&nodes);
                 return nodes;
             }
-            _ => nodes.iter().for_each(|id| self.cluster.kill(*id)),
+            _ => {
+                if has_frozen {
+                    self.signal(FROZEN_NODE, "KILL");
+                    self.frozen = None;
+                }
+                nodes.iter().for_each(|id| self.cluster.kill(*id));
+            }
         }
         self.down.extend(&nodes);
         nodes
     }
 
     fn is_healthy(&self) -> bool {
-        self.down.is_empty() && self.paused.is_empty() && self.cut.is_empty() && !self.is_disk_full
+        let has_disk_fault = self.is_disk_full || self.frozen.is_some();
+        self.down.is_empty() && self.paused.is_empty() && self.cut.is_empty() && !has_disk_fault
     }
 
     /// Cuts network links of a random running broker.
@@ -284,6 +312,7 @@ impl Chaos {
         self.cut.clear();
         self.cluster.network().into_iter().for_each(Network::heal);
         self.free_disk();
+        self.frozen = None;
         for id in std::mem::take(&mut self.paused) {
             self.signal(id, "CONT");
         }

@@ -2,7 +2,7 @@
 //!
 //! Run with `make checker SEED=7 SECONDS=600 BROKERS=5`. Real producers and consumers (`clients`) run with their defaults, which
 //! include idempotence and `acks=all`. Meanwhile nodes are killed, stopped and paused, network links are cut
-//! (`network_partitions`), a disk fills up, and leaders and replicas move (`faults`). The clients' requests and results form a
+//! (`network_partitions`), disks fill or hang, and leaders and replicas move (`faults`). The clients' requests and results form a
 //! history (`history`). At the end, the whole log is read once from every replica, and `verdict` finds anomalies from this data
 //! alone. The seed determines the faults, but their timing relative to the requests depends on the machine.
 //!
@@ -16,11 +16,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clients::{Clients, EndOffsets, PROGRAMS, Workload};
-use faults::{Chaos, REPLICAS};
+use faults::{Chaos, FROZEN_NODE, REPLICAS};
 use history::Event;
 use milena_protocol::messages::CreateTopicsRequest;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-use milena_tests::{Flavor, Network, Node, Random, Role, SmallDisk, TestCluster, within};
+use milena_tests::{Flavor, LoopDisk, Network, Node, Random, Role, SmallDisk, TestCluster, within};
 use statistics::Statistics;
 use transactions::Transactors;
 
@@ -40,7 +40,7 @@ const CONFIGS: [(&str, &str); 3] =
     [("min.insync.replicas", "2"), ("segment.bytes", "1048576"), ("retention.ms", "-1")];
 /// Number of acknowledged records that every program needs after a round before the next round starts.
 const PROGRESS: u64 = 50;
-/// Disk size of the last node, large enough for a long run.
+/// Disk size of the first and the last node, large enough for a long run.
 const DISK_BYTES: u64 = 4 << 30;
 /// Maximum number of anomalies to print.
 const PRINTED_MAX: usize = 30;
@@ -71,7 +71,7 @@ fn acknowledged_records_outlive_every_fault() {
         brokers: setting("BROKERS", 3),
         rate: setting("RATE", 200),
     };
-    let (cluster, disk) = start(plan.brokers);
+    let (cluster, disks) = start(plan.brokers);
     let topics: Vec<_> = [TOPIC.0].into_iter().chain(transactions::topics()).collect();
     create(&cluster, &topics);
     let bootstrap = cluster.bootstrap();
@@ -84,7 +84,8 @@ fn acknowledged_records_outlive_every_fault() {
     let controllers: Vec<_> = cluster.nodes().iter().map(Node::controller_address).collect();
     let watch = Clients::watch(workload, &controllers.join(","));
     let mut transactors = Transactors::start(workload);
-    let mut chaos = Chaos::new(cluster, disk, topics, watch.quorum_view(), &setting("FAULTS", String::new()));
+    let mut chaos =
+        Chaos::new(cluster, disks, topics, watch.quorum_view(), &setting("FAULTS", String::new()));
     let started = Instant::now();
     let mut stalled = Vec::new();
     let mut is_live = true;
@@ -155,23 +156,28 @@ fn stalled_consumers(clients: &[Clients]) -> Vec<Event> {
     within(TIMEOUT, || behind().is_empty().then(Vec::new)).unwrap_or_else(behind)
 }
 
-/// Starts the brokers, each on a separate host, with one extra host per client program. Also returns the last broker's disk.
-fn start(brokers: usize) -> (TestCluster, Option<SmallDisk>) {
+/// Starts the brokers, each on a separate host, with one extra host per client program. Also returns the mounted disks.
+fn start(brokers: usize) -> (TestCluster, Option<(LoopDisk, SmallDisk)>) {
     let flavor = Flavor::from_env();
     let network = Network::start(brokers + PROGRAMS);
     let nodes = vec![(Role::Combined, flavor); brokers];
     let session = setting("SESSION_MS", "9000".to_owned());
-    let settings = [("broker.session.timeout.ms", session.as_str()), ("broker.heartbeat.interval.ms", "500")];
+    let settings = [
+        ("broker.session.timeout.ms", session.as_str()),
+        ("broker.heartbeat.interval.ms", "500"),
+        ("log.dir.stall.timeout.ms", "1000"),
+    ];
     let mut cluster = TestCluster::prepare_on(network, &nodes, &settings).unwrap();
     // Not for Kafka: the mount would hide its formatted directory, and a full disk stops it permanently.
-    let disk = (flavor == Flavor::Milena).then(|| {
+    let disks = (flavor == Flavor::Milena).then(|| {
         let data = cluster.node(brokers as i32).dir().join("data");
         fs::create_dir(&data).unwrap();
-        SmallDisk::mount(&data, DISK_BYTES)
+        let first = LoopDisk::mount(&cluster.node(FROZEN_NODE).dir().join("data"), DISK_BYTES);
+        (first, SmallDisk::mount(&data, DISK_BYTES))
     });
     cluster.launch_all().unwrap();
     cluster.await_all();
-    (cluster, disk)
+    (cluster, disks)
 }
 
 fn create(cluster: &TestCluster, topics: &[&str]) {

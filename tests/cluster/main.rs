@@ -18,6 +18,7 @@ mod pipelined;
 mod released;
 mod requests;
 mod secured;
+mod stalls;
 mod storage;
 mod tools;
 mod voters;

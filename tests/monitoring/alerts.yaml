@@ -85,6 +85,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: c, instance: a}
             exp_annotations: {summary: "1 log directories of a are full or have failed"}
+  - name: MilenaLogDirectoryStalled
+    interval: 1m
+    input_series:
+      # The first stall lasts ten minutes. The second begins and ends between two scrapes.
+      - {series: 'milena_log_directory_stalled{cluster="c", instance="a", directory="/data"}', values: '0x5 1x9 0x20'}
+      - {series: 'milena_log_directory_stalls_total{cluster="c", instance="a", directory="/data"}', values: '0x5 1x19 2x10'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: MilenaLogDirectoryStalled}
+      - eval_time: 14m
+        alertname: MilenaLogDirectoryStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, instance: a, directory: /data}
+            exp_annotations: {summary: "The disk of /data on a has stalled"}
+      - {eval_time: 20m, alertname: MilenaLogDirectoryStalled}
+      - eval_time: 27m
+        alertname: MilenaLogDirectoryStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, instance: a, directory: /data}
+            exp_annotations: {summary: "The disk of /data on a has stalled"}
+      - {eval_time: 34m, alertname: MilenaLogDirectoryStalled}
   - name: MilenaReplicaUnavailable
     interval: 1m
     input_series:

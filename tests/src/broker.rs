@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::network::Host;
 use crate::ports::free_port;
 use crate::wait::eventually;
-use crate::{Process, frame, java, paths};
+use crate::{Process, frame, http, java, paths};
 
 /// Time limit for a startup or a clean shutdown on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
@@ -185,6 +185,12 @@ impl TestBroker {
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
         Ok(response)
+    }
+
+    /// Returns the status code of an HTTP endpoint.
+    pub fn http_status(&self, path: &str) -> anyhow::Result<u16> {
+        let address = self.http.as_ref().context("only Milena has HTTP endpoints")?;
+        Ok(http::send_request(address, &format!("GET {path}"), "", b"")?.status)
     }
 
     /// Waits until the broker lists itself in its Metadata response.

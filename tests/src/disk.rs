@@ -10,6 +10,10 @@ use std::{fs, thread};
 
 use crate::wait::within;
 
+mod loop_disk;
+
+pub use loop_disk::{Frozen, LoopDisk};
+
 /// Prefix of mount names. The process id follows it.
 const PREFIX: &str = "milena-";
 /// How long to retry resizing a mount, which can fail while it is being written to.

@@ -22,7 +22,7 @@ pub mod wait;
 
 pub use broker::{Flavor, TestBroker};
 pub use cluster::{Node, ReadRecord, Role, TestCluster};
-pub use disk::SmallDisk;
+pub use disk::{Frozen, LoopDisk, SmallDisk};
 pub use identity::IdentityProvider;
 pub use network::{Host, Network};
 pub use process::Process;
