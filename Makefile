@@ -292,17 +292,33 @@ quick-images: binaries
 demo: compile kubernetes quick-images ## an example application, from kubectl apply to consumed records
 	@hack/kubernetes/demo.sh
 
-.PHONY: bench
-bench: setup kafka ## Milena against Apache Kafka, a table of ratios; ROWS="..." chooses, ALONE=1 leaves Kafka out
+BENCH_RUN = $(if $(BASELINE),MILENA_BASELINE="$(BASELINE)") $(RELEASE)/milena-bench run $(if $(ALONE),--alone) \
+	$(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PARTITIONS),--partitions "$(PARTITIONS)")
+
+.PHONY: bench-build
+bench-build: setup kafka
 	@tests/clients/install.sh
 	cargo build --release --locked -p milena-broker -p milena-bench
-	$(RELEASE)/milena-bench run --rows "$(ROWS)" $(if $(ALONE),--alone)
-	python3 bench/partitions.py $(RELEASE)/milena-broker
+
+.PHONY: bench
+bench: bench-build ## Milena against Apache Kafka, a table of ratios; ROWS="..." chooses, ALONE=1 leaves Kafka out, BASELINE=binary replaces it
+	$(BENCH_RUN) --rows "$(ROWS)"
+	$(if $(ROWS),,python3 bench/partitions.py $(or $(MILENA_BROKER),$(RELEASE)/milena-broker))
+
+.PHONY: bench-disks
+bench-disks: bench-build ## slow and frozen disks, beside Apache Kafka; as root
+	$(BENCH_RUN) --rows "$(or $(ROWS),cold cold-tls frozen-dir frozen-metadata-dir frozen-broker frozen-controller)"
+
+.PHONY: bench-scale
+bench-scale: bench-build ## three brokers with many partitions, beside Apache Kafka: PARTITIONS="1000 10000"
+	$(BENCH_RUN) --rows "$(or $(ROWS),active-partitions idle-partitions)"
+
+.PHONY: bench-synced
+bench-synced: bench-build ## latency with flush.messages=1 and three replicas, beside Apache Kafka
+	$(BENCH_RUN) --rows synced
 
 .PHONY: bench-failover
-bench-failover: setup kafka ## what clients notice when one of three brokers fails, beside Apache Kafka; as root: CASES="kill cut" ROUNDS=5 KAFKA_ROUNDS=2 ALONE=1
-	@tests/clients/install.sh
-	cargo build --release --locked -p milena-broker -p milena-bench
+bench-failover: bench-build ## what clients notice when one of three brokers fails, beside Apache Kafka; as root: CASES="kill cut" ROUNDS=5 KAFKA_ROUNDS=2 ALONE=1
 	$(RELEASE)/milena-bench failover --cases "$(CASES)" --rounds $(or $(ROUNDS),3) --kafka-rounds $(or $(KAFKA_ROUNDS),1) $(if $(ALONE),--alone)
 
 .PHONY: bench-partitions

@@ -2,6 +2,8 @@
 //!
 //! The nodes listen on loopback, or each node runs in a separate network namespace ([`Network`]). Node ids start at 1.
 
+mod spread;
+
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,6 +24,7 @@ use milena_protocol::messages::{
 use milena_tests::{Process, frame};
 use tempfile::TempDir;
 
+pub(crate) use self::spread::SpreadTopic;
 use crate::network::Network;
 use crate::server::{CLUSTER_ID, KAFKA_JVM, Peer, broker_binary, format_kafka, free_port, kafka_classes};
 
@@ -58,6 +61,16 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts the nodes with their files under `data`. They listen on loopback if `network` is `None`.
     pub(crate) fn start(peer: Peer, data: &Path, network: Option<Network>) -> anyhow::Result<Self> {
+        Self::start_on(peer, data, network, &[])
+    }
+
+    /// Like `start`, with the given log directory for each node that has an entry in `log_dirs`.
+    pub(crate) fn start_on(
+        peer: Peer,
+        data: &Path,
+        network: Option<Network>,
+        log_dirs: &[PathBuf],
+    ) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix_in("milena-bench-", data)?;
         let mut nodes = Vec::new();
         for id in 1..=NODES {
@@ -72,8 +85,9 @@ impl Cluster {
         }
         let voters = nodes.iter().map(|node| format!("{}@{}", node.id, node.controller_address));
         let voters = voters.collect::<Vec<_>>().join(",");
-        for node in &nodes {
-            node.write_properties(&voters)?;
+        for (index, node) in nodes.iter().enumerate() {
+            let log_dir = log_dirs.get(index).cloned().unwrap_or_else(|| node.dir.join("data"));
+            node.write_properties(&voters, &log_dir)?;
             if peer == Peer::Kafka {
                 format_kafka(&node.properties(), &[])?;
             }
@@ -96,7 +110,7 @@ impl Cluster {
     pub(crate) fn launch(&mut self, id: i32) -> anyhow::Result<()> {
         let program = match self.peer {
             Peer::Kafka => PathBuf::from("java"),
-            Peer::Milena => broker_binary()?,
+            Peer::Milena | Peer::Baseline => broker_binary(self.peer)?,
         };
         let mut command = self.command(id, program.as_os_str());
         if self.peer == Peer::Kafka {
@@ -118,7 +132,12 @@ impl Cluster {
 
     /// Returns the comma-separated `host:port` of all brokers.
     pub(crate) fn bootstrap(&self) -> String {
-        self.nodes.iter().map(|node| node.address.as_str()).collect::<Vec<_>>().join(",")
+        self.addresses().join(",")
+    }
+
+    /// Returns the `host:port` of each broker, in the order of the node ids.
+    pub(crate) fn addresses(&self) -> Vec<&str> {
+        self.nodes.iter().map(|node| node.address.as_str()).collect()
     }
 
     pub(crate) fn node(&self, id: i32) -> &Node {
@@ -235,14 +254,14 @@ impl Node {
         self.dir.join("server.properties")
     }
 
-    fn write_properties(&self, voters: &str) -> anyhow::Result<()> {
-        let Self { id, address, controller_address, dir, .. } = self;
+    fn write_properties(&self, voters: &str, log_dir: &Path) -> anyhow::Result<()> {
+        let Self { id, address, controller_address, .. } = self;
         let properties = format!(
             "node.id={id}\nprocess.roles=broker,controller\ncontroller.quorum.voters={voters}\n\
              listeners=PLAINTEXT://{address},CONTROLLER://{controller_address}\n\
              advertised.listeners=PLAINTEXT://{address}\ncontroller.listener.names=CONTROLLER\n\
              inter.broker.listener.name=PLAINTEXT\nlog.dirs={}\n",
-            dir.join("data").display()
+            log_dir.display()
         );
         Ok(fs::write(self.properties(), properties)?)
     }
@@ -273,6 +292,14 @@ impl Node {
         let is_led =
             |partition: &MetadataResponsePartition| partition.leader_id == leader(partition.partition_index);
         self.partitions(topic).is_some_and(|partitions| partitions.iter().all(is_led))
+    }
+
+    /// Returns true if this node reports a leader other than `failed` for every partition of the topic.
+    pub(crate) fn reports_other_leaders(&self, topic: &str, failed: i32) -> bool {
+        let is_led =
+            |partition: &MetadataResponsePartition| partition.leader_id >= 0 && partition.leader_id != failed;
+        self.partitions(topic)
+            .is_some_and(|partitions| !partitions.is_empty() && partitions.iter().all(is_led))
     }
 
     /// Returns the leader of the metadata quorum as reported by this node.

@@ -8,6 +8,7 @@
 mod case;
 mod clients;
 mod history;
+pub(crate) mod hung_disk;
 mod readback;
 mod table;
 
@@ -128,9 +129,7 @@ fn run_case(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyh
     }
     for family in FAMILIES {
         wait_for("other leaders", || {
-            let partitions = cluster.node(other).partitions(family)?;
-            let is_led = |id: i32| id >= 0 && id != victim;
-            partitions.iter().all(|partition| is_led(partition.leader_id)).then_some(())
+            cluster.node(other).reports_other_leaders(family, victim).then_some(())
         })?;
     }
     let replaced_ms = started.elapsed().as_secs_f64() * 1000.0;

@@ -2,22 +2,25 @@
 //! frames.
 //!
 //! `produce` receives frames, computes their CRC, writes them to a file and responds. `pread` and `sendfile` respond to every
-//! request with the next MiB of a file.
+//! request with the next MiB of a file. [`replica`] also forwards the frames to followers.
 
+mod replica;
+
+use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::bail;
 use crc_fast::{CrcAlgorithm, checksum};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 
 const RESPONSE_BYTES: u64 = 1 << 20;
 /// Size of the file that is served.
-const FILE_BYTES: u64 = 512 << 20;
+pub(crate) const FILE_BYTES: u64 = 512 << 20;
 
 #[derive(Debug, Clone, Copy)]
 enum Mode {
@@ -26,54 +29,89 @@ enum Mode {
     Sendfile,
 }
 
-/// Serves at `address` until the process is ended.
-pub(crate) fn serve(mode: &str, address: &str, path: &Path) -> anyhow::Result<()> {
-    let mode = match mode {
+/// The command line of a floor process.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    mode: String,
+    address: String,
+    path: PathBuf,
+    /// For `produce`: the number of files. Each gets an equal part of every frame.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    files: u16,
+    /// For `replica`: the address of a follower. Can be repeated.
+    #[arg(long)]
+    follower: Vec<String>,
+    /// For `replica`: calls fdatasync before it responds.
+    #[arg(long)]
+    sync: bool,
+}
+
+/// A file and the position of its next write.
+struct Log {
+    file: File,
+    end: Cell<u64>,
+}
+
+/// Serves until the process is ended.
+pub(crate) fn serve(options: &Options) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mode = match options.mode.as_str() {
+        "replica" => return runtime.block_on(replica::serve(options)),
         "produce" => Mode::Produce,
         "pread" => Mode::Pread,
         "sendfile" => Mode::Sendfile,
-        _ => bail!("unknown floor program {mode}"),
+        mode => bail!("unknown floor program {mode}"),
     };
-    let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
+    let mut logs = Vec::new();
+    for index in 0..options.files {
+        let path = options.path.with_extension(index.to_string());
+        let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
+        logs.push(Log { file, end: Cell::new(0) });
+    }
     if !matches!(mode, Mode::Produce) {
         let part = vec![b'A'; RESPONSE_BYTES as usize];
         (0..FILE_BYTES / RESPONSE_BYTES)
-            .try_for_each(|index| file.write_all_at(&part, index * RESPONSE_BYTES))?;
+            .try_for_each(|index| logs[0].file.write_all_at(&part, index * RESPONSE_BYTES))?;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(LocalSet::new().run_until(accept(mode, address, Rc::new(file))))
+    runtime.block_on(LocalSet::new().run_until(accept(mode, &options.address, logs.into())))
 }
 
-async fn accept(mode: Mode, address: &str, file: Rc<File>) -> anyhow::Result<()> {
+async fn accept(mode: Mode, address: &str, logs: Rc<[Log]>) -> anyhow::Result<()> {
     let listener = TcpListener::bind(address).await?;
-    let end = Rc::new(std::cell::Cell::new(0));
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        let (file, end) = (file.clone(), end.clone());
+        let logs = logs.clone();
         // The task ends when the client closes the connection.
         spawn_local(async move {
             match mode {
-                Mode::Produce => produce(stream, &file, &end).await.ok(),
-                Mode::Pread => pread(stream, &file).await.ok(),
-                Mode::Sendfile => sendfile(stream, &file).await.ok(),
+                Mode::Produce => produce(stream, &logs).await.ok(),
+                Mode::Pread => pread(stream, &logs[0].file).await.ok(),
+                Mode::Sendfile => sendfile(stream, &logs[0].file).await.ok(),
             }
         });
     }
 }
 
-async fn produce(mut stream: TcpStream, file: &File, end: &std::cell::Cell<u64>) -> anyhow::Result<()> {
+async fn produce(mut stream: TcpStream, logs: &[Log]) -> anyhow::Result<()> {
     let mut frame = Vec::new();
     loop {
         read_request(&mut stream, &mut frame).await?;
         if checksum(CrcAlgorithm::Crc32Iscsi, &frame) == 0 {
             bail!("the checksum is zero");
         }
-        file.write_all_at(&frame, end.replace(end.get() + frame.len() as u64))?;
-        let mut response = [0, 0, 0, 4, 0, 0, 0, 0];
-        response[4..].copy_from_slice(&frame[4..8]);
-        stream.write_all(&response).await?;
+        for (Log { file, end }, part) in logs.iter().zip(frame.chunks(frame.len().div_ceil(logs.len()))) {
+            file.write_all_at(part, end.replace(end.get() + part.len() as u64))?;
+        }
+        stream.write_all(&response_to(&frame)).await?;
     }
+}
+
+/// Returns a frame that contains only the correlation id of `request`.
+fn response_to(request: &[u8]) -> [u8; 8] {
+    let mut response = [0, 0, 0, 4, 0, 0, 0, 0];
+    response[4..].copy_from_slice(&request[4..8]);
+    response
 }
 
 async fn pread(mut stream: TcpStream, file: &File) -> anyhow::Result<()> {
@@ -103,7 +141,7 @@ async fn sendfile(mut stream: TcpStream, file: &File) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn read_request(stream: &mut TcpStream, frame: &mut Vec<u8>) -> anyhow::Result<()> {
+async fn read_request(stream: &mut (impl AsyncRead + Unpin), frame: &mut Vec<u8>) -> anyhow::Result<()> {
     let size = usize::try_from(stream.read_u32().await?)?;
     frame.resize(size, 0);
     stream.read_exact(frame).await?;

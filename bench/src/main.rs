@@ -21,6 +21,7 @@ mod rows;
 mod server;
 mod tools;
 mod usage;
+mod volume;
 
 use std::fs::File;
 use std::io::Write;
@@ -28,10 +29,10 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, bail};
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
-use crate::rows::{Bench, ROWS};
-use crate::server::Peer;
+use crate::rows::{Bench, OPTIONAL_ROWS, ROWS};
+use crate::server::{BASELINE, Peer};
 
 /// Compares the performance of Milena and Apache Kafka.
 #[derive(Debug, Parser)]
@@ -43,21 +44,8 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs benchmark rows and prints the table.
-    Run {
-        /// Row names, separated by commas or spaces. Runs all rows if empty.
-        #[arg(long, default_value = "")]
-        rows: String,
-        /// Measures only Milena.
-        #[arg(long)]
-        alone: bool,
-        /// Directory for the broker data.
-        #[arg(long, default_value_os_t = std::env::temp_dir())]
-        data: PathBuf,
-        /// GiB to write and delete before the run, so that the slow first write to a disk image affects no broker.
-        #[arg(long, default_value_t = 8)]
-        fill: u64,
-    },
+    /// Runs benchmark rows and prints the table. If `MILENA_BASELINE` names a Milena binary, it runs in place of Kafka.
+    Run(RunOptions),
     /// Measures the effect on clients when one of three brokers fails. Requires root.
     Failover {
         /// Case names, separated by commas or spaces. Runs all cases if empty.
@@ -78,12 +66,35 @@ enum Command {
     /// Lists the row names.
     Rows,
     /// Runs a minimal server that shows the lowest possible cost.
-    Floor { mode: String, address: String, path: PathBuf },
+    Floor(floor::Options),
+}
+
+#[derive(Debug, Args)]
+struct RunOptions {
+    /// Row names, separated by commas or spaces. Runs the default rows if empty.
+    #[arg(long, default_value = "")]
+    rows: String,
+    /// Measures only Milena.
+    #[arg(long)]
+    alone: bool,
+    /// How often each row runs. The brokers alternate in going first, and the table shows medians.
+    #[arg(long, default_value_t = 1)]
+    rounds: usize,
+    /// Partition counts for the row `idle-partitions`, separated by commas or spaces. The row always starts with 0.
+    #[arg(long, default_value = "1000 10000 100000")]
+    partitions: String,
+    /// Directory for the broker data.
+    #[arg(long, default_value_os_t = std::env::temp_dir())]
+    data: PathBuf,
+    /// GiB to write and delete before the run, so that the slow first write to a disk image affects no broker.
+    /// The default is 8, or 1 if only optional rows run.
+    #[arg(long)]
+    fill: Option<u64>,
 }
 
 fn main() -> anyhow::Result<()> {
     match Arguments::parse().command {
-        Command::Run { rows, alone, data, fill } => run(&rows, alone, data, fill),
+        Command::Run(options) => run(&options),
         Command::Failover { cases, rounds, kafka_rounds, alone, data } => {
             let rounds = |peer| if peer == Peer::Kafka { kafka_rounds } else { rounds };
             failover::run(&words(&cases), rounds, peers(alone), &data)?;
@@ -91,27 +102,49 @@ fn main() -> anyhow::Result<()> {
             Ok(())
         }
         Command::Rows => {
-            ROWS.iter().for_each(|(name, _)| println!("{name}"));
+            ROWS.iter().chain(OPTIONAL_ROWS).for_each(|(name, _)| println!("{name}"));
             Ok(())
         }
-        Command::Floor { mode, address, path } => floor::serve(&mode, &address, &path),
+        Command::Floor(options) => floor::serve(&options),
     }
 }
 
-fn run(row_names: &str, alone: bool, data: PathBuf, fill: u64) -> anyhow::Result<()> {
-    let row_names = words(row_names);
-    if let Some(name) = row_names.iter().find(|name| ROWS.iter().all(|(row, _)| row != *name)) {
+fn run(options: &RunOptions) -> anyhow::Result<()> {
+    let defaults: Vec<&str> = ROWS.iter().map(|(name, _)| *name).collect();
+    let mut row_names = words(&options.rows);
+    if row_names.is_empty() {
+        row_names.clone_from(&defaults);
+    }
+    let all_rows = || ROWS.iter().chain(OPTIONAL_ROWS);
+    if let Some(name) = row_names.iter().find(|name| all_rows().all(|(row, _)| row != *name)) {
         bail!("unknown row {name}");
     }
-    touch_disk(&data, fill).context("write and delete the disk area")?;
-    let mut bench = Bench::start(data, peers(alone))?;
+    let counts: Result<Vec<usize>, _> =
+        words(&options.partitions).into_iter().map(str::parse::<usize>).collect();
+    let has_baseline = !options.alone && std::env::var_os(BASELINE).is_some();
+    let peers: &[Peer] = if has_baseline { &[Peer::Baseline, Peer::Milena] } else { peers(options.alone) };
+    let mut bench = Bench::new(options.data.clone(), peers, counts.context("parse the partition counts")?);
+    let has_default_row = row_names.iter().any(|name| defaults.contains(name));
+    let fill = options.fill.unwrap_or(if has_default_row { 8 } else { 1 });
+    touch_disk(&options.data, fill).context("write and delete the disk area")?;
+    if has_default_row {
+        bench.start_brokers()?;
+    }
     let started = Instant::now();
     let mut failed = Vec::new();
-    for (name, row) in ROWS.iter().filter(|(name, _)| row_names.is_empty() || row_names.contains(name)) {
-        eprintln!("[{:4.0} s] {name}", started.elapsed().as_secs_f64());
-        if let Err(error) = row(&mut bench) {
-            eprintln!("{name} failed: {error:#}");
-            failed.push(*name);
+    for (name, row) in all_rows().filter(|(name, _)| row_names.contains(name)) {
+        if !defaults.contains(name) {
+            bench.stop_brokers();
+        }
+        for _ in 0..options.rounds {
+            eprintln!("[{:4.0} s] {name}", started.elapsed().as_secs_f64());
+            if let Err(error) = row(&mut bench) {
+                eprintln!("{name} failed: {error:#}");
+                failed.push(*name);
+            }
+            if options.rounds > 1 {
+                bench.alternate();
+            }
         }
     }
     println!("{}\n{}", bench.report.markdown(), machine::describe());

@@ -1,22 +1,26 @@
 //! The benchmark rows, their order, and helpers to run and report them.
 
 mod cluster;
+mod cold;
 mod console;
 mod consume;
+mod frozen;
 mod groups;
 mod latency;
 mod members;
 mod process;
 mod produce;
+mod scale;
 mod security;
+mod synced;
 mod transactions;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
-use crate::report::{Goal, Line, Report};
+use crate::report::{Goal, Line, Measure, Report};
 use crate::server::{Peer, Server};
 
 /// Bytes per GiB.
@@ -24,7 +28,7 @@ const GIB: f64 = (1_u64 << 30) as f64;
 
 type Row = fn(&mut Bench) -> anyhow::Result<()>;
 
-/// All rows by name, in the order in which they run.
+/// The default rows by name, in the order in which they run.
 pub(crate) const ROWS: &[(&str, Row)] = &[
     ("start", process::start),
     ("idle", process::idle_memory),
@@ -55,10 +59,26 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
     ("three-brokers", cluster::three_brokers),
 ];
 
+/// Rows that run only when they are named, after [`ROWS`]. They start their own brokers. Those with loop devices require root.
+pub(crate) const OPTIONAL_ROWS: &[(&str, Row)] = &[
+    ("synced", synced::synced),
+    ("cold", cold::plain),
+    ("cold-tls", cold::tls),
+    ("frozen-dir", frozen::data_directory),
+    ("frozen-metadata-dir", frozen::metadata_directory),
+    ("frozen-broker", frozen::broker),
+    ("frozen-controller", frozen::controller),
+    ("active-partitions", scale::active),
+    ("idle-partitions", scale::idle),
+];
+
 /// The running brokers and the results so far.
 pub(crate) struct Bench {
     pub(crate) data: PathBuf,
     pub(crate) report: Report,
+    peers: Vec<Peer>,
+    /// The counts for the row `idle-partitions`.
+    idle_partitions: Vec<usize>,
     brokers: Vec<(Peer, Server)>,
     topics: u32,
 }
@@ -71,11 +91,71 @@ struct Cost {
 }
 
 impl Bench {
-    /// Starts one broker for each of `peers`, with its files under `data`.
-    pub(crate) fn start(data: PathBuf, peers: &[Peer]) -> anyhow::Result<Self> {
-        let start = |peer: &Peer| anyhow::Ok((*peer, Server::start(*peer, &data)?));
-        let brokers = peers.iter().map(start).collect::<anyhow::Result<_>>()?;
-        Ok(Self { data, report: Report::default(), brokers, topics: 0 })
+    /// Prepares a run with its files under `data`.
+    pub(crate) fn new(data: PathBuf, peers: &[Peer], idle_partitions: Vec<usize>) -> Self {
+        let report = Report::new(peers.contains(&Peer::Baseline));
+        Self { data, report, peers: peers.to_vec(), idle_partitions, brokers: Vec::new(), topics: 0 }
+    }
+
+    /// Starts one broker for each peer. The default rows share these brokers.
+    pub(crate) fn start_brokers(&mut self) -> anyhow::Result<()> {
+        for &peer in &self.peers {
+            self.brokers.push((peer, Server::start(peer, &self.data)?));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn stop_brokers(&mut self) {
+        self.brokers.clear();
+    }
+
+    /// Reverses the order in which the peers are measured.
+    pub(crate) fn alternate(&mut self) {
+        self.peers.reverse();
+        self.brokers.reverse();
+    }
+
+    /// Calls `work` with each peer and the data directory, and reports the values. If one peer fails, the other still runs.
+    fn compare<const N: usize>(
+        &mut self,
+        label: &str,
+        measures: &[Measure; N],
+        floor: [f64; N],
+        mut work: impl FnMut(Peer, &Path) -> anyhow::Result<[f64; N]>,
+    ) -> anyhow::Result<()> {
+        show("floor", measures, floor);
+        let (mut results, mut failures) = (Vec::new(), Vec::new());
+        for peer in self.peers() {
+            match work(peer, &self.data) {
+                Ok(values) => {
+                    show(peer.name(), measures, values);
+                    results.push((peer, values));
+                }
+                Err(error) => failures.push(format!("with {}: {error:#}", peer.name())),
+            }
+        }
+        self.record_measures(label, measures, &results, floor);
+        ensure!(failures.is_empty(), "{}", failures.join("; "));
+        Ok(())
+    }
+
+    /// Reports several measurements with their goals.
+    fn record_measures<const N: usize>(
+        &mut self,
+        label: &str,
+        measures: &[Measure; N],
+        results: &[(Peer, [f64; N])],
+        floor: [f64; N],
+    ) {
+        for (index, (name, goal)) in measures.iter().enumerate() {
+            self.record(
+                &format!("{label}: {name}"),
+                results,
+                Some(floor[index]),
+                |all: &[f64; N]| all[index],
+                *goal,
+            );
+        }
     }
 
     /// Reports several measurements that have no goal.
@@ -87,7 +167,7 @@ impl Bench {
 
     /// Returns the peers that are measured.
     fn peers(&self) -> impl Iterator<Item = Peer> {
-        self.brokers.iter().map(|(peer, _)| *peer)
+        self.peers.iter().copied()
     }
 
     /// Runs `work` against each broker in turn, on a new topic that is deleted afterwards.
@@ -118,8 +198,17 @@ impl Bench {
     ) {
         let value_for =
             |target: Peer| results.iter().find(|(peer, _)| *peer == target).map(|(_, value)| measure(value));
-        let (kafka, milena) = (value_for(Peer::Kafka), value_for(Peer::Milena));
+        let other = value_for(Peer::Kafka).or_else(|| value_for(Peer::Baseline));
+        let [kafka, milena, floor] =
+            [other, value_for(Peer::Milena), floor].map(|value| value.filter(|value| !value.is_nan()));
         self.report.push(Line { label: label.to_owned(), kafka, milena, floor, goal });
+    }
+}
+
+/// Prints the values of one peer as progress.
+fn show<const N: usize>(source: &str, measures: &[Measure; N], values: [f64; N]) {
+    for ((name, _), value) in measures.iter().zip(values).filter(|(_, value)| !value.is_nan()) {
+        eprintln!("  {source}: {name}: {value:.3}");
     }
 }
 

@@ -21,6 +21,8 @@ use crate::usage::{self, Memory};
 /// Timeout for a start.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The environment variable with the binary of [`Peer::Baseline`].
+pub(crate) const BASELINE: &str = "MILENA_BASELINE";
 pub(crate) const CLUSTER_ID: &str = "bWlsZW5hLWJlbmNoLTAwMA";
 /// The JVM options that `kafka-server-start.sh` uses.
 pub(crate) const KAFKA_JVM: &[&str] = &[
@@ -45,6 +47,8 @@ const SETTINGS: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.l
 pub(crate) enum Peer {
     Kafka,
     Milena,
+    /// Another build of Milena, which is measured in place of Kafka.
+    Baseline,
 }
 
 impl Peer {
@@ -54,6 +58,7 @@ impl Peer {
         match self {
             Self::Kafka => "Kafka",
             Self::Milena => "Milena",
+            Self::Baseline => "baseline",
         }
     }
 }
@@ -64,6 +69,8 @@ pub(crate) struct Server {
     process: Process,
     peer: Option<Peer>,
     pub(crate) address: String,
+    /// The address of `/livez` and `/readyz`. Only Milena listens on it.
+    pub(crate) http_address: String,
     /// Time from the start of the process to its first response.
     pub(crate) started_in: Duration,
     directory: TempDir,
@@ -118,13 +125,14 @@ impl Server {
     fn launch(peer: Peer, address: String, directory: TempDir, arguments: &[&str]) -> anyhow::Result<Self> {
         let mut command = match peer {
             Peer::Kafka => kafka(),
-            Peer::Milena => Command::new(broker_binary()?),
+            Peer::Milena | Peer::Baseline => Command::new(broker_binary(peer)?),
         };
         command.arg(directory.path().join("server.properties")).args(arguments);
-        command.env("CLUSTER_ID", CLUSTER_ID).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
+        let http_address = format!("127.0.0.1:{}", free_port()?);
+        command.env("CLUSTER_ID", CLUSTER_ID).env("MILENA_HTTP_LISTEN", &http_address);
         let started =
             Self::run(command, address, directory, |address| brokers(address).is_ok_and(|count| count > 0));
-        Ok(Self { peer: Some(peer), ..started? })
+        Ok(Self { peer: Some(peer), http_address, ..started? })
     }
 
     /// Kills the broker and restarts it with the same directory.
@@ -136,10 +144,23 @@ impl Server {
 
     /// Starts this program again as a floor program in `mode`.
     pub(crate) fn floor(mode: &str, data: &Path) -> anyhow::Result<Self> {
+        Self::floor_with(mode, data, &[])
+    }
+
+    /// Starts three floor programs that replicate each write. The first is the leader.
+    pub(crate) fn replicated_floor(data: &Path, arguments: &[&str]) -> anyhow::Result<[Self; 3]> {
+        let start = |followers: &[&str]| Self::floor_with("replica", data, &[arguments, followers].concat());
+        let (second, third) = (start(&[])?, start(&[])?);
+        let leader = start(&["--follower", &second.address, "--follower", &third.address])?;
+        Ok([leader, second, third])
+    }
+
+    /// Like `floor`, with extra arguments.
+    pub(crate) fn floor_with(mode: &str, data: &Path, arguments: &[&str]) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix_in("milena-bench-", data)?;
         let address = format!("127.0.0.1:{}", free_port()?);
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["floor", mode, &address]).arg(directory.path().join("file"));
+        command.args(["floor", mode, &address]).arg(directory.path().join("file")).args(arguments);
         Self::run(command, address, directory, |address| frame::connect(address).is_ok())
     }
 
@@ -157,7 +178,24 @@ impl Server {
             ensure!(started.elapsed() < TIMEOUT, "did not respond within {TIMEOUT:?}");
             std::thread::sleep(POLL_INTERVAL);
         }
-        Ok(Self { process, peer: None, address, started_in: started.elapsed(), directory })
+        Ok(Self {
+            process,
+            peer: None,
+            address,
+            http_address: String::new(),
+            started_in: started.elapsed(),
+            directory,
+        })
+    }
+
+    /// Returns the process id.
+    pub(crate) fn id(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// Returns the directory of the server's files. A broker's logs are in its subdirectory `data` by default.
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// See [`touch_memory`].
@@ -229,10 +267,12 @@ pub(crate) fn kafka_classes() -> [String; 3] {
     ["-Dlog4j2.level=ERROR".to_owned(), "-cp".to_owned(), classes]
 }
 
-/// Returns `MILENA_BROKER` if set, otherwise the release binary next to this program.
-pub(crate) fn broker_binary() -> anyhow::Result<PathBuf> {
-    if let Some(path) = std::env::var_os("MILENA_BROKER") {
-        return Ok(path.into());
+/// Returns the binary that the peer's environment variable names, otherwise the release binary next to this program.
+pub(crate) fn broker_binary(peer: Peer) -> anyhow::Result<PathBuf> {
+    let variable = if peer == Peer::Baseline { BASELINE } else { "MILENA_BROKER" };
+    if let Some(path) = std::env::var_os(variable) {
+        // The nodes of a cluster run in other working directories.
+        return fs::canonicalize(path).with_context(|| format!("find the binary in {variable}"));
     }
     let binary = std::env::current_exe()?.with_file_name("milena-broker");
     ensure!(binary.exists(), "{} is missing", binary.display());
@@ -243,13 +283,14 @@ pub(crate) fn free_port() -> std::io::Result<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
-fn brokers(address: &str) -> std::io::Result<usize> {
+/// Returns the number of brokers in a Metadata response.
+pub(crate) fn brokers(address: &str) -> std::io::Result<usize> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     Ok(frame::exchange(&mut frame::connect(address)?, 9, &request)?.brokers.len())
 }
 
 /// Counts the partitions whose leader serves ListOffsets. Metadata can list a leader before that broker has become leader.
-fn leaders(address: &str, topic: &str, partitions: usize) -> anyhow::Result<usize> {
+pub(crate) fn leaders(address: &str, topic: &str, partitions: usize) -> anyhow::Result<usize> {
     let latest = |index| ListOffsetsPartition { partition_index: index, timestamp: -1, ..Default::default() };
     let partitions = (0..partitions as i32).map(latest).collect();
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];

@@ -50,7 +50,7 @@ pub(crate) fn end_to_end_latency(address: &str, topic: &str, records: u64) -> an
         .filter_map(|part| part.trim().split([',', ' ']).next()?.parse().ok())
         .collect();
     ensure!(values.len() == 3, "expected three percentiles in {line}");
-    Ok(Latency { p50: values[0], p99: values[1], p999: values[2] })
+    Ok(Latency { p50: values[0], p99: values[1], p999: values[2], responses: records })
 }
 
 fn run(class: &str, arguments: &[&str]) -> anyhow::Result<String> {

@@ -28,6 +28,11 @@ pub(super) type Reader = Box<dyn AsyncRead + Send + Unpin>;
 pub(super) type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 
 impl Target<'_> {
+    pub(super) fn server_name(self) -> anyhow::Result<ServerName<'static>> {
+        let (host, _) = self.address.rsplit_once(':').unwrap_or((self.address, ""));
+        Ok(ServerName::try_from(host.to_owned())?)
+    }
+
     pub(super) async fn connect(self) -> anyhow::Result<(Reader, Writer)> {
         let stream = TcpStream::connect(self.address).await?;
         stream.set_nodelay(true)?;
@@ -35,8 +40,7 @@ impl Target<'_> {
             let (reader, writer) = stream.into_split();
             return Ok((Box::new(reader), Box::new(writer)));
         };
-        let (host, _) = self.address.rsplit_once(':').unwrap_or((self.address, ""));
-        let stream = tls.connect(ServerName::try_from(host.to_owned())?, stream).await?;
+        let stream = tls.connect(self.server_name()?, stream).await?;
         let (reader, writer) = tokio::io::split(stream);
         Ok((Box::new(reader), Box::new(writer)))
     }

@@ -1,6 +1,6 @@
 //! Three brokers: the cost of replication and the resource usage while idle.
 //!
-//! This row runs last. It stops the single brokers first and runs one cluster at a time, because three idle JVMs would disturb
+//! This row stops the single brokers first and runs one cluster at a time, because three idle JVMs would disturb
 //! the other measurement.
 
 use std::net::TcpStream;
@@ -21,7 +21,7 @@ use crate::load::Totals;
 use crate::load::open_loop::{Latency, OpenLoop};
 use crate::load::produce::Produce;
 use crate::report::Goal;
-use crate::server::{Peer, touch_memory};
+use crate::server::touch_memory;
 use crate::usage;
 
 const PARTITIONS: usize = 12;
@@ -69,11 +69,11 @@ struct Figures {
 }
 
 pub(super) fn three_brokers(bench: &mut Bench) -> anyhow::Result<()> {
-    let peers: Vec<Peer> = bench.brokers.drain(..).map(|(peer, _)| peer).collect();
+    bench.stop_brokers();
     // Creating files is several times slower right after deleting files, so delete all cluster directories at the end.
     let mut ended = Vec::new();
     let mut results = Vec::new();
-    for peer in peers {
+    for peer in bench.peers() {
         let cluster = Cluster::start(peer, &bench.data, None)?;
         results.push((peer, measure(&cluster, &bench.data)?));
         ended.push(cluster.end());
@@ -114,7 +114,7 @@ fn measure(cluster: &Cluster, data: &Path) -> anyhow::Result<Figures> {
     let known_s = started.elapsed().as_secs_f64();
     thread::sleep(SETTLE);
     let descriptors = max_over_brokers(cluster, |process| Ok(usage::descriptors(process)? as f64))?;
-    let idle_percent = idle_percent(cluster)?;
+    let idle_percent = idle_percent(cluster, IDLE)?;
     let started_s = cluster.started_in.as_secs_f64();
     Ok(Figures {
         started_s,
@@ -157,7 +157,7 @@ fn await_leaders(cluster: &Cluster, topic: &str, count: usize) -> anyhow::Result
 fn replicated<'a>(cluster: &'a Cluster, topic: &str) -> anyhow::Result<Vec<&'a str>> {
     cluster.create_topic(topic, PARTITIONS)?;
     cluster.lead(topic, |partition| partition % NODES + 1)?;
-    Ok(cluster.nodes.iter().map(|node| node.address.as_str()).collect())
+    Ok(cluster.addresses())
 }
 
 /// Returns the records per second, and the CPU seconds of all brokers per GiB.
@@ -173,21 +173,21 @@ fn produce(cluster: &Cluster, data: &Path) -> anyhow::Result<(f64, f64)> {
     Ok((records as f64 / seconds, cpu / (bytes as f64 / GIB)))
 }
 
-fn cpu_seconds(cluster: &Cluster) -> anyhow::Result<f64> {
+pub(super) fn cpu_seconds(cluster: &Cluster) -> anyhow::Result<f64> {
     cluster.nodes.iter().map(|node| usage::cpu_seconds(node.process()?.id())).sum()
 }
 
-fn idle_percent(cluster: &Cluster) -> anyhow::Result<f64> {
+pub(super) fn idle_percent(cluster: &Cluster, duration: Duration) -> anyhow::Result<f64> {
     let used = || -> anyhow::Result<Vec<f64>> {
         cluster.nodes.iter().map(|node| usage::cpu_seconds(node.process()?.id())).collect()
     };
     let before = used()?;
-    thread::sleep(IDLE);
+    thread::sleep(duration);
     let spent = used()?.into_iter().zip(before).map(|(after, before)| after - before);
-    Ok(spent.fold(0.0, f64::max) / IDLE.as_secs_f64() * 100.0)
+    Ok(spent.fold(0.0, f64::max) / duration.as_secs_f64() * 100.0)
 }
 
-fn resident_mib(cluster: &Cluster) -> anyhow::Result<f64> {
+pub(super) fn resident_mib(cluster: &Cluster) -> anyhow::Result<f64> {
     max_over_brokers(cluster, |process| {
         let memory = usage::memory(process)?;
         Ok((memory.anonymous + memory.file) / MIB)

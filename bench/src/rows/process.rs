@@ -16,7 +16,7 @@ pub(super) const MIB: f64 = (1 << 20) as f64;
 /// Measures the time from process start to the first Metadata response. Kafka's storage formatting is not included.
 pub(super) fn start(bench: &mut Bench) -> anyhow::Result<()> {
     let mut results = Vec::new();
-    for peer in Peer::BOTH.into_iter().filter(|peer| bench.brokers.iter().any(|(other, _)| other == peer)) {
+    for peer in bench.peers() {
         let count = if peer == Peer::Kafka { 1 } else { STARTS };
         let mut slowest = Duration::ZERO;
         for _ in 0..count {

@@ -99,7 +99,9 @@ pub(super) fn many_producers(bench: &mut Bench) -> anyhow::Result<()> {
 
 fn native(bench: &mut Bench, row: &Native) -> anyhow::Result<()> {
     let results = bench.each(row.load.partitions, |broker, topic| run(broker, topic, row.load))?;
-    let floor = Server::floor("produce", &bench.data)?;
+    // A broker writes each batch of a request to a different file.
+    let floor =
+        Server::floor_with("produce", &bench.data, &["--files", &row.load.shape.batches.to_string()])?;
     let floor = run(&floor, "floor", Produce { checked: false, ..row.load })?;
     let rate = |(totals, cost): &(Totals, Cost)| totals.records as f64 / cost.seconds;
     let cpu = |(totals, cost): &(Totals, Cost)| cost.cpu_seconds / row.per.units(totals, &row.load);

@@ -52,14 +52,14 @@ const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.author
     super.users=User:ANONYMOUS\n";
 
 /// A broker with a secured listener in addition to its plaintext listener.
-struct SecuredBroker {
-    server: Server,
-    address: String,
+pub(super) struct SecuredBroker {
+    pub(super) server: Server,
+    pub(super) address: String,
 }
 
 impl SecuredBroker {
     /// Starts the broker. `protocol` is the security protocol of the secured listener.
-    fn start(
+    pub(super) fn start(
         peer: Peer,
         data: &Path,
         ca: &TestCa,
@@ -96,14 +96,14 @@ impl SecuredBroker {
 }
 
 /// A CA, and the broker and client certificates that it signed.
-struct Keys {
-    ca: TestCa,
-    node: IssuedCert,
+pub(super) struct Keys {
+    pub(super) ca: TestCa,
+    pub(super) node: IssuedCert,
     tls: TlsConnector,
 }
 
 impl Keys {
-    fn new() -> anyhow::Result<Self> {
+    pub(super) fn new() -> anyhow::Result<Self> {
         let ca = TestCa::new("bench")?;
         let node = ca.issue("broker", &["localhost"])?;
         let client = ca.issue("client", &[])?;
@@ -114,6 +114,14 @@ impl Keys {
         let config =
             ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
         Ok(Self { ca, node, tls: TlsConnector::from(Arc::new(config)) })
+    }
+
+    /// Returns a connector without a client certificate. Its principal is a super user and needs no ACL.
+    pub(super) fn anonymous(&self) -> anyhow::Result<TlsConnector> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(self.ca.certificate.as_bytes())?)?;
+        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        Ok(TlsConnector::from(Arc::new(config)))
     }
 
     /// Creates the client's ACL and waits until it takes effect.
