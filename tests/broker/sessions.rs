@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use milena_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use milena_protocol::messages::fetch::{
@@ -11,7 +12,7 @@ use milena_protocol::messages::fetch::{
 use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, Records, Uuid};
-use milena_tests::{TestBroker, frame};
+use milena_tests::{Flavor, TestBroker, frame};
 
 const TOPIC: &str = "sessions";
 const PARTITIONS: i32 = 3;
@@ -236,6 +237,37 @@ fn small_responses_rotate_through_all_partitions() {
         turns.extend(full.map(|(partition, _, _)| partition));
     }
     assert_eq!(turns, [0, 1, 2, 0, 1, 2]);
+}
+
+#[test]
+fn idle_partition_is_rejected_after_its_topic_is_denied() {
+    let settings = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
+    let mut client = Client::new(&broker);
+    let id = client.fetch(BY_ID, (0, 0), &[(0, 0)]).session_id;
+    assert_eq!(summarize(&client.fetch(BY_ID, (id, 1), &[])), []);
+    let (topic, read, deny) = (2, 3, 2);
+    let creations = vec![AclCreation {
+        resource_type: topic,
+        resource_name: TOPIC.into(),
+        principal: "User:ANONYMOUS".into(),
+        host: "*".into(),
+        operation: read,
+        permission_type: deny,
+        ..AclCreation::default()
+    }];
+    let created = frame::exchange(&mut client.stream, 3, &CreateAclsRequest { creations }).unwrap();
+    assert_eq!(created.results[0].error_code, 0);
+    let (started, mut epoch) = (Instant::now(), 2);
+    while summarize(&client.fetch(BY_ID, (id, epoch), &[]))
+        != [(0, ErrorCode::TopicAuthorizationFailed, false)]
+    {
+        assert!(started.elapsed() < super::TIMEOUT, "the session ignores the ACL");
+        epoch += 1;
+    }
 }
 
 /// Pitfall 7.

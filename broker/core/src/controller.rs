@@ -156,6 +156,15 @@ impl Controller {
         self.settings.is_alone = is_alone;
     }
 
+    /// Reports that the controller could not receive requests during the last `pause_ms`. A long pause restarts all broker
+    /// sessions. The idle interval restarts too, so that no-op records do not keep a slow disk busy.
+    pub fn on_pause(&mut self, now: Timestamp, pause_ms: i64) {
+        self.last_write_at = now;
+        if pause_ms > self.settings.session_timeout_ms() / 2 {
+            self.sessions.renew(now);
+        }
+    }
+
     /// Returns the metadata that decisions are based on, including uncommitted changes.
     pub fn image(&self) -> &MetadataImage {
         &self.image

@@ -17,18 +17,19 @@ use milena_core::metadata::{ClientQuotas, MetadataImage};
 use milena_core::share::ShareStates;
 use milena_core::transaction::{Effect, Transactions};
 use milena_protocol::NodeId;
-use milena_storage::{Disk, LazyDisk, LogDirLock};
+use milena_storage::{Disk, LogDirLock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::config::{Config, Listener, LiveProperties};
 use crate::coordinator::{self, Coordinators};
-use crate::disk_io::DiskIo;
+use crate::disk_io::{DiskIo, limit_open_files};
 use crate::membership::controller_registration;
 use crate::membership::failure_detector::FailureDetector;
 use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::quorum::{self, QuorumHandle};
+use crate::replica::partition::{Watcher, wake_fetches_on_stalls};
 use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttles;
 use crate::replication::alter_partition::IsrChanges;
@@ -48,9 +49,6 @@ const REQUEST_MEMORY_BYTES: usize = 32 * 1024 * 1024;
 
 /// Total memory limit for unsent responses. Above it, the broker starts no further request.
 const RESPONSE_MEMORY_BYTES: usize = 64 * 1024 * 1024;
-
-/// Maximum number of open log files, not counting the files that are currently in use.
-const OPEN_FILES_MAX: usize = 128;
 
 /// The components of a running broker.
 pub(crate) struct Broker {
@@ -87,7 +85,7 @@ pub(crate) struct Broker {
     connections: ConnectionTables,
     /// Cancelled when the task that applies new metadata images panics.
     follower_panicked: CancellationToken,
-    pub(crate) fetch_sessions: Mutex<Sessions>,
+    pub(crate) fetch_sessions: Mutex<Sessions<Watcher>>,
     _log_dirs: Vec<LogDirLock>,
 }
 
@@ -103,9 +101,9 @@ impl Broker {
     ) -> anyhow::Result<Arc<Self>> {
         let disk_io = DiskIo::new(config.log_dirs.iter().chain([&config.metadata_dir]));
         let disk = disk_io.monitor(disk, config.stall_timeout, metrics.sync_time.clone());
-        let disk: Arc<dyn Disk> = Arc::new(LazyDisk::new(disk, OPEN_FILES_MAX));
+        let disk = limit_open_files(disk);
         let log_dirs = lock_directories(&config, &*disk)?;
-        let quorum = quorum::start(config.clone(), disk.clone()).await?;
+        let quorum = quorum::start(config.clone(), disk.clone(), disk_io.dir(&config.metadata_dir)).await?;
         let live = LiveProperties::new(&config, &quorum.committed());
         let directories = &quorum.identity().directories;
         let partitions =
@@ -178,6 +176,13 @@ impl Broker {
         task::spawn_essential("fetch sessions", async move {
             stopped.run_until_cancelled(expire_sessions(&broker.fetch_sessions)).await;
         });
+        for dir in self.partitions.dirs() {
+            let (wake, stopped) =
+                (wake_fetches_on_stalls(self.partitions.clone(), dir.clone()), stop.clone());
+            task::spawn_essential("stalled fetches", async move {
+                stopped.run_until_cancelled(wake).await;
+            });
+        }
         if self.config.access.is_none() && self.image().acl_records().next().is_some() {
             tracing::warn!(
                 "the cluster has ACLs, but they are not enforced because authorizer.class.name is not set"
@@ -204,6 +209,8 @@ impl Broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
             self.partitions.recover(&image).await?;
+            let images = quorum.clone();
+            self.partitions.watch_stalls(move || images.committed(), stop);
         }
         self.start_metadata_listener(stop);
         if self.config.roles.is_broker {
@@ -223,7 +230,9 @@ impl Broker {
         });
         let (broker, stopped) = (self.clone(), stop.clone());
         task::spawn_essential("missing coordinators", async move {
-            stopped.run_until_cancelled(broker.transactions.keep_running()).await;
+            let both =
+                futures::future::join(broker.transactions.keep_running(), broker.coordinators.keep_running());
+            stopped.run_until_cancelled(both).await;
         });
     }
 
@@ -381,7 +390,7 @@ impl ConnectionTables {
 
 /// Removes idle fetch sessions periodically. The lock is released after each session, so that a Fetch request never waits for the
 /// whole cleanup.
-async fn expire_sessions(sessions: &Mutex<Sessions>) {
+async fn expire_sessions(sessions: &Mutex<Sessions<Watcher>>) {
     const INTERVAL: Duration = Duration::from_secs(60);
     let expire_one = || {
         sessions

@@ -18,15 +18,18 @@ use crate::runtime::task;
 
 mod backlog;
 mod calls;
+mod descriptors;
 mod monitor;
 mod monitored_disk;
 mod pool;
+mod slices;
 
 use backlog::Backlog;
 use calls::RunningCalls;
+use descriptors::Descriptors;
+pub(crate) use descriptors::limit_open_files;
 use monitored_disk::MonitoredDisk;
-pub(crate) use pool::Job;
-use pool::Pool;
+pub(crate) use pool::{Job, Pool};
 
 /// Maximum number of threads that read from one directory.
 const READERS_MAX: usize = 16;
@@ -94,6 +97,7 @@ impl DiskIo {
     ) -> Arc<dyn Disk> {
         let disk: Arc<dyn Disk> = Arc::new(MonitoredDisk { disk, dirs: self.clone(), sync_time });
         for dir in self.all() {
+            task::spawn_essential("file closer", descriptors::run(dir.clone()));
             task::spawn_essential("disk monitor", monitor::run(dir.clone(), disk.clone(), stall_timeout));
         }
         disk
@@ -111,6 +115,7 @@ pub(crate) struct DirIo {
     /// Syncs and removals. Their duration grows with the size of the file, even on a healthy disk.
     bulk_calls: RunningCalls,
     pub(crate) backlog: Backlog,
+    descriptors: Descriptors,
     readers: Arc<Pool>,
     writers: Arc<Pool>,
 }
@@ -124,6 +129,7 @@ impl DirIo {
             calls: RunningCalls::default(),
             bulk_calls: RunningCalls::default(),
             backlog: Backlog::default(),
+            descriptors: Descriptors::default(),
             readers: Pool::new("log reader", READERS_MAX, Duration::ZERO),
             writers: Pool::new("log writer", WRITERS_MAX, WRITER_DELAY),
         })

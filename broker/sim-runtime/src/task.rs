@@ -113,10 +113,8 @@ pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
     work()
 }
 
-/// Runs `work`, and then sometimes sleeps for a random time. The sleep simulates that other threads can see the effects of `work`
-/// before the caller continues.
-pub async fn block_beside_others(work: impl FnOnce()) {
-    work();
+/// Sometimes sleeps for a random time, so that other tasks see the caller's effects before the caller continues.
+pub async fn simulate_delay() {
     let late_ms =
         with(|world| world.random.one_in(SLOW_ONE_IN).then(|| world.random.between(1, SLOW_MS_MAX)));
     if let Some(late_ms) = late_ms {

@@ -16,7 +16,7 @@
 //! | `<topic>-<partition>.<32 hex digits>-delete/` | a log that is being deleted |
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::Path;
@@ -34,10 +34,14 @@ const LOCK: &str = ".lock";
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 const PARTITION_METADATA: &str = "partition.metadata";
-const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-const START_OFFSETS: &str = "log-start-offset-checkpoint";
-const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
+/// Name of the checkpoint file of the recovery points.
+pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+/// Name of the checkpoint file of the log start offsets.
+pub const START_OFFSETS: &str = "log-start-offset-checkpoint";
+/// Name of the checkpoint file of the high watermarks.
+pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+/// Name of the checkpoint file of the cleaner offsets.
+pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 const LOG_SIZES: &str = ".milena_log_sizes";
 pub(crate) const PARTIAL_SHUTDOWN: &str = ".milena_partial_shutdown";
 /// Suffix of the directory of a log that is being deleted.
@@ -379,8 +383,17 @@ fn read_offsets_if_exists(disk: &dyn Disk, path: &Path) -> Result<Option<Offsets
 }
 
 fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    let lines = offsets.iter().map(|(key, offset)| format!("{} {} {offset}", key.topic, key.index));
-    checkpoint::write(disk, path, lines, true)
+    disk.replace(path, format_offsets(offsets.iter().map(|(key, offset)| (key, *offset))).as_bytes(), true)
+}
+
+/// Returns the contents of a checkpoint file with these offsets.
+pub fn format_offsets<'a>(offsets: impl Iterator<Item = (&'a PartitionKey, Offset)> + Clone) -> String {
+    let mut text = format!("0\n{}\n", offsets.clone().count());
+    for (key, offset) in offsets {
+        text.push_str(&key.topic);
+        writeln!(text, " {} {}", key.index.0, offset.0).expect("writing to a string cannot fail");
+    }
+    text
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub use crash::{Crash, crash_everywhere};
 pub use fs::FsDisk;
 pub use lazy::LazyDisk;
 pub use memory::{Call, MemDisk, Survival};
-pub use nonblocking::{check_may_block, is_nonblocking, nonblocking};
+pub use nonblocking::{allow_blocking, check_may_block, is_nonblocking, nonblocking};
 pub use reserve::ReservingDisk;
 pub use volume::Volume;
 

@@ -39,6 +39,7 @@ mod append;
 mod clean;
 mod epochs;
 mod flush;
+mod journaled;
 mod listing;
 mod loss;
 mod open;
@@ -190,6 +191,7 @@ pub struct Log {
     pending_deletes: Mutex<PendingDeletes>,
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,
+    journal: journaled::Membership,
     is_closed: AtomicBool,
     /// True after [`Log::retire`]: another log may now use the same directory name. It is set under the `writer` lock.
     is_retired: AtomicBool,

@@ -14,7 +14,7 @@ use crate::runtime::task;
 
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
-pub(super) struct Pool {
+pub(crate) struct Pool {
     name: &'static str,
     threads_max: usize,
     /// How long the first job of the queue waits for a busy thread before another thread starts.
@@ -31,11 +31,11 @@ struct State {
 }
 
 impl Pool {
-    pub(super) fn new(name: &'static str, threads_max: usize, delay: Duration) -> Arc<Self> {
+    pub(crate) fn new(name: &'static str, threads_max: usize, delay: Duration) -> Arc<Self> {
         Arc::new(Self { name, threads_max, delay, state: Mutex::default() })
     }
 
-    pub(super) fn submit(self: &Arc<Self>, job: Job) {
+    pub(crate) fn submit(self: &Arc<Self>, job: Job) {
         let now = Instant::now();
         let mut state = self.state();
         state.jobs.push_back((now, job));

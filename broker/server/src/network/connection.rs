@@ -445,7 +445,9 @@ impl Connection<'_> {
         let held_bytes = charge.bytes() + waiting.map(|waiting| waiting.charge.bytes()).sum::<usize>();
         let limits = IoLimits { pause_max, bytes_per_second_min: 1 };
         let timeouts = WriteTimeouts::new(limits, &self.broker.response_memory, held_bytes);
-        let bytes = write::response(&mut self.stream, response, timeouts).await.map_err(close_reason)?;
+        let bytes = write::response(&mut self.stream, response, &self.broker.disk_io, timeouts)
+            .await
+            .map_err(close_reason)?;
         self.slot.active();
         Ok(bytes)
     }

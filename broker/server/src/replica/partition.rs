@@ -27,10 +27,12 @@ use tokio::sync::watch;
 use crate::metrics::Traffic;
 use crate::replica::registry::LogDir;
 
+mod activity;
 mod append;
 mod compact;
 mod failure;
 mod flush;
+mod flusher;
 mod follow;
 #[cfg(feature = "simulation")]
 mod injected_bug;
@@ -41,18 +43,22 @@ mod queue;
 mod read;
 mod replicas;
 mod retention;
+mod watchers;
 
+pub(crate) use activity::Work;
 pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
 pub(crate) use compact::{CompactionStats, TableLimits};
 pub(crate) use failure::Failure;
+pub(crate) use flusher::Flusher;
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
-pub(crate) use moving::{Step, future_dir_name, log_of_future};
+pub(crate) use moving::{LogCopy, Step, future_dir_name, log_of_future};
 pub(crate) use open::PartitionParams;
 use producers::{DeferredProducers, ReplicaProducers};
 pub(crate) use read::{Isolation, ListedOffset, Read, ReadRequest};
-pub(crate) use replicas::{FollowerId, InSync};
+pub(crate) use replicas::{FollowerId, FollowerPosition, InSync};
+pub(crate) use watchers::{FetchScope, Permissions, Watcher, wake_fetches_on_stalls};
 
 /// Returns the wall-clock time. All written timestamps use it.
 pub(crate) fn now() -> Timestamp {
@@ -99,6 +105,8 @@ pub(crate) struct Partition {
     /// True while a background flush is syncing records that requests are waiting for. Changed only under the `state` lock.
     is_flushing: AtomicBool,
     queue: queue::WriteQueue,
+    /// False from a change until the log directory has examined it, and before the partition is hosted.
+    is_unchanged: AtomicBool,
     writes: Mutex<()>,
     state: Mutex<Replica>,
     config: ArcSwap<TopicConfig>,
@@ -117,6 +125,7 @@ pub(crate) struct Partition {
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
     failures: failure::Failures,
+    subscriptions: Mutex<watchers::Subscriptions>,
 }
 
 impl Partition {
@@ -167,6 +176,11 @@ impl Partition {
         state.is_leader() && state.producers().oldest_open_timestamp().is_some_and(is_late)
     }
 
+    /// `min.insync.replicas`.
+    pub(crate) fn min_insync_replicas(&self) -> usize {
+        replica_rules(&self.config.load(), self.lag_ms_max).min_insync_replicas
+    }
+
     /// Returns the number of log segments.
     pub(crate) fn segment_count(&self) -> usize {
         self.log().segment_count()
@@ -214,10 +228,14 @@ impl Partition {
         // Notify only if there are subscribers. A later subscriber misses nothing, because it reads the current value before it
         // waits.
         let is_watched = || self.progress.receiver_count() > 0;
+        let mut before = progress;
         self.progress.send_if_modified(|published| {
             progress.has_failed = published.has_failed;
-            std::mem::replace(published, progress) != progress && is_watched()
+            before = std::mem::replace(published, progress);
+            before != progress && is_watched()
         });
+        self.report_change(state, &before, &progress);
+        self.mark_changed();
     }
 
     /// Returns the last stable offset, but at least the log start offset. An open transaction can begin below the log start

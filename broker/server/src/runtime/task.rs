@@ -22,14 +22,11 @@ pub(crate) use tokio::{
 };
 
 #[cfg(feature = "simulation")]
-pub(crate) use milena_sim_runtime::task::{block_beside_others, block_in_place, spawn, spawn_blocking};
+pub(crate) use milena_sim_runtime::task::{block_in_place, simulate_delay, spawn, spawn_blocking};
 
-/// Like [`block_in_place`], for work whose effects other tasks can see before it returns. The simulation runs those tasks in the
-/// meantime.
+/// Marks a point at which other tasks can see work that is only partly complete. The simulation sometimes sleeps here.
 #[cfg(not(feature = "simulation"))]
-pub(crate) async fn block_beside_others(work: impl FnOnce()) {
-    block_in_place(work);
-}
+pub(crate) async fn simulate_delay() {}
 
 /// Spawns a task that must run until the process exits. If it panics, `/livez` fails.
 pub(crate) fn spawn_essential(
@@ -67,13 +64,13 @@ pub(crate) fn run_on_dedicated_thread(
     std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
-/// Runs `future` as a normal task, because the simulation has only one thread.
+/// Runs `future` as a task that the simulation can suspend inside a disk call.
 #[cfg(feature = "simulation")]
 pub(crate) fn run_on_dedicated_thread(
     name: &'static str,
     future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    drop(spawn_essential(name, future));
+    milena_sim_runtime::task::spawn_thread(watched(name, future));
     Ok(())
 }
 

@@ -26,6 +26,12 @@ pub fn nonblocking<T>(read: impl FnOnce() -> T) -> T {
     read()
 }
 
+/// Runs `work` outside any [`nonblocking()`] scope. A simulation needs this to run the work of other threads during a read.
+pub fn allow_blocking<T>(work: impl FnOnce() -> T) -> T {
+    let _scope = Scope(IS_NONBLOCKING.replace(false));
+    work()
+}
+
 /// Returns whether the caller runs inside [`nonblocking()`].
 pub fn is_nonblocking() -> bool {
     IS_NONBLOCKING.get()

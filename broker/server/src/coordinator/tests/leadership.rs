@@ -151,3 +151,20 @@ async fn coordinator_stays_when_another_epoch_begins_with_its_leader() {
     assert!(calls.same_channel(&node.serving().await));
     assert!(!cancel.is_cancelled());
 }
+
+/// A partition in a stalled directory takes its role after the coordinators have seen the change.
+#[tokio::test]
+async fn coordinator_of_an_earlier_term_is_replaced_without_a_metadata_change() {
+    let mut node = Node::new().await;
+    let (_, cancel) = node.decide().await;
+    let topic_id = node.newest.topic(TRANSACTIONS_TOPIC).unwrap().id.0;
+    for leader in [-1, 1] {
+        let change = PartitionChangeRecord { partition_id: 0, topic_id, leader, ..Default::default() };
+        node.newest.replay(node.newest.next_offset(), &change.into()).unwrap();
+        node.partitions.apply(&node.newest);
+    }
+    node.publish();
+    node.coordinators.ensure_all_started();
+    assert!(cancel.is_cancelled());
+    assert_eq!(node.markers().await.0.coordinator_epoch, 2);
+}

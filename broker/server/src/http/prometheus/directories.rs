@@ -24,7 +24,13 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     )?;
     page.counters(STALLS, named.iter().map(|(path, dir)| ([("directory", &**path)], dir.stall_count())))?;
     let dirs = broker.map(|broker| broker.partitions.dirs()).unwrap_or_default();
-    let volume = |path: &std::path::Path| crate::replica::registry::volume_bytes(path).ok();
+    let volume = |path: &std::path::Path| {
+        let owned = path.to_owned();
+        super::disk_call::run(&broker?.disk_io.dir(path), move || {
+            crate::replica::registry::volume_bytes(&owned)
+        })?
+        .ok()
+    };
     let rows: Vec<_> = dirs
         .iter()
         .filter_map(|dir| Some((absolute(&dir.path).to_string_lossy().into_owned(), volume(&dir.path)?)))

@@ -64,7 +64,9 @@ impl Partition {
         change: impl FnOnce(&Log) -> Result<T, StorageError>,
     ) -> Result<T, Failure> {
         let log = self.log();
-        let changed = change(&log).map_err(|error| self.handle(&log, &error))?;
+        let changed = change(&log);
+        self.mark_changed();
+        let changed = changed.map_err(|error| self.handle(&log, &error))?;
         if self.failures.has_logged.load(Ordering::Relaxed) {
             self.failures.has_logged.store(false, Ordering::Relaxed);
         }
@@ -144,6 +146,7 @@ impl Partition {
             tracing::error!(topic = %self.topic, partition = self.index.0, error, "closing log after a failure");
         }
         self.progress.send_modify(|progress| progress.has_failed = true);
+        self.report_unreadable();
         dir.has_closed_logs.store(true, Ordering::Release);
         Failure::Closed
     }
@@ -170,6 +173,7 @@ impl Partition {
     /// Fails the waiting requests and stops all work on the log, so that its directory can be opened again. Blocks.
     pub(crate) fn abandon(&self) {
         self.progress.send_modify(|progress| progress.has_failed = true);
+        self.report_unreadable();
         self.retire(|_| ());
         self.log().abandon();
     }

@@ -42,7 +42,7 @@ pub(crate) struct PartitionParams<'a> {
 /// Threshold for the bytes of the active segment that recovery would have to read after a crash. At this threshold, a checkpoint
 /// syncs the segment to shorten the recovery. A log that grew by this much since the previous check is skipped, because the sync
 /// would stall its producers.
-const CHECKPOINT_BYTES: u32 = 16 << 20;
+pub(super) const CHECKPOINT_BYTES: u32 = 16 << 20;
 
 impl Partition {
     /// See [`Log::has_lost_batches`].
@@ -101,6 +101,7 @@ impl Partition {
             future: Mutex::new(None),
             is_flushing: AtomicBool::new(false),
             queue: Default::default(),
+            is_unchanged: AtomicBool::new(false),
             writes: Mutex::new(()),
             state: Mutex::new(replica),
             config: ArcSwap::new(params.config),
@@ -113,6 +114,7 @@ impl Partition {
             is_retired: Mutex::new(false),
             compaction: Compaction::default(),
             failures: Default::default(),
+            subscriptions: Mutex::default(),
         })
     }
 

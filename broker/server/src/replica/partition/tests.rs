@@ -17,8 +17,8 @@ use super::*;
 use crate::metrics::StorageMetrics;
 
 mod disk;
-mod reads;
 mod group_commit;
+mod reads;
 mod replication;
 
 /// Transaction options that skip the verification with the coordinator.

@@ -37,6 +37,7 @@ use crate::config::{Config, LiveProperties};
 use crate::disk_io::{DirIo, DiskIo};
 use crate::metrics::StorageMetrics;
 use crate::quorum::Directory;
+use crate::replica::partition::Flusher;
 use crate::rpc::update_queue::Key;
 
 mod run_markers;
@@ -49,6 +50,7 @@ pub(crate) struct LogDir {
     pub(crate) id: Uuid,
     pub(crate) health: DirHealth,
     pub(crate) io: Arc<DirIo>,
+    pub(crate) flusher: Flusher,
     /// True if the directory was usable at startup and is therefore part of the broker's registration.
     pub(super) was_online: bool,
     /// The clean shutdown marker of the last run, if it shut down cleanly.
@@ -96,6 +98,7 @@ impl LogDir {
             id,
             io: health.io.clone(),
             health,
+            flusher: Flusher::new(path),
             was_online: true,
             clean_shutdown: None,
             last_run: None,

@@ -125,6 +125,7 @@ impl Inner {
             self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
         self.hosted.store(Arc::new(hosted));
+        self.hosted.load().partitions().for_each(|partition| partition.dir().activity.add(partition));
         self.is_recovered.store(true, Ordering::Release);
         self.clear_power_losses();
         let clean = self.dirs.all().iter().all(|dir| dir.clean_shutdown.is_some());

@@ -29,7 +29,7 @@ impl Partitions {
     pub(super) fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
         let inner = &*self.0;
         let is_recovered = inner.is_recovered.load(Ordering::Acquire);
-        let _changes = is_recovered.then(|| inner.lock_changes());
+        let _changes = is_recovered.then(|| inner.lock_for_shutdown());
         let logs =
             in_parallel(if is_recovered { self.all() } else { Vec::new() }, inner.threads(), |partition| {
                 if partition.close_future().is_err() {

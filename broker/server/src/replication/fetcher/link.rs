@@ -92,7 +92,8 @@ impl Links {
 
     /// Connects to `leader` at its address in the current metadata image.
     pub(super) async fn connect(&self, leader: NodeId) -> Result<Link, ClientError> {
-        let image = self.quorum.image();
+        // The image that started the fetcher may not be fully applied yet.
+        let image = self.quorum.committed();
         let endpoint = image.broker(leader).and_then(|broker| broker.endpoint(&self.listener));
         let Some(endpoint) = endpoint else {
             let reason = format!("the broker has no listener {} in the metadata", self.listener);
