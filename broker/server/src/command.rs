@@ -70,6 +70,7 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
         config.console.listen.get_or_insert_with(|| "localhost:8080".to_owned());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("broker").build()?;
+    crate::runtime::task::install_standby(&runtime)?;
     let default_listen = if config.is_local { HttpListen::Local } else { HttpListen::Anywhere };
     let http_listen = arguments.http_listen.map_or(default_listen, HttpListen::At);
     let audit = config.audit.clone();

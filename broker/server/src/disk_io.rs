@@ -35,9 +35,6 @@ pub(crate) use pool::{Job, Pool};
 const READERS_MAX: usize = 16;
 /// Maximum number of threads that append to the logs of one directory.
 const WRITERS_MAX: usize = 8;
-/// Another writer starts only when a job has waited this long. Most appends only copy to the page cache, so one thread that takes
-/// all of them costs less than a thread for each.
-const WRITER_DELAY: Duration = Duration::from_millis(1);
 
 /// The directory stalled before the job ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -130,8 +127,8 @@ impl DirIo {
             bulk_calls: RunningCalls::default(),
             backlog: Backlog::default(),
             descriptors: Descriptors::default(),
-            readers: Pool::new("log reader", READERS_MAX, Duration::ZERO),
-            writers: Pool::new("log writer", WRITERS_MAX, WRITER_DELAY),
+            readers: Pool::new("log reader", READERS_MAX),
+            writers: Pool::for_brief_jobs("log writer", WRITERS_MAX),
         })
     }
 
@@ -198,7 +195,8 @@ impl DirIo {
         if stall_changes % 2 == 0 {
             queue(Box::new(move || {
                 if dir.stall_changes.load(Ordering::Acquire) == stall_changes {
-                    sender.send(work()).ok();
+                    let done = work();
+                    task::after_brief(move || drop(sender.send(done)));
                 }
             }));
         }

@@ -149,7 +149,7 @@ async fn logs_that_cannot_commit_do_not_block_the_loading_of_other_logs() {
             memory.pause_commits(true);
             let mut batch = BatchBuilder::default();
             batch.push(NewRecord::default());
-            memory.append(&batch.build(), AppendOrigin::Coordinator).unwrap();
+            memory.append(batch.build(), AppendOrigin::Coordinator).await.unwrap();
             begin(&memory, Duration::from_secs(30))
         })
         .collect();
@@ -236,12 +236,12 @@ fn transaction(memory: &MemoryLog, offset: i64, end: Option<ControlRecordType>) 
     let (key, value) = GroupRecord::Offset { key, value: Some(value) }.encode();
     let mut batch = BatchBuilder::default().producer(producer, epoch, 0).transactional();
     batch.push(NewRecord { timestamp: Timestamp(1), key: Some(&key), value: value.as_deref(), headers: &[] });
-    memory.append(&batch.build(), AppendOrigin::Coordinator).unwrap();
+    memory.append(batch.build(), AppendOrigin::Coordinator).await.unwrap();
     if let Some(end) = end {
         let marker = EndTxnMarker { coordinator_epoch: 0 }.to_versioned_bytes(0);
         let mut batch = BatchBuilder::default().producer(producer, epoch, -1).transactional();
         batch.push_control(end, Timestamp(1), &marker);
-        memory.append(&batch.build(), AppendOrigin::Coordinator).unwrap();
+        memory.append(batch.build(), AppendOrigin::Coordinator).await.unwrap();
     }
 }
 
@@ -387,10 +387,10 @@ async fn coordinator_log_stays_usable_in_the_next_epoch_of_the_same_leader() {
     let mut batch = BatchBuilder::default();
     batch.push(NewRecord::default());
     let batch = batch.build();
-    let end = leader_log.append(&batch, AppendOrigin::Coordinator).unwrap();
+    let end = leader_log.append(batch.clone(), AppendOrigin::Coordinator).await.unwrap();
     lead(&partition, 1, &[1]);
     assert_eq!(leader_log.committed(end).await, Ok(()));
-    assert_eq!(leader_log.append(&batch, AppendOrigin::Coordinator), Ok(end + 1));
+    assert_eq!(leader_log.append(batch.clone(), AppendOrigin::Coordinator).await, Ok(end + 1));
     assert!(leader_log.read(end).is_ok());
     lead(&partition, 3, &[1]);
     let rejection = ErrorCode::NotLeaderOrFollower;
@@ -400,7 +400,7 @@ async fn coordinator_log_stays_usable_in_the_next_epoch_of_the_same_leader() {
         "another broker may have been the leader in epoch 2"
     );
     assert_eq!(
-        (leader_log.append(&batch, AppendOrigin::Coordinator), leader_log.read(end)),
+        (leader_log.append(batch, AppendOrigin::Coordinator).await, leader_log.read(end)),
         (Err(rejection), Err(rejection))
     );
 }

@@ -14,11 +14,16 @@ use crate::runtime::task;
 
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
+/// Brief jobs get another thread when the first one has waited this long. This lets jobs that wait for the disk overlap.
+const BRIEF_DELAY: Duration = Duration::from_millis(2);
+/// After this time, a thread that runs brief jobs in place lets the tasks of its worker run.
+const BRIEF_TURN: Duration = Duration::from_micros(500);
+
 pub(crate) struct Pool {
     name: &'static str,
     threads_max: usize,
-    /// How long the first job of the queue waits for a busy thread before another thread starts.
-    delay: Duration,
+    /// True if most jobs only copy to the page cache.
+    is_brief: bool,
     state: Mutex<State>,
 }
 
@@ -26,52 +31,68 @@ pub(crate) struct Pool {
 struct State {
     jobs: VecDeque<(Instant, Job)>,
     threads: usize,
-    /// When the latest thread started.
-    started_at: Option<Instant>,
+    /// True if the latest thread has not taken a job yet.
+    is_starting: bool,
+    /// When a thread last started for a late job.
+    grown_at: Option<Instant>,
 }
 
 impl Pool {
-    pub(crate) fn new(name: &'static str, threads_max: usize, delay: Duration) -> Arc<Self> {
-        Arc::new(Self { name, threads_max, delay, state: Mutex::default() })
+    pub(crate) fn new(name: &'static str, threads_max: usize) -> Arc<Self> {
+        Arc::new(Self { name, threads_max, is_brief: false, state: Mutex::default() })
+    }
+
+    pub(super) fn for_brief_jobs(name: &'static str, threads_max: usize) -> Arc<Self> {
+        Arc::new(Self { name, threads_max, is_brief: true, state: Mutex::default() })
     }
 
     pub(crate) fn submit(self: &Arc<Self>, job: Job) {
-        let now = Instant::now();
         let mut state = self.state();
-        state.jobs.push_back((now, job));
-        self.grow(state, now);
+        state.jobs.push_back((Instant::now(), job));
+        let has_thread = self.is_brief && state.threads > 0 && (state.is_starting || task::is_brief());
+        if !has_thread && state.threads < self.threads_max {
+            (state.threads, state.is_starting) = (state.threads + 1, true);
+            drop(state);
+            self.clone().spawn(self.is_brief);
+        }
     }
 
-    /// Starts another thread if a job has waited too long.
+    /// Starts another thread if a brief job has waited too long.
     pub(super) fn grow_if_late(self: &Arc<Self>) {
         self.grow(self.state(), Instant::now());
     }
 
     fn grow(self: &Arc<Self>, mut state: MutexGuard<'_, State>, now: Instant) {
-        let State { jobs, threads, started_at } = &mut *state;
-        let Some((queued_at, _)) = jobs.front() else { return };
-        let is_late = now - started_at.map_or(*queued_at, |at| at.max(*queued_at)) >= self.delay;
-        if *threads == 0 || is_late && *threads < self.threads_max {
-            (*threads, *started_at) = (*threads + 1, Some(now));
+        let Some(&(queued_at, _)) = state.jobs.front().filter(|_| self.is_brief) else { return };
+        let is_late = now - state.grown_at.map_or(queued_at, |at| at.max(queued_at)) >= BRIEF_DELAY;
+        if is_late && state.threads < self.threads_max {
+            (state.threads, state.grown_at) = (state.threads + 1, Some(now));
             drop(state);
-            let pool = self.clone();
-            task::spawn_blocking(move || pool.run_jobs());
+            self.clone().spawn(false);
         }
     }
 
-    fn run_jobs(self: &Arc<Self>) {
-        while let Some(job) = self.next_job() {
+    fn spawn(self: Arc<Self>, is_brief: bool) {
+        let run = move || self.run_jobs();
+        if is_brief { task::spawn_brief(run) } else { drop(task::spawn_blocking(run)) }
+    }
+
+    fn run_jobs(self: Arc<Self>) {
+        let started_at = Instant::now();
+        self.state().is_starting = false;
+        loop {
+            let (now, mut state) = (Instant::now(), self.state());
+            if !state.jobs.is_empty() && now - started_at > BRIEF_TURN && task::is_brief() {
+                drop(state);
+                return task::after_brief(move || self.spawn(true));
+            }
+            let Some((_, job)) = state.jobs.pop_front() else {
+                state.threads -= 1;
+                return;
+            };
+            self.grow(state, now);
             catch_unwind(AssertUnwindSafe(task::report_panic(self.name, job))).ok();
         }
-    }
-
-    /// The calling thread leaves the pool if there is no job.
-    fn next_job(self: &Arc<Self>) -> Option<Job> {
-        let mut state = self.state();
-        let next = state.jobs.pop_front();
-        state.threads -= usize::from(next.is_none());
-        self.grow(state, Instant::now());
-        next.map(|(_, job)| job)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

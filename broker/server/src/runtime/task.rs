@@ -12,8 +12,10 @@ use futures::FutureExt as _;
 use tokio::task::JoinHandle;
 
 mod panics;
+mod standby;
 
 pub(crate) use panics::all as panicked;
+pub(crate) use standby::{after_brief, install_standby, is_brief, spawn_brief};
 
 #[cfg(not(feature = "simulation"))]
 pub(crate) use tokio::{

@@ -398,8 +398,13 @@ mod tests {
         };
         let response = |appended| {
             let result = Err(Rejection::new(ErrorCode::RequestTimedOut, ""));
-            let response =
-                partition_response(PartitionAttempt { index: 1, partition: None, result, appended });
+            let response = partition_response(PartitionAttempt {
+                pending: None,
+                index: 1,
+                partition: None,
+                result,
+                appended,
+            });
             assert_eq!((response.index, response.error_code), (1, ErrorCode::RequestTimedOut.code()));
             (response.base_offset, response.log_append_time_ms, response.log_start_offset)
         };

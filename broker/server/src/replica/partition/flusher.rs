@@ -8,7 +8,6 @@ use std::fmt;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use milena_storage::{Journal, Log, StorageError};
 use tokio::sync::oneshot;
@@ -56,7 +55,7 @@ impl Flusher {
         Self {
             journal: Journal::new(dir, JOURNAL_BYTES),
             waiting: Mutex::default(),
-            direct_syncs: Pool::new("log flush", DIRECT_SYNCS_MAX, Duration::ZERO),
+            direct_syncs: Pool::new("log flush", DIRECT_SYNCS_MAX),
             maintains_at: AtomicI64::new(0),
         }
     }

@@ -7,9 +7,9 @@ use futures::future::BoxFuture;
 use milena_core::config::Properties;
 use milena_core::fetcher::{FetchedRecords, Position};
 use milena_core::metadata::MetadataImage;
-use milena_core::partition::{Leadership, LiveBroker};
+use milena_core::partition::{AppendOrigin, Leadership, LiveBroker, TransactionCheck};
 use milena_protocol::messages::control_records::EndTxnMarker;
-use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, batches};
+use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, RecordBatch, batches};
 use milena_protocol::{Message as _, NodeId, ProducerEpoch, ProducerId, Records, TopicId, Uuid};
 use milena_storage::{Disk, LogOpenOptions, MemDisk, Open, Survival};
 

@@ -97,10 +97,11 @@ impl Drop for Watcher {
 }
 
 impl Shared {
-    fn report(&self, position: u64) {
+    fn report(self: &Arc<Self>, position: u64) {
         if !self.is_dropped.load(Ordering::Relaxed) {
             lock(&self.changed).push(position);
-            self.notify.notify_one();
+            let shared = self.clone();
+            task::after_brief(move || shared.notify.notify_one());
         }
     }
 }

@@ -46,7 +46,8 @@ impl Partitions {
             ("retention", retention, |it, dir| it.clean_in(dir)),
         ];
         for (name, interval, work) in dir_tasks {
-            for dir in self.dirs().iter().cloned() {
+            for dir in self.dirs() {
+                let dir = dir.clone();
                 self.every(name, interval, tasks, stop, move |partitions| work(partitions, &dir));
             }
         }
