@@ -229,7 +229,7 @@ async fn offsets_outlive_the_coordinator() {
 }
 
 /// Appends the records that Apache Kafka writes for a transaction: the offset commit and the end marker.
-fn transaction(memory: &MemoryLog, offset: i64, end: Option<ControlRecordType>) {
+async fn transaction(memory: &MemoryLog, offset: i64, end: Option<ControlRecordType>) {
     let (producer, epoch) = (ProducerId(3), ProducerEpoch(0));
     let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 0 };
     let value = OffsetCommitValue { offset, ..OffsetCommitValue::default() };
@@ -255,7 +255,9 @@ async fn offsets_of_transactions_count_when_they_are_committed() {
         (&[(5, Some(Abort)), (6, Some(Commit))], 6),
     ] {
         let memory = MemoryLog::default();
-        transactions.iter().for_each(|(offset, end)| transaction(&memory, *offset, *end));
+        for (offset, end) in transactions {
+            transaction(&memory, *offset, *end).await;
+        }
         let (calls, _stop) = start(&memory).await;
         assert_eq!(fetch(&calls).await, [Offset(expected)], "{transactions:?}");
     }
