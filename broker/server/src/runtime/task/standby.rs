@@ -3,7 +3,8 @@
 //! `block_in_place` releases the tasks of a worker thread, and queues a takeover of them on the blocking pool of the current
 //! runtime. If the work returns before the takeover starts, the thread gets its tasks back. Waking a thread for each takeover
 //! costs more than the write itself. Takeovers therefore go to a separate pool, whose threads are all held at a gate. A watchdog
-//! opens the gate when any work has lasted a whole [`TICK`]. If the gate has no effect, the result is a plain `block_in_place`.
+//! opens the gate when any work has lasted a whole [`TICK`], and runs the wake-ups that this work has deferred. If the gate has
+//! no effect, the result is a plain `block_in_place`.
 
 use std::cell::RefCell;
 use std::io;
@@ -21,11 +22,11 @@ const BLOCKED_MAX: usize = 2;
 
 static INSTALLED: OnceLock<Arc<Standby>> = OnceLock::new();
 
-type Wake = Box<dyn FnOnce()>;
+type Wake = Box<dyn FnOnce() + Send>;
 
 thread_local! {
     /// Set while this thread runs brief work in place.
-    static DEFERRED: RefCell<Option<Vec<Wake>>> = const { RefCell::new(None) };
+    static DEFERRED: RefCell<Option<Arc<Deferred>>> = const { RefCell::new(None) };
 }
 
 /// Makes [`spawn_brief`] use the workers of `runtime`, which must be multi-threaded.
@@ -48,12 +49,30 @@ pub(crate) fn is_brief() -> bool {
     DEFERRED.with_borrow(Option::is_some)
 }
 
-/// Calls `wake` after the current brief work, so that the woken task runs on this thread. Calls it at once outside such work.
-pub(crate) fn after_brief(wake: impl FnOnce() + 'static) {
-    if is_brief() {
-        DEFERRED.with_borrow_mut(|deferred| deferred.get_or_insert_default().push(Box::new(wake)));
-    } else {
+/// Calls `wake` after the current brief work, so that the woken task runs on this thread. The delay is at most two ticks. Calls
+/// it at once outside such work.
+pub(crate) fn after_brief(wake: impl FnOnce() + Send + 'static) {
+    DEFERRED.with_borrow(|deferred| {
+        if let Some(deferred) = deferred
+            && let Some(wakes) = deferred.lock().as_mut()
+        {
+            return wakes.push(Box::new(wake));
+        }
         wake();
+    });
+}
+
+/// The wake-ups of one call. `None` once they are no longer deferred.
+struct Deferred(Mutex<Option<Vec<Wake>>>);
+
+impl Deferred {
+    fn lock(&self) -> MutexGuard<'_, Option<Vec<Wake>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wake_all(&self) {
+        let wakes = self.lock().take();
+        wakes.into_iter().flatten().for_each(|wake| wake());
     }
 }
 
@@ -69,10 +88,9 @@ struct Standby {
 
 #[derive(Default)]
 struct State {
-    tick: u64,
     calls: usize,
     /// The running calls that started in this tick and in the previous one.
-    recent_calls: [usize; 2],
+    recent_calls: [Vec<Arc<Deferred>>; 2],
     takeovers: usize,
     /// Whether a call started in this tick.
     is_active: bool,
@@ -82,7 +100,7 @@ struct State {
 /// A running call.
 struct Call<'a> {
     standby: &'a Standby,
-    tick: u64,
+    deferred: Arc<Deferred>,
 }
 
 impl Standby {
@@ -121,14 +139,15 @@ impl Standby {
             return None;
         }
         state.calls += 1;
-        state.recent_calls[0] += 1;
+        let deferred = Arc::new(Deferred(Mutex::new(Some(Vec::new()))));
+        state.recent_calls[0].push(deferred.clone());
         state.takeovers += 1;
         state.is_active = true;
         if std::mem::take(&mut state.is_watchdog_idle) {
             self.activated.notify_one();
         }
-        DEFERRED.set(Some(Vec::new()));
-        Some(Call { standby: self, tick: state.tick })
+        DEFERRED.set(Some(deferred.clone()));
+        Some(Call { standby: self, deferred })
     }
 
     fn watch(&self) {
@@ -145,16 +164,19 @@ impl Standby {
     /// Waits for the end of a tick. Returns whether the gate must be open during the next one.
     fn tick(&self) -> bool {
         let mut state = self.state();
-        state.is_watchdog_idle = !std::mem::take(&mut state.is_active) && state.recent_calls == [0, 0];
+        state.is_watchdog_idle =
+            !std::mem::take(&mut state.is_active) && state.recent_calls.iter().all(Vec::is_empty);
         drop(self.activated.wait_while(state, |state| state.is_watchdog_idle));
         std::thread::sleep(TICK);
         let mut state = self.state();
-        let [new, late] = state.recent_calls;
-        (state.tick, state.recent_calls) = (state.tick + 1, [0, new]);
-        let opens = late > 0 || state.takeovers >= TAKEOVERS_MAX;
+        let late = std::mem::take(&mut state.recent_calls[1]);
+        state.recent_calls.swap(0, 1);
+        let opens = !late.is_empty() || state.takeovers >= TAKEOVERS_MAX;
         if opens {
             state.takeovers = 0;
         }
+        drop(state);
+        late.iter().for_each(|deferred| deferred.wake_all());
         opens
     }
 
@@ -175,12 +197,12 @@ impl Drop for Call<'_> {
     fn drop(&mut self) {
         let mut state = self.standby.state();
         state.calls -= 1;
-        let age = usize::try_from(state.tick - self.tick).unwrap_or(usize::MAX);
-        if let Some(count) = state.recent_calls.get_mut(age) {
-            *count -= 1;
+        for calls in &mut state.recent_calls {
+            calls.retain(|call| !Arc::ptr_eq(call, &self.deferred));
         }
         drop(state);
-        DEFERRED.take().into_iter().flatten().for_each(|wake| wake());
+        DEFERRED.set(None);
+        self.deferred.wake_all();
     }
 }
 
@@ -189,6 +211,21 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
+
+    #[test]
+    fn call_that_blocks_does_not_delay_its_wake_ups() {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let standby = Standby::start(runtime.handle().clone()).unwrap();
+        let (sender, results) = mpsc::channel();
+        standby.spawn(move || {
+            for _ in 0..2 {
+                let (wake, woken) = mpsc::channel();
+                after_brief(move || wake.send(()).unwrap());
+                sender.send(woken.recv_timeout(Duration::from_secs(60))).unwrap();
+            }
+        });
+        assert_eq!(results.iter().collect::<Vec<_>>(), [Ok(()), Ok(())]);
+    }
 
     #[test]
     fn tasks_and_timers_of_the_only_worker_run_while_any_number_of_calls_block() {
