@@ -6,7 +6,8 @@ use bytes::Bytes;
 use milena_core::config::effective::{CompressionType, TopicConfig};
 use milena_core::partition::{AppendOrigin, AppendPlan, Marker, Replica, TransactionCheck};
 use milena_protocol::records::{
-    Compression, RecordBatch, Rejection, TargetCompression, TimestampRule, ValidationRules, validate_produced,
+    BatchHeader, Compression, RecordBatch, Rejection, TargetCompression, TimestampRule, ValidationRules,
+    validate_produced,
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_storage::AssignedBatch;
@@ -45,6 +46,30 @@ struct ValidBatch {
     validated_at: Timestamp,
 }
 
+/// Keeps a new producer's later batches from overtaking a first batch that fails with a retriable error. It acts when it is
+/// dropped, because a stall drops queued appends.
+struct RetryGuard(Option<(Arc<Partition>, BatchHeader)>);
+
+impl RetryGuard {
+    fn new(partition: &Arc<Partition>, header: &BatchHeader) -> Self {
+        Self((header.has_producer_id() && header.base_sequence == 0).then(|| (partition.clone(), *header)))
+    }
+
+    fn disarm(mut self) {
+        self.0.take();
+    }
+}
+
+impl Drop for RetryGuard {
+    fn drop(&mut self) {
+        let Some((partition, header)) = &self.0 else { return };
+        let mut state = partition.lock();
+        if state.is_leader() {
+            state.expect_retry(header, now());
+        }
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 pub(super) struct WriteOptions {
     /// Whether the high watermark must stay below the batches until they are synced.
@@ -77,19 +102,21 @@ impl Partition {
     }
 
     fn queue_valid(self: &Arc<Self>, valid: ValidBatch) -> Result<PendingAppend, ErrorCode> {
+        let retry = RetryGuard::new(self, valid.batch.header());
         // The append repeats these checks. A connection can hold back its later requests only for a rejection that is known now.
         let dir = self.dir.load();
         dir.health.check_write()?;
-        let (mut state, header) = (self.lock(), valid.batch.header());
-        if let Err(code @ ErrorCode::NotEnoughReplicas) = state.plan_append(header, valid.origin) {
-            state.expect_retry(header, valid.validated_at);
-            return Err(code);
+        if self.lock().plan_append(valid.batch.header(), valid.origin) == Err(ErrorCode::NotEnoughReplicas) {
+            return Err(ErrorCode::NotEnoughReplicas);
         }
-        drop(state);
         let charge = dir.io.backlog.charge(valid.batch.size_bytes())?;
         Ok(self.enqueue(move |partition| {
             let _charge = charge;
-            partition.append_produced(&valid)
+            let appended = partition.append_produced(&valid);
+            if appended != Err(ErrorCode::KafkaStorageError) {
+                retry.disarm();
+            }
+            appended
         }))
     }
 

@@ -2,10 +2,12 @@
 //!
 //! The queue belongs to the partition, so a move to another directory keeps the order, and a slow log occupies only one thread.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Partition;
 use crate::disk_io::{Job, Pending};
+use crate::runtime::task;
 
 /// `None` unless the partition waits for a writer thread or has one.
 #[derive(Default)]
@@ -43,11 +45,59 @@ impl Partition {
 
     fn run_writes(self: &Arc<Self>) {
         let jobs = self.queue.lock().replace(Vec::new());
-        jobs.into_iter().flatten().for_each(|job| job());
+        for job in jobs.into_iter().flatten() {
+            // A panic must not leave the queue without a thread.
+            catch_unwind(AssertUnwindSafe(task::report_panic("log writer", job))).ok();
+        }
         // Writes that arrived in the meantime wait behind the other partitions.
         let is_idle = self.queue.lock().take_if(|jobs| jobs.is_empty()).is_some();
         if !is_idle {
             self.schedule_writes();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::records::{BatchBuilder, NewRecord};
+    use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId};
+    use milena_storage::MemDisk;
+
+    use super::*;
+    use crate::disk_io::DirStatus;
+    use crate::replica::partition::tests::{UNCHECKED, mk_partition};
+    use crate::replica::partition::{PendingAppend, ProduceOptions, now};
+
+    fn queue_batch(partition: &Arc<Partition>, producer: i64, sequence: i32) -> Option<PendingAppend> {
+        let mut batch = BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(0), sequence);
+        batch.push(NewRecord { timestamp: now(), ..NewRecord::default() });
+        let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+        partition.queue_produced(batch.build().into_bytes(), options).ok()
+    }
+
+    #[tokio::test]
+    async fn second_batch_of_a_producer_does_not_overtake_a_first_one_that_failed_in_a_stall() {
+        let partition = mk_partition(&MemDisk::new(), |_| {});
+        // No thread starts for a queue that is not idle.
+        *partition.queue.lock() = Some(Vec::new());
+        assert!(queue_batch(&partition, 1, 0).is_some());
+        partition.dir().io.set_status(DirStatus { is_slow: true, is_stalled: true, is_unstable: true });
+        assert!(queue_batch(&partition, 2, 0).is_none());
+        partition.dir().io.set_status(DirStatus::default());
+        partition.schedule_writes();
+        for producer in [1, 2] {
+            for (sequence, error) in [(1, Some(ErrorCode::OutOfOrderSequenceNumber)), (0, None), (1, None)] {
+                let appended = queue_batch(&partition, producer, sequence).unwrap().wait().await.unwrap();
+                assert_eq!(appended.err(), error);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn writes_continue_after_one_panics() {
+        let partition = mk_partition(&MemDisk::new(), |_| {});
+        let failed: Pending<()> = partition.enqueue(|_| panic!("a bug"));
+        assert!(failed.wait().await.is_err());
+        assert_eq!(partition.enqueue(|_| 1).wait().await, Ok(1));
     }
 }
