@@ -191,11 +191,15 @@ async fn send_cached(
     let (mut tested, mut tested_at) = (rest.prefix(0), Instant::now());
     while rest.len > 0 {
         let send = |context: &mut Context<'_>| {
-            if tested.len == 0 || tested_at.elapsed() >= TEST_AGE_MAX {
+            let is_readable = if tested.len == 0 || tested_at.elapsed() >= TEST_AGE_MAX {
                 (tested, tested_at) = (rest.prefix(TESTED_BYTES_MAX), Instant::now());
-                if !page_cache::is_cached(&tested) {
-                    return Poll::Ready(Ok(0));
-                }
+                page_cache::is_cached(&tested)
+            } else {
+                // On XFS, `sendfile` waits for a running write to the file, which may wait for the disk. This read fails instead.
+                page_cache::copy(&tested.prefix(1)).is_some()
+            };
+            if !is_readable {
+                return Poll::Ready(Ok(0));
             }
             let (mut position, count) = (tested.position, usize::try_from(tested.len).unwrap_or(usize::MAX));
             poll_send_file(stream, context, &tested, &mut position, count)
