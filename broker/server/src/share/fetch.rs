@@ -48,6 +48,7 @@ type Results = Vec<(TopicPartition, Result<Delivery, ErrorCode>)>;
 
 impl Shares {
     /// Waits until a partition has records or an error, or until the deadline. Returns the results of those partitions.
+    /// The caller must keep polling the future, because it holds a lock during each read.
     pub(crate) async fn fetch(self: &Arc<Self>, mut fetch: Fetch, partitions: &[TopicPartition]) -> Results {
         let (mut results, mut sources) = (Results::new(), Vec::new());
         for &partition in partitions {
