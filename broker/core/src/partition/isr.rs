@@ -84,7 +84,19 @@ impl Replica {
                 && follower.broker_epoch == Some(broker_epoch)
                 && !follower.is_stale(broker_epoch)
                 && !can_join
+                && !self.waits_for_joining_follower()
         })
+    }
+
+    /// Returns true if a follower outside the ISR may hold back the high watermark. That wait expires after
+    /// `replica.lag.time.max.ms`, and the fetches of the other followers must then advance the high watermark.
+    fn waits_for_joining_follower(&self) -> bool {
+        let may_hold_back = |follower: &Follower| {
+            follower.log_end < self.log_end
+                && follower.may_be_in_sync()
+                && !self.isr().contains(&follower.node)
+        };
+        self.high_watermark < self.log_end && self.followers.iter().any(may_hold_back)
     }
 
     /// Records that the follower fetched at `at`, while it was idle. Call this before [`Replica::shrink`].

@@ -105,6 +105,25 @@ fn follower_is_idle_only_while_its_fetch_would_change_nothing() {
 }
 
 #[test]
+fn follower_is_not_idle_while_the_high_watermark_waits_for_a_joining_follower() {
+    let mut replica = mk_leader_of_three(&[1, 2]);
+    let state = |replica: &Replica| (replica.high_watermark(), replica.is_follower_idle(NodeId(2), 2));
+    fetch(&mut replica, 3, 0);
+    append(&mut replica, &mk_batch(0, 10, 5)).unwrap();
+    fetch(&mut replica, 2, 15);
+    assert_eq!(
+        fetch(&mut replica, 3, 10),
+        None,
+        "caught up at its previous fetch, but below the high watermark"
+    );
+    append(&mut replica, &mk_batch(0, 15, 5)).unwrap();
+    fetch(&mut replica, 2, 20);
+    assert_eq!(state(&replica), (Offset(15), false));
+    fetch_at(&mut replica, 2, 20, LAG_MS_MAX + 1).unwrap();
+    assert_eq!(state(&replica), (Offset(20), true));
+}
+
+#[test]
 fn lag_of_an_idle_follower_starts_at_its_last_fetch() {
     let mut replica = mk_leader_of_three(&[1, 2, 3]);
     let later = NOW.plus_ms(10 * LAG_MS_MAX);
