@@ -1,4 +1,4 @@
-//! Builds the requests of a fetcher. In a session, the cost depends only on the number of partitions that changed.
+//! Builds the requests of a fetcher. In a session, the cost depends only on the number of partitions that changed or lag.
 
 use std::ops::Bound;
 
@@ -82,10 +82,12 @@ impl Fetcher {
         }
         let followed = followed.filter(|followed| followed.is_due(FetchState::Fetching, now))?;
         let log_start = logs.log_start(key)?;
-        if !followed.is_in_sync() && logs.is_throttled(key) {
-            // No event reports the end of the throttling.
+        if !followed.is_in_sync() {
+            // No event reports the start or the end of throttling, so each request checks the lagging partitions.
             self.changed.insert(key);
-            return None;
+            if logs.is_throttled(key) {
+                return None;
+            }
         }
         let params = FetchPartition {
             partition: key.partition.0,

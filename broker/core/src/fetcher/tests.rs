@@ -312,6 +312,19 @@ fn throttled_partition_waits_unless_it_is_in_sync() {
 }
 
 #[test]
+fn throttle_also_stops_lagging_partitions_that_got_no_records() {
+    let (mut fetcher, logs) = (mk_idle_fetcher(3), FakeLogs::default());
+    next(&mut fetcher);
+    fetcher.on_response(NOW, mk_response(77, vec![mk_data(0, 20, b""), mk_data(1, 20, b"")]));
+    (0..2).for_each(|index| fetcher.on_position(NOW, key(index), EPOCH, Ok(at(10, 4))));
+    next(&mut fetcher);
+    fetcher.on_response(NOW, mk_response(77, vec![mk_data(0, 20, b"xx")]));
+    fetcher.on_position(NOW, key(0), EPOCH, Ok(at(12, 5)));
+    logs.throttled.borrow_mut().extend((0..3).map(key));
+    assert_eq!(shape(fetcher.next_fetch(NOW, 31, &logs).unwrap()), (77, 4, vec![], vec![0, 1]));
+}
+
+#[test]
 fn leader_waits_only_where_all_that_is_asked_for_is_caught_up() {
     let mut fetcher = mk_fetcher(2);
     next(&mut fetcher);
