@@ -28,7 +28,7 @@ pub(crate) struct FetchScope {
     pub(crate) isolation: Isolation,
     pub(crate) leader_only: bool,
     pub(crate) selects_replicas: bool,
-    /// `None` if topics are not authorized.
+    /// `None` if the fetch needs no authorization for its topics.
     pub(crate) permissions: Option<Permissions>,
 }
 
