@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use milena_core::config::broker::log;
 use milena_core::metadata::MetadataImage;
-use milena_core::metadata::directory::{CLOSED, INCOMPLETE};
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE, is_reserved};
 use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use milena_protocol::Uuid;
 use milena_storage::dir::{self, DELETED_SUFFIX};
@@ -18,7 +18,7 @@ use rustix::io::Errno;
 
 use super::checkpoints::{Checkpoints, File};
 use super::hosting::{BEYOND_ANY_END, LogToOpen, Recovery};
-use super::lost::is_electable;
+use super::lost::{has_other_electable, is_electable};
 use super::{HostedPartitions, Inner, LogDir, Partitions, key};
 use crate::metrics::StorageMetrics;
 use crate::replica::partition::log_of_future;
@@ -255,6 +255,12 @@ impl Inner {
         let position = match are_of_other_topics {
             [_, true] => Some(0),
             [true, false] => Some(1),
+            [false, false]
+                if assigned.is_some_and(is_reserved)
+                    && partition.is_some_and(|it| has_other_electable(self.node_id, it)) =>
+            {
+                Some(self.choose_as_incomplete(key, &found)?)
+            }
             [false, false] => found.iter().position(|(dir, _)| Some(dir.id) == assigned),
         };
         let dir_names = || found.each_ref().map(|(dir, _)| dir.path.display().to_string()).join(" and ");
@@ -275,6 +281,18 @@ impl Inner {
             }
         }
         Ok(found[position].clone())
+    }
+
+    /// Returns the position of the log to keep if the metadata names no directory, as after a stall at the end of a move. The
+    /// other log may be newer, so the kept log is marked as incomplete. Another replica must have all committed records.
+    fn choose_as_incomplete(&self, key: &PartitionKey, found: &[FoundLog; 2]) -> Result<usize, StorageError> {
+        let [first, second] =
+            found.each_ref().map(|(dir, _)| dir.checkpoints().offset(File::HighWatermarks, key));
+        let position = usize::from(second > first);
+        let dir = &found[position].0;
+        dir.checkpoints().set(File::HighWatermarks, key, BEYOND_ANY_END);
+        dir.write_checkpoints(&*self.disk, &[File::HighWatermarks])?;
+        Ok(position)
     }
 
     fn known_logs_in(

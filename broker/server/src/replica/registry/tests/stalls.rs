@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use milena_core::metadata::directory::{CLOSED, UNASSIGNED};
+use milena_core::metadata::directory::{CLOSED, INCOMPLETE, UNASSIGNED};
 use tokio_util::sync::CancellationToken;
 
 use super::dirs::{DIR_PATHS, IDS, mk_image, names, open, partition_at};
@@ -110,4 +110,30 @@ async fn move_to_a_stalled_directory_is_rejected_and_is_cancelled_without_its_di
     partitions.dirs()[1].io.set_status(UNSTABLE);
     partitions.sweep_logs();
     assert!(names(&disk, DIR_PATHS[1]).is_empty());
+}
+
+/// Returns a registry with one record, whose copy in the second directory is ready to replace the log.
+async fn open_with_copy(disk: &MemDisk) -> Partitions {
+    let partitions = open(disk, &mk_image(&[IDS[0]]), &[]).await;
+    produce(&only_partition(&partitions), now());
+    partitions.move_replica(TOPIC, PartitionIndex(0), DIR_PATHS[1]).unwrap();
+    while partitions.advance_moves() {}
+    partitions.apply(&mk_image(&[IDS[1]]));
+    partitions
+}
+
+#[tokio::test]
+async fn broker_starts_after_a_stall_and_a_kill_between_the_renames_of_a_move() {
+    let (disk, target, image) = (MemDisk::new(), Path::new(DIR_PATHS[1]), mk_image(&[IDS[1]]));
+    let _killed = open_with_copy(&disk).await;
+    let disk = disk.crash(Survival::All);
+    let copy = target.join(&names(&disk, DIR_PATHS[1])[0]);
+    disk.rename(&copy, &target.join(format!("{TOPIC}-0"))).unwrap();
+    let only_replica = with_leader(&image, 0, NO_LEADER, CLOSED);
+    assert!(super::dirs::try_open(&disk, &only_replica, &[]).await.is_err());
+    let closed = with_leader(&image, 0, 2, CLOSED);
+    let partitions = open(&disk, &closed, &[]).await;
+    assert_eq!(reported(&partitions), [(0, INCOMPLETE)]);
+    partitions.apply(&with_leader(&closed, 0, 2, INCOMPLETE));
+    assert_eq!(only_partition(&partitions).log_end_offset(), Offset(1));
 }
