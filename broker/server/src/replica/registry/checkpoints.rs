@@ -107,7 +107,7 @@ impl Checkpoints {
     }
 
     /// Returns true if the file on disk differs from the lines.
-    fn is_stale(&self, file: File) -> bool {
+    pub(super) fn is_stale(&self, file: File) -> bool {
         self.versions[file as usize] != self.written[file as usize]
     }
 
@@ -172,6 +172,15 @@ impl LogDir {
                 tracing::error!(%error, "cannot write checkpoint; its offsets may be outdated");
             }
         })
+    }
+
+    /// Rewrites the smallest checkpoint file, so that the caller blocks here if the disk hangs. Returns false if the directory is
+    /// then stalled or has failed.
+    pub(super) fn probe_disk(&self, disk: &dyn Disk) -> bool {
+        self.checkpoints().versions[File::CleanerOffsets as usize] += 1;
+        // A disk that rejects the write, for example because it is full, does not hang.
+        self.write_checkpoints(disk, &[File::CleanerOffsets]).ok();
+        self.health.check_read().is_ok()
     }
 
     /// One write covers the changes of all callers that wait for it.

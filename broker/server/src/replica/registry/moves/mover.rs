@@ -92,6 +92,10 @@ impl Partitions {
         }
         partition.flush_future()?;
         let source = partition.dir();
+        // The hung disk of an idle directory is not detected until the first write. That write must not be under the locks below.
+        if !source.probe_disk(&*self.0.disk) || !target.probe_disk(&*self.0.disk) {
+            return Ok(());
+        }
         // Waiting for one directory while holding a lock of the other would spread a stall. The next step tries again.
         let locks = [&source.changes, &target.changes, &source.truncations].map(try_lock);
         if locks.iter().any(Option::is_none) || !self.may_promote(partition, &source, target) {

@@ -137,3 +137,26 @@ async fn broker_starts_after_a_stall_and_a_kill_between_the_renames_of_a_move() 
     partitions.apply(&with_leader(&closed, 0, 2, INCOMPLETE));
     assert_eq!(only_partition(&partitions).log_end_offset(), Offset(1));
 }
+
+#[tokio::test]
+async fn move_waits_for_a_hung_disk_without_locking_the_other_directory() {
+    for (hung, other) in [(0, 1), (1, 0)] {
+        let partitions = open_with_copy(&MemDisk::new()).await;
+        let (hung, other) = (&partitions.dirs()[hung], &partitions.dirs()[other]);
+        std::thread::scope(|scope| {
+            let _hung = lock(&hung.checkpoint_writes);
+            scope.spawn(|| partitions.advance_moves());
+            let started = std::time::Instant::now();
+            while !hung.checkpoints().is_stale(checkpoints::File::CleanerOffsets) {
+                assert!(started.elapsed() < DEADLINE);
+                std::thread::yield_now();
+            }
+            assert!(other.changes.try_lock().is_ok());
+            hung.io.set_status(STALLED);
+        });
+        assert_eq!(only_partition(&partitions).dir().id, IDS[0]);
+        hung.io.set_status(UNSTABLE);
+        partitions.advance_moves();
+        assert_eq!(only_partition(&partitions).dir().id, IDS[1]);
+    }
+}
