@@ -307,14 +307,14 @@ impl Inner {
         });
     }
 
-    /// Finishes the queued deletions, and prevents all further changes while the result is held.
+    /// Finishes the queued deletions, drops the other queued updates, and prevents all further changes while the result is held.
     fn lock_for_shutdown(&self) -> Vec<MutexGuard<'_, ()>> {
         let dirs = self.dirs.all();
         let mut guards: Vec<_> =
             dirs.iter().flat_map(|dir| [lock(&dir.changes), lock(&dir.truncations)]).collect();
         guards.push(self.lock_changes());
         for dir in dirs {
-            self.delete(dir, dir.job.with_updates(|updates| std::mem::take(&mut updates.deleted)));
+            self.delete(dir, dir.job.with_updates(|updates| std::mem::take(updates).deleted));
         }
         guards
     }

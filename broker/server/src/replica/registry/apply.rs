@@ -55,7 +55,7 @@ impl Partitions {
 }
 
 impl Inner {
-    fn queue_image(&self, hosted: &mut HostedPartitions, image: &MetadataImage) {
+    pub(super) fn queue_image(&self, hosted: &mut HostedPartitions, image: &MetadataImage) {
         let delta = MetadataDelta::between(&hosted.image, image);
         hosted.previous = Some(std::mem::replace(&mut hosted.image, image.clone()));
         for topic in &delta.deleted_topics {

@@ -29,6 +29,9 @@ impl Partitions {
     pub(super) fn close_blocking(&self, broker_epoch: i64) -> anyhow::Result<()> {
         let inner = &*self.0;
         let is_recovered = inner.is_recovered.load(Ordering::Acquire);
+        for dir in self.dirs().iter().filter(|dir| dir.io.is_stalled()) {
+            tracing::warn!(path = %dir.path.display(), "shutdown waits for a stalled log directory");
+        }
         let _changes = is_recovered.then(|| inner.lock_for_shutdown());
         let logs =
             in_parallel(if is_recovered { self.all() } else { Vec::new() }, inner.threads(), |partition| {

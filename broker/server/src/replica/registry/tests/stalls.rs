@@ -160,3 +160,15 @@ async fn move_waits_for_a_hung_disk_without_locking_the_other_directory() {
         assert_eq!(only_partition(&partitions).dir().id, IDS[1]);
     }
 }
+
+#[tokio::test]
+async fn job_that_runs_after_the_shutdown_changes_no_log() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(&[IDS[0]]), &[]).await;
+    let image = with_leader(&mk_image(&[IDS[0]; 2]), 0, 1, IDS[0]);
+    partitions.0.change_hosted(|hosted| partitions.0.queue_image(hosted, &image));
+    partitions.close(7).await.unwrap();
+    partitions.0.update_dir(&partitions.dirs()[0]);
+    assert!(!only_partition(&partitions).progress().is_leader);
+    assert_eq!(names(&disk, DIR_PATHS[0]).len(), 1);
+}
