@@ -26,6 +26,8 @@ pub(crate) use entry::Entry;
 pub(crate) use token::Token;
 
 const JOURNAL_FILE: &str = ".milena_journal";
+/// Reserves space for the bytes that a replay restores. It has the size of one half, and exists only beside the journal.
+const RESERVE_FILE: &str = ".milena_journal_reserve";
 /// The largest size of the file. A replay reads all of it into memory.
 const JOURNAL_BYTES_MAX: usize = 64 << 20;
 /// A log with more unsynced bytes is synced directly, so that they are written only once.
@@ -131,17 +133,14 @@ impl Journal {
     }
 
     fn create(&self, disk: &dyn Disk) -> Result<(), StorageError> {
-        let (path, size_bytes) = (self.dir.join(JOURNAL_FILE), 2 * self.half_bytes);
-        let filled = disk.open(&path, Open::Create).and_then(|file| {
-            for position in (0..size_bytes).step_by(ZEROS.len()) {
-                file.write_all_at(&[&ZEROS[..ZEROS.len().min(size_bytes - position)]], position as u64)?;
-            }
-            file.sync().map(|()| file)
-        });
-        if filled.is_err() {
-            remove_if_exists(disk, &path)?;
+        let created =
+            create_zeroed(disk, &self.dir.join(JOURNAL_FILE), 2 * self.half_bytes).and_then(|file| {
+                create_zeroed(disk, &self.dir.join(RESERVE_FILE), self.half_bytes).map(|_| file)
+            });
+        if created.is_err() {
+            remove_files(disk, &self.dir)?;
         }
-        let file = filled.context("create", &path)?;
+        let file = created?;
         disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
         self.state().file = Some(file);
         Ok(())
@@ -162,19 +161,34 @@ impl Journal {
         Ok(())
     }
 
-    /// Closes the journal and removes the file that it created. Call this only after appends have ended and all logs are synced.
+    /// Closes the journal and removes its files. Call this only after appends have ended and all logs are synced.
     ///
     /// # Errors
-    /// Disk errors. The file may then remain, which is harmless.
+    /// Disk errors. The files may then remain, which is harmless.
     pub fn remove(&self) -> Result<(), StorageError> {
         let _maintenance = self.maintenance.lock().unwrap_or_else(PoisonError::into_inner);
         let state = std::mem::replace(&mut *self.state(), State { is_closed: true, ..State::default() });
-        state.disk.map_or(Ok(()), |disk| remove_if_exists(&*disk, &self.dir.join(JOURNAL_FILE)))
+        state.disk.map_or(Ok(()), |disk| remove_files(&*disk, &self.dir))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn create_zeroed(disk: &dyn Disk, path: &Path, size_bytes: usize) -> Result<Arc<dyn DiskFile>, StorageError> {
+    let filled = disk.open(path, Open::Create).and_then(|file| {
+        for position in (0..size_bytes).step_by(ZEROS.len()) {
+            file.write_all_at(&[&ZEROS[..ZEROS.len().min(size_bytes - position)]], position as u64)?;
+        }
+        file.sync().map(|()| file)
+    });
+    filled.context("create", path)
+}
+
+fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    remove_if_exists(disk, &dir.join(RESERVE_FILE))?;
+    remove_if_exists(disk, &dir.join(JOURNAL_FILE))
 }
 
 /// Opens a file. Returns `None` if the file or its directory does not exist.

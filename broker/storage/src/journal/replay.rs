@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Entry, JOURNAL_BYTES_MAX, JOURNAL_FILE, Journal, open_optional};
+use super::{Entry, JOURNAL_BYTES_MAX, JOURNAL_FILE, Journal, RESERVE_FILE, open_optional};
 use crate::disk::{Disk, DiskFile, remove_if_exists};
 use crate::error::{Context as _, StorageError};
 use crate::segment::segment_path;
@@ -28,6 +28,9 @@ impl Journal {
             }
         }
         entries.sort_unstable_by_key(|entry| (entry.log_name, entry.token, entry.position));
+        remove_if_exists(disk, &dir.join(RESERVE_FILE))?;
+        // Some file systems reuse the blocks only after the removal is durable.
+        disk.sync_dir(dir).context("sync directory", dir)?;
         for group in entries.chunk_by(|a, b| (a.log_name, a.token) == (b.log_name, b.token)) {
             restore_segment(disk, &dir.join(group[0].log_name), group)?;
         }

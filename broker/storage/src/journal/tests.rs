@@ -10,6 +10,7 @@ use crate::{AssignedBatch, Call, LogConfig, LogOpenOptions, MemDisk, Survival};
 
 const DIR: &str = "/data";
 const FILE: &str = "/data/.milena_journal";
+const RESERVE: &str = "/data/.milena_journal_reserve";
 const NAMES: [&str; 2] = ["a-0", "b-0"];
 /// A half holds about five entries.
 const SIZE_BYTES: usize = 1_200;
@@ -115,6 +116,17 @@ fn replay_after_a_kill_or_a_power_loss_survives_a_crash_anywhere() {
 }
 
 #[test]
+fn replay_releases_reserved_space_before_its_first_write() {
+    let disk = mk_journaled().0.crash(Survival::None);
+    assert_eq!(disk.read(Path::new(RESERVE)).unwrap().len(), SIZE_BYTES / 2);
+    disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+    assert!(Journal::replay(&disk, Path::new(DIR)).unwrap_err().is_full());
+    assert!(disk.read(Path::new(RESERVE)).is_err());
+    disk.inject_error(Call::Write, None);
+    assert_eq!(recovered(&disk, NAMES[0]), [0, 1, 2, 3]);
+}
+
+#[test]
 fn offline_log_keeps_its_records_when_it_is_reopened_or_the_journal_is_reused() {
     for reopens in [true, false] {
         let (disk, journal, [offline, other]) = mk_journaled();
@@ -156,7 +168,7 @@ fn flushed_log_does_not_need_the_journal() {
     let (disk, journal, logs) = mk_journaled();
     logs[0].flush().unwrap();
     journal.remove().unwrap();
-    assert!(disk.read(Path::new(FILE)).is_err());
+    assert!(disk.read(Path::new(FILE)).is_err() && disk.read(Path::new(RESERVE)).is_err());
     assert_eq!(after_power_loss(&disk), [0, 1, 2, 3]);
 }
 
