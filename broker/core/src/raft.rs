@@ -24,8 +24,8 @@
 //! There are three deliberate differences from Apache Kafka. Each starts with a pre-vote, so it cannot remove a working leader.
 //!
 //! - An unattached voter requests pre-votes immediately at startup.
-//! - A broken connection to the leader starts a pre-vote before the fetch timeout. The voters start one after another, in the
-//!   order of their ids. They also do so after the fetch timeout.
+//! - A broken connection to the leader, or BROKER_NOT_AVAILABLE from the leader, starts a pre-vote before the fetch timeout.
+//! - Voters that have lost the leader start their pre-votes one after another, in the order of their ids.
 //! - A candidate that lost retries after a short random backoff.
 //!
 //! The high watermark is the largest offset that a majority of voters has flushed. It advances only after a majority has flushed

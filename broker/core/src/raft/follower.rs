@@ -193,9 +193,12 @@ impl Raft {
         let epoch = self.election.epoch;
         self.observe_leader(context, response.epoch, response.leader, &response.endpoints);
         let is_current = response.epoch == epoch && self.election.epoch == epoch;
-        let is_leader =
-            self.leader_address().as_ref() == Some(from) && response.leader == self.election.leader;
-        if response.error == ErrorCode::NotLeaderOrFollower && is_current && is_leader {
+        let is_from_leader = self.leader_address().as_ref() == Some(from);
+        let is_leader = is_from_leader && response.leader == self.election.leader;
+        let has_resigned = response.error == ErrorCode::NotLeaderOrFollower && is_current && is_leader;
+        // A node that is stopping or has a stalled directory responds without an epoch or a leader.
+        let is_unavailable = response.error == ErrorCode::BrokerNotAvailable && is_from_leader;
+        if has_resigned || is_unavailable {
             self.on_leader_lost(context.now);
         }
         let Role::Follower(follower) = &mut self.role else {
@@ -305,7 +308,7 @@ impl Raft {
         }
     }
 
-    /// Schedules an election after the connection to the leader broke or the leader reported that it no longer leads. Each voter
+    /// Schedules an election after the connection to the leader broke or the leader reported that it cannot lead. Each voter
     /// uses a different delay, so that the voters do not all start at once.
     fn on_leader_lost(&mut self, now: Timestamp) {
         let rank = self.rank();

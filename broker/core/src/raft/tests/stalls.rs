@@ -22,6 +22,25 @@ fn voters_of_a_silent_leader_start_their_elections_one_after_another() {
 }
 
 #[test]
+fn stalled_leader_is_replaced_before_the_fetch_timeout() {
+    let log = MemoryLog::from_epochs(&[1]);
+    let mut node = raft(&[1, 2, 3], at(4, Some(2), None), &log);
+    let outputs = node.step(Timestamp(0), &log, Input::Start);
+    let Some(Output::Send { id, .. }) = outputs.into_iter().find(|it| matches!(it, Output::Send { .. }))
+    else {
+        panic!("the follower does not fetch")
+    };
+    let error = ErrorCode::BrokerNotAvailable;
+    let response = Ok(PeerResponse::Fetch {
+        status: ResponseStatus { error, leader: None, epoch: LeaderEpoch(-1), endpoints: Vec::new() },
+        high_watermark: Offset::NONE,
+        content: FetchContent::Records(Bytes::new()),
+    });
+    node.step(Timestamp(1), &log, Input::Response { id, response });
+    assert_eq!(node.role_name(), "prospective");
+}
+
+#[test]
 fn own_pause_does_not_start_an_election() {
     let log = MemoryLog::from_epochs(&[1]);
     let mut node = follower(1, &log);
