@@ -126,8 +126,9 @@ impl RemoteReader {
         let address = leader.endpoint.map(|(host, port)| Address { host, port });
         address.filter(|address| is_remote && is_usable(address)).or_else(|| {
             let others = self.other_controllers();
-            *turn = (*turn + 1).checked_rem(others.len())?;
-            others.into_iter().nth(*turn).filter(is_usable)
+            let mut turns = (1..=others.len()).map(|step| (*turn + step) % others.len());
+            *turn = turns.find(|next| others.get(*next).is_some_and(is_usable))?;
+            others.into_iter().nth(*turn)
         })
     }
 

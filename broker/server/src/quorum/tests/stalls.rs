@@ -13,7 +13,7 @@ use milena_protocol::messages::metadata_records::{
 use milena_protocol::records::BatchBuilder;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use milena_storage::MemDisk;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::{config, create, names, start};
 use crate::disk_io::{DirIo, DirStatus};
@@ -87,6 +87,26 @@ async fn reader_below_the_log_start_continues_from_a_snapshot() {
     await_topics(&publisher, &["a"]).await;
     assert!(create(&leader, "b").await);
     await_topics(&publisher, &["a", "b"]).await;
+}
+
+#[tokio::test]
+async fn reader_asks_another_controller_after_each_failed_request_to_the_leader() {
+    let config = config(&["node.id=2", "controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093"]);
+    let voters = voters::first(&config, VoterSet::default(), ("", Uuid::nil()), true);
+    let (_state, replica) = watch::channel(ReplicaState { voters, ..ReplicaState::default() });
+    let (publisher, dir) = (Publisher::default(), DirIo::new(&config.metadata_dir));
+    publisher.publish_reported_leader(NodeId(3), LeaderEpoch(1), Address { host: "c".into(), port: 9093 });
+    dir.set_status(DirStatus { is_slow: true, ..DirStatus::default() });
+    let (requests, mut requested) = mpsc::channel(4);
+    let transport: Transport = Box::new(move |to: Address, _| {
+        requests.try_send(to).ok();
+        std::future::ready(None).boxed()
+    });
+    tokio::spawn(RemoteReader { config, dir, replica, publisher, transport }.run());
+    for expected in ["c", "a", "c", "a"] {
+        let to: Address = tokio::time::timeout(DEADLINE, requested.recv()).await.unwrap().unwrap();
+        assert_eq!(&*to.host, expected);
+    }
 }
 
 #[test]
