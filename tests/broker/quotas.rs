@@ -169,6 +169,18 @@ fn client_above_its_quota_gets_its_response_at_once_and_is_then_muted() {
 }
 
 #[test]
+fn pipelined_requests_stop_at_the_first_one_above_the_quota() {
+    let broker = start(Flavor::from_env(), &[]);
+    set_quota(&broker, "client-id", "slow", PRODUCER_RATE, Some(100.0));
+    Client::new(&broker, "slow").produce_until_throttled(100_000);
+    let mut slow = Client::new(&broker, "slow");
+    let request = frames::request_frame(7, Some(slow.id.into()), 9, &produce(1, 1)).into_bytes().unwrap();
+    slow.stream.write_all(&request.repeat(10)).unwrap();
+    slow.receive::<ProduceRequest>(9).unwrap();
+    slow.assert_unread();
+}
+
+#[test]
 fn client_is_unmuted_after_its_throttle_time() {
     let broker = start(Flavor::from_env(), &[]);
     set_quota(&broker, "client-id", "slow", PRODUCER_RATE, Some(10_000.0));

@@ -92,13 +92,19 @@ fn serve<R: ServedApi>(
     let pending_audit = broker.config.audit.begin_change(&context, name::<R>(), &request);
     let is_exempt = R::SCOPE == ListenerScope::C || SASL_API_KEYS.contains(&R::KEY) || request.is_from_node();
     let processing = async move {
+        let produced_pause_ms = match R::KEY == ProduceRequest::KEY {
+            true => {
+                broker.quotas.produced(&context, HEADER_BYTES + context.client_id.len() + frame.body.len())
+            }
+            false => 0,
+        };
         let mut is_denied = false;
         let mut reply = execute(&broker, &context, request, &mut is_denied).await?;
         // Inter-node requests are exempt from quotas, but any client can send one. As in Kafka, a denied inter-node request
         // therefore counts against the client's quota.
         match is_exempt && !is_denied {
             true => broker.quotas.exempt(&context),
-            false => throttle::<R>(&broker, &context, &frame, &mut reply),
+            false => throttle::<R>(&broker, &context, produced_pause_ms, &mut reply),
         }
         respond(&frame, reply)
     };
@@ -152,7 +158,7 @@ async fn execute<R: ServedApi>(
 fn throttle<R: ServedApi>(
     broker: &Broker,
     context: &RequestContext,
-    frame: &RequestFrame,
+    produced_pause_ms: i32,
     reply: &mut HandlerResult<R::Response>,
 ) {
     let throttle_time_ms = match reply {
@@ -163,9 +169,7 @@ fn throttle<R: ServedApi>(
     if let (ListenerScope::A, Some(pause_ms)) = (R::SCOPE, &throttle_time_ms) {
         broker.quotas.mutations_paused(context, **pause_ms);
     }
-    let produced_bytes =
-        (R::KEY == ProduceRequest::KEY).then(|| HEADER_BYTES + context.client_id.len() + frame.body.len());
-    broker.quotas.throttle(context, produced_bytes, throttle_time_ms);
+    broker.quotas.throttle(context, produced_pause_ms, throttle_time_ms);
 }
 
 /// Returns the name of an API without the suffix `Request`.

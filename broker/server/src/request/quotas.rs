@@ -5,7 +5,7 @@
 //!
 //! | quota | measured value | effect when exceeded |
 //! |---|---|---|
-//! | `producer_byte_rate` | bytes of Produce requests | the connection is muted after the response |
+//! | `producer_byte_rate` | bytes of Produce requests | the connection is muted |
 //! | `consumer_byte_rate` | bytes of fetched records | the response is empty and the connection is muted |
 //! | `request_percentage` | time of the connection's polls | the connection is muted for at most one window |
 //! | `controller_mutation_rate` | counted by the active controller | the connection is muted for the controller's throttle time |
@@ -122,19 +122,23 @@ impl Quotas {
         self.fetched.take(context, bytes as f64)
     }
 
-    /// Charges a request's processing time, and its bytes if it is a Produce. `field` is the response's `throttle_time_ms`, which
-    /// a handler or the controller may already have set. Mutes the connection for the longest of these throttle times.
-    pub(crate) fn throttle(
-        &self,
-        context: &RequestContext,
-        produced_bytes: Option<usize>,
-        field: Option<&mut i32>,
-    ) {
-        let produced = produced_bytes.map_or(0, |bytes| self.produced.take(context, bytes as f64));
+    /// Charges a Produce when it starts, and returns the throttle time. Mutes the connection at once, so that no further request
+    /// starts during the append.
+    pub(crate) fn produced(&self, context: &RequestContext, bytes: usize) -> i32 {
+        let pause_ms = self.produced.take(context, bytes as f64);
+        if pause_ms > 0 {
+            context.meter.mute(clamp::millis(pause_ms));
+        }
+        pause_ms
+    }
+
+    /// Charges a request's processing time. `field` is the response's `throttle_time_ms`, which a handler or the controller may
+    /// already have set. Mutes the connection for the longest of the throttle times.
+    pub(crate) fn throttle(&self, context: &RequestContext, produced_pause_ms: i32, field: Option<&mut i32>) {
         // As in Kafka, a Produce without a response is not throttled for its processing time.
         let time = if field.is_some() { self.charge_time(context) } else { 0 };
         let already_set = field.as_deref().copied().unwrap_or(0);
-        let pause_ms = produced.max(time).max(already_set);
+        let pause_ms = produced_pause_ms.max(time).max(already_set);
         if pause_ms <= 0 {
             return;
         }
