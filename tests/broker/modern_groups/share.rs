@@ -1,11 +1,12 @@
 //! Request scripts for share groups, share partition leaders and share coordinators.
 
 use std::cell::Cell;
+use std::io::Write as _;
 
 use milena_protocol::messages::{
     alter_share_group_offsets as alter, describe_share_group_offsets as describe,
 };
-use milena_protocol::{ProducerEpoch, ProducerId};
+use milena_protocol::{ProducerEpoch, ProducerId, frames};
 use milena_tests::transactional;
 
 use super::*;
@@ -357,6 +358,26 @@ fn states(fixture: &Fixture) {
     for _ in 0..2 {
         show!(read_share_group_state_summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData}, leader_epoch: 0);
         show!(delete_share_group_state::{DeleteShareGroupStateRequest, DeleteStateData},);
+    }
+}
+
+/// If the second fetch started early, it would keep the share partition locked after a cache miss, and neither would complete.
+#[test]
+fn pipelined_share_fetch_reads_only_after_the_earlier_requests() {
+    let fixture = Fixture::start(Flavor::Milena);
+    let [a, b, c] = ["a", "b", "c"].map(|id| fixture.member("pipelined", id));
+    fixture.produce(4);
+    fixture.set_start(a.group, ("jobs", 0), 0);
+    assert_eq!(a.fetch(1), [(0, 1)]);
+
+    let requests = [ShareFetchRequest { min_bytes: 1 << 20, ..b.request(1) }, c.request(1)]
+        .map(|request| frame::request_bytes(7, 2, &ShareFetchRequest { share_acquire_mode: 1, ..request }));
+    let mut stream = frame::connect(&fixture.broker.bootstrap()).unwrap();
+    stream.write_all(&requests.concat()).unwrap();
+    for offset in [1, 2] {
+        let bytes = frame::read_frame(&mut stream).unwrap();
+        let response = frames::decode_response::<ShareFetchRequest>(bytes, 2).unwrap();
+        assert_eq!(response.responses[0].partitions[0].acquired_records[0].first_offset, offset);
     }
 }
 
