@@ -45,6 +45,11 @@ impl Partition {
     /// Becomes the leader or applies an ISR change. `brokers` looks up the live brokers in the metadata image. Blocks.
     pub(crate) fn lead(&self, leadership: Leadership, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
         let _writes = self.lock_writes();
+        if !self.progress().is_leader {
+            // The last fetched records may still wait for their sync, and a leader's high watermark would pass them. A failed sync
+            // closes the replica.
+            self.flush_if_due().ok();
+        }
         let mut state = self.lock();
         state.lead(leadership, brokers, now());
         self.publish(&state);

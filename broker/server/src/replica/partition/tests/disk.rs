@@ -90,8 +90,10 @@ fn records_that_a_checkpoint_made_durable_do_not_wait_for_another_append() {
         partition.durable(&append(&partition, 0, "a").unwrap()).await.unwrap();
         disk.inject_error(Call::Sync, Some(Errno::MFILE.raw_os_error()));
         let waiting = append(&partition, 1, "b").unwrap();
-        // Runs after the flush, because there is only one blocking thread.
-        tokio::task::spawn_blocking(|| ()).await.unwrap();
+        while partition.is_flushing.load(Ordering::Relaxed) {
+            // Runs after the next step of the flush, because there is only one blocking thread.
+            tokio::task::spawn_blocking(|| ()).await.unwrap();
+        }
         assert!(partition.durable(&waiting).now_or_never().is_none(), "the flush could not open a file");
         disk.inject_error(Call::Sync, None);
         partition.change_log(Log::checkpoint).unwrap();

@@ -1,6 +1,8 @@
 //! Tests of synced appends through the flusher, and of waits on a stalled directory.
 
 use milena_core::fetcher::StepError;
+use milena_storage::Call;
+use rustix::io::Errno;
 
 use super::*;
 use crate::disk_io::DirStatus;
@@ -35,6 +37,18 @@ async fn leader_and_follower_acknowledge_only_durable_records() {
         assert_eq!(follower.append_from_leader(mk_fetched(end - 1, 2, "x"), EPOCH).await, Ok(at(end)));
         assert_eq!((end_after_power_loss(&disks[1]), follower.high_watermark().0), (end, end));
     }
+}
+
+#[test]
+fn new_leader_syncs_its_fetched_records_before_it_commits_them() {
+    let disk = MemDisk::new();
+    let partition = mk_follower(&disk, 1);
+    partition.append_fetched(mk_fetched(0, 2, "x"), EPOCH).unwrap();
+    disk.inject_error(Call::Sync, Some(Errno::MFILE.raw_os_error()));
+    assert_eq!(partition.append_fetched(mk_fetched(1, 2, "x"), EPOCH), Err(StepError::Rejected(at(1))));
+    disk.inject_error(Call::Sync, None);
+    lead(&partition, 3, &[1]);
+    assert_eq!((partition.high_watermark().0, end_after_power_loss(&disk)), (2, 2));
 }
 
 #[test]
