@@ -21,6 +21,7 @@ use milena_protocol::{Offset, ProducerId};
 
 use crate::disk::{Disk, DiskFile, Open};
 use crate::error::{Context, StorageError};
+use crate::segment::{IndexContext as _, IndexPath};
 
 pub(crate) const EXTENSION: &str = "txnindex";
 pub(crate) const ENTRY_BYTES: u64 = 34;
@@ -44,7 +45,7 @@ pub struct AbortedTransaction {
 /// The index of one segment. One writer, any number of readers.
 #[derive(Debug)]
 pub(crate) struct AbortedIndex {
-    path: PathBuf,
+    pub(crate) path: IndexPath,
     file: OnceLock<Arc<dyn DiskFile>>,
     /// The number of entries that are visible to readers.
     len: AtomicU64,
@@ -52,22 +53,18 @@ pub(crate) struct AbortedIndex {
 
 impl AbortedIndex {
     /// An index without a file.
-    pub(crate) fn empty(path: PathBuf) -> Self {
-        Self { path, file: OnceLock::new(), len: AtomicU64::new(0) }
+    pub(crate) fn empty(path: impl Into<IndexPath>) -> Self {
+        Self { path: path.into(), file: OnceLock::new(), len: AtomicU64::new(0) }
     }
 
     /// Opens an existing index file of `size` bytes. A partial entry at the end is ignored.
     pub(crate) fn listed(disk: &dyn Disk, path: PathBuf, size: u64) -> Result<Self, StorageError> {
         let file = disk.open(&path, Open::Listed).context("open", &path)?;
-        Ok(Self { path, file: file.into(), len: AtomicU64::new(size / ENTRY_BYTES) })
+        Ok(Self { path: path.into(), file: file.into(), len: AtomicU64::new(size / ENTRY_BYTES) })
     }
 
     pub(crate) fn len(&self) -> u64 {
         self.len.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_path(&mut self, path: PathBuf) {
-        self.path = path;
     }
 
     pub(crate) fn has_file(&self) -> bool {
@@ -79,14 +76,16 @@ impl AbortedIndex {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        let file = disk.open(&self.path, Open::Create).context("create", &self.path)?;
+        let file = disk.open(&self.path.full(), Open::Create).index_context("create", &self.path)?;
         Ok(self.file.get_or_init(|| file))
     }
 
     /// Writes entries after the last one. Readers do not see them before [`AbortedIndex::publish`].
     pub(crate) fn write(&self, disk: &dyn Disk, entries: &[AbortedTransaction]) -> Result<(), StorageError> {
         let bytes: Vec<u8> = entries.iter().flat_map(encode).collect();
-        self.create(disk)?.write_all_at(&[&bytes], self.len() * ENTRY_BYTES).context("append to", &self.path)
+        self.create(disk)?
+            .write_all_at(&[&bytes], self.len() * ENTRY_BYTES)
+            .index_context("append to", &self.path)
     }
 
     pub(crate) fn publish(&self, written: usize) {
@@ -102,11 +101,11 @@ impl AbortedIndex {
     pub(crate) fn truncate(&self, len: u64) -> Result<(), StorageError> {
         self.len.store(len, Ordering::Release);
         let Some(file) = self.file.get() else { return Ok(()) };
-        file.set_len(len * ENTRY_BYTES).context("truncate", &self.path)
+        file.set_len(len * ENTRY_BYTES).index_context("truncate", &self.path)
     }
 
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
-        self.file.get().map_or(Ok(()), |file| file.sync().context("sync", &self.path))
+        self.file.get().map_or(Ok(()), |file| file.sync().index_context("sync", &self.path))
     }
 
     /// The number of entries whose marker is below `offset`.
@@ -169,7 +168,8 @@ impl AbortedIndex {
     }
 
     fn read_valid(&self, first: u64, end: u64) -> Result<Vec<AbortedTransaction>, StorageError> {
-        let damaged = |index: u64| StorageError::corrupt(&self.path, index * ENTRY_BYTES, "invalid entry");
+        let damaged =
+            |index: u64| StorageError::corrupt(&self.path.full(), index * ENTRY_BYTES, "invalid entry");
         (first..)
             .zip(self.read(first, end)?)
             .map(|(index, entry)| entry.ok_or_else(|| damaged(index)))
@@ -180,8 +180,8 @@ impl AbortedIndex {
     fn read(&self, first: u64, end: u64) -> Result<Vec<Option<AbortedTransaction>>, StorageError> {
         let mut bytes = vec![0; ((end - first).min(BLOCK_ENTRIES) * ENTRY_BYTES) as usize];
         let read = self.file.get().map_or(Ok(0), |file| file.read_at(&mut bytes, first * ENTRY_BYTES));
-        if read.context("read", &self.path)? < bytes.len() {
-            return Err(StorageError::corrupt(&self.path, first * ENTRY_BYTES, "entries are missing"));
+        if read.index_context("read", &self.path)? < bytes.len() {
+            return Err(StorageError::corrupt(&self.path.full(), first * ENTRY_BYTES, "entries are missing"));
         }
         Ok(bytes.chunks_exact(ENTRY_BYTES as usize).map(decode).collect())
     }

@@ -14,6 +14,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::disk::{Disk, DiskFile, Open};
 use crate::error::{Context, StorageError};
+use crate::segment::{IndexContext as _, IndexPath};
 
 /// Maximum number of entries buffered in memory.
 const TAIL_ENTRIES_MAX: usize = 128;
@@ -90,7 +91,7 @@ impl Entry for TimeEntry {
 /// An index file, and the newest entries that are still buffered in memory. It allows one writer and any number of readers.
 #[derive(Debug)]
 pub(crate) struct Index<E> {
-    path: PathBuf,
+    pub(crate) path: IndexPath,
     file: Arc<dyn DiskFile>,
     tail: RwLock<Tail<E>>,
 }
@@ -120,7 +121,7 @@ impl<E: Entry> Index<E> {
     fn new(path: PathBuf, file: Arc<dyn DiskFile>, size: u64) -> Result<Self, StorageError> {
         let written = u32::try_from(size / E::SIZE as u64)
             .map_err(|_| StorageError::corrupt(&path, 0, "too many entries"))?;
-        Ok(Self { path, file, tail: RwLock::new(Tail { written, entries: Vec::new() }) })
+        Ok(Self { path: path.into(), file, tail: RwLock::new(Tail { written, entries: Vec::new() }) })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -150,7 +151,7 @@ impl<E: Entry> Index<E> {
         if count == 0 {
             return Ok(());
         }
-        self.file.write_all_at(&[&bytes], position).context("write index", &self.path)?;
+        self.file.write_all_at(&[&bytes], position).index_context("write index", &self.path)?;
         let mut tail = self.write_tail();
         tail.entries.drain(..count);
         tail.entries.shrink_to(TAIL_ENTRIES_MAX);
@@ -168,15 +169,15 @@ impl<E: Entry> Index<E> {
     /// Truncates any bytes that a failed write left after the last entry.
     pub(crate) fn truncate_excess(&self) -> Result<(), StorageError> {
         let length = u64::from(self.read_tail().written) * E::SIZE as u64;
-        if self.file.len().context("get the size of index", &self.path)? != length {
-            self.file.set_len(length).context("truncate index", &self.path)?;
+        if self.file.len().index_context("get the size of index", &self.path)? != length {
+            self.file.set_len(length).index_context("truncate index", &self.path)?;
         }
         Ok(())
     }
 
     /// Syncs the entries that are already in the file. Concurrent writes are allowed.
     pub(crate) fn sync_written(&self) -> Result<(), StorageError> {
-        self.file.sync().context("sync index", &self.path)
+        self.file.sync().index_context("sync index", &self.path)
     }
 
     /// Truncates the index at the first entry for which `keep` is false. `keep` must also be false for all later entries.
@@ -210,7 +211,9 @@ impl<E: Entry> Index<E> {
     /// Truncates the file to the given number of entries.
     fn truncate_to_len(&self, retained: u32) -> Result<(), StorageError> {
         if self.read_tail().written > retained {
-            self.file.set_len(u64::from(retained) * E::SIZE as u64).context("truncate index", &self.path)?;
+            self.file
+                .set_len(u64::from(retained) * E::SIZE as u64)
+                .index_context("truncate index", &self.path)?;
             self.write_tail().written = retained;
         }
         Ok(())
@@ -262,7 +265,7 @@ impl<E: Entry> Index<E> {
         }
         let mut bytes = vec![0; count as usize * E::SIZE];
         let position = u64::from(first) * E::SIZE as u64;
-        let read = self.file.read_at(&mut bytes, position).context("read index", &self.path)?;
+        let read = self.file.read_at(&mut bytes, position).index_context("read index", &self.path)?;
         Ok(bytes[..read].chunks_exact(E::SIZE).filter_map(E::decode).collect())
     }
 

@@ -15,10 +15,12 @@ use crate::disk::{Disk, DiskFile, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::index::{Entry as _, Index, OffsetEntry, TimeEntry};
 
+mod index_path;
 mod indexer;
 mod legacy;
 pub(crate) mod scan;
 
+pub(crate) use index_path::{IndexContext, IndexPath};
 pub(crate) use indexer::Indexer;
 use scan::HeaderWalk;
 
@@ -52,7 +54,7 @@ pub(crate) struct SegmentEnd {
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base_offset: Offset,
-    pub(crate) path: PathBuf,
+    pub(crate) path: Arc<Path>,
     file: Arc<dyn DiskFile>,
     /// The upper 32 bits hold the end offset, relative to the base offset. The lower 32 bits hold the end position in bytes.
     end: AtomicU64,
@@ -108,18 +110,21 @@ impl Segment {
         base_offset: Offset,
         path: PathBuf,
         file: Arc<dyn DiskFile>,
-        offsets: Index<OffsetEntry>,
-        times: Index<TimeEntry>,
+        mut offsets: Index<OffsetEntry>,
+        mut times: Index<TimeEntry>,
     ) -> Self {
+        let path = Arc::from(path);
+        offsets.path = IndexPath::beside(&path, OffsetEntry::EXTENSION);
+        times.path = IndexPath::beside(&path, TimeEntry::EXTENSION);
         let (end, max_timestamp) = (AtomicU64::new(0), AtomicI64::new(-1));
         let (checkpointed, aborted) =
-            (AtomicU32::new(0), AbortedIndex::empty(path.with_extension(aborted::EXTENSION)));
+            (AtomicU32::new(0), AbortedIndex::empty(IndexPath::beside(&path, aborted::EXTENSION)));
         Self { base_offset, path, file, end, max_timestamp, checkpointed, offsets, times, aborted }
     }
 
     /// Updates the paths of a segment that was created with a suffix, after its files were renamed.
     pub(crate) fn renamed(mut self) -> Self {
-        self.aborted.set_path(self.path.with_extension(aborted::EXTENSION));
+        self.aborted.path = IndexPath::beside(&self.path, aborted::EXTENSION);
         self
     }
 

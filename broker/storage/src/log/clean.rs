@@ -374,7 +374,7 @@ fn each_batch(
             || StorageError::corrupt(&segment.path, at, "the message formats 0 and 1 cannot be compacted");
         let batch = batch.ok_or_else(legacy)?;
         if !throttle(batch.size_bytes() as u64) {
-            return Err(StorageError::Interrupted { path: segment.path.clone() });
+            return Err(StorageError::Interrupted { path: segment.path.to_path_buf() });
         }
         if !visit(at, &batch)? {
             return Ok(());

@@ -325,7 +325,7 @@ impl<'a> Recovery<'a> {
         segment.truncate_to_end()?;
         // Sync the truncation. Otherwise another crash could undo it, and removed batches could reappear after new ones.
         segment.sync()?;
-        self.repair = Some(Repair { path: segment.path.clone(), position, bytes, reason, side_files });
+        self.repair = Some(Repair { path: segment.path.to_path_buf(), position, bytes, reason, side_files });
         Ok(())
     }
 

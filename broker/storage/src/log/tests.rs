@@ -971,7 +971,7 @@ fn log_that_became_shorter_after_a_clean_shutdown_is_recovered() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 10);
     let options = stop(&log);
-    let path = log.segments.load().last().unwrap().path.clone();
+    let path = log.segments.load().last().unwrap().path.to_path_buf();
     let file = disk.open(&path, Open::Existing).unwrap();
     file.set_len(file.len().unwrap() - 1).unwrap();
     let opened = open(&disk, options);
