@@ -20,15 +20,17 @@
 //! Apache Kafka.
 
 use std::collections::VecDeque;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use milena_protocol::messages::produce::ProduceRequest;
 use milena_protocol::{Encoder, Request as _, frames};
 use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, Sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::dispatch;
@@ -121,6 +123,8 @@ pub(crate) async fn serve(
 ) {
     let (peer, heartbeat_source, listener) =
         (origin.peer, origin.heartbeat_source.clone(), origin.listener.clone());
+    // Every check of a token takes its lock, which the connections would otherwise share.
+    let stop = stop.child_token();
     let served = async {
         let opened = stop.run_until_cancelled(handshake::open(&broker, &origin.listener, stream));
         let opened = opened.await?;
@@ -170,7 +174,7 @@ async fn serve_open(
     };
     let meter = connection.origin.meter.clone();
     let end = {
-        let running = std::pin::pin!(connection.run(stop));
+        let running = pin!(connection.run(stop));
         tokio::select! {
             end = meter.run(|| broker.quotas.has_time_quota(), running) => end,
             reason = authentication::timed_out(&session), if requires_authentication => Some(reason),
@@ -215,6 +219,9 @@ enum Step {
 
 impl Connection<'_> {
     async fn run(&mut self, stop: &CancellationToken) -> CloseReason {
+        // Both stay registered from one request to the next.
+        let mut stopped = pin!(stop.cancelled().fuse());
+        let mut idle_check = pin!(tokio::time::sleep(self.idle.unwrap_or(Duration::MAX)));
         loop {
             match self.start_buffered_requests().await {
                 Ok(()) => {}
@@ -223,7 +230,7 @@ impl Connection<'_> {
             if stop.is_cancelled() && self.in_flight.is_empty() {
                 return None;
             }
-            match self.step(stop).await {
+            match self.step(stop, stopped.as_mut(), idle_check.as_mut()).await {
                 Ok(Step::Read(0)) => return self.end_of_stream(),
                 Ok(Step::Read(_)) => self.read_at = Instant::now(),
                 Ok(Step::Resume | Step::Stop) => {}
@@ -240,7 +247,12 @@ impl Connection<'_> {
 
     /// Waits for the next event: the response to the oldest request is ready, bytes arrive, `stop` is cancelled, or the idle
     /// timeout expires.
-    async fn step(&mut self, stop: &CancellationToken) -> std::io::Result<Step> {
+    async fn step(
+        &mut self,
+        stop: &CancellationToken,
+        stopped: Pin<&mut impl Future<Output = ()>>,
+        idle_check: Pin<&mut Sleep>,
+    ) -> std::io::Result<Step> {
         if let Some(until) = self.origin.meter.muted_until().filter(|_| !stop.is_cancelled()) {
             return Ok(self.step_muted(until, stop).await);
         }
@@ -254,10 +266,10 @@ impl Connection<'_> {
         tokio::select! {
             biased;
             response = front(in_flight, memory) => Ok(Step::Respond(response)),
-            () = stop.cancelled(), if awaits_stop => Ok(Step::Stop),
+            () = stopped, if awaits_stop => Ok(Step::Stop),
             () = memory.room(), if may_read && is_gated => Ok(Step::Resume),
             read = read(stream, buffer, room), if may_read && !is_gated => read.map(Step::Read),
-            () = sleep(idle), if idle.is_some() => Ok(Step::Idle),
+            () = idle_for(idle, idle_check), if idle.is_some() => Ok(Step::Idle),
         }
     }
 
@@ -489,11 +501,14 @@ async fn front_if_any(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseM
     Some(Completed { result: response, timing })
 }
 
-async fn sleep(duration: Option<Duration>) {
-    match duration {
-        Some(duration) => tokio::time::sleep(duration).await,
-        None => std::future::pending().await,
-    }
+/// Waits for `duration`. `check` expires no later than that, and is set again only when it expires.
+async fn idle_for(duration: Option<Duration>, mut check: Pin<&mut Sleep>) {
+    let Some(deadline) = duration.and_then(|duration| Instant::now().checked_add(duration)) else {
+        return std::future::pending().await;
+    };
+    check.as_mut().await;
+    check.as_mut().reset(deadline);
+    check.await;
 }
 
 /// Converts an I/O error to a close reason. A peer disconnect is normal and is not logged.
