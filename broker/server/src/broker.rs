@@ -339,6 +339,9 @@ impl Broker {
     /// Returns `Ok` if this node is ready, or else the reason why it is not.
     pub(crate) fn readiness(&self) -> Result<(), &'static str> {
         if !self.config.roles.is_broker {
+            if self.disk_io.dir(&self.config.metadata_dir).is_stalled() {
+                return Err("the metadata directory is stalled");
+            }
             let has_leader = self.quorum.leader().borrow().id.is_some();
             return if has_leader { Ok(()) } else { Err("the quorum has no leader") };
         }

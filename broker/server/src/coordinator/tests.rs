@@ -149,7 +149,9 @@ async fn logs_that_cannot_commit_do_not_block_the_loading_of_other_logs() {
             memory.pause_commits(true);
             let mut batch = BatchBuilder::default();
             batch.push(NewRecord::default());
-            memory.append(batch.build(), AppendOrigin::Coordinator).await.unwrap();
+            futures::FutureExt::now_or_never(memory.append(batch.build(), AppendOrigin::Coordinator))
+                .unwrap()
+                .unwrap();
             begin(&memory, Duration::from_secs(30))
         })
         .collect();

@@ -63,7 +63,7 @@ impl Partition {
         let is_finished = self.log().recovery_point() < self.log().active_base_offset();
         // Flush even if a checkpoint has already synced the held records. A checkpoint does not wake the appends that wait for
         // them.
-        let is_held = self.progress().held_from.is_some();
+        let is_held = self.progress().held_from.is_some() && !self.is_flushing.load(Ordering::Relaxed);
         let is_old = || now().ms_since(flushed_at) >= self.config.load().flush_ms;
         if is_finished || is_held || self.log().durable_end() < self.log().end_offset() && is_old() {
             self.flush()?;

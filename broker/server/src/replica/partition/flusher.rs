@@ -88,7 +88,9 @@ impl Partition {
         waiting.get_or_insert_default().push(SyncRequest { partition: self.clone(), waiter });
         drop(waiting);
         if was_idle {
-            task::spawn_blocking(task::report_panic("group commit", move || commit_waiting(&dir)));
+            // The other appends of the same request or fetch then share the sync.
+            let commit = task::report_panic("group commit", move || commit_waiting(&dir));
+            task::after_brief(move || drop(task::spawn_blocking(commit)));
         }
     }
 

@@ -45,10 +45,10 @@ impl Partition {
     /// Becomes the leader or applies an ISR change. `brokers` looks up the live brokers in the metadata image. Blocks.
     pub(crate) fn lead(&self, leadership: Leadership, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
         let _writes = self.lock_writes();
-        if !self.progress().is_leader {
-            // The last fetched records may still wait for their sync, and a leader's high watermark would pass them. A failed sync
-            // closes the replica.
-            self.flush_if_due().ok();
+        // The last fetched records may still wait for their sync, and a leader's high watermark would pass them.
+        if !self.progress().is_leader && self.flush_if_due().is_err() {
+            self.close_for("cannot sync the fetched records before leading");
+            return;
         }
         let mut state = self.lock();
         state.lead(leadership, brokers, now());
@@ -108,7 +108,7 @@ impl Partition {
     pub(crate) fn shrink_isr(&self) -> Option<IsrProposal> {
         let mut state = self.lock();
         // No follower can fetch from a stalled directory. They must stay in the ISR, so that one of them can take over.
-        if !state.has_followers() || self.dir.load().io.is_stalled() {
+        if !state.has_followers() || self.dir.load().health.is_stalled() {
             return None;
         }
         self.apply_idle_fetches(&mut state);

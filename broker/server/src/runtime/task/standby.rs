@@ -151,6 +151,8 @@ impl Standby {
     }
 
     fn watch(&self) {
+        // A wake-up can spawn work.
+        let _workers = self.workers.enter();
         let mut gate: Option<Arc<OnceLock<()>>> = None;
         loop {
             if self.tick() {
