@@ -989,7 +989,7 @@ fn damage_in_the_middle_truncates_the_log_there() {
     file.write_all_at(&[b"?"], 300).unwrap();
     let opened = open(&disk, LogOpenOptions::default());
     assert_eq!(opened.segment_count(), 2);
-    assert_eq!(opened.repair().unwrap().path, second.path);
+    assert_eq!(opened.repair().unwrap().path, second.path.to_path_buf());
     assert!(opened.end_offset() > second.base_offset && opened.end_offset() < log.end_offset());
     assert_holds_exactly(&opened, 0);
 }
