@@ -45,8 +45,9 @@ impl Partition {
     /// Becomes the leader or applies an ISR change. `brokers` looks up the live brokers in the metadata image. Blocks.
     pub(crate) fn lead(&self, leadership: Leadership, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
         let _writes = self.lock_writes();
-        // The last fetched records may still wait for their sync, and a leader's high watermark would pass them.
-        if !self.progress().is_leader && self.flush_if_due().is_err() {
+        // The last fetched records may still wait for their sync, and a leader's high watermark would pass them. On a full
+        // disk, a flush can fail after it has synced the records.
+        if !self.progress().is_leader && self.flush_if_due().is_err() && self.is_sync_due() {
             self.close_for("cannot sync the fetched records before leading");
             return;
         }

@@ -52,6 +52,26 @@ fn new_leader_syncs_its_fetched_records_before_it_commits_them() {
 }
 
 #[test]
+fn failed_flush_closes_a_new_leader_only_if_its_records_are_not_durable() {
+    for (call, errno, leads) in [(Call::Rename, Errno::NOSPC, true), (Call::Sync, Errno::MFILE, false)] {
+        let disk = MemDisk::new();
+        let partition = mk_partition(&disk, |config| config.segment_bytes = 200);
+        partition.follow(EPOCH, 2);
+        for offset in 0..6 {
+            partition.append_fetched(mk_fetched(offset, 2, "x"), EPOCH).unwrap();
+        }
+        let mut config = TopicConfig::clone(&partition.config.load_full());
+        config.flush_messages = 1;
+        partition.configure(Arc::new(config));
+        disk.inject_error(call, Some(errno.raw_os_error()));
+        lead(&partition, 3, &[1]);
+        disk.inject_error(call, None);
+        assert_eq!((partition.progress().is_leader, partition.close_cause().is_none()), (leads, leads));
+        assert!(!leads || end_after_power_loss(&disk) == 6);
+    }
+}
+
+#[test]
 fn empty_response_needs_no_thread_and_commits_only_validated_records() {
     let partition = mk_follower(&MemDisk::new(), i64::MAX);
     for offset in 0..2 {
