@@ -31,6 +31,7 @@ use std::time::Instant;
 use anyhow::{Context, bail};
 use clap::{Args, Parser, Subcommand};
 
+use crate::machine::CpuTicks;
 use crate::rows::{Bench, OPTIONAL_ROWS, ROWS};
 use crate::server::{BASELINE, Peer};
 
@@ -97,8 +98,9 @@ fn main() -> anyhow::Result<()> {
         Command::Run(options) => run(&options),
         Command::Failover { cases, rounds, kafka_rounds, alone, data } => {
             let rounds = |peer| if peer == Peer::Kafka { kafka_rounds } else { rounds };
+            let ticks = CpuTicks::now();
             failover::run(&words(&cases), rounds, peers(alone), &data)?;
-            println!("{}", machine::describe());
+            println!("{}", machine::describe(ticks));
             Ok(())
         }
         Command::Rows => {
@@ -130,7 +132,7 @@ fn run(options: &RunOptions) -> anyhow::Result<()> {
     if has_default_row {
         bench.start_brokers()?;
     }
-    let started = Instant::now();
+    let (started, ticks) = (Instant::now(), CpuTicks::now());
     let mut failed = Vec::new();
     for (name, row) in all_rows().filter(|(name, _)| row_names.contains(name)) {
         if !defaults.contains(name) {
@@ -147,7 +149,7 @@ fn run(options: &RunOptions) -> anyhow::Result<()> {
             }
         }
     }
-    println!("{}\n{}", bench.report.markdown(), machine::describe());
+    println!("{}\n{}", bench.report.markdown(), machine::describe(ticks));
     if failed.is_empty() { Ok(()) } else { bail!("rows that failed: {}", failed.join(", ")) }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use super::Bench;
 use super::security::{Keys, SecuredBroker};
@@ -19,6 +19,8 @@ use crate::server::{Peer, Server};
 use crate::volume::{Volume, evict};
 
 const DISK_BYTES_PER_SECOND: u64 = 125_000_000;
+/// A higher rate shows that the eviction or the limit had no effect.
+const COLD_BYTES_PER_SECOND_MAX: f64 = 1.5 * DISK_BYTES_PER_SECOND as f64;
 const READERS: usize = 6;
 const COLD: &str = "cold";
 const HOT: &str = "hot";
@@ -110,5 +112,10 @@ fn floor(data: &Path) -> anyhow::Result<[f64; 4]> {
 fn megabytes_per_second(readers: Fetch, target: Target<'_>) -> anyhow::Result<f64> {
     let started = Instant::now();
     let bytes = readers.run(target, COLD)?.bytes;
-    Ok(bytes as f64 / 1e6 / started.elapsed().as_secs_f64())
+    let rate = bytes as f64 / started.elapsed().as_secs_f64();
+    ensure!(
+        rate <= COLD_BYTES_PER_SECOND_MAX,
+        "read {rate:.0} bytes/s: the data was cached or the limit had no effect"
+    );
+    Ok(rate / 1e6)
 }
