@@ -7,6 +7,8 @@ use std::fmt;
 
 use milena_sim_runtime::{HostId, task};
 
+use crate::counters::count;
+
 /// Maximum number of reports in one run. Each needs a backtrace, which is slow.
 const REPORTS_MAX: usize = 4;
 const FRAMES_MAX: usize = 16;
@@ -17,6 +19,10 @@ thread_local! {
 }
 
 pub(crate) fn set_serving(host: HostId, is_serving: bool) {
+    if is_serving {
+        // CI requires this counter, because a changed log line would otherwise disable the check.
+        count("brokers checked for disk waits", 1);
+    }
     SERVING.with_borrow_mut(|hosts| if is_serving { hosts.insert(host) } else { hosts.remove(&host) });
 }
 

@@ -13,7 +13,7 @@ const SEARCH: &str = "400";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 55] = [
+const REACHED: [&str; 57] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -69,6 +69,8 @@ const REACHED: [&str; 55] = [
     "shutdowns during a hang",
     "stalled leaders replaced",
     "losses of power inside a disk call",
+    "brokers checked for disk waits",
+    "journal reads after a crash",
 ];
 /// Events that about one seed in a hundred reaches, each with the seed at which its search starts.
 const RARE: [(&str, &str); 2] = [("snapshots of disks", "123"), ("disks that came back as they were", "164")];

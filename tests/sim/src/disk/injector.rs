@@ -17,6 +17,7 @@ use milena_protocol::NodeId;
 use milena_sim_runtime::{Random, task};
 
 use super::SECOND;
+use crate::counters::count;
 use crate::features::{Feature, Features, occur};
 use crate::storage::{BackgroundWork, TOPIC_PREFIX};
 use crate::{blocking, disk_waits};
@@ -231,6 +232,9 @@ impl Injector {
         }
         self.interleave(call, target);
         self.delay(call, path)?;
+        if call == Call::Read && path.ends_with(".milena_journal") {
+            count("journal reads after a crash", 1);
+        }
         let mut state = self.state();
         let Some(errno) = state.failure(call, target) else { return Ok(()) };
         state.process.had_errors = true;
