@@ -57,9 +57,17 @@ impl Log {
         let segments = self.segments.load_full();
         let Some((active, finished)) = segments.split_last() else { return Ok(()) };
         let end = active.end();
+        let mut indexes_written = Ok(());
         for segment in finished.iter().filter(|segment| segment.end().offset > indexed) {
             // The segment's records may already be durable, but its final file length may not be.
-            segment.sync_with_indexes()?;
+            match segment.sync_with_indexes() {
+                // Only the recovery point needs the indexes, so the records become durable even on a full disk.
+                Err(error) if error.is_full() => {
+                    segment.sync()?;
+                    indexes_written = Err(error);
+                }
+                synced => synced?,
+            }
         }
         if end.offset > durable || self.journal.has_token() {
             active.sync()?;
@@ -67,6 +75,7 @@ impl Log {
         self.sync_names()?;
         self.journal.on_sync(active.base_offset, end.position);
         self.durable_end.fetch_max(end.offset.0, Ordering::AcqRel);
+        indexes_written?;
         if active.base_offset > indexed {
             self.sync_snapshots_and_epochs()?;
             self.recovery_point.fetch_max(active.base_offset.0, Ordering::AcqRel);

@@ -53,7 +53,11 @@ fn new_leader_syncs_its_fetched_records_before_it_commits_them() {
 
 #[test]
 fn failed_flush_closes_a_new_leader_only_if_its_records_are_not_durable() {
-    for (call, errno, leads) in [(Call::Rename, Errno::NOSPC, true), (Call::Sync, Errno::MFILE, false)] {
+    for (call, errno, leads) in [
+        (Call::Write, Errno::NOSPC, true),
+        (Call::Rename, Errno::NOSPC, true),
+        (Call::Sync, Errno::MFILE, false),
+    ] {
         let disk = MemDisk::new();
         let partition = mk_partition(&disk, |config| config.segment_bytes = 200);
         partition.follow(EPOCH, 2);
