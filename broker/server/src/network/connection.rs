@@ -14,7 +14,7 @@
 //!
 //! Nothing is read while a response is being written. A client that never reads therefore holds at most [`RESPONSE_BYTES_MAX`]
 //! plus one response and one buffer. Its connection is closed after `connections.max.idle.ms`, or sooner if the broker's
-//! [`ResponseMemory`] is full.
+//! [`ResponseMemory`](crate::request::memory::ResponseMemory) is full.
 //!
 //! Source: the Kafka protocol guide, "Network". The conditions that close a connection follow `SocketServer` and `Processor` of
 //! Apache Kafka.
@@ -26,18 +26,16 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use milena_protocol::messages::produce::ProduceRequest;
-use milena_protocol::{Encoder, Request as _, frames};
+use milena_protocol::{Request as _, frames};
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, Sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::dispatch;
 use crate::broker::Broker;
-use crate::metrics::Timing;
 use crate::request::connection_limits::Slot;
-use crate::request::memory::{RequestPermit, ResponseMemory, ResponsePermit};
+use crate::request::memory::RequestPermit;
 use crate::request::session::AuthState;
 use crate::request::{Close, Origin, Pipeline};
 use crate::runtime::net::{Stream, TcpStream};
@@ -45,10 +43,12 @@ use crate::runtime::order::RequestOrder;
 
 mod authentication;
 mod handshake;
+mod in_flight;
 mod io_budget;
 mod muting;
 mod write;
 
+use in_flight::{Completed, InFlight, Outgoing, front, front_if_any, outgoing};
 use io_budget::{ARRIVAL, IoLimits, IoTimeBudget, UNDER_PRESSURE};
 use write::WriteTimeouts;
 
@@ -70,44 +70,6 @@ const COPIED_FRAME_BYTES_MAX: usize = READ_CHUNK_BYTES / 8;
 
 /// The first bytes of a TLS handshake.
 const TLS_HANDSHAKE: [u8; 2] = [0x16, 3];
-
-/// A request whose response has not been sent yet.
-struct InFlight {
-    timing: Timing,
-    is_produce: bool,
-    response: BoxFuture<'static, Result<Option<Encoder>, Close>>,
-    done: Option<Result<Option<Outgoing>, Close>>,
-    _memory: RequestPermit,
-}
-
-/// A finished response.
-struct Outgoing {
-    response: Encoder,
-    charge: ResponsePermit,
-}
-
-impl Outgoing {
-    fn new(memory: &Arc<ResponseMemory>, response: Encoder) -> Self {
-        Self { charge: memory.charge(response.bytes_in_memory()), response }
-    }
-}
-
-impl InFlight {
-    fn finished(&self) -> Option<&Outgoing> {
-        self.done.as_ref()?.as_ref().ok()?.as_ref()
-    }
-
-    /// Returns the size of the finished response, including file slices, or 0 if it is not finished.
-    fn response_bytes(&self) -> usize {
-        self.finished().map_or(0, |outgoing| outgoing.response.len())
-    }
-}
-
-/// The result of a request and its timestamps.
-struct Completed {
-    result: Result<Option<Outgoing>, Close>,
-    timing: Timing,
-}
 
 /// The reason why a connection was closed, for the log. `None` is a normal close.
 type CloseReason = Option<String>;
@@ -465,13 +427,6 @@ impl Connection<'_> {
     }
 }
 
-fn outgoing(
-    result: Result<Option<Encoder>, Close>,
-    memory: &Arc<ResponseMemory>,
-) -> Result<Option<Outgoing>, Close> {
-    result.map(|response| response.map(|response| Outgoing::new(memory, response)))
-}
-
 /// Reads into `buffer`, and reserves space only when the stream is readable. Cancel safe.
 async fn read(stream: &mut Stream, buffer: &mut BytesMut, room: usize) -> std::io::Result<usize> {
     if buffer.capacity() == buffer.len() {
@@ -479,26 +434,6 @@ async fn read(stream: &mut Stream, buffer: &mut BytesMut, room: usize) -> std::i
         buffer.reserve(room);
     }
     stream.read_buf(buffer).await
-}
-
-/// Waits for the response at the front of the queue. Never completes if the queue is empty. Cancel safe.
-async fn front(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Completed {
-    match front_if_any(in_flight, memory).await {
-        Some(completed) => completed,
-        None => std::future::pending().await,
-    }
-}
-
-async fn front_if_any(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Option<Completed> {
-    let first = in_flight.front_mut()?;
-    let response = match first.done.take() {
-        Some(done) => done,
-        None => outgoing((&mut first.response).await, memory),
-    };
-    let mut timing = first.timing;
-    timing.mark_completed();
-    in_flight.pop_front();
-    Some(Completed { result: response, timing })
 }
 
 /// Waits for `duration`. `check` expires no later than that, and is set again only when it expires.

@@ -1,0 +1,79 @@
+//! The requests of a connection whose responses have not been sent. Only the oldest one is polled.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use milena_protocol::Encoder;
+
+use crate::metrics::Timing;
+use crate::request::Close;
+use crate::request::memory::{RequestPermit, ResponseMemory, ResponsePermit};
+
+/// A request whose response has not been sent yet.
+pub(super) struct InFlight {
+    pub(super) timing: Timing,
+    pub(super) is_produce: bool,
+    pub(super) response: BoxFuture<'static, Result<Option<Encoder>, Close>>,
+    pub(super) done: Option<Result<Option<Outgoing>, Close>>,
+    pub(super) _memory: RequestPermit,
+}
+
+/// A finished response.
+pub(super) struct Outgoing {
+    pub(super) response: Encoder,
+    pub(super) charge: ResponsePermit,
+}
+
+impl Outgoing {
+    fn new(memory: &Arc<ResponseMemory>, response: Encoder) -> Self {
+        Self { charge: memory.charge(response.bytes_in_memory()), response }
+    }
+}
+
+impl InFlight {
+    pub(super) fn finished(&self) -> Option<&Outgoing> {
+        self.done.as_ref()?.as_ref().ok()?.as_ref()
+    }
+
+    /// Returns the size of the finished response, including file slices, or 0 if it is not finished.
+    pub(super) fn response_bytes(&self) -> usize {
+        self.finished().map_or(0, |outgoing| outgoing.response.len())
+    }
+}
+
+/// The result of a request and its timestamps.
+pub(super) struct Completed {
+    pub(super) result: Result<Option<Outgoing>, Close>,
+    pub(super) timing: Timing,
+}
+
+pub(super) fn outgoing(
+    result: Result<Option<Encoder>, Close>,
+    memory: &Arc<ResponseMemory>,
+) -> Result<Option<Outgoing>, Close> {
+    result.map(|response| response.map(|response| Outgoing::new(memory, response)))
+}
+
+/// Waits for the response at the front of the queue. Never completes if the queue is empty. Cancel safe.
+pub(super) async fn front(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Completed {
+    match front_if_any(in_flight, memory).await {
+        Some(completed) => completed,
+        None => std::future::pending().await,
+    }
+}
+
+pub(super) async fn front_if_any(
+    in_flight: &mut VecDeque<InFlight>,
+    memory: &Arc<ResponseMemory>,
+) -> Option<Completed> {
+    let first = in_flight.front_mut()?;
+    let response = match first.done.take() {
+        Some(done) => done,
+        None => outgoing((&mut first.response).await, memory),
+    };
+    let mut timing = first.timing;
+    timing.mark_completed();
+    in_flight.pop_front();
+    Some(Completed { result: response, timing })
+}
