@@ -21,6 +21,7 @@ use crate::config::Properties;
 use crate::machine::{CallId, Machine};
 use crate::metadata::{ConfigResource, MetadataImage, MetadataLoader, ResourceType};
 
+mod balance;
 mod brokers;
 mod client_quotas;
 mod features;

@@ -290,17 +290,6 @@ fn silent_broker_is_fenced_when_its_session_ends() {
 }
 
 #[test]
-fn only_a_long_pause_of_the_controller_postpones_fencing() {
-    let cluster = Cluster::new(2);
-    for (pause_ms, fenced) in [(1_000, 1), (8_000, 0)] {
-        let settings = cluster.quorum.0.settings.clone();
-        let mut controller = Controller::new(settings, cluster.image().clone(), Timestamp(50_000), 1);
-        controller.on_pause(Timestamp(60_000), pause_ms);
-        assert_eq!(controller.on_deadline(Timestamp(60_000)).records.len(), fenced);
-    }
-}
-
-#[test]
 fn sessions_restart_after_a_controller_change_or_pause() {
     let cluster = Cluster::new(2);
     let settings = cluster.quorum.0.settings.clone();

@@ -72,3 +72,14 @@ fn replica_that_returns_while_its_broker_is_fenced_leads_after_the_unfencing() {
         assert_eq!((cluster.state(0).0, cluster.partition(0).leader_recovery_state), (3, 0));
     }
 }
+
+#[test]
+fn only_a_long_pause_of_the_controller_postpones_fencing() {
+    let cluster = Cluster::new(2);
+    for (pause_ms, fenced) in [(1_000, 1), (8_000, 0)] {
+        let settings = cluster.quorum.0.settings.clone();
+        let mut controller = Controller::new(settings, cluster.image().clone(), Timestamp(50_000), 1);
+        controller.on_pause(Timestamp(60_000), pause_ms);
+        assert_eq!(controller.on_deadline(Timestamp(60_000)).records.len(), fenced);
+    }
+}
