@@ -13,7 +13,7 @@ const SEARCH: &str = "400";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 57] = [
+const REACHED: [&str; 54] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -49,7 +49,6 @@ const REACHED: [&str; 57] = [
     "disks without a metadata log",
     "disks whose logs were removed",
     "disks replaced",
-    "disks not mounted",
     "wrong clocks",
     "reassignments",
     "records acknowledged",
@@ -65,15 +64,19 @@ const REACHED: [&str; 57] = [
     "slow disk calls",
     "stalled directories",
     "stalls that ended",
-    "kills during a hang",
-    "shutdowns during a hang",
     "stalled leaders replaced",
     "losses of power inside a disk call",
     "brokers checked for disk waits",
     "journal reads after a crash",
 ];
-/// Events that about one seed in a hundred reaches, each with the seed at which its search starts.
-const RARE: [(&str, &str); 2] = [("snapshots of disks", "123"), ("disks that came back as they were", "164")];
+/// Events that about one seed in a hundred reaches, each with options that shorten its search.
+const RARE: [(&str, &[&str]); 5] = [
+    ("snapshots of disks", &["--from", "123"]),
+    ("disks not mounted", &["--from", "15", "--only", "kills"]),
+    ("disks that came back as they were", &["--from", "57", "--only", "kills"]),
+    ("kills during a hang", &["--only", "stalls,kills"]),
+    ("shutdowns during a hang", &["--only", "stalls,clean-stops"]),
+];
 
 fn sim(arguments: &[&str]) -> (bool, String) {
     let output =
@@ -106,9 +109,9 @@ fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
 
 #[test]
 fn rare_faults_keep_every_invariant() {
-    for (name, from) in RARE {
+    for (name, options) in RARE {
         let (succeeded, output) =
-            sim(&["many", "--from", from, "--seeds", SEARCH, "--seconds", "0", "--until", name]);
+            sim(&[&["many", "--seeds", SEARCH, "--seconds", "0", "--until", name], options].concat());
         assert!(succeeded && output.contains(&format!("  {name}\n")), "{name}:\n{output}");
     }
 }
