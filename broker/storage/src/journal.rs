@@ -26,7 +26,7 @@ pub(crate) use entry::Entry;
 pub(crate) use token::Token;
 
 const JOURNAL_FILE: &str = ".milena_journal";
-/// Reserves space for the bytes that a replay restores. It has the size of one half, and exists only beside the journal.
+/// Reserves space for the bytes that a replay restores. It has the size of the journal, and exists only beside it.
 const RESERVE_FILE: &str = ".milena_journal_reserve";
 /// The largest size of the file. A replay reads all of it into memory.
 const JOURNAL_BYTES_MAX: usize = 64 << 20;
@@ -60,6 +60,8 @@ struct State {
     current: JournaledLogs,
     /// The other half is free if this is empty.
     previous: JournaledLogs,
+    /// The length of `previous` when the halves were switched.
+    previous_total: usize,
 }
 
 impl Journal {
@@ -84,6 +86,7 @@ impl Journal {
         let entry_bytes_max = ENTRY_BYTES_MAX.min(self.half_bytes / 2);
         if self.half_bytes - state.used_bytes < entry_bytes_max && state.previous.is_empty() {
             state.previous = std::mem::take(&mut state.current);
+            state.previous_total = state.previous.len();
             (state.half_start, state.used_bytes) = (self.half_bytes - state.half_start, 0);
         }
         let (mut buffer, mut copies) = (Vec::new(), Vec::with_capacity(logs.len()));
@@ -115,10 +118,17 @@ impl Journal {
     /// Returns whether [`Journal::maintain`] has work to do.
     pub fn needs_maintenance(&self) -> bool {
         let state = self.state();
-        !state.is_closed && state.disk.is_some() && (state.file.is_none() || !state.previous.is_empty())
+        !state.is_closed && state.disk.is_some() && (state.file.is_none() || self.due_syncs(&state) > 0)
     }
 
-    /// Creates the file, or frees the half that is not in use. Commits do not wait for this call.
+    /// Returns how many logs of the other half must be synced now. Syncing all at once would delay the commits, so the syncs
+    /// are spread over the time in which the current half becomes half full.
+    fn due_syncs(&self, state: &State) -> usize {
+        let left_bytes = self.half_bytes.saturating_sub(2 * state.used_bytes);
+        state.previous.len().saturating_sub(state.previous_total * left_bytes / self.half_bytes)
+    }
+
+    /// Creates the file, or syncs logs of the half that is not in use. Commits do not wait for this call.
     ///
     /// # Errors
     /// Disk errors. The call can be repeated after a transient error. After any other, the journal takes no more entries.
@@ -126,16 +136,18 @@ impl Journal {
         let _maintenance = self.maintenance.lock().unwrap_or_else(PoisonError::into_inner);
         let state = self.state();
         let Some(disk) = state.disk.clone().filter(|_| !state.is_closed) else { return Ok(()) };
-        let (has_file, previous) = (state.file.is_some(), state.previous.clone());
+        let due =
+            state.previous.iter().take(self.due_syncs(&state)).map(|(token, log)| (*token, log.clone()));
+        let (has_file, due) = (state.file.is_some(), due.collect());
         drop(state);
-        let done = if has_file { self.free_previous(&*disk, &previous) } else { self.create(&*disk) };
+        let done = if has_file { self.free_previous(&*disk, &due) } else { self.create(&*disk) };
         done.inspect_err(|error| self.state().is_closed |= !error.is_transient())
     }
 
     fn create(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         let created =
             create_zeroed(disk, &self.dir.join(JOURNAL_FILE), 2 * self.half_bytes).and_then(|file| {
-                create_zeroed(disk, &self.dir.join(RESERVE_FILE), self.half_bytes).map(|_| file)
+                create_zeroed(disk, &self.dir.join(RESERVE_FILE), 2 * self.half_bytes).map(|_| file)
             });
         if created.is_err() {
             remove_files(disk, &self.dir)?;
@@ -146,18 +158,17 @@ impl Journal {
         Ok(())
     }
 
-    fn free_previous(&self, disk: &dyn Disk, previous: &JournaledLogs) -> Result<(), StorageError> {
-        for (token, (dir, log)) in previous {
+    fn free_previous(&self, disk: &dyn Disk, due: &JournaledLogs) -> Result<(), StorageError> {
+        for (token, (dir, log)) in due {
             match log.upgrade() {
                 Some(log) => log.sync_journaled(*token)?,
                 // The log may be offline, and then still needs its records.
                 None => token.sync_segment(disk, dir)?,
             }
         }
-        // If the half was already free, a commit may have switched the halves in the meantime.
-        if !previous.is_empty() {
-            self.state().previous.clear();
-        }
+        // The halves were not switched in the meantime, unless `due` is empty.
+        let mut state = self.state();
+        due.keys().for_each(|token| _ = state.previous.remove(token));
         Ok(())
     }
 

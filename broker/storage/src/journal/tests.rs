@@ -74,6 +74,28 @@ fn one_write_and_one_sync_commit_all_logs() {
 }
 
 #[test]
+fn segment_syncs_are_spread_and_end_before_their_half_is_reused() {
+    let (disk, journal) = (MemDisk::new(), Journal::new(Path::new(DIR), 4 * SIZE_BYTES));
+    let names = ["a-0", "b-0", "c-0", "d-0"];
+    let logs = names.map(|name| open(&disk, name).unwrap());
+    for stamp in 0..3 {
+        commit(&journal, &logs, stamp).unwrap();
+        journal.maintain().unwrap();
+    }
+    let mut syncs = Vec::new();
+    for stamp in 3..14 {
+        for (log, name) in logs.chunks(1).zip(names) {
+            assert!(commit(&journal, log, stamp).unwrap());
+            let before = journal.state().previous.len();
+            journal.maintain().unwrap();
+            syncs.push(before - journal.state().previous.len());
+            assert_eq!(recovered(&disk.crash(Survival::None), name), Vec::from_iter(0..=stamp));
+        }
+    }
+    assert!(syncs.iter().max() == Some(&1) && syncs.iter().sum::<usize>() >= 2 * logs.len(), "{syncs:?}");
+}
+
+#[test]
 fn committed_records_survive_a_crash_anywhere_in_reuse_truncation_and_roll() {
     let run = |disk: &MemDisk, committed: &mut Vec<i64>| -> Result<(), StorageError> {
         let journal = Journal::new(Path::new(DIR), SIZE_BYTES);
@@ -118,7 +140,7 @@ fn replay_after_a_kill_or_a_power_loss_survives_a_crash_anywhere() {
 #[test]
 fn replay_releases_reserved_space_before_its_first_write() {
     let disk = mk_journaled().0.crash(Survival::None);
-    assert_eq!(disk.read(Path::new(RESERVE)).unwrap().len(), SIZE_BYTES / 2);
+    assert_eq!(disk.read(Path::new(RESERVE)).unwrap().len(), SIZE_BYTES);
     disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
     assert!(Journal::replay(&disk, Path::new(DIR)).unwrap_err().is_full());
     assert!(disk.read(Path::new(RESERVE)).is_err());
