@@ -8,6 +8,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use milena_storage::{Journal, Log, StorageError};
 use tokio::sync::oneshot;
@@ -25,6 +26,9 @@ const JOURNAL_BYTES: usize = match (cfg!(test), cfg!(feature = "simulation")) {
 };
 /// Maximum number of threads that sync single logs of one directory.
 const DIRECT_SYNCS_MAX: usize = 16;
+/// If requests arrived during a commit, the next commit waits for the same duration, up to this limit. The fetchers and producers
+/// that were just answered can then share it.
+const COMMIT_DELAY_MAX: Duration = Duration::from_micros(500);
 /// The pause after a failed maintenance of the journal, for example on a full disk.
 const MAINTENANCE_BACKOFF_MS: i64 = 10_000;
 
@@ -123,8 +127,11 @@ impl SyncRequest {
 fn commit_waiting(dir: &Arc<LogDir>) {
     let flusher = &dir.flusher;
     while let Some(group) = flusher.next_group() {
+        let started_at = Instant::now();
         let logs: Vec<_> = group.iter().map(|request| request.partition.log.load_full()).collect();
-        for (request, is_durable) in group.into_iter().zip(commit(dir, &logs)) {
+        let are_durable = commit(dir, &logs);
+        let has_concurrent_requests = flusher.waiting().as_ref().is_some_and(|waiting| !waiting.is_empty());
+        for (request, is_durable) in group.into_iter().zip(are_durable) {
             if is_durable {
                 request.finish(Ok(()));
             } else {
@@ -138,6 +145,10 @@ fn commit_waiting(dir: &Arc<LogDir>) {
             flusher.maintains_at.store(i64::MAX, Ordering::Release);
             let dir = dir.clone();
             task::spawn_blocking(task::report_panic("journal maintenance", move || maintain(&dir)));
+        }
+        // The simulation has only one thread.
+        if !cfg!(feature = "simulation") && has_concurrent_requests {
+            std::thread::sleep(started_at.elapsed().min(COMMIT_DELAY_MAX));
         }
     }
 }
