@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -52,6 +52,13 @@ pub fn is_cached(slice: &FileSlice) -> bool {
 /// # Errors
 /// Disk errors.
 pub fn load(slice: &FileSlice) -> io::Result<()> {
+    static NULL: LazyLock<io::Result<File>> = LazyLock::new(|| File::options().write(true).open("/dev/null"));
+    // `sendfile` copies nothing. If it fails or stops early, the reads below find the cause.
+    if let (Ok(null), Ok(count)) = (&*NULL, usize::try_from(slice.len))
+        && rustix::fs::sendfile(null, &*slice.file, Some(&mut { slice.position }), count) == Ok(count)
+    {
+        return Ok(());
+    }
     let step = |left: u64| usize::try_from(left).unwrap_or(LOAD_BYTES).min(LOAD_BYTES);
     let mut buffer = vec![0; step(slice.len)];
     for offset in (0..slice.len).step_by(LOAD_BYTES) {
