@@ -18,6 +18,9 @@ pub(crate) type Job = Box<dyn FnOnce() + Send>;
 const BRIEF_DELAY: Duration = Duration::from_millis(2);
 /// After this time, a thread that runs brief jobs in place lets the tasks of its worker run.
 const BRIEF_TURN: Duration = Duration::from_micros(500);
+/// If a yield collects fewer brief jobs, it costs more than it saves. Only one in [`YIELD_INTERVAL_STARTS`] starts then yields.
+const COLLECTED_JOBS_MIN: usize = 8;
+const YIELD_INTERVAL_STARTS: u8 = 16;
 
 pub(crate) struct Pool {
     name: &'static str,
@@ -31,6 +34,8 @@ pub(crate) struct Pool {
 struct State {
     jobs: VecDeque<(Instant, Job)>,
     threads: usize,
+    /// The number of starts until `collect_jobs` yields again.
+    starts_until_yield: u8,
     /// True if the latest thread has not taken a job yet.
     is_starting: bool,
     /// When a thread last started for a late job.
@@ -73,8 +78,25 @@ impl Pool {
     }
 
     fn spawn(self: Arc<Self>, is_brief: bool) {
+        let collect = self.clone().collect_jobs();
         let run = move || self.run_jobs();
-        if is_brief { task::spawn_brief(run) } else { drop(task::spawn_blocking(run)) }
+        if is_brief { task::spawn_brief(collect, run) } else { drop(task::spawn_blocking(run)) }
+    }
+
+    /// Lets the other ready tasks add their jobs to a single one, so that they share the cost of a start.
+    async fn collect_jobs(self: Arc<Self>) {
+        {
+            let mut state = self.state();
+            state.starts_until_yield = state.starts_until_yield.saturating_sub(1);
+            if state.jobs.len() > 1 || state.starts_until_yield > 0 {
+                return;
+            }
+        }
+        tokio::task::yield_now().await;
+        let mut state = self.state();
+        if state.jobs.len() < COLLECTED_JOBS_MIN {
+            state.starts_until_yield = YIELD_INTERVAL_STARTS;
+        }
     }
 
     fn run_jobs(self: Arc<Self>) {

@@ -36,10 +36,13 @@ pub(crate) fn install_standby(runtime: &Runtime) -> io::Result<()> {
     Ok(())
 }
 
-/// Like `spawn_blocking`, for work that usually takes microseconds.
-pub(crate) fn spawn_brief(work: impl FnOnce() + Send + 'static) {
+/// Like `spawn_blocking`, for work that usually takes microseconds. Only work that runs in place waits for `before`.
+pub(crate) fn spawn_brief(
+    before: impl Future<Output = ()> + Send + 'static,
+    work: impl FnOnce() + Send + 'static,
+) {
     match INSTALLED.get() {
-        Some(standby) => standby.spawn(work),
+        Some(standby) => standby.spawn(before, work),
         None => drop(super::spawn_blocking(work)),
     }
 }
@@ -119,9 +122,16 @@ impl Standby {
         Ok(standby)
     }
 
-    fn spawn(self: &Arc<Self>, work: impl FnOnce() + Send + 'static) {
+    fn spawn(
+        self: &Arc<Self>,
+        before: impl Future<Output = ()> + Send + 'static,
+        work: impl FnOnce() + Send + 'static,
+    ) {
         let standby = self.clone();
-        self.workers.spawn(async move { standby.run(work) });
+        self.workers.spawn(async move {
+            before.await;
+            standby.run(work);
+        });
     }
 
     fn run(&self, work: impl FnOnce() + Send + 'static) {
@@ -219,7 +229,7 @@ mod tests {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let standby = Standby::start(runtime.handle().clone()).unwrap();
         let (sender, results) = mpsc::channel();
-        standby.spawn(move || {
+        standby.spawn(async {}, move || {
             for _ in 0..2 {
                 let (wake, woken) = mpsc::channel();
                 after_brief(move || wake.send(()).unwrap());
@@ -239,7 +249,7 @@ mod tests {
             let (released, count) = (Arc::new(OnceLock::<()>::new()), 2 * standby.threads);
             for _ in 0..count {
                 let (released, blocked, served) = (released.clone(), sender.clone(), sender.clone());
-                standby.spawn(move || {
+                standby.spawn(async {}, move || {
                     blocked.send("blocked").unwrap();
                     released.wait();
                     after_brief(move || blocked.send("ended").unwrap());
