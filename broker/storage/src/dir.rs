@@ -261,14 +261,6 @@ pub fn read_high_watermarks(disk: &dyn Disk, dir: &Path) -> Result<Option<Offset
     read_offsets_if_exists(disk, &dir.join(HIGH_WATERMARKS))
 }
 
-/// Writes `replication-offset-checkpoint` durably.
-///
-/// # Errors
-/// Disk errors.
-pub fn write_high_watermarks(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    write_offsets(disk, &dir.join(HIGH_WATERMARKS), offsets)
-}
-
 /// Reads `cleaner-offset-checkpoint`. A missing or damaged file gives an empty map, so logs are compacted from their start.
 ///
 /// # Errors
@@ -387,12 +379,14 @@ fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> Result<(), 
 }
 
 /// Returns the contents of a checkpoint file with these offsets.
-pub fn format_offsets<'a>(offsets: impl Iterator<Item = (&'a PartitionKey, Offset)> + Clone) -> String {
-    let mut text = format!("0\n{}\n", offsets.clone().count());
+pub fn format_offsets<'a>(offsets: impl Iterator<Item = (&'a PartitionKey, Offset)>) -> String {
+    let (mut text, mut count) = (String::new(), 0);
     for (key, offset) in offsets {
         text.push_str(&key.topic);
         writeln!(text, " {} {}", key.index.0, offset.0).expect("writing to a string cannot fail");
+        count += 1;
     }
+    text.insert_str(0, &format!("0\n{count}\n"));
     text
 }
 

@@ -37,6 +37,7 @@ use crate::quorum::Directory;
 use crate::replica::partition::Partition;
 use crate::replica::throttle::Throttle;
 use crate::rpc::update_queue::Key;
+use crate::runtime::turn::with_yields;
 
 mod activity;
 mod apply;
@@ -212,6 +213,11 @@ impl Partitions {
     /// Returns all partitions on this broker.
     pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
         self.0.hosted.load().partitions().cloned().collect()
+    }
+
+    /// Visits all partitions for periodic work. Blocks.
+    pub(crate) fn scan(&self, visit: impl FnMut(&Arc<Partition>)) {
+        with_yields(self.0.hosted.load_full().partitions()).for_each(visit);
     }
 
     /// Waits until offline logs are reopened, or a directory has applied the images that it missed during a stall.

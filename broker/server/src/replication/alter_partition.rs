@@ -55,11 +55,11 @@ impl IsrChanges {
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let (changes, partitions) = (self.clone(), partitions.clone());
             let check = move || {
-                for partition in partitions.all() {
+                partitions.scan(|partition| {
                     if let Some(proposal) = partition.shrink_isr() {
-                        changes.submit(partition, proposal);
+                        changes.submit(partition.clone(), proposal);
                     }
-                }
+                });
             };
             // The check visits every partition, which takes too long for a network thread.
             task::spawn_blocking(task::report_panic("replicas that lag", check)).await.ok();

@@ -1,7 +1,20 @@
-//! Lets other tasks run during a long loop over partitions.
+//! Lets other tasks and threads run during a long loop over partitions.
 
 /// The number of steps between two yields. A step should take a few microseconds at most.
 const STEPS_MAX: usize = 256;
+
+/// The number of items between two yields of a thread.
+const ITEMS_MAX: usize = 512;
+
+/// For a long loop on a blocking thread. The kernel can otherwise keep a network thread waiting for milliseconds.
+pub(crate) fn with_yields<T>(items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    items.enumerate().map(|(index, item)| {
+        if (index + 1).is_multiple_of(ITEMS_MAX) {
+            std::thread::yield_now();
+        }
+        item
+    })
+}
 
 /// Counts the steps since the task last yielded.
 #[derive(Default)]

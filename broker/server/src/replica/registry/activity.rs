@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use super::{Inner, LogDir, lock};
 use crate::replica::partition::{Partition, Work};
 use crate::rpc::update_queue::Key;
+use crate::runtime::turn::with_yields;
 
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
@@ -32,7 +33,7 @@ impl Inner {
         let changed = take(&mut *lock(&dir.activity.changed));
         // Loaded after the list was taken, so that it has every new partition of the list.
         let hosted = self.hosted.load_full();
-        for id in changed {
+        for id in with_yields(changed.into_iter()) {
             let Some(partition) = hosted.get_in(dir, &id) else {
                 due.iter_mut().for_each(|set| _ = set.remove(&id));
                 continue;

@@ -17,6 +17,7 @@ use milena_storage::{Disk, PartitionKey, StorageError};
 
 use super::{HostedPartitions, Inner, LogDir, Partitions, lock};
 use crate::replica::partition::{Partition, Work};
+use crate::runtime::turn::with_yields;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum File {
@@ -99,7 +100,7 @@ impl Checkpoints {
         self.lines_of(file).map(|(key, offset)| (key.clone(), offset)).collect()
     }
 
-    fn lines_of(&self, file: File) -> impl Iterator<Item = (&PartitionKey, Offset)> + Clone {
+    fn lines_of(&self, file: File) -> impl Iterator<Item = (&PartitionKey, Offset)> {
         self.lines
             .iter()
             .map(move |(key, line)| (key, line[file as usize]))
@@ -192,7 +193,8 @@ impl LogDir {
         if checkpoints.written[column] >= required {
             return Ok(());
         }
-        let (version, text) = (checkpoints.versions[column], dir::format_offsets(checkpoints.lines_of(file)));
+        let version = checkpoints.versions[column];
+        let text = dir::format_offsets(with_yields(checkpoints.lines_of(file)));
         drop(checkpoints);
         disk.replace(&self.path.join(file.name()), text.as_bytes(), true)?;
         let mut checkpoints = self.checkpoints();
@@ -251,7 +253,7 @@ impl Inner {
     /// Copies the offsets of the changed partitions to the lines, and writes the stale ones of `files`.
     pub(super) fn write_current(&self, dir: &LogDir, files: &[File]) -> Result<(), StorageError> {
         let truncations = lock(&dir.truncations);
-        for partition in self.due(dir, Work::StoreOffsets) {
+        for partition in with_yields(self.due(dir, Work::StoreOffsets).into_iter()) {
             let mut checkpoints = dir.checkpoints();
             // Checked under the lock, so that the removed lines of a deleted log are not added again.
             if self.hosted.load().has_in(dir, &partition) {

@@ -87,9 +87,7 @@ impl Partitions {
     /// Removes the producers that have been idle for `producer.id.expiration.ms`.
     fn expire_producers(&self) {
         let silence_ms_max = i64::from(self.0.live.current().int(&coordinators::PRODUCER_ID_EXPIRATION_MS));
-        for partition in self.all() {
-            partition.expire_producers(silence_ms_max);
-        }
+        self.scan(|partition| partition.expire_producers(silence_ms_max));
     }
 
     pub(super) fn flush_and_sweep_in(&self, dir: &LogDir) {
@@ -102,12 +100,12 @@ impl Partitions {
     }
 
     pub(super) fn clean_in(&self, dir: &LogDir) {
-        for partition in self.all().into_iter().filter(|partition| partition.is_in(dir)) {
-            if let Ok(segments @ 1..) = partition.clean() {
+        self.scan(|partition| {
+            if partition.is_in(dir) && let Ok(segments @ 1..) = partition.clean() {
                 let start = partition.log_start_offset().0;
                 tracing::info!(topic = %partition.topic, partition = partition.index.0, segments, start, "deleted old segments");
             }
-        }
+        });
     }
 }
 
