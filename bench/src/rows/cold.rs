@@ -80,9 +80,11 @@ fn replay(peer: Peer, volume: &mut Volume, server: &Server, target: Target<'_>) 
         readers.run(target, COLD)?;
         ALONE.run(&[target], HOT)?;
     }
-    (0..READERS).try_for_each(|index| evict(&server.directory().join(format!("data/{COLD}-{index}"))))?;
+    rustix::fs::sync();
     volume.limit(server.id(), DISK_BYTES_PER_SECOND)?;
     let alone = ALONE.run(&[target], HOT)?.p99;
+    // As for the floor, the reads follow at once. A hypervisor can take back free memory, and its next use then stops a core.
+    (0..READERS).try_for_each(|index| evict(&server.directory().join(format!("data/{COLD}-{index}"))))?;
     thread::scope(|scope| {
         let reading = scope.spawn(move || megabytes_per_second(readers, target));
         let beside = PRODUCER.run(&[target], HOT)?.p99;
