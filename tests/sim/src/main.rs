@@ -41,6 +41,8 @@ pub(crate) enum Flaw {
     Truncation,
     /// A vote is granted without being written to disk.
     Vote,
+    /// The journal of synced writes is never synced.
+    Journal,
 }
 
 /// Simulates clusters.

@@ -84,8 +84,8 @@ impl Node {
             *damage = inflicted.map_or(LogDamage::None, LogDamage::Inflicted);
         }
         self.injector.process_started();
-        let (injector, forgets_votes) = (self.injector.clone(), self.shape.forgets_votes);
-        let disk = Arc::new(FaultyDisk { disk: self.disk.clone(), injector, forgets_votes });
+        let (injector, flaw) = (self.injector.clone(), self.shape.flaw);
+        let disk = Arc::new(FaultyDisk { disk: self.disk.clone(), injector, flaw });
         let run = async move {
             let end =
                 milena_broker::run(config, disk, None, Duration::ZERO, async || stop.cancelled().await).await;

@@ -115,7 +115,7 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
     let (shortest, longest) = if workload.topics.is_empty() { FAULTS_MS } else { STORAGE_FAULTS_MS };
     let length = random.between(shortest, longest);
     let mut faults =
-        Faults::new(random, nodes.clone(), history.clone(), workload.clone(), shape.forgets_votes);
+        Faults::new(random, nodes.clone(), history.clone(), workload.clone(), flaw == Some(Flaw::Vote));
     faults.run(Duration::from_millis(length)).await;
     administrator.stop.cancel();
     faults.heal().await;
@@ -130,10 +130,10 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
 }
 
 /// Selects the features and the storage topics. A run with an injected bug has no storage topics, so that it finds the bug
-/// faster.
+/// faster. The exception is the journal's bug, which needs their faults.
 fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &History) -> Workload {
     let mut random = Random::new(seed ^ FEATURES);
-    let (features, topics) = if flaw.is_some() {
+    let (features, topics) = if flaw.is_some_and(|flaw| flaw != Flaw::Journal) {
         let faults = [Feature::FullDisk, Feature::CleanStops, Feature::Kills, Feature::PowerLosses];
         (faults.into_iter().collect(), Vec::new())
     } else {

@@ -63,7 +63,7 @@ pub(crate) struct Shape {
     pub(crate) has_short_metadata_retention: bool,
     /// A controller has a second listener after every other start.
     pub(crate) has_changing_endpoints: bool,
-    pub(crate) forgets_votes: bool,
+    pub(crate) flaw: Option<Flaw>,
     /// Every node has a second disk, which holds only partitions.
     pub(crate) has_second_disk: bool,
     /// All topics have `flush.messages=1`.
@@ -92,7 +92,6 @@ impl Shape {
         features: Features,
         random: &mut Random,
     ) -> Self {
-        let forgets_votes = flaw == Some(Flaw::Vote);
         let timeouts = if features.has(Feature::Stalls) { STALL_TIMEOUTS_MS.len() as u64 } else { 1 };
         let fixed = Self {
             nodes,
@@ -104,7 +103,7 @@ impl Shape {
             has_changing_endpoints: false,
             has_short_metadata_retention: random.one_in(2),
             has_group: random.one_in(2),
-            forgets_votes,
+            flaw,
             has_second_disk: random.one_in(2) || features.has(Feature::Moves),
             has_transactions: random.one_in(2),
             has_modern_groups: false,
@@ -113,7 +112,7 @@ impl Shape {
             intervals: intervals(&mut random.clone()),
         };
         // A lost vote is detected fastest with fixed voters and short runs.
-        if forgets_votes {
+        if flaw == Some(Flaw::Vote) {
             return Self { has_group: false, has_transactions: false, ..fixed };
         }
         let shape = match random.below(6) {

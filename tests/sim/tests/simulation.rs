@@ -123,3 +123,10 @@ fn every_injected_bug_is_found() {
         assert!(is_found, "{flaw}:\n{output}");
     }
 }
+
+#[test]
+fn journal_without_syncs_is_found() {
+    let (is_found, output) =
+        sim(&["many", "--flaw", "journal", "--only", "synced-writes", "--seeds", SEARCH, "--find"]);
+    assert!(is_found, "{output}");
+}

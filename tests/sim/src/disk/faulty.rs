@@ -9,14 +9,14 @@ use milena_storage::disk::DirEntry;
 use milena_storage::{Disk, DiskFile, MemDisk, Open};
 
 use super::injector::{Call, Injector, Target};
+use crate::Flaw;
 use crate::features::{Feature, occur};
 
 #[derive(Debug)]
 pub(crate) struct FaultyDisk {
     pub(crate) disk: MemDisk,
     pub(crate) injector: Injector,
-    /// An injected bug: the file that stores the vote is never replaced.
-    pub(crate) forgets_votes: bool,
+    pub(crate) flaw: Option<Flaw>,
 }
 
 impl FaultyDisk {
@@ -34,7 +34,14 @@ impl Disk for FaultyDisk {
         if is_new && target.is_storage_topic && path.extension().is_some_and(|extension| extension == "log") {
             self.injector.segment_created(path);
         }
-        Ok(Arc::new(FaultyFile { file, injector: self.injector.clone(), target, path: path.to_owned() }))
+        let ignores_syncs = self.flaw == Some(Flaw::Journal) && path.ends_with(".milena_journal");
+        Ok(Arc::new(FaultyFile {
+            file,
+            ignores_syncs,
+            injector: self.injector.clone(),
+            target,
+            path: path.to_owned(),
+        }))
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -66,7 +73,7 @@ impl Disk for FaultyDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.before(Call::Rename, from)?;
-        if self.forgets_votes && to.ends_with("quorum-state") {
+        if self.flaw == Some(Flaw::Vote) && to.ends_with("quorum-state") {
             return self.disk.remove_file(from);
         }
         self.disk.rename(from, to)?;
@@ -100,6 +107,7 @@ impl Disk for FaultyDisk {
 #[derive(Debug)]
 struct FaultyFile {
     file: Arc<dyn DiskFile>,
+    ignores_syncs: bool,
     injector: Injector,
     target: Target,
     /// The name under which the file was opened.
@@ -142,7 +150,7 @@ impl DiskFile for FaultyFile {
 
     fn sync(&self) -> io::Result<()> {
         self.before(Call::Sync)?;
-        self.file.sync()
+        if self.ignores_syncs { Ok(()) } else { self.file.sync() }
     }
 
     fn modified(&self) -> io::Result<Option<Timestamp>> {
