@@ -63,6 +63,7 @@ impl Log {
             match segment.sync_with_indexes() {
                 // Only the recovery point needs the indexes, so the records become durable even on a full disk.
                 Err(error) if error.is_full() => {
+                    // No sync has failed, but the error may come from opening the segment.
                     segment.sync()?;
                     indexes_written = Err(error);
                 }

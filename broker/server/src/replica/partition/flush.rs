@@ -101,18 +101,21 @@ impl Partition {
 
     /// Syncs the log's own files. Blocks.
     pub(crate) fn flush(&self) -> Result<(), Failure> {
-        self.change_log(Log::flush)?;
-        self.release_synced();
-        Ok(())
+        let synced = self.change_log(Log::flush);
+        self.release_synced(synced);
+        synced
     }
 
-    /// Lets the high watermark advance over the held records that are now durable.
-    pub(super) fn release_synced(&self) {
+    /// Lets the high watermark advance over the held records that are now durable. On a full disk, a sync can fail after it has
+    /// made them durable.
+    pub(super) fn release_synced(&self, synced: Result<(), Failure>) {
         let mut state = self.lock();
-        if state.held_from().is_some() {
+        if state.held_from().is_some() && synced != Err(Failure::Closed) {
             state.release(self.log().durable_end(), now());
             self.publish(&state);
         }
-        self.flushed_at.store(now().0, Ordering::Relaxed);
+        if synced.is_ok() {
+            self.flushed_at.store(now().0, Ordering::Relaxed);
+        }
     }
 }

@@ -113,9 +113,7 @@ impl Partition {
 
 impl SyncRequest {
     fn finish(self, synced: Result<(), Failure>) {
-        if synced.is_ok() {
-            self.partition.release_synced();
-        }
+        self.partition.release_synced(synced);
         match self.waiter {
             Waiter::Appends => self.partition.end_flush(synced),
             // The fetcher stops waiting when the directory stalls.
@@ -130,7 +128,8 @@ fn commit_waiting(dir: &Arc<LogDir>) {
         let started_at = Instant::now();
         let logs: Vec<_> = group.iter().map(|request| request.partition.log.load_full()).collect();
         let are_durable = commit(dir, &logs);
-        let has_concurrent_requests = flusher.waiting().as_ref().is_some_and(|waiting| !waiting.is_empty());
+        let delays_next = are_durable.contains(&true)
+            && flusher.waiting().as_ref().is_some_and(|waiting| !waiting.is_empty());
         for (request, is_durable) in group.into_iter().zip(are_durable) {
             if is_durable {
                 request.finish(Ok(()));
@@ -147,7 +146,7 @@ fn commit_waiting(dir: &Arc<LogDir>) {
             task::spawn_blocking(task::report_panic("journal maintenance", move || maintain(&dir)));
         }
         // The simulation has only one thread.
-        if !cfg!(feature = "simulation") && has_concurrent_requests {
+        if !cfg!(feature = "simulation") && delays_next {
             std::thread::sleep(started_at.elapsed().min(COMMIT_DELAY_MAX));
         }
     }

@@ -76,6 +76,37 @@ fn failed_flush_closes_a_new_leader_only_if_its_records_are_not_durable() {
 }
 
 #[test]
+fn failed_flush_commits_exactly_the_durable_records() {
+    for (call, errno, committed) in [(Call::Write, Errno::NOSPC, 6), (Call::Sync, Errno::MFILE, 0)] {
+        let disk = MemDisk::new();
+        let partition =
+            mk_partition(&disk, |config| (config.segment_bytes, config.flush_messages) = (200, 1));
+        // No background flush starts.
+        partition.is_flushing.store(true, std::sync::atomic::Ordering::Relaxed);
+        for sequence in 0..6 {
+            partition.produce(mk_batch(sequence, &["x"]).into_bytes(), ACKS_ALL).unwrap();
+        }
+        disk.inject_error(call, Some(errno.raw_os_error()));
+        assert_eq!(partition.flush(), Err(Failure::Undone));
+        disk.inject_error(call, None);
+        assert_eq!((partition.high_watermark().0, end_after_power_loss(&disk)), (committed, committed));
+    }
+}
+
+#[tokio::test]
+async fn appends_during_and_between_commits_are_all_acknowledged() {
+    let disk = MemDisk::new();
+    let leader = mk_partition(&disk, |config| config.flush_messages = 1);
+    for sequence in 0..500 {
+        let appended = leader.produce(mk_batch(sequence, &["x"]).into_bytes(), ACKS_ALL).unwrap();
+        if sequence % 5 == 4 {
+            leader.committed(&appended).await.unwrap();
+        }
+    }
+    assert_eq!(end_after_power_loss(&disk), 500);
+}
+
+#[test]
 fn empty_response_needs_no_thread_and_commits_only_validated_records() {
     let partition = mk_follower(&MemDisk::new(), i64::MAX);
     for offset in 0..2 {
