@@ -18,8 +18,9 @@ pub(crate) type Job = Box<dyn FnOnce() + Send>;
 const BRIEF_DELAY: Duration = Duration::from_millis(2);
 /// After this time, a thread that runs brief jobs in place lets the tasks of its worker run.
 const BRIEF_TURN: Duration = Duration::from_micros(500);
-/// If a yield collects fewer brief jobs, it costs more than it saves. Only one in [`YIELD_INTERVAL_STARTS`] starts then yields.
+/// If a yield collects fewer brief jobs, it costs more than it saves.
 const COLLECTED_JOBS_MIN: usize = 8;
+/// The number of thread starts from such a yield to the next one.
 const YIELD_INTERVAL_STARTS: u8 = 16;
 
 pub(crate) struct Pool {
@@ -52,13 +53,16 @@ impl Pool {
     }
 
     pub(crate) fn submit(self: &Arc<Self>, job: Job) {
-        let mut state = self.state();
-        state.jobs.push_back((Instant::now(), job));
+        let (now, mut state) = (Instant::now(), self.state());
+        state.jobs.push_back((now, job));
         let has_thread = self.is_brief && state.threads > 0 && (state.is_starting || task::is_brief());
         if !has_thread && state.threads < self.threads_max {
             (state.threads, state.is_starting) = (state.threads + 1, true);
             drop(state);
             self.clone().spawn(self.is_brief);
+        } else if state.is_starting {
+            // The start may be queued on a busy worker.
+            self.grow(state, now);
         }
     }
 
@@ -83,12 +87,12 @@ impl Pool {
         if is_brief { task::spawn_brief(collect, run) } else { drop(task::spawn_blocking(run)) }
     }
 
-    /// Lets the other ready tasks add their jobs to a single one, so that they share the cost of a start.
+    /// If only one job is queued, yields so that other tasks can queue theirs. The jobs then share the cost of a thread start.
     async fn collect_jobs(self: Arc<Self>) {
         {
             let mut state = self.state();
             state.starts_until_yield = state.starts_until_yield.saturating_sub(1);
-            if state.jobs.len() > 1 || state.starts_until_yield > 0 {
+            if state.jobs.len() > 1 || state.starts_until_yield > 0 || !state.is_starting {
                 return;
             }
         }
@@ -125,5 +129,44 @@ impl Pool {
 impl fmt::Debug for Pool {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    /// Returns a pool whose only thread has not taken a job yet.
+    fn mk_starting() -> Arc<Pool> {
+        let pool = Pool::for_brief_jobs("test", 2);
+        *pool.state() = State { threads: 1, is_starting: true, ..State::default() };
+        pool
+    }
+
+    #[test]
+    fn start_yields_for_a_single_job_while_yields_collect_more() {
+        let pool = mk_starting();
+        let queue = |count| pool.state().jobs.resize_with(count, || (Instant::now(), Box::new(|| ())));
+        let yields = |before, after| {
+            queue(before);
+            let mut collect = pin!(pool.clone().collect_jobs());
+            let has_yielded = collect.as_mut().now_or_never().is_none();
+            queue(after);
+            has_yielded && collect.now_or_never().is_some()
+        };
+        assert_eq!([yields(2, 2), yields(1, COLLECTED_JOBS_MIN), yields(1, 1)], [false, true, true]);
+        assert_eq!((1..=u8::MAX).find(|_| yields(1, 1)), Some(YIELD_INTERVAL_STARTS));
+    }
+
+    #[tokio::test]
+    async fn late_start_does_not_hold_back_later_jobs() {
+        let (pool, (sender, done)) = (mk_starting(), std::sync::mpsc::channel());
+        pool.state().jobs.push_back((Instant::now() - BRIEF_DELAY, Box::new(|| ())));
+        pool.submit(Box::new(move || sender.send(()).unwrap()));
+        assert_eq!(done.recv_timeout(Duration::from_secs(60)), Ok(()));
     }
 }

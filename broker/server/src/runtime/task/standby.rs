@@ -240,6 +240,19 @@ mod tests {
     }
 
     #[test]
+    fn call_that_blocks_does_not_hold_back_a_call_that_has_yielded() {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let standby = Standby::start(runtime.handle().clone()).unwrap();
+        let ((wake, woken), (sender, result), other) = (mpsc::channel(), mpsc::channel(), standby.clone());
+        let before = async move {
+            other.spawn(async {}, move || sender.send(woken.recv_timeout(Duration::from_secs(60))).unwrap());
+            tokio::task::yield_now().await;
+        };
+        standby.spawn(before, move || wake.send(()).unwrap());
+        assert_eq!(result.recv(), Ok(Ok(())));
+    }
+
+    #[test]
     fn tasks_and_timers_of_the_only_worker_run_while_any_number_of_calls_block() {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let standby = Standby::start(runtime.handle().clone()).unwrap();
