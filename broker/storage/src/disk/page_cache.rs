@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -52,9 +52,8 @@ pub fn is_cached(slice: &FileSlice) -> bool {
 /// # Errors
 /// Disk errors.
 pub fn load(slice: &FileSlice) -> io::Result<()> {
-    static NULL: LazyLock<io::Result<File>> = LazyLock::new(|| File::options().write(true).open("/dev/null"));
     // `sendfile` copies nothing. If it fails or stops early, the reads below find the cause.
-    if let (Ok(null), Ok(count)) = (&*NULL, usize::try_from(slice.len))
+    if let (Some(null), Ok(count)) = (null_device(), usize::try_from(slice.len))
         && rustix::fs::sendfile(null, &*slice.file, Some(&mut { slice.position }), count) == Ok(count)
     {
         return Ok(());
@@ -68,6 +67,12 @@ pub fn load(slice: &FileSlice) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn null_device() -> Option<&'static File> {
+    static NULL: OnceLock<File> = OnceLock::new();
+    let open = || File::options().write(true).open("/dev/null").ok();
+    NULL.get().or_else(|| open().map(|file| NULL.get_or_init(|| file)))
 }
 
 /// The part of a file that was written before its last cache miss. It counts as not cached, without a test.
