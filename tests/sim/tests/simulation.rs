@@ -129,4 +129,7 @@ fn journal_without_syncs_is_found() {
     let (is_found, output) =
         sim(&["many", "--flaw", "journal", "--only", "synced-writes", "--seeds", SEARCH, "--find"]);
     assert!(is_found, "{output}");
+    let seed = output.lines().find_map(|line| line.strip_prefix("seed ")?.split_once(" failed: ")).unwrap().0;
+    let (succeeded, output) = sim(&["one", "--only", "synced-writes", "--seed", seed]);
+    assert!(succeeded, "the seed also fails without the bug:\n{output}");
 }
