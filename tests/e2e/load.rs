@@ -73,7 +73,12 @@ pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Res
         let outcome = until_flowing(&progress).and_then(|()| steps());
         done.store(true, Ordering::Relaxed);
         let sent = sender.join().map_err(|_| anyhow!("the sender panicked"))?;
-        outcome?;
+        if let Err(error) = outcome {
+            // The producer would otherwise wait for its delivery timeout.
+            drop(producer);
+            let errors = stderr_reader.join().map_err(|_| anyhow!("the stderr reader panicked"))??;
+            return Err(error.context(format!("the producer's stderr: {errors}")));
+        }
         let ended = eventually(LIMIT, "the end of the producer", || Ok(producer.0.try_wait()?))?;
         let errors = stderr_reader.join().map_err(|_| anyhow!("the stderr reader panicked"))??;
         ensure!(
