@@ -150,7 +150,7 @@ impl Faults {
         }
         self.nodes.borrow().iter().for_each(|node| node.injector.clear_faults());
         for at in 0..self.count() {
-            if self.node(at, |node| node.is_up && node.injector.has_unformatted_disk()) {
+            if self.node(at, |node| node.is_up && node.injector.needs_restart()) {
                 self.kill(at).await;
                 self.node(at, Node::start);
             }

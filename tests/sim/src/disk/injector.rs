@@ -140,7 +140,9 @@ struct Process {
     has_opened_logs: bool,
     had_errors: bool,
     had_eio: bool,
-    has_unformatted_disk: bool,
+    needs_restart: bool,
+    /// True from the read of a journal until its removal.
+    is_replaying: bool,
 }
 
 impl Injector {
@@ -204,9 +206,9 @@ impl Injector {
         self.state().process.had_eio
     }
 
-    /// Whether the current process had no space to format a new disk. It needs a restart to use that disk.
-    pub(crate) fn has_unformatted_disk(&self) -> bool {
-        self.state().process.has_unformatted_disk
+    /// Whether the current process had no space to format a new disk or to replay a journal. It needs a restart to use that disk.
+    pub(crate) fn needs_restart(&self) -> bool {
+        self.state().process.needs_restart
     }
 
     /// Returns true if a call has failed with EIO or is about to. The disk's contents are then uncertain until the next start.
@@ -236,12 +238,15 @@ impl Injector {
             count("journal reads after a crash", 1);
         }
         let mut state = self.state();
+        if path.ends_with(".milena_journal") {
+            state.process.is_replaying = call == Call::Read;
+        }
         let Some(errno) = state.failure(call, target) else { return Ok(()) };
         state.process.had_errors = true;
         state.process.had_eio |= errno == EIO;
-        state.process.has_unformatted_disk |= errno == ENOSPC
-            && path.starts_with(SECOND)
-            && path.file_prefix().is_some_and(|name| name == "meta");
+        state.process.needs_restart |= errno == ENOSPC
+            && (state.process.is_replaying
+                || path.starts_with(SECOND) && path.file_prefix().is_some_and(|name| name == "meta"));
         drop(state);
         tracing::info!(?call, path = %path.display(), errno, "simulation: disk call fails");
         Err(io::Error::from_raw_os_error(errno))
