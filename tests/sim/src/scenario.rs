@@ -119,6 +119,7 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
     faults.run(Duration::from_millis(length)).await;
     administrator.stop.cancel();
     faults.heal().await;
+    damage_synced_log(&nodes, &workload, &mut faults).await;
     if end(&nodes, &client, running, &mut faults).await {
         checks::at_end(&nodes.borrow(), &history, &partitions);
         transactions::at_end(&nodes.borrow(), &history, &txn_partitions, &ledger);
@@ -142,6 +143,17 @@ fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &H
     };
     tracing::info!(features = features.names(), ?topics, "simulation: storage workload");
     Workload { features, topics, model: Model::new(history.clone()), background: BackgroundWork::default() }
+}
+
+/// Damage needs a healthy cluster, which is rare between the power losses of a run with synced writes.
+async fn damage_synced_log(nodes: &Nodes, workload: &Workload, faults: &mut Faults) {
+    if workload.features.has(Feature::SyncedWrites)
+        && workload.features.has(Feature::Damage)
+        && eventually(RECOVERY_TIMEOUT, faults, || Faults::tolerates_data_loss(&nodes.borrow())).await
+    {
+        faults.damage(0).await;
+        faults.heal().await;
+    }
 }
 
 async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faults: &mut Faults) {

@@ -82,7 +82,7 @@ impl Faults {
 
     /// Stops or kills a broker and damages one of its logs before it restarts. Often the other brokers are stopped too, so that
     /// the damaged replica can be the first to return.
-    async fn damage(&mut self, at: usize) {
+    pub(crate) async fn damage(&mut self, at: usize) {
         let Some(topic) = self.random.pick(&self.workload.topics).map(|topic| topic.name.clone()) else {
             return;
         };

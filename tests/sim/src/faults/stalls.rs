@@ -15,6 +15,7 @@ use crate::checks;
 use crate::counters::count;
 use crate::disk::{Blocked, DATA, Hang, SECOND};
 use crate::features::{Feature, occur};
+use crate::node::Node;
 
 /// Maximum number of calls before a hang begins, so that it can begin in the middle of an operation.
 const AFTER_CALLS_MAX: u64 = 8;
@@ -92,11 +93,13 @@ impl Faults {
 
     /// Returns whether a fault may destroy synced data on one node now. If so, records that such data may be missing.
     pub(super) fn permit_data_loss(&mut self) -> bool {
-        // A voter with a slow disk can have a current metadata image while its metadata log is behind.
-        let has_delays =
-            self.nodes.borrow().iter().any(|node| node.injector.was_delayed_within(CATCH_UP_TIME));
-        let is_healthy = !has_delays && checks::is_healthy(&self.nodes.borrow());
+        let is_healthy = Self::tolerates_data_loss(&self.nodes.borrow());
         self.may_lack_synced_data |= is_healthy;
         is_healthy
+    }
+
+    pub(crate) fn tolerates_data_loss(nodes: &[Node]) -> bool {
+        // A voter with a slow disk can have a current metadata image while its metadata log is behind.
+        !nodes.iter().any(|node| node.injector.was_delayed_within(CATCH_UP_TIME)) && checks::is_healthy(nodes)
     }
 }
