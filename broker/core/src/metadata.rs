@@ -14,6 +14,7 @@ pub mod directory;
 pub mod features;
 mod image;
 mod loader;
+pub mod releases;
 mod replay;
 mod retained;
 mod snapshot;

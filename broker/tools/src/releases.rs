@@ -1,35 +1,17 @@
-//! Apache Kafka releases and their feature levels, and the commands that print them.
+//! Parses release names and feature levels, and runs the commands that print them.
 
 use std::io::Write as _;
+
+use milena_core::metadata::releases::{FEATURES, FIRST, NAMES};
+pub(crate) use milena_core::metadata::releases::{features, name};
 
 use crate::Out;
 use crate::failure::Failure;
 
 /// The feature that sets the version of the metadata records.
 pub(crate) const METADATA_VERSION: &str = "metadata.version";
-/// The release name of each `metadata.version` level, starting at [`FIRST`].
-const NAMES: [&str; 25] = [
-    "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0",
-    "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0", "4.0-IV1", "4.0-IV2",
-    "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0",
-];
-const FIRST: i16 = 7;
 /// The `metadata.version` level of Apache Kafka 4.3.
 const LATEST: i16 = 30;
-/// The features other than `metadata.version`: name, level, and the first `metadata.version` that enables that level.
-const FEATURES: [(&str, i16, i16); 6] = [
-    ("kraft.version", 1, 21),
-    ("transaction.version", 2, 24),
-    ("group.version", 1, 22),
-    ("eligible.leader.replicas.version", 1, 26),
-    ("share.version", 1, 28),
-    ("streams.version", 1, 29),
-];
-
-/// Returns the release name of a `metadata.version` level.
-pub(crate) fn name(level: i16) -> Option<&'static str> {
-    NAMES.get(usize::try_from(level - FIRST).ok()?).copied()
-}
 
 /// Returns the `metadata.version` level of a release, such as `4.3-IV0` or `4.3`.
 pub(crate) fn level(release: &str) -> Result<i16, Failure> {
@@ -43,13 +25,6 @@ pub(crate) fn level(release: &str) -> Result<i16, Failure> {
             NAMES[0]
         ))
     })
-}
-
-/// Returns the features of a release with their levels, except `metadata.version`.
-pub(crate) fn features(metadata_version: i16) -> impl Iterator<Item = (&'static str, i16)> {
-    FEATURES
-        .into_iter()
-        .map(move |(name, level, since)| (name, if metadata_version >= since { level } else { 0 }))
 }
 
 /// Parses `feature=level`.
