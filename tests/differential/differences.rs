@@ -117,7 +117,7 @@ type Difference = (&'static str, fn(&Exchange) -> bool);
 
 const UNSUPPORTED_FEATURES: &[&str] = &[
     "streams.version",
-    // Milena supports only the level of Kafka 4.3.
+    // Milena supports only the levels of Kafka 3.9 to 4.3.
     "metadata.version",
 ];
 

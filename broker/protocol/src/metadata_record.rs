@@ -29,6 +29,10 @@ pub struct UnknownRecord {
 
 /// The only version of the frame.
 const FRAME_VERSION: u32 = 1;
+/// The `metadata.version` that adds eligible leader replicas to the partition records (4.0-IV1, KIP-966).
+pub const ELR_LEVEL: i16 = 23;
+/// The `metadata.version` that adds cordoned log directories to the broker records (4.3-IV0, KIP-1066).
+pub const CORDONING_LEVEL: i16 = 30;
 
 macro_rules! metadata_records {
     ($($name:ident),* $(,)?) => {
@@ -118,7 +122,18 @@ metadata_records! {
 impl MetadataRecord {
     /// Encodes the record as a log record value, at [`MetadataRecord::version`].
     pub fn to_bytes(&self) -> Bytes {
-        let version = self.version();
+        self.to_bytes_at_level(i16::MAX)
+    }
+
+    /// Encodes the record for a cluster whose `metadata.version` is `level`. Fields of later levels are omitted. Levels below 21
+    /// (3.9-IV0) get the versions of level 21.
+    pub fn to_bytes_at_level(&self, level: i16) -> Bytes {
+        let version = match self {
+            Self::PartitionRecord(_) | Self::PartitionChangeRecord(_) if level < ELR_LEVEL => 1,
+            Self::RegisterBrokerRecord(_) if level < CORDONING_LEVEL => 3,
+            Self::BrokerRegistrationChangeRecord(_) if level < CORDONING_LEVEL => 2,
+            _ => self.version(),
+        };
         let mut encoder = Encoder::new();
         encoder.uvarint(FRAME_VERSION);
         encoder.uvarint(self.key() as u32);

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use milena_core::metadata::features::{METADATA_VERSION, METADATA_VERSION_LEVEL, is_acceptable};
+use milena_core::metadata::features::{KRAFT_VERSION, is_acceptable, missing_dependency};
+use milena_core::metadata::releases;
 use milena_protocol::ids::base64;
 use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
 use milena_storage::{Disk, FsDisk, LogDirLock, MetaProperties};
@@ -29,7 +30,7 @@ pub struct FormatRequest {
     pub joins: bool,
     /// The initial voters of the quorum: a comma-separated list of `id@host:port:directory`.
     pub initial_controllers: Option<String>,
-    /// Feature levels that override the defaults of a new cluster.
+    /// Feature levels that override the defaults of a new cluster. The other defaults depend on `metadata.version`.
     pub features: Vec<(String, i16)>,
     /// SCRAM credentials of the initial users.
     pub credentials: Vec<UserScramCredentialRecord>,
@@ -41,13 +42,15 @@ pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
     overrides.extend(request.initial_controllers.iter().map(|it| format!("initial.controllers={it}")));
     let mut config = Config::load(Some(&request.properties), &overrides, std::iter::empty())?;
     resolve_initial_controllers(request, &mut config)?;
+    let version = releases::bootstrap_version(&request.features);
     for (name, level) in &request.features {
-        let is_known = if name == METADATA_VERSION {
-            *level == METADATA_VERSION_LEVEL
-        } else {
-            is_acceptable(name, *level)
-        };
-        ensure!(is_known || name == "kraft.version" && *level == 1, "{name}={level} is not supported");
+        ensure!(
+            is_acceptable(name, *level) || name == KRAFT_VERSION && *level == 1,
+            "{name}={level} is not supported"
+        );
+        if let Some(reason) = missing_dependency(name, *level, version) {
+            bail!(reason);
+        }
     }
     let disk: Arc<dyn Disk> = Arc::new(FsDisk);
     let directories = directories(&config);
@@ -70,9 +73,10 @@ pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
         return Ok(vec!["All of the log directories are already formatted.".to_owned()]);
     }
     quorum::format(&config, &disk, &request.features, request.credentials.clone())?;
+    let release = releases::name(version).unwrap_or_default();
     let line = |directory: &&PathBuf| {
         let kind = if **directory == config.metadata_dir { "metadata" } else { "data" };
-        format!("Formatting {kind} directory {} with metadata.version 4.3-IV0.", directory.display())
+        format!("Formatting {kind} directory {} with metadata.version {release}.", directory.display())
     };
     Ok(new.iter().map(line).collect())
 }

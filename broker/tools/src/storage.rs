@@ -82,6 +82,11 @@ fn format(options: &Options, out: &mut Out) -> Result<(), Failure> {
     for feature in options.values("feature") {
         features.push(releases::parse(feature)?);
     }
+    if features.iter().filter(|(name, _)| name == METADATA_VERSION).count() > 1 {
+        return Err(Failure::Failed(format!(
+            "{METADATA_VERSION} is given twice. Set it only with --release-version."
+        )));
+    }
     let credentials: Result<_, scram::ScramError> =
         options.values("add-scram").map(scram::credential).collect();
     let request = FormatRequest {

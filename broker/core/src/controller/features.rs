@@ -4,22 +4,30 @@
 //! All other registered controllers must also support the level, and every voter must have registered. The cluster may have
 //! finalized a feature that Milena does not implement. Such a feature can be lowered to level 0.
 //!
-//! `metadata.version` has only one supported level, so a downgrade cannot lose metadata. For `kraft.version`, the controller
-//! returns a feature level record as usual. The Raft layer replaces that record with control records, which store the level and
-//! list the voters.
+//! `metadata.version` cannot be lowered across a level that changed a record format. For `kraft.version`, the controller returns
+//! a feature level record as usual. The Raft layer replaces that record with control records, which store the level and list the
+//! voters.
 
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
 use milena_protocol::messages::metadata_records::{FeatureLevelRecord, MetadataRecord};
 use milena_protocol::messages::update_features::FeatureUpdateKey;
+use milena_protocol::metadata_record::{CORDONING_LEVEL, ELR_LEVEL};
 use milena_protocol::{ErrorCode, NodeId};
 
 use super::activation::min_isr_record;
 use super::{Controller, ControllerReply, Decision, Rejection};
+use crate::config::broker::log::CORDONED_LOG_DIRS;
+use crate::config::effective::Values;
 use crate::config::topic::MIN_INSYNC_REPLICAS;
-use crate::metadata::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, KNOWN, KRAFT_VERSION, SUPPORTED};
-use crate::metadata::{ConfigResource, ResourceType};
+use crate::metadata::features::{
+    ELIGIBLE_LEADER_REPLICAS_VERSION, KNOWN, KRAFT_VERSION, METADATA_VERSION, SUPPORTED, missing_dependency,
+};
+use crate::metadata::{ConfigResource, ResourceType, releases};
+
+/// The first `metadata.version` at which every node knows group configs. Kafka 3.9 drops their resource type in its snapshots.
+const GROUP_CONFIGS_LEVEL: i16 = 22;
 
 /// Why a feature level cannot be used. `node` is the role and id of a node.
 #[derive(Debug, thiserror::Error)]
@@ -56,10 +64,13 @@ impl Controller {
         // If a feature appears twice, the last update is used.
         let last: BTreeMap<_, _> =
             updates.iter().enumerate().map(|(index, update)| (&update.feature, index)).collect();
+        let requested = updates.iter().rfind(|update| *update.feature == *METADATA_VERSION);
+        let metadata_version =
+            requested.map_or(self.image.metadata_version(), |update| update.max_version_level);
         for (_, update) in
             updates.iter().enumerate().filter(|(index, update)| last[&update.feature] == *index)
         {
-            match self.update_feature(update) {
+            match self.update_feature(update, metadata_version) {
                 Ok(record) => records.extend(record),
                 Err(rejection) => return (Vec::new(), ControllerReply::Done(Err(rejection))),
             }
@@ -95,7 +106,34 @@ impl Controller {
         records
     }
 
-    fn update_feature(&self, update: &FeatureUpdateKey) -> Result<Option<MetadataRecord>, Rejection> {
+    /// Rejects new config values that need a higher `metadata.version`. Removals are always allowed.
+    pub(super) fn check_config_level(
+        &self,
+        resource: &ConfigResource,
+        before: &Values,
+        after: &Values,
+    ) -> Result<(), Rejection> {
+        for (name, _) in after.iter().filter(|(name, value)| before.get(*name) != Some(*value)) {
+            let level = match resource.resource_type {
+                ResourceType::Group => GROUP_CONFIGS_LEVEL,
+                ResourceType::Broker if **name == *CORDONED_LOG_DIRS.name => CORDONING_LEVEL,
+                _ => continue,
+            };
+            if self.image.metadata_version() < level {
+                let release = releases::name(level).unwrap_or_default();
+                let message = format!("Setting {name} requires {METADATA_VERSION} {release} or later.");
+                return Err(Rejection::new(ErrorCode::InvalidConfig, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// `metadata_version` is the level that the cluster has after the whole request.
+    fn update_feature(
+        &self,
+        update: &FeatureUpdateKey,
+        metadata_version: i16,
+    ) -> Result<Option<MetadataRecord>, Rejection> {
         let (name, level) = (&update.feature, update.max_version_level);
         let reject = |reason: &str| {
             let message = format!("Invalid update version {level} for feature {name}. {reason}");
@@ -124,6 +162,12 @@ impl Controller {
         }
         if !KNOWN.iter().any(|(known, _)| **known == **name) {
             return Err(reject(&format!("Feature {name} not found.")));
+        }
+        if **name == *METADATA_VERSION {
+            check_formats(current, level, kind)?;
+        }
+        if let Some(reason) = missing_dependency(name, level, metadata_version) {
+            return Err(reject(&reason));
         }
         Ok(Some(level_record(name, level)))
     }
@@ -174,6 +218,20 @@ impl Controller {
             None => Ok(()),
         }
     }
+}
+
+/// Rejects a downgrade of `metadata.version` to a level whose nodes cannot read the records that are already in the log.
+fn check_formats(current: i16, level: i16, kind: UpgradeType) -> Result<(), Rejection> {
+    if ![ELR_LEVEL, CORDONING_LEVEL].into_iter().any(|changed| level < changed && changed <= current) {
+        return Ok(());
+    }
+    let reason = if kind == UpgradeType::UnsafeDowngrade {
+        "Unsafe metadata downgrade is not supported in this version."
+    } else {
+        "Refusing to perform the requested downgrade because it might delete metadata information."
+    };
+    let message = format!("Unsupported {METADATA_VERSION} downgrade from {current} to {level}. {reason}");
+    Err(Rejection::new(ErrorCode::InvalidUpdateVersion, message))
 }
 
 fn level_record(name: &ByteString, level: i16) -> MetadataRecord {

@@ -17,6 +17,7 @@
 
 use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use milena_protocol::messages::metadata_records::MetadataRecord;
+use milena_protocol::metadata_record::CORDONING_LEVEL;
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
 
 use super::{Controller, ControllerReply, Decision, Heartbeat, Rejection};
@@ -135,7 +136,9 @@ impl Controller {
             let image = self.image_after(records);
             records.extend(self.view_of(&image).directories_offline(id, &request.offline_log_dirs));
         }
-        if let Some(cordoned) = &request.cordoned_log_dirs {
+        if let Some(cordoned) = &request.cordoned_log_dirs
+            && self.image.metadata_version() >= CORDONING_LEVEL
+        {
             records.extend(self.view().directories_cordoned(id, cordoned));
         }
     }

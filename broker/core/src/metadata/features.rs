@@ -7,6 +7,8 @@
 
 use std::ops::RangeInclusive;
 
+use milena_protocol::metadata_record::ELR_LEVEL;
+
 /// A feature and the levels that are supported.
 #[derive(Debug, Clone)]
 pub struct Feature {
@@ -20,7 +22,9 @@ pub struct Feature {
 
 /// The feature that versions the metadata records.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The level of `metadata.version` that Kafka calls 4.3-IV0.
+/// The lowest supported `metadata.version`. Kafka calls it 3.9-IV0.
+pub const METADATA_VERSION_LEVEL_MIN: i16 = 21;
+/// The highest supported `metadata.version`. Kafka calls it 4.3-IV0.
 pub const METADATA_VERSION_LEVEL: i16 = 30;
 /// The feature that versions the quorum's control records. Its level is stored in a control record.
 pub const KRAFT_VERSION: &str = "kraft.version";
@@ -41,7 +45,7 @@ pub const SHARE_VERSION: &str = "share.version";
 pub const SUPPORTED: &[Feature] = &[
     Feature {
         name: METADATA_VERSION,
-        levels: METADATA_VERSION_LEVEL..=METADATA_VERSION_LEVEL,
+        levels: METADATA_VERSION_LEVEL_MIN..=METADATA_VERSION_LEVEL,
         initial: METADATA_VERSION_LEVEL,
     },
     Feature { name: KRAFT_VERSION, levels: 0..=1, initial: 0 },
@@ -75,4 +79,13 @@ pub fn is_acceptable(name: &str, level: i16) -> bool {
         *known == name && (0..=*max).contains(&level) && ![METADATA_VERSION, KRAFT_VERSION].contains(known)
     };
     is_supported(name, level) && name != KRAFT_VERSION || KNOWN.iter().any(is_retainable)
+}
+
+/// Returns the reason why the feature cannot have `level` in a cluster at `metadata_version`, if there is one.
+pub fn missing_dependency(name: &str, level: i16, metadata_version: i16) -> Option<String> {
+    (name == ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0 && metadata_version < ELR_LEVEL).then(|| {
+        format!(
+            "{name} could not be set to {level} because it depends on {METADATA_VERSION} level {ELR_LEVEL}"
+        )
+    })
 }

@@ -9,6 +9,7 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 
+use super::features::{METADATA_VERSION, METADATA_VERSION_LEVEL};
 use super::retained::RetainedRecords;
 use super::{ClientQuotas, PartitionCounts, topic_name};
 use crate::acl::Acls;
@@ -335,6 +336,16 @@ impl MetadataImage {
     /// Returns the finalized level of each feature.
     pub fn features(&self) -> &OrdMap<ByteString, i16> {
         &self.features
+    }
+
+    /// Returns the finalized `metadata.version`, or the highest supported one before the cluster's first records.
+    pub fn metadata_version(&self) -> i16 {
+        self.features.get(METADATA_VERSION).copied().unwrap_or(METADATA_VERSION_LEVEL)
+    }
+
+    /// Returns true if a migration from ZooKeeper has started and is not finalized (KIP-866).
+    pub fn is_migrating_from_zookeeper(&self) -> bool {
+        self.retained.is_migrating_from_zookeeper()
     }
 
     /// Returns the features epoch, which increases with every level change. It is -1 if no feature is finalized.

@@ -1,5 +1,9 @@
 //! Apache Kafka releases and the feature levels that a new cluster of each release has.
 
+use std::collections::BTreeMap;
+
+use super::features::{KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_LEVEL, is_supported};
+
 /// The release name of each `metadata.version` level, starting at [`FIRST`].
 pub const NAMES: [&str; 25] = [
     "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0",
@@ -20,7 +24,7 @@ pub const FEATURES: [(&str, i16, i16); 6] = [
 
 /// Returns the release name of a `metadata.version` level.
 pub fn name(level: i16) -> Option<&'static str> {
-    NAMES.get(usize::try_from(level - FIRST).ok()?).copied()
+    NAMES.get(usize::try_from(level.checked_sub(FIRST)?).ok()?).copied()
 }
 
 /// Returns the features of a release with their levels, except `metadata.version`.
@@ -28,4 +32,41 @@ pub fn features(metadata_version: i16) -> impl Iterator<Item = (&'static str, i1
     FEATURES
         .into_iter()
         .map(move |(name, level, since)| (name, if metadata_version >= since { level } else { 0 }))
+}
+
+/// Returns the `metadata.version` of a new cluster that is formatted with the levels `requested`.
+pub fn bootstrap_version(requested: &[(String, i16)]) -> i16 {
+    requested
+        .iter()
+        .rfind(|(name, _)| name == METADATA_VERSION)
+        .map_or(METADATA_VERSION_LEVEL, |(_, level)| *level)
+}
+
+/// Returns the levels that a new cluster finalizes, `metadata.version` first. An implemented feature that is not in `requested`
+/// gets the level of the release. `kraft.version` is omitted, because it is stored in a control record.
+pub fn bootstrap_levels(requested: &[(String, i16)]) -> Vec<(&str, i16)> {
+    let version = bootstrap_version(requested);
+    let mut levels: BTreeMap<&str, i16> =
+        features(version).filter(|(name, level)| is_supported(name, *level)).collect();
+    levels.extend(requested.iter().map(|(name, level)| (name.as_str(), *level)));
+    levels.retain(|name, level| *level > 0 && ![METADATA_VERSION, KRAFT_VERSION].contains(name));
+    [(METADATA_VERSION, version)].into_iter().chain(levels).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::features::{GROUP_VERSION, SUPPORTED, TRANSACTION_VERSION};
+
+    #[test]
+    fn new_cluster_has_only_the_features_of_its_release() {
+        let version = |level| (METADATA_VERSION.to_owned(), level);
+        assert_eq!(bootstrap_levels(&[version(21)]), [(METADATA_VERSION, 21)]);
+        assert_eq!(
+            bootstrap_levels(&[(TRANSACTION_VERSION.to_owned(), 1), version(25)]),
+            [(METADATA_VERSION, 25), (GROUP_VERSION, 1), (TRANSACTION_VERSION, 1)]
+        );
+        let initial = SUPPORTED.iter().filter(|it| it.initial > 0).map(|it| (it.name, it.initial));
+        assert_eq!(BTreeMap::from_iter(bootstrap_levels(&[])), BTreeMap::from_iter(initial));
+    }
 }

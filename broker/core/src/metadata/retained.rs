@@ -9,6 +9,9 @@ use milena_protocol::messages::metadata_records::{
     ZkMigrationStateRecord,
 };
 
+/// The state of a finalized migration from ZooKeeper.
+const POST_MIGRATION: i8 = 3;
+
 /// Identifies a retained record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
@@ -80,6 +83,11 @@ impl RetainedRecords {
     pub(super) fn tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
         let all = self.0.range(Key::Token(ByteString::new())..);
         all.map_while(|(key, record)| matches!(key, Key::Token(_)).then_some(record)).filter_map(as_token)
+    }
+
+    pub(super) fn is_migrating_from_zookeeper(&self) -> bool {
+        matches!(self.0.get(&Key::ZkMigration), Some(MetadataRecord::ZkMigrationStateRecord(record))
+            if record.zk_migration_state != POST_MIGRATION)
     }
 
     fn next_unknown(&self) -> Key {

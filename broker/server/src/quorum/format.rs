@@ -19,14 +19,14 @@
 //! loses its directory and is no longer listed as an initial controller, it gets a new random id. The other voters then treat it
 //! as a new replica (KIP-853).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use milena_core::controller::{bootstrap_records, feature_records};
 use milena_core::metadata::MetadataImage;
-use milena_core::metadata::features::{KRAFT_VERSION, SUPPORTED};
+use milena_core::metadata::releases::bootstrap_levels;
 use milena_protocol::ids::base64;
 use milena_protocol::messages::metadata_records::{
     FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord,
@@ -243,11 +243,11 @@ pub(super) fn first_records(
     for (offset, record) in (0..).map(Offset).zip(&levels) {
         image.replay(offset, record)?;
     }
-    registration::check(&image).with_context(|| dir.bootstrap.display().to_string())?;
+    registration::check_current(&image).with_context(|| dir.bootstrap.display().to_string())?;
     Ok(bootstrap_records(levels.into_iter().chain(credentials), min_isr))
 }
 
-/// Replaces the bootstrap records of a new cluster. `kraft.version` is omitted because it is stored in a control record.
+/// Replaces the bootstrap records of a new cluster.
 pub(super) fn write_bootstrap(
     disk: &dyn Disk,
     dir: &LogDir,
@@ -255,10 +255,7 @@ pub(super) fn write_bootstrap(
     credentials: Vec<UserScramCredentialRecord>,
     now: Timestamp,
 ) -> anyhow::Result<()> {
-    let initial = SUPPORTED.iter().map(|feature| (feature.name, feature.initial));
-    let requested = levels.iter().map(|(name, level)| (name.as_str(), *level));
-    let levels: BTreeMap<&str, i16> = initial.chain(requested).collect();
-    let levels = levels.into_iter().filter(|(name, level)| *name != KRAFT_VERSION && *level > 0);
+    let levels = bootstrap_levels(levels).into_iter();
     let record =
         |(name, feature_level): (&str, i16)| FeatureLevelRecord { name: name.into(), feature_level }.into();
     let credentials = credentials.into_iter().map(MetadataRecord::from);

@@ -303,10 +303,11 @@ impl MetadataLog {
         Ok(Offset(offset.0 + 1))
     }
 
-    /// Appends records, to be written with the next flush.
+    /// Appends records in the format of the `metadata.version` `level`. They are written with the next flush.
     pub(super) fn append_records(
         &mut self,
         records: &[MetadataRecord],
+        level: i16,
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> anyhow::Result<()> {
@@ -318,7 +319,7 @@ impl MetadataLog {
             if self.pending.size_bytes() >= BATCH_BYTES_MAX {
                 self.write_pending(now)?;
             }
-            push_record(&mut self.pending, record, self.pending_since);
+            push_record(&mut self.pending, record, level, self.pending_since);
         }
         if self.pending.size_bytes() >= PENDING_BYTES_MAX { self.write_pending(now) } else { Ok(()) }
     }
@@ -483,7 +484,7 @@ mod tests {
         disk.create_dir_all(dir).unwrap();
         let mut log = MetadataLog::open(disk, dir, &properties, Timestamp(1)).unwrap();
         for ms in [5, 6, 9] {
-            log.append_records(&[EndTransactionRecord {}.into()], LeaderEpoch(1), Timestamp(ms)).unwrap();
+            log.append_records(&[EndTransactionRecord {}.into()], 30, LeaderEpoch(1), Timestamp(ms)).unwrap();
         }
         log.flush(Timestamp(10)).unwrap();
         let limits =
@@ -499,7 +500,7 @@ mod tests {
         let record = ConfigRecord { value: Some("v".repeat(6000).into()), ..ConfigRecord::default() };
         let batch = |offset| {
             let mut builder = BatchBuilder::default();
-            push_record(&mut builder, &record.clone().into(), Timestamp(1));
+            push_record(&mut builder, &record.clone().into(), 30, Timestamp(1));
             builder.base_offset(Offset(offset)).leader_epoch(LeaderEpoch(1)).build()
         };
         (from..from + count).flat_map(|offset| batch(offset).bytes().to_vec()).collect()
@@ -513,7 +514,7 @@ mod tests {
         disk.replace(Path::new("/memory/quorum-state"), election, true).unwrap();
         let mut log = try_open(&disk).unwrap();
         for _ in 0..2 {
-            log.append_records(&[NoOpRecord {}.into()], LeaderEpoch(1), Timestamp(1)).unwrap();
+            log.append_records(&[NoOpRecord {}.into()], 30, LeaderEpoch(1), Timestamp(1)).unwrap();
             log.flush(Timestamp(1)).unwrap();
         }
         let path = format!("/memory/{:020}.log", 0);
@@ -565,7 +566,7 @@ mod tests {
             MetadataLog::open(Arc::new(disk), Path::new("/memory"), &properties, Timestamp(1)).unwrap()
         };
         let append = |log: &mut MetadataLog| {
-            log.append_records(&[NoOpRecord {}.into()], LeaderEpoch(1), Timestamp(2)).unwrap();
+            log.append_records(&[NoOpRecord {}.into()], 30, LeaderEpoch(1), Timestamp(2)).unwrap();
             log.flush(Timestamp(2)).unwrap();
         };
         let mut log = open(disk.clone());
@@ -594,7 +595,7 @@ mod tests {
         disk.create_dir_all(Path::new("/memory")).unwrap();
         let mut log = try_open(&disk).unwrap();
         for epoch in [6, 7] {
-            log.append_records(&[NoOpRecord {}.into()], LeaderEpoch(epoch), Timestamp(2)).unwrap();
+            log.append_records(&[NoOpRecord {}.into()], 30, LeaderEpoch(epoch), Timestamp(2)).unwrap();
             log.flush(Timestamp(2)).unwrap();
             let mut loader = MetadataLoader::default();
             log.replay(&mut loader, log.end().offset).unwrap();

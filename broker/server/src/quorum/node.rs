@@ -13,6 +13,7 @@
 //!
 //! Requests that arrive during a flush share the next flush.
 
+mod levels;
 mod stalls;
 mod voting;
 
@@ -82,6 +83,8 @@ pub(super) struct Node {
     download: Option<Download>,
     actions: Vec<Action>,
     seed: u128,
+    /// The `metadata.version` that `bootstrap.checkpoint` was last compared with.
+    compared_level: Option<i16>,
 }
 
 impl Node {
@@ -121,6 +124,7 @@ impl Node {
             download: None,
             actions: Vec::new(),
             seed,
+            compared_level: None,
         })
     }
 
@@ -207,7 +211,7 @@ impl Node {
         let Some(controller) = self.controller.as_mut().filter(|_| !records.is_empty()) else {
             return Ok(());
         };
-        self.log.append_records(records, self.raft.epoch(), now)?;
+        self.log.append_records(records, controller.image().metadata_version(), self.raft.epoch(), now)?;
         records.iter().for_each(|record| controller.replay(record));
         Ok(())
     }
@@ -232,8 +236,13 @@ impl Node {
             self.log.flush(now)?;
             inputs.push_back(Input::Flushed(self.log.end()));
         }
+        let leader_committed = levels::leader_committed(&input);
         inputs.push_back(input);
-        self.step_through(now, inputs)
+        self.step_through(now, inputs)?;
+        if leader_committed.is_some_and(|offset| offset <= self.loader.current().next_offset()) {
+            self.on_current_image()?;
+        }
+        Ok(())
     }
 
     fn step_through(&mut self, now: Timestamp, mut inputs: VecDeque<Input>) -> anyhow::Result<()> {
@@ -343,6 +352,7 @@ impl Node {
 
     /// Activates this node's controller. All records of earlier epochs are committed at this point.
     fn activate_controller(&mut self, now: Timestamp) -> anyhow::Result<()> {
+        self.on_current_image()?;
         registration::warn_of_unserved(self.loader.published());
         let settings = registration::settings(&self.config, &self.dir.meta.cluster_id, self.raft.voters());
         let mut controller = Controller::new(settings, self.loader.published().clone(), now, self.seed);

@@ -3,7 +3,9 @@
 use anyhow::ensure;
 use milena_core::controller::Settings;
 use milena_core::metadata::MetadataImage;
-use milena_core::metadata::features::{METADATA_VERSION, SUPPORTED, is_acceptable, is_supported};
+use milena_core::metadata::features::{
+    METADATA_VERSION, METADATA_VERSION_LEVEL_MIN, SUPPORTED, is_acceptable, is_supported,
+};
 use milena_core::raft::VoterSet;
 use milena_protocol::messages::metadata_records::RegisterControllerRecord;
 use milena_protocol::messages::metadata_records::register_controller_record::{
@@ -51,15 +53,34 @@ pub(super) fn settings(config: &Config, cluster_id: &str, voters: &VoterSet) -> 
 }
 
 /// Checks that this Milena version implements, or can safely ignore, every feature level that the cluster has finalized.
+/// Accepts a `metadata.version` that is too low, because a later record may raise it.
 pub(super) fn check(image: &MetadataImage) -> anyhow::Result<()> {
     for (name, level) in image.features() {
         ensure!(
-            is_acceptable(name, *level),
+            is_acceptable(name, *level) || **name == *METADATA_VERSION && *level < METADATA_VERSION_LEVEL_MIN,
             "the cluster has finalized {name}={level}, which this version does not support"
         );
     }
     let version = image.features().get(METADATA_VERSION);
     ensure!(version.is_some() || image.features().is_empty(), "the metadata log has no {METADATA_VERSION}");
+    Ok(())
+}
+
+/// Like [`check`], for an image with all committed records. Also rejects the states that a cluster must leave with Kafka 3.9.
+pub(super) fn check_current(image: &MetadataImage) -> anyhow::Result<()> {
+    check(image)?;
+    // Kafka before 3.3 wrote no level. Its log must not get the levels of a new cluster.
+    let is_unversioned = image.features().is_empty() && image.brokers().next().is_some();
+    let level = if is_unversioned { 1 } else { image.metadata_version() };
+    ensure!(
+        level >= METADATA_VERSION_LEVEL_MIN,
+        "upgrade to Apache Kafka 3.9 and {METADATA_VERSION}={METADATA_VERSION_LEVEL_MIN} first: the cluster has finalized \
+         {METADATA_VERSION}={level}, which this version does not support"
+    );
+    ensure!(
+        !image.is_migrating_from_zookeeper(),
+        "the cluster is migrating from ZooKeeper; finalize the migration with Apache Kafka 3.9 first"
+    );
     Ok(())
 }
 

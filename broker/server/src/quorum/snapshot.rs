@@ -17,6 +17,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use milena_core::metadata::MetadataImage;
+use milena_core::metadata::features::METADATA_VERSION_LEVEL_MIN;
 use milena_core::raft::LogEnd;
 use milena_protocol::messages::control_records::{
     KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
@@ -104,7 +105,7 @@ fn write_file(disk: &dyn Disk, path: &Path, contents: Contents, now: Timestamp) 
     if let Some(voters) = &contents.voters {
         push_voters(&mut first, voters, now);
     }
-    let data = data_batches(contents.image.to_records(), now);
+    let data = data_batches(contents.image.to_records(), contents.image.metadata_version(), now);
     for batch in numbered(contents.id.epoch, [first].into_iter().chain(data).chain([footer(now)])) {
         file.write_all_at(&[batch.bytes()], position)?;
         position += batch.size_bytes() as u64;
@@ -115,7 +116,7 @@ fn write_file(disk: &dyn Disk, path: &Path, contents: Contents, now: Timestamp) 
 
 /// Encodes `bootstrap.checkpoint`, which holds the initial feature levels of a new cluster.
 pub(super) fn bootstrap(records: &[MetadataRecord], now: Timestamp) -> Bytes {
-    let data = data_batches(records.to_vec(), now);
+    let data = data_batches(records.to_vec(), METADATA_VERSION_LEVEL_MIN, now);
     concatenated([header(Timestamp(0), now)].into_iter().chain(data).chain([footer(now)]))
 }
 
@@ -133,9 +134,9 @@ pub(super) fn push_voters(builder: &mut BatchBuilder, voters: &VotersRecord, now
     builder.push_control(ControlRecordType::KRaftVoters, now, &voters.to_bytes(0));
 }
 
-/// Adds a metadata record to a data batch.
-pub(super) fn push_record(builder: &mut BatchBuilder, record: &MetadataRecord, now: Timestamp) {
-    let value = record.to_bytes();
+/// Adds a metadata record to a data batch, in the format of the `metadata.version` `level`.
+pub(super) fn push_record(builder: &mut BatchBuilder, record: &MetadataRecord, level: i16, now: Timestamp) {
+    let value = record.to_bytes_at_level(level);
     builder.push(NewRecord { timestamp: now, value: Some(&value), ..NewRecord::default() });
 }
 
@@ -220,14 +221,18 @@ pub(super) fn control_records(
     Ok(found)
 }
 
-fn data_batches(records: Vec<MetadataRecord>, now: Timestamp) -> impl Iterator<Item = BatchBuilder> {
+fn data_batches(
+    records: Vec<MetadataRecord>,
+    level: i16,
+    now: Timestamp,
+) -> impl Iterator<Item = BatchBuilder> {
     let mut records = records.into_iter().peekable();
     std::iter::from_fn(move || {
         records.peek()?;
         let mut builder = BatchBuilder::default();
         while builder.count() < RECORDS_PER_BATCH_MAX && builder.size_bytes() < BATCH_BYTES_MAX {
             let Some(record) = records.next() else { break };
-            push_record(&mut builder, &record, now);
+            push_record(&mut builder, &record, level, now);
         }
         Some(builder)
     })

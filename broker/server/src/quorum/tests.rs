@@ -18,6 +18,7 @@ use crate::config::Config;
 use crate::disk_io::DirIo;
 use crate::membership::lifecycle::Incarnation;
 
+mod levels;
 mod snapshots;
 mod stalls;
 
@@ -267,7 +268,9 @@ fn formatted(disk: &MemDisk, levels: &[(&str, i16)]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_with_unsupported_feature_levels_is_rejected_and_left_unchanged() {
     let (disk, config) = (Arc::new(MemDisk::new()), config(&[]));
-    for (name, level) in [("group.version", 2), ("nope.version", 1), ("metadata.version", 29)] {
+    for (name, level) in
+        [("group.version", 2), ("nope.version", 1), ("metadata.version", 20), ("metadata.version", 31)]
+    {
         formatted(&disk, &[("metadata.version", 30), (name, level)]);
         for _ in 0..2 {
             let error = open(config.clone(), disk.clone()).await.err().expect("startup fails");

@@ -32,7 +32,7 @@ fn feature_level_changes_only_if_all_nodes_support_it() {
     let downgrade = "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
                      unsafe downgrade.";
     for (name, level, kind, reason) in [
-        (metadata, 29, 2, "Local controller 1 only supports versions 30"),
+        (metadata, 20, 2, "Local controller 1 only supports versions 21-30"),
         (metadata, -1, 1, "A feature version cannot be less than 0."),
         (metadata, 30, 9, "The controller does not support the given upgrade type."),
         (kraft, 2, 1, "Local controller 1 only supports versions 0-1"),
@@ -191,4 +191,72 @@ fn controller_with_followers_writes_no_op_records() {
     assert_eq!(cluster.wait_until(2_000), [], "something else was written");
     cluster.quorum.0.set_alone(true);
     assert_eq!(cluster.wait_until(9_000), []);
+}
+
+const METADATA: &str = "metadata.version";
+
+fn mk_cluster_at(feature_level: i16) -> Cluster {
+    let mut cluster = Cluster::new(1);
+    cluster.quorum.0.replay(&FeatureLevelRecord { name: METADATA.into(), feature_level }.into());
+    cluster
+}
+
+#[test]
+fn metadata_version_is_not_lowered_across_a_format_change() {
+    for (from, to, kind, after) in [
+        (21, 30, 1, 30),
+        (22, 21, 2, 21),
+        (29, 23, 2, 23),
+        (23, 22, 2, 23),
+        (27, 21, 3, 27),
+        (30, 29, 2, 30),
+        (30, 29, 3, 30),
+    ] {
+        let mut cluster = mk_cluster_at(from);
+        let (_, reply) = cluster.send(raise(METADATA, to, kind));
+        assert_eq!(cluster.image().metadata_version(), after);
+        if after != to {
+            assert!(rejection_message(reply).contains(&format!("downgrade from {from} to {to}.")));
+        }
+    }
+}
+
+#[test]
+fn older_broker_holds_back_the_metadata_version() {
+    let (mut cluster, mut older) = (mk_cluster_at(21), incarnation(2, 0));
+    older.features[0].max_supported_version = 21;
+    cluster.register(older).unwrap();
+    let message = rejection_message(cluster.send(raise(METADATA, 22, 1)).1);
+    assert!(message.ends_with("Broker 2 only supports versions 7-21"), "{message}");
+}
+
+#[test]
+fn eligible_leader_replicas_need_their_record_format() {
+    let (mut cluster, elr) = (mk_cluster_at(22), "eligible.leader.replicas.version");
+    assert!(rejection_message(cluster.send(raise(elr, 1, 1)).1).ends_with("metadata.version level 23"));
+    let update = |feature: &str, max_version_level| FeatureUpdateKey {
+        feature: feature.into(),
+        max_version_level,
+        ..Default::default()
+    };
+    let both = UpdateFeatures { updates: vec![update(elr, 1), update(METADATA, 23)], validate_only: false };
+    assert_eq!(cluster.send(ControllerRequest::UpdateFeatures(both)).1, ControllerReply::Done(Ok(())));
+}
+
+#[test]
+fn cordoned_directories_and_group_configs_need_their_levels() {
+    for level in [21, 22, 29, 30] {
+        let mut cluster = mk_cluster_at(level);
+        let cordoned_log_dirs = Some(vec![directory(1)]);
+        let request = BrokerHeartbeatRequest { cordoned_log_dirs, ..cluster.mk_heartbeat(1) };
+        assert_eq!(cluster.heartbeat(request).0.len(), usize::from(level == 30));
+        let cordon = cluster.quorum.alter(ResourceType::Broker, "1", &[("cordoned.log.dirs", 0, Some("*"))]);
+        assert_eq!(cordon.is_ok(), level == 30, "{cordon:?}");
+        let group = cluster.quorum.alter(
+            ResourceType::Group,
+            "g",
+            &[("consumer.session.timeout.ms", 0, Some("50000"))],
+        );
+        assert_eq!(group.is_ok(), level > 21, "{group:?}");
+    }
 }

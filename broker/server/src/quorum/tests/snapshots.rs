@@ -17,14 +17,14 @@ const OFTEN: &[&str] = &[
 ];
 
 /// Returns the sorted names of the files in the metadata log directory that end with `suffix`.
-fn files(disk: &MemDisk, suffix: &str) -> Vec<String> {
+pub(super) fn files(disk: &MemDisk, suffix: &str) -> Vec<String> {
     let entries = disk.list(Path::new(LOG)).unwrap().into_iter().map(|entry| entry.name);
     let mut names: Vec<String> = entries.filter(|name| name.ends_with(suffix)).collect();
     names.sort();
     names
 }
 
-fn path(name: &str) -> PathBuf {
+pub(super) fn path(name: &str) -> PathBuf {
     Path::new(LOG).join(name)
 }
 
@@ -46,7 +46,7 @@ async fn snapshot_or_stop(quorum: &QuorumHandle, disk: &MemDisk, changes_max: u6
     .await;
 }
 
-async fn snapshot_of_all(quorum: &QuorumHandle, disk: &MemDisk) {
+pub(super) async fn snapshot_of_all(quorum: &QuorumHandle, disk: &MemDisk) {
     snapshot_or_stop(quorum, disk, u64::MAX).await;
 }
 

@@ -115,7 +115,7 @@ fn reader_publishes_neither_uncommitted_records_nor_open_transactions() {
         [NoOpRecord {}.into(), BeginTransactionRecord { name: None }.into(), EndTransactionRecord {}.into()];
     let batch = |(offset, record): (i64, &MetadataRecord)| {
         let mut builder = BatchBuilder::default();
-        snapshot::push_record(&mut builder, record, Timestamp(0));
+        snapshot::push_record(&mut builder, record, 30, Timestamp(0));
         builder.base_offset(Offset(offset)).leader_epoch(LeaderEpoch(1)).build().bytes().to_vec()
     };
     let log_from = |start: usize| (0..).zip(&records).skip(start).flat_map(batch).collect::<Bytes>();

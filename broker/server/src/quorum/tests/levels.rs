@@ -1,0 +1,77 @@
+//! Tests that the files of a cluster at a lower `metadata.version` stay readable for the Kafka of that level.
+
+use std::collections::BTreeSet;
+
+use milena_protocol::MetadataRecord;
+use milena_protocol::messages::metadata_records::{
+    FeatureLevelRecord, RegisterBrokerRecord, ZkMigrationStateRecord,
+};
+
+use super::snapshots::{files, path, snapshot_of_all};
+use super::*;
+use crate::quorum::registration::{check, check_current};
+
+/// Returns the type and version of all records above version 0 in the files that end with `suffix`.
+fn versions(disk: &MemDisk, suffix: &str) -> Vec<(u8, u8)> {
+    let contents = files(disk, suffix).into_iter().map(|name| disk.read(&path(&name)).unwrap());
+    let all = contents.flat_map(|bytes| batches(bytes.into())).map(Result::unwrap);
+    let mut found = BTreeSet::new();
+    for batch in all.filter(|batch| !batch.header().attributes.is_control()) {
+        let values = batch.records().unwrap().map(|record| record.unwrap().value.unwrap());
+        found.extend(values.map(|value| (value[1], value[2])).filter(|(_, version)| *version > 0));
+    }
+    found.into_iter().collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_and_snapshots_have_the_record_versions_of_the_level() {
+    for (level, broker, partition) in [(21, 3, 1), (22, 3, 1), (23, 3, 2), (29, 3, 2), (30, 4, 2)] {
+        let (disk, config) =
+            (Arc::new(MemDisk::new()), config(&["metadata.log.max.record.bytes.between.snapshots=1"]));
+        formatted(&disk, &[("metadata.version", level)]);
+        // The second registration changes the leaders of the first topic.
+        for topic in ["a", "b"] {
+            let quorum = start(&config, &disk).await;
+            assert!(create(&quorum, topic).await);
+            assert_eq!((quorum.image().metadata_version(), quorum.image().features().len()), (level, 1));
+            snapshot_of_all(&quorum, &disk).await;
+            quorum.stop().await;
+        }
+        assert_eq!(versions(&disk, ".log"), [(0, broker), (3, partition), (5, partition), (17, broker - 1)]);
+        assert_eq!(versions(&disk, ".checkpoint"), [(0, broker), (3, partition)]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bootstrap_file_above_the_level_of_the_cluster_is_removed() {
+    let (disk, config) = (Arc::new(MemDisk::new()), config(&[]));
+    for level in [21, 21, 30] {
+        formatted(&disk, &[("metadata.version", level)]);
+        let quorum = start(&config, &disk).await;
+        assert_eq!(quorum.image().metadata_version(), 21);
+        quorum.stop().await;
+        assert_eq!(disk.read(Path::new("/memory/data/bootstrap.checkpoint")).is_ok(), level == 21);
+    }
+}
+
+#[test]
+fn unsupported_states_may_occur_before_the_end_of_the_log() {
+    let level = |feature_level| {
+        MetadataRecord::from(FeatureLevelRecord { name: "metadata.version".into(), feature_level })
+    };
+    let migration = |zk_migration_state| MetadataRecord::from(ZkMigrationStateRecord { zk_migration_state });
+    let mut image = MetadataImage::default();
+    for (record, is_supported) in [
+        (MetadataRecord::from(RegisterBrokerRecord::default()), false),
+        (level(20), false),
+        (level(21), true),
+        (migration(0), true),
+        (migration(2), false),
+        (migration(1), false),
+        (migration(3), true),
+    ] {
+        image.replay(image.next_offset(), &record).unwrap();
+        check(&image).unwrap();
+        assert_eq!(check_current(&image).is_ok(), is_supported, "{record:?}");
+    }
+}
