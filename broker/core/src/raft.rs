@@ -187,6 +187,8 @@ pub struct Raft {
     failed_elections: u32,
     /// Set while the log is new and has not caught up.
     recovering: Option<RecoveringVoter>,
+    /// Until this time, a node that has not reached a leader since its start does not become a candidate without pre-votes.
+    discovery_until: Option<Timestamp>,
     is_stopping: bool,
     deadline: Option<Timestamp>,
 }
@@ -214,6 +216,7 @@ impl Raft {
             random: seed,
             failed_elections: 0,
             recovering: settings.has_new_log.then(RecoveringVoter::default),
+            discovery_until: None,
             is_stopping: false,
             deadline: None,
             settings,
@@ -312,6 +315,7 @@ impl Raft {
     }
 
     fn start(&mut self, context: &mut StepContext<'_>) {
+        self.discovery_until = Some(context.now.plus_ms(self.settings.fetch_timeout_ms));
         let known = self.election.leader.filter(|leader| *leader != self.settings.local.id);
         let endpoints = known.and_then(|id| self.voters.current().by_id(id)).map(|voter| &voter.endpoints);
         match (known, endpoints.cloned()) {

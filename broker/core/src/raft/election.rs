@@ -237,7 +237,7 @@ impl Raft {
     }
 
     /// Handles a vote request that got no response. If the peer does not support pre-votes, this node becomes a candidate without
-    /// them (KIP-996).
+    /// them (KIP-996). That ends the epoch of a working leader, so a node that has just started first searches for one.
     pub(super) fn on_vote_failed(
         &mut self,
         context: &mut StepContext<'_>,
@@ -252,7 +252,11 @@ impl Raft {
             && request.pre_vote
             && matches!(self.role, Role::Prospective { .. })
         {
-            self.become_candidate(context);
+            if self.discovery_until.is_some_and(|until| context.now < until) {
+                self.end_election(context, true);
+            } else {
+                self.become_candidate(context);
+            }
         }
     }
 

@@ -209,6 +209,7 @@ impl Raft {
         }
         follower.on_fetch_success(context.now, self.settings.fetch_timeout_ms);
         self.failed_elections = 0;
+        self.discovery_until = None;
         match content {
             FetchContent::Records(records) => {
                 follower.leader_committed = Some(high_watermark).filter(|offset| offset.0 >= 0);

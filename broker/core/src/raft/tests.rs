@@ -480,3 +480,23 @@ fn an_observer_finds_the_leader_through_its_bootstrap_servers() {
     let leader = cluster.leader().unwrap();
     assert_eq!(cluster.nodes[&9].raft.leader_address(), Some(address(leader)));
 }
+
+#[test]
+fn without_pre_votes_a_restarted_voter_follows_the_working_leader() {
+    for seed in 0..10 {
+        let mut cluster = Cluster::new(&[1, 2, 3], &[], seed);
+        cluster.lacks_pre_votes = true;
+        cluster.nodes.values_mut().for_each(|node| node.has_new_log = false);
+        (1..=3).for_each(|id| cluster.start(id));
+        cluster.run_for(20_000);
+        let former = cluster.leader().unwrap();
+        cluster.crash(former);
+        cluster.run_for(20_000);
+        let leader = cluster.leader().unwrap();
+        let epoch = cluster.nodes[&leader].raft.epoch();
+        cluster.start(former);
+        cluster.run_for(5_000);
+        let raft = &cluster.nodes[&former].raft;
+        assert_eq!((raft.leader(), raft.epoch()), (Some(NodeId(leader)), epoch));
+    }
+}

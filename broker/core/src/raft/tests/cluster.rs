@@ -95,6 +95,8 @@ pub(super) struct Cluster {
     /// The percentage of messages that are dropped.
     pub(super) lost_percent: u64,
     pub(super) vote_is_forgotten: bool,
+    /// True if pre-votes fail, as they do with Kafka 3.9.
+    pub(super) lacks_pre_votes: bool,
 }
 
 impl Cluster {
@@ -112,6 +114,7 @@ impl Cluster {
             counters: Counters::default(),
             lost_percent: 0,
             vote_is_forgotten: false,
+            lacks_pre_votes: false,
         };
         for id in ids.iter().chain(observers) {
             let (persisted, log) = (ElectionState::default(), MemoryLog::default());
@@ -309,6 +312,10 @@ impl Cluster {
             );
         }
         let delay = 1 + i64::try_from(self.random(20)).unwrap();
+        if self.lacks_pre_votes && matches!(&request, PeerRequest::Vote(vote) if vote.pre_vote) {
+            let response = Err(RequestFailure::Unsupported);
+            return self.deliver(delay, Event::Response { to: from, incarnation, id, response });
+        }
         self.deliver(delay, Event::Request { to, from, incarnation, id, request });
     }
 
