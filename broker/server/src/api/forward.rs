@@ -5,6 +5,8 @@
 //! in the meantime. Before the broker returns the controller's response, it catches up with the controller's metadata, so that
 //! the client never sees metadata that is older than the response.
 
+mod older;
+
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -40,9 +42,15 @@ pub(crate) async fn forward<R: Request>(
     if context.listener.is_controller || broker.quorum.leader().borrow().is_local {
         return None;
     }
-    let envelope_response = send(broker, &envelope(context, request)?, R::NAME).await?;
+    let mut version = context.version;
+    let mut envelope_response = send(broker, &envelope(context, version, request)?, R::NAME).await?;
+    if envelope_response.error_code == ErrorCode::UnsupportedVersion.code() {
+        let Some(lower) = older::version(request, version) else { return older::rejection::<R>(version) };
+        version = lower;
+        envelope_response = send(broker, &envelope(context, version, request)?, R::NAME).await?;
+    }
     let response = envelope_response.response_data.filter(|_| envelope_response.error_code == 0);
-    let response = response.and_then(|bytes| frames::decode_response::<R>(bytes, context.version).ok());
+    let response = response.and_then(|bytes| older::decode::<R>(bytes, version, context.version));
     if response.is_none() {
         let code = ErrorCode::from(envelope_response.error_code);
         tracing::warn!(%code, api = R::NAME, "forwarded request returned no valid response");
@@ -79,10 +87,10 @@ async fn await_metadata(broker: &Broker, api: &str) {
     }
 }
 
-fn envelope<R: Request>(context: &RequestContext, request: &R) -> Option<EnvelopeRequest> {
+fn envelope<R: Request>(context: &RequestContext, version: i16, request: &R) -> Option<EnvelopeRequest> {
     let client_id = Some(context.client_id.clone());
     // The correlation id can be 0, because the response is matched by the correlation id of the Envelope.
-    let frame = frames::request_frame(0, client_id, context.version, request).into_bytes().ok()?;
+    let frame = frames::request_frame(0, client_id, version, request).into_bytes().ok()?;
     Some(EnvelopeRequest {
         request_data: frame.slice(size_of::<i32>()..),
         request_principal: Some(principal(&context.principal).to_versioned_bytes(0)),
