@@ -1,7 +1,7 @@
 //! Malformed input: the decoder must accept or reject it without a panic and with bounded memory.
 
 use bytes::Bytes;
-use milena_protocol::messages::CATALOGUE;
+use milena_protocol::messages::{CATALOGUE, EXTENSIONS};
 use milena_protocol::{DECODED_BYTES_PER_BYTE_MAX, MetadataRecord, frames, records};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -77,7 +77,7 @@ fn random_bytes_are_decoded_or_rejected() {
         state ^= state << 17;
         state
     };
-    for entry in CATALOGUE {
+    for entry in CATALOGUE.iter().chain(EXTENSIONS) {
         let vector = Vector {
             entry,
             versions: entry.versions.clone(),

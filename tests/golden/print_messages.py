@@ -19,6 +19,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 SOURCE = ROOT / "broker/protocol/src"
 VERSION_MAX = 32767
+# The APIs that Kafka does not have. Their files are written by hand and kept.
+EXTENSIONS = ["DescribeMirrors"]
 
 # Message directory -> its jar and the doc comment of its module.
 DIRECTORIES = {
@@ -268,13 +270,17 @@ def print_all(found, target):
             write(target / name / f"{module}.rs", file_of(f"{stem}, as Kafka writes it.", [(m, None) for m in members]))
         tables[name] = {module: [m["name"] for m in members] for module, members in files.items()}
         write(target / f"{name}.rs", directory(title, tables[name]))
+    for module in map(snake, EXTENSIONS):
+        shutil.copy(SOURCE / "messages" / f"{module}.rs", target)
     write(target.with_suffix(".rs"), root(apis, tables))
 
 
 def root(apis, tables):
     """Returns the content of src/messages.rs."""
-    modules = sorted([*apis, *tables, "header"])
+    modules = sorted([*apis, *tables, *map(snake, EXTENSIONS), "header"])
     exports = {module: names for module, (_, names) in apis.items()} | {"header": OF_CLIENTS["header"][1]}
+    exports |= {snake(api): [f"{api}Request", f"{api}Response"] for api in EXTENSIONS}
+    extensions = "".join(f"        {api}Request,\n" for api in EXTENSIONS)
     requests = "".join(f"        {names[0]} {names[1]},\n" for _, names in sorted(apis.values()))
     records = "".join(f"        {group}::{name},\n" for group, files in tables.items()
                       for name in sorted(name for names in files.values() for name in names))
@@ -282,6 +288,7 @@ def root(apis, tables):
 //! Every message of Kafka 4.3, one file per API, and the records of its logs, one directory per log.
 //!
 //! These declarations are printed from Kafka's schemas by tests/golden/print_messages.py, so a change belongs there.
+//! Only the files of the messages in [`EXTENSIONS`] are written by hand.
 
 #![allow(missing_docs, reason = "the fields have the names and the meaning that Kafka's schemas give them")]
 
@@ -290,6 +297,8 @@ def root(apis, tables):
 crate::catalogue::catalogue! {{
     requests {{
 {requests}    }}
+    extensions {{
+{extensions}    }}
     others {{
         header::RequestHeader,
         header::ResponseHeader,

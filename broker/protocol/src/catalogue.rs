@@ -70,8 +70,8 @@ fn default_bytes<M: Message>(version: i16) -> Bytes {
 }
 
 macro_rules! catalogue {
-    (requests { $($request:ident $response:ident,)* } others { $($other:path,)* }) => {
-        /// Every message: requests and responses by key, then headers and records.
+    (requests { $($request:ident $response:ident,)* } extensions { $($extension:ident,)* } others { $($other:path,)* }) => {
+        /// Every message of Kafka: requests and responses by key, then headers and records.
         pub static CATALOGUE: &[crate::catalogue::Entry] = &[
             $(
                 crate::catalogue::Entry::request::<$request>(),
@@ -80,11 +80,20 @@ macro_rules! catalogue {
             $(crate::catalogue::Entry::of::<$other>(crate::catalogue::Kind::Other),)*
         ];
 
+        /// The requests and responses that Milena has and Kafka does not.
+        pub static EXTENSIONS: &[crate::catalogue::Entry] = &[
+            $(
+                crate::catalogue::Entry::request::<$extension>(),
+                crate::catalogue::Entry::response::<$extension>(),
+            )*
+        ];
+
         /// Returns whether request `key` is flexible at `version`, even for a version newer than the known ones. Returns `None`
         /// for an unknown key.
         pub fn request_flexible(key: i16, version: i16) -> Option<bool> {
             match key {
                 $(<$request as crate::Request>::KEY => Some(<$request as crate::Message>::is_flexible(version)),)*
+                $(<$extension as crate::Request>::KEY => Some(<$extension as crate::Message>::is_flexible(version)),)*
                 _ => None,
             }
         }

@@ -1,4 +1,4 @@
-//! Newtypes for numbers that must not be confused. They wrap wire values, but the wire structs do not use them.
+//! Newtypes for numbers that must not be confused. They wrap wire values, but the structs of Kafka's messages do not use them.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};

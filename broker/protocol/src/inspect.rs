@@ -3,7 +3,7 @@
 //! `#[derive(Message)]` implements [`Inspect`]. As in Kafka's JSON converters, a struct has the fields of the given version,
 //! except for tagged fields that have their default value.
 
-use crate::{ByteString, Bytes, Records, Uuid};
+use crate::{ByteString, Bytes, Offset, PartitionIndex, Records, Uuid};
 
 /// The value of a message or of one of its fields.
 #[derive(Debug, Clone, PartialEq)]
@@ -46,7 +46,13 @@ macro_rules! inspect_as {
 
 inspect_as! {
     bool: Bool, i8: Integer, i16: Integer, u16: Integer, i32: Integer, u32: Integer, i64: Integer, f64: Float,
-    Uuid: Uuid, ByteString: Text, Bytes: Bytes,
+    Uuid: Uuid, ByteString: Text, Bytes: Bytes, Offset: Integer,
+}
+
+impl Inspect for PartitionIndex {
+    fn to_value(&self, version: i16) -> Value {
+        self.0.to_value(version)
+    }
 }
 
 impl Inspect for Records {

@@ -1,6 +1,7 @@
 //! Every message of Kafka 4.3, one file per API, and the records of its logs, one directory per log.
 //!
 //! These declarations are printed from Kafka's schemas by tests/golden/print_messages.py, so a change belongs there.
+//! Only the files of the messages in [`EXTENSIONS`] are written by hand.
 
 #![allow(missing_docs, reason = "the fields have the names and the meaning that Kafka's schemas give them")]
 
@@ -42,6 +43,7 @@ pub mod describe_configs;
 pub mod describe_delegation_token;
 pub mod describe_groups;
 pub mod describe_log_dirs;
+pub mod describe_mirrors;
 pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_share_group_offsets;
@@ -139,6 +141,7 @@ pub use describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
 pub use describe_delegation_token::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 pub use describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 pub use describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+pub use describe_mirrors::{DescribeMirrorsRequest, DescribeMirrorsResponse};
 pub use describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
 pub use describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
 pub use describe_share_group_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
@@ -291,6 +294,9 @@ crate::catalogue::catalogue! {
         DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse,
         AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse,
         DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse,
+    }
+    extensions {
+        DescribeMirrorsRequest,
     }
     others {
         header::RequestHeader,

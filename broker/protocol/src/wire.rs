@@ -39,6 +39,7 @@ use uuid::Uuid;
 
 pub use milena_protocol_derive::Message;
 
+use crate::ids::{Offset, PartitionIndex};
 use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder, Records};
 
 /// A value inside a message.
@@ -194,6 +195,23 @@ wire_as! {
     f64: f64;
     Uuid: uuid;
 }
+
+/// Implements [`Wire`] for newtypes, with the encoding of the wrapped number.
+macro_rules! wire_by_number {
+    ($($type:ident),*) => {
+        $(impl Wire for $type {
+            fn read(decoder: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
+                Wire::read(decoder, version).map(Self)
+            }
+
+            fn write(&self, encoder: &mut Encoder, version: i16) {
+                self.0.write(encoder, version);
+            }
+        })*
+    };
+}
+
+wire_by_number!(Offset, PartitionIndex);
 
 /// Implements [`Wire`] using the nullable encoding, and treats null as an error.
 macro_rules! wire_by_nullable {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use milena_client::admin::BrokerDescription;
 use milena_protocol::catalogue::Kind;
-use milena_protocol::messages::CATALOGUE;
 use milena_protocol::messages::api_versions::ApiVersion;
+use milena_protocol::messages::{CATALOGUE, EXTENSIONS};
 
 use crate::Out;
 use crate::connect::{self, Cluster};
@@ -36,7 +36,9 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 
 async fn versions(cluster: &Cluster, broker: &BrokerDescription) -> Result<Vec<String>, Failure> {
     let connection = cluster.admin.broker(broker.id).await?;
-    let apis = connection.send(&connect::api_versions()).await?.api_keys;
+    let mut apis = connection.send(&connect::api_versions()).await?.api_keys;
+    // Brokers do not advertise their extensions to Kafka's tool, and the output must be the same.
+    apis.retain(|api| EXTENSIONS.iter().all(|entry| entry.kind != Kind::Request(api.api_key)));
     let mut lines: Vec<(i16, String)> = apis.iter().map(|api| (api.api_key, line(api))).collect();
     for entry in CATALOGUE {
         if let Kind::Request(key) = entry.kind

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use milena_protocol::DECODED_BYTES_PER_BYTE_MAX;
 use milena_protocol::catalogue::Entry;
-use milena_protocol::messages::CATALOGUE;
+use milena_protocol::messages::{CATALOGUE, EXTENSIONS};
 
 use super::bounded;
 use crate::input::Input;
@@ -16,7 +16,8 @@ const ALLOCATED_BYTES_BASE: usize = 2 * 1024 * 1024;
 
 pub(super) fn run(data: &[u8]) {
     let mut input = Input::new(data);
-    let entry = &CATALOGUE[usize::from(input.u16()) % CATALOGUE.len()];
+    let index = usize::from(input.u16()) % (CATALOGUE.len() + EXTENSIONS.len());
+    let entry = CATALOGUE.get(index).unwrap_or_else(|| &EXTENSIONS[index - CATALOGUE.len()]);
     let step = i16::from(input.byte()) % (entry.versions.end() - entry.versions.start() + 1);
     check(entry, entry.versions.start() + step, input.rest());
 }
@@ -41,6 +42,10 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         })
     };
     let mut seeds: Vec<_> = CATALOGUE.iter().enumerate().flat_map(seed).collect();
+    for (index, entry) in (CATALOGUE.len()..).zip(EXTENSIONS) {
+        let which = u16::try_from(index).expect("few messages").to_be_bytes();
+        seeds.push([&which[..], &[0], &(entry.default_bytes)(*entry.versions.start())].concat());
+    }
     seeds.dedup();
     seeds
 }

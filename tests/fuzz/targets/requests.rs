@@ -4,7 +4,7 @@ use bytes::Bytes;
 use milena_protocol::Message;
 use milena_protocol::catalogue::{Entry, Kind};
 use milena_protocol::frames;
-use milena_protocol::messages::{CATALOGUE, RequestHeader};
+use milena_protocol::messages::{CATALOGUE, EXTENSIONS, RequestHeader};
 
 use super::messages::check;
 use crate::vector;
@@ -12,7 +12,7 @@ use crate::vector;
 pub(super) fn run(data: &[u8]) {
     let Ok(frame) = frames::parse_request(Bytes::copy_from_slice(data)) else { return };
     let is_match = |entry: &&Entry| entry.kind == Kind::Request(frame.key);
-    let Some(entry) = CATALOGUE.iter().find(is_match) else { return };
+    let Some(entry) = CATALOGUE.iter().chain(EXTENSIONS).find(is_match) else { return };
     if entry.versions.contains(&frame.version) {
         check(entry, frame.version, frame.body);
     }
