@@ -16,6 +16,7 @@ pub mod effect;
 pub mod effective;
 pub mod file;
 pub mod group;
+pub mod mirror;
 mod parse;
 pub mod properties;
 mod protocol;

@@ -56,6 +56,7 @@ mod election;
 mod eligible;
 mod features;
 mod heartbeat;
+mod mirrors;
 mod mutations;
 mod partitions;
 mod producer_ids;

@@ -12,6 +12,7 @@ pub mod java_regex;
 pub mod lifecycle;
 pub mod machine;
 pub mod metadata;
+pub mod mirror;
 pub mod partition;
 pub mod placement;
 pub mod principal;

@@ -32,6 +32,7 @@ fn read(data: &[u8]) {
 }
 
 fn resolve(properties: &Properties, stored: &Values) {
+    let _ = milena_core::mirror::mirrors(stored);
     let _ = GroupSettings::from(properties);
     let layers = Layers { own: Some(stored), broker: Some(stored), cluster: Some(stored), file: properties };
     let _ = TopicConfig::resolve(&layers);
@@ -51,7 +52,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let others = group::KEYS.iter().chain(client_metrics::KEYS);
     let others: String = others.map(|key| line(key.name, key.default)).collect();
     let escapes = "# c\n! c\nlog\\u002eretention.ms : \\\n  5\r\nlisteners\\=x\t\\u0041\\n";
-    let texts = [broker, topic, others, escapes.to_owned()];
+    let mirror = "mirror.m.bootstrap.servers=[::1]:1\nmirror.m.topics=a.*\nmirror.name=m\nmirror.state=promoted\nmirror.end.0=1";
+    let texts = [broker, topic, others, escapes.to_owned(), mirror.to_owned()];
     let finding = include_bytes!("../findings/properties_with_a_byte_order_mark").to_vec();
     texts.into_iter().map(String::into_bytes).chain([finding]).collect()
 }

@@ -5,11 +5,13 @@
 //! DescribeConfigs reports them. [`TopicConfig`] is the complete typed configuration of a partition and its log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytestring::ByteString;
 
 use super::topic::{self, Synonym};
 use super::{Key, Properties, Type, Value, broker, group};
+use crate::mirror::MirroredTopic;
 use crate::quota::ThrottledReplicas;
 
 /// Values of one resource in the metadata image.
@@ -239,6 +241,8 @@ pub struct TopicConfig {
     pub min_cleanable_dirty_ratio: f64,
     pub min_compaction_lag_ms: i64,
     pub min_insync_replicas: i32,
+    /// The `mirror.*` keys. `None` if the topic is not mirrored.
+    pub mirror: Option<Arc<MirroredTopic>>,
     pub preallocate: bool,
     pub retention_bytes: i64,
     pub retention_ms: i64,
@@ -282,6 +286,7 @@ impl TopicConfig {
             min_cleanable_dirty_ratio: real(&text(&topic::MIN_CLEANABLE_DIRTY_RATIO)),
             min_compaction_lag_ms: long(&topic::MIN_COMPACTION_LAG_MS),
             min_insync_replicas: int(&topic::MIN_INSYNC_REPLICAS),
+            mirror: layers.own.and_then(MirroredTopic::parse).map(Arc::new),
             preallocate: flag(&topic::PREALLOCATE),
             retention_bytes: long(&topic::RETENTION_BYTES),
             retention_ms: long(&topic::RETENTION_MS),

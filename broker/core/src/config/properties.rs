@@ -7,6 +7,7 @@ use bytestring::ByteString;
 use super::broker::{log, server};
 use super::effective::Values;
 use super::{ConfigError, Key, Update, Value, broker, constraints, parse};
+use crate::mirror::is_mirror_key;
 
 /// A stored dynamic value that is ignored because it is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +72,8 @@ impl Properties {
         ignored: &mut Vec<IgnoredValue>,
     ) -> Self {
         let mut properties = self.clone();
-        for (name, value) in values.into_iter().flatten() {
+        // Mirrors read their keys from the metadata image.
+        for (name, value) in values.into_iter().flatten().filter(|(name, _)| !is_mirror_key(name)) {
             if let Err(reason) = properties.change(name, value, is_allowed) {
                 ignored.push(IgnoredValue { name: name.clone(), reason });
             }

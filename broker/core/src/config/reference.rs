@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use super::effect::{self, Effect};
-use super::{Importance, Key, Update, Valid, broker, client_metrics, group, topic};
+use super::{Importance, Key, Update, Valid, broker, client_metrics, group, mirror, topic};
 
 const INTRODUCTION: &str = "\
 # Configuration
@@ -68,7 +68,19 @@ pub fn markdown() -> String {
         |_| String::new(),
         |_| Effect::Unimplemented,
     );
+    mirror_tables(&mut page);
     page
+}
+
+fn mirror_tables(page: &mut String) {
+    let about = "Apache Kafka does not have these keys. Each has the prefix `mirror.NAME.`, where `NAME` has 1 to 63 ASCII \
+                 letters, digits, `_` or `-`. They can be set only for all brokers (`--entity-default`), and not in a file. \
+                 A request that changes the addresses or a TLS or SASL key must set `sasl.jaas.config` again, if it is set.";
+    let keys = [mirror::cluster::KEYS, mirror::client::KEYS].concat();
+    table(page, "Broker: mirrors", about, &keys, update, |_| Effect::Supported);
+    let about = "A mirror stores the state of each topic in these keys, which Apache Kafka does not have. A change needs \
+                 ALTER_CONFIGS on both the topic and the cluster.";
+    table(page, "Mirrored topic", about, mirror::topic::KEYS, |_| String::new(), |_| Effect::Supported);
 }
 
 /// Appends one table to the page. `extra` fills the column that differs between tables.

@@ -11,6 +11,7 @@ use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource,
 use milena_protocol::messages::metadata_records::{ConfigRecord, MetadataRecord};
 use milena_protocol::{ErrorCode, STRING_BYTES_MAX};
 
+use super::mirrors::{self, MirrorChange};
 use super::{Controller, ControllerReply, Decision, Rejection};
 use crate::config::broker::{log, security};
 use crate::config::effect::{self, Effect};
@@ -18,6 +19,7 @@ use crate::config::effective::Values;
 use crate::config::{Key, Type, Update, broker, client_metrics, group, list, topic};
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{ConfigResource, ResourceType, topic_name};
+use crate::mirror::is_mirror_key;
 
 /// An IncrementalAlterConfigs operation, in the order of its wire codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +57,7 @@ impl Controller {
         self.clear_eligible(decide(resources, validate_only, id, |requested| self.alter(requested)))
     }
 
-    /// Replaces all values of a resource.
+    /// Replaces all values of a resource, except for its mirror keys.
     pub(super) fn replace_configs(
         &mut self,
         resources: &[alter_configs::AlterConfigsResource],
@@ -78,12 +80,14 @@ impl Controller {
         }
         let resource = self.check_resource(kind, &requested.resource_name, "")?;
         check_names(requested.configs.iter().map(|config| &config.name))?;
-        check_values(
-            requested.configs.iter().filter(|config| config.value.is_none()).map(|config| &config.name),
-        )?;
-        let before = self.image.config(&resource).cloned().unwrap_or_default();
+        let (kept, replaced): (Vec<&Replacement>, Vec<&Replacement>) =
+            requested.configs.iter().partition(|config| is_mirror_key(&config.name));
+        check_values(replaced.iter().filter(|config| config.value.is_none()).map(|config| &config.name))?;
+        let stored = self.image.config(&resource).cloned().unwrap_or_default();
+        kept.into_iter().try_for_each(|config| mirrors::check_unchanged(&stored, config))?;
+        let before = mirrors::without_mirror_keys(&stored);
         let value = |config: &Replacement| Some((config.name.clone(), config.value.clone()?));
-        let after: Values = requested.configs.iter().filter_map(value).collect();
+        let after: Values = replaced.into_iter().filter_map(value).collect();
         check_sizes(after.values())?;
         self.validate(&resource, &after, &after.keys().collect())?;
         self.check_min_isr(&resource, &before, &after)?;
@@ -99,9 +103,12 @@ impl Controller {
         let after = altered_values(&resource, &before, &requested.configs)?;
         let touched: BTreeSet<&ByteString> = requested.configs.iter().map(|config| &config.name).collect();
         check_sizes(touched.iter().filter_map(|name| after.get(*name)))?;
-        self.validate(&resource, &after, &touched)?;
+        self.validate(&resource, &mirrors::without_mirror_keys(&after), &touched)?;
         self.check_min_isr(&resource, &before, &after)?;
         self.check_existence(&resource)?;
+        let touched = touched.into_iter().filter(|name| is_mirror_key(name)).cloned().collect();
+        let after = MirrorChange { image: &self.image, resource: &resource, before: &before, after, touched }
+            .decide()?;
         Ok(changes(&resource, &before, &after))
     }
 

@@ -7,6 +7,7 @@ use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
 use milena_protocol::messages::metadata_records::{MetadataRecord, PartitionRecord};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
+use super::mirrors::check_new_partitions;
 use super::topics::repeated;
 use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
 use crate::metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
@@ -70,6 +71,7 @@ impl Controller {
     ) -> Result<Vec<MetadataRecord>, Rejection> {
         let topic = self.image.topic(&requested.name).ok_or(ErrorCode::UnknownTopicOrPartition)?.clone();
         let additional = additional(&topic, requested.count)?;
+        check_new_partitions(&self.image, &topic.name)?;
         let replicas = match &requested.assignments {
             None => self.place(additional, usize::from(topic.replication_factor().unsigned_abs()))?,
             Some(assignments) => {

@@ -26,6 +26,7 @@ mod brokers;
 mod client_quotas;
 mod features;
 mod lost;
+mod mirrors;
 mod oracle;
 mod partitions;
 mod property;

@@ -10,6 +10,7 @@ use milena_protocol::messages::metadata_records::{
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
 
 use super::configs::check_sizes;
+use super::mirrors::check_new_topic;
 use super::partitions::{check_manual, new_partition};
 use super::{
     Controller, ControllerReply, CreatedTopic, Decision, DeletedTopic, RECORDS_PER_REQUEST_MAX, Rejection,
@@ -18,6 +19,7 @@ use super::{
 use crate::clamp;
 use crate::config::topic;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
+use crate::mirror::{creates_mirrored_topic, is_mirror_key};
 
 impl Controller {
     pub(super) fn create_topics(&mut self, topics: &[CreatableTopic], validate_only: bool) -> Decision {
@@ -74,7 +76,7 @@ impl Controller {
         &mut self,
         topic: &CreatableTopic,
     ) -> Result<(CreatedTopic, Vec<MetadataRecord>), Rejection> {
-        let configs = check_configs(topic)?;
+        let configs = check_configs(&self.image, topic)?;
         let replicas = self.replicas_of(topic)?;
         // Internal topics serve all clients, so creating them does not count against the mutation quota of any client.
         if !topic_name::is_internal(&topic.name) {
@@ -216,7 +218,7 @@ fn check_name(
 }
 
 /// Validates the configuration of a new topic and returns its records.
-fn check_configs(topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, Rejection> {
+fn check_configs(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, Rejection> {
     let invalid = |message: String| Rejection::new(ErrorCode::InvalidConfig, message);
     let null: Vec<&str> = topic.configs.iter().filter(|c| c.value.is_none()).map(|c| &*c.name).collect();
     if !null.is_empty() {
@@ -227,7 +229,11 @@ fn check_configs(topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, Rejectio
     }
     check_sizes(topic.configs.iter().filter_map(|config| config.value.as_ref()))?;
     let values = topic.configs.iter().filter_map(|config| Some((&*config.name, &**config.value.as_ref()?)));
-    topic::validate(values).map_err(|error| invalid(error.0))?;
+    topic::validate(values.filter(|(name, _)| !is_mirror_key(name))).map_err(|error| invalid(error.0))?;
+    let is_mirrored = creates_mirrored_topic(topic);
+    if is_mirrored {
+        check_new_topic(image, topic)?;
+    }
     let resource = ConfigResource::new(ResourceType::Topic, topic.name.clone());
     let record = |config: &milena_protocol::messages::create_topics::CreatableTopicConfig| ConfigRecord {
         resource_type: resource.resource_type as i8,
@@ -235,7 +241,8 @@ fn check_configs(topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, Rejectio
         name: config.name.clone(),
         value: config.value.clone(),
     };
-    Ok(topic.configs.iter().map(|config| record(config).into()).collect())
+    let stored = topic.configs.iter().filter(|config| is_mirrored || !is_mirror_key(&config.name));
+    Ok(stored.map(|config| record(config).into()).collect())
 }
 
 fn manual_replicas(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, Rejection> {

@@ -1,0 +1,224 @@
+//! Validates changes of mirror keys in CreateTopics, IncrementalAlterConfigs and AlterConfigs.
+//!
+//! Invariants:
+//! - The mirror of every topic that is not promoted exists.
+//! - A topic is mirrored only from its creation, and keeps its mirror and its source topic id.
+//! - A topic gets the ends of all its partitions together with the state `promoted`, and the ends never change.
+
+use std::collections::BTreeSet;
+
+use bytestring::ByteString;
+use milena_protocol::messages::alter_configs::AlterableConfig;
+use milena_protocol::messages::create_topics::CreatableTopic;
+use milena_protocol::{ErrorCode, PartitionIndex};
+
+use super::Rejection;
+use crate::config::effective::Values;
+use crate::config::mirror::{client, cluster};
+use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
+use crate::mirror::{self, MIRRORS_MAX, MirrorSettings, MirroredTopic, TopicState, is_mirror_key, keys};
+
+/// Checks the mirror keys of a topic that is created as a copy.
+pub(super) fn check_new_topic(image: &MetadataImage, topic: &CreatableTopic) -> Result<(), Rejection> {
+    let values: Values = topic
+        .configs
+        .iter()
+        .filter_map(|config| Some((config.name.clone(), config.value.clone()?)))
+        .collect();
+    check_topic_values(&values, values.keys())?;
+    let is_initial = |it: &MirroredTopic| {
+        it.state == TopicState::Following && it.ends.is_empty() && it.failures.is_empty()
+    };
+    let Some(mirrored) = MirroredTopic::parse(&values).filter(is_initial) else {
+        return invalid(
+            "A new mirrored topic needs mirror.name and mirror.state=following, without ends or failures.",
+        );
+    };
+    if mirrored.source_id.is_none() && values.contains_key(keys::SOURCE_TOPIC_ID) {
+        return invalid("mirror.source.topic.id is not a topic id in base64.");
+    }
+    if !mirror::can_be_mirrored(&topic.name) {
+        return invalid("A topic whose name starts with __ cannot be mirrored.");
+    }
+    if !exists(image, &mirrored.mirror) {
+        return invalid(format!("Mirror {} does not exist.", mirrored.mirror));
+    }
+    Ok(())
+}
+
+/// Rejects new partitions while the final ends of a topic are being collected.
+pub(super) fn check_new_partitions(image: &MetadataImage, topic: &ByteString) -> Result<(), Rejection> {
+    let values = image.config(&ConfigResource::new(ResourceType::Topic, topic.clone()));
+    if values.and_then(MirroredTopic::parse).is_some_and(|it| it.state == TopicState::Stopped) {
+        let message = format!("Mirrored topic {topic} is stopped. Add partitions after it is promoted.");
+        return Err(Rejection::new(ErrorCode::PolicyViolation, message));
+    }
+    Ok(())
+}
+
+/// Checks an entry of AlterConfigs that has a mirror key. That API cannot change mirror keys, so it needs no further permission.
+/// It may repeat the output of DescribeConfigs, which has no value for a credential.
+pub(super) fn check_unchanged(before: &Values, config: &AlterableConfig) -> Result<(), Rejection> {
+    let (name, value) = (&config.name, config.value.as_deref().unwrap_or_default());
+    let key = keys::topic_key(name).or_else(|| keys::broker_key(name));
+    // A comparison with the stored credential would let a client test guesses.
+    let is_unchanged = before.get(name).is_some_and(|stored| match key.filter(|key| !key.is_sensitive()) {
+        Some(key) => key.display_value(stored) == key.display_value(value),
+        None => value.is_empty(),
+    });
+    if is_unchanged { Ok(()) } else { invalid(format!("Only IncrementalAlterConfigs can change {name}.")) }
+}
+
+/// Returns the values whose keys are not mirror keys.
+pub(super) fn without_mirror_keys(values: &Values) -> Values {
+    let others = values.iter().filter(|(name, _)| !is_mirror_key(name));
+    others.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// One resource of an IncrementalAlterConfigs request.
+pub(super) struct MirrorChange<'a> {
+    pub(super) image: &'a MetadataImage,
+    pub(super) resource: &'a ConfigResource,
+    pub(super) before: &'a Values,
+    pub(super) after: Values,
+    /// The mirror keys in the request, including those that keep their value.
+    pub(super) touched: BTreeSet<ByteString>,
+}
+
+impl MirrorChange<'_> {
+    /// Checks the change, and returns the values to store.
+    pub(super) fn decide(self) -> Result<Values, Rejection> {
+        match self.resource.resource_type {
+            _ if self.touched.is_empty() => {}
+            ResourceType::Topic => match MirroredTopic::parse(self.before) {
+                None => self.check_none_set("a topic that a mirror has created")?,
+                Some(old) if self.after.contains_key(keys::NAME) => self.check_topic(&old)?,
+                Some(old) => return self.detach(&old),
+            },
+            ResourceType::Broker if self.resource.name.is_empty() => self.check_mirrors()?,
+            _ => self.check_none_set("a topic or on all brokers (--entity-default)")?,
+        }
+        Ok(self.after)
+    }
+
+    fn set_keys(&self) -> impl Iterator<Item = &ByteString> {
+        self.touched.iter().filter(|name| self.after.contains_key(*name))
+    }
+
+    fn check_none_set(&self, place: &str) -> Result<(), Rejection> {
+        self.set_keys().next().map_or(Ok(()), |name| invalid(format!("{name} can be set only on {place}.")))
+    }
+
+    /// Removes all mirror keys of a topic whose `mirror.name` is deleted.
+    fn detach(&self, old: &MirroredTopic) -> Result<Values, Rejection> {
+        if old.state != TopicState::Promoted || exists(self.image, &old.mirror) {
+            return invalid(format!(
+                "Promote topic {} and delete mirror {} before you delete mirror.name.",
+                self.resource.name, old.mirror
+            ));
+        }
+        Ok(without_mirror_keys(&self.after))
+    }
+
+    fn check_topic(&self, old: &MirroredTopic) -> Result<(), Rejection> {
+        check_topic_values(&self.after, self.touched.iter())?;
+        let topic = &self.resource.name;
+        let is_same = |name: &str| self.before.get(name) == self.after.get(name);
+        if !is_same(keys::NAME) || !is_same(keys::SOURCE_TOPIC_ID) {
+            return invalid(format!("The mirror and the source topic id of topic {topic} cannot change."));
+        }
+        let Some(new) = MirroredTopic::parse(&self.after) else {
+            return invalid("mirror.state can be deleted only together with mirror.name.");
+        };
+        if !old.state.can_become(new.state) {
+            let (from, to) = (old.state.as_str(), new.state.as_str());
+            return invalid(format!("The mirror.state of topic {topic} cannot change from {from} to {to}."));
+        }
+        let count = self.image.topic(topic).map_or(0, |topic| topic.partition_count());
+        if let Some(index) = new.failures.keys().find(|index| index.0 >= count) {
+            return invalid(format!("Topic {topic} has no partition {index}."));
+        }
+        let is_promotion = old.state == TopicState::Stopped && new.state == TopicState::Promoted;
+        if is_promotion && !new.ends.keys().copied().eq((0..count).map(PartitionIndex)) {
+            return invalid(format!(
+                "The promotion of topic {topic} needs one end for each of its {count} partition(s)."
+            ));
+        }
+        if !is_promotion && new.ends != old.ends {
+            return invalid(format!("Only the promotion of topic {topic} can change mirror.end.PARTITION."));
+        }
+        Ok(())
+    }
+
+    /// Checks only the mirrors that the request names, so that one invalid mirror does not block changes to others.
+    fn check_mirrors(&self) -> Result<(), Rejection> {
+        if let Some(name) = self.set_keys().find(|name| keys::split(name).is_none()) {
+            return invalid(format!("{name} does not have the form mirror.NAME.SETTING."));
+        }
+        let (old, new) = (mirror::mirror_names(self.before), mirror::mirror_names(&self.after));
+        if new.len() > MIRRORS_MAX.max(old.len()) {
+            let message = format!("A cluster can have at most {MIRRORS_MAX} mirrors.");
+            return Err(Rejection::new(ErrorCode::PolicyViolation, message));
+        }
+        let named: BTreeSet<&str> = self.touched.iter().filter_map(|key| Some(keys::split(key)?.0)).collect();
+        for name in named.intersection(&new) {
+            MirrorSettings::parse(name, &self.after).or_else(|error| invalid(error.0))?;
+            self.check_password_repeated(name)?;
+        }
+        old.difference(&new).try_for_each(|name| check_deletable(self.image, name))
+    }
+
+    /// Without this check, a client could read the stored password by directing the mirror to a server of its own.
+    fn check_password_repeated(&self, mirror: &str) -> Result<(), Rejection> {
+        let password = keys::setting(mirror, client::SASL_JAAS_CONFIG.name);
+        if !self.after.contains_key(password.as_str()) || self.touched.contains(password.as_str()) {
+            return Ok(());
+        }
+        let connection_keys = client::KEYS.iter().copied().chain([&cluster::BOOTSTRAP_SERVERS]);
+        let changed = connection_keys
+            .map(|key| keys::setting(mirror, key.name))
+            .find(|name| self.before.get(name.as_str()) != self.after.get(name.as_str()));
+        changed.map_or(Ok(()), |name| {
+            invalid(format!("A request that changes {name} must also set {password}."))
+        })
+    }
+}
+
+fn check_topic_values<'a>(
+    values: &Values,
+    names: impl Iterator<Item = &'a ByteString>,
+) -> Result<(), Rejection> {
+    for name in names.filter(|name| is_mirror_key(name)) {
+        let Some(value) = values.get(name) else { continue };
+        let Some(key) = keys::topic_key(name) else {
+            return invalid(format!("Unknown topic config name: {name}"));
+        };
+        key.parse(value).or_else(|error| invalid(error.0))?;
+    }
+    Ok(())
+}
+
+fn check_deletable(image: &MetadataImage, mirror: &str) -> Result<(), Rejection> {
+    let needs_mirror = |it: MirroredTopic| it.mirror == mirror && it.state != TopicState::Promoted;
+    let mut topics = image.configs().filter(|(resource, values)| {
+        resource.resource_type == ResourceType::Topic
+            && MirroredTopic::parse(values).is_some_and(needs_mirror)
+    });
+    let Some((first, _)) = topics.next() else { return Ok(()) };
+    let message = format!(
+        "Mirror {mirror} has {} topic(s) that are not promoted, such as {}. Promote them or fail over first, or exclude \
+         them from the mirror's pattern and delete them.",
+        topics.count() + 1,
+        first.name
+    );
+    Err(Rejection::new(ErrorCode::PolicyViolation, message))
+}
+
+fn exists(image: &MetadataImage, name: &str) -> bool {
+    let cluster_wide = image.config(&ConfigResource::new(ResourceType::Broker, ""));
+    cluster_wide.is_some_and(|values| mirror::mirror_names(values).contains(name))
+}
+
+fn invalid<T>(message: impl Into<String>) -> Result<T, Rejection> {
+    Err(Rejection::new(ErrorCode::InvalidConfig, message))
+}

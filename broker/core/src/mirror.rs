@@ -1,0 +1,12 @@
+//! Mirrors, which copy the topics of another cluster and keep their offsets.
+//!
+//! All durable state of a mirror is configuration, so the metadata log has only records that Apache Kafka can read. The
+//! cluster-wide broker keys `mirror.NAME.*` are its [`MirrorSettings`], and the topic keys `mirror.*` are a [`MirroredTopic`].
+
+pub mod keys;
+mod settings;
+mod topic;
+
+pub use keys::{is_client_key, is_mirror_key};
+pub use settings::{MIRRORS_MAX, MirrorSettings, can_be_mirrored, copies_acls, mirror_names, mirrors};
+pub use topic::{MirroredTopic, TopicState, creates_mirrored_topic};
