@@ -26,6 +26,7 @@ mod configs;
 pub(crate) mod group_offsets;
 mod groups;
 mod log_dirs;
+mod mirrors;
 mod offsets;
 mod passwords;
 mod quorum;
