@@ -15,6 +15,7 @@ use milena_tests::{Flavor, Role, TestBroker, TestCluster, transactional, within}
 use crate::TIMEOUT;
 
 mod calls;
+mod mirrors;
 mod modern_groups;
 mod visibility;
 
@@ -301,10 +302,14 @@ impl Fixture {
         last
     }
 
-    /// Sends each call once per missing permission, then with all permissions. Returns the rejections and the wrong outcomes.
     async fn run_all_calls(self) -> (BTreeMap<String, String>, Vec<String>) {
+        self.run_calls(calls::calls(self.topic_id)).await
+    }
+
+    /// Sends each call once per missing permission, then with all permissions. Returns the rejections and the wrong outcomes.
+    async fn run_calls(&self, calls: Vec<Call>) -> (BTreeMap<String, String>, Vec<String>) {
         let (mut rejections, mut wrong) = (BTreeMap::new(), Vec::new());
-        for (at, call) in calls::calls(self.topic_id).into_iter().enumerate() {
+        for (at, call) in calls.into_iter().enumerate() {
             for missing in call.permissions.iter().map(Some).chain([None]) {
                 let granted: Vec<_> =
                     call.permissions.iter().filter(|need| Some(*need) != missing).copied().collect();

@@ -6,6 +6,7 @@ use milena_client::admin::{ConfigChange, ConfigEntry, ConfigKind, ConfigResource
 use milena_core::acl::Operation;
 use milena_core::config::effect::{self, Effect};
 use milena_core::config::{broker, topic};
+use milena_core::mirror;
 use milena_protocol::{NodeId, STRING_BYTES_MAX};
 use serde::Serialize;
 
@@ -109,6 +110,12 @@ pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
     Ok(Done::new(see))
 }
 
+/// Returns true if the form must not repeat a rejected value of `key`. An unknown mirror key may be a mistyped credential key.
+fn may_be_mirror_credential(key: &str) -> bool {
+    let known = mirror::keys::broker_key(key).or_else(|| mirror::keys::topic_key(key));
+    mirror::is_mirror_key(key) && known.is_none_or(|known| known.is_sensitive())
+}
+
 /// Renders a value in its unit, with the exact number that a user would type.
 fn readable(key: &str, value: Option<&str>) -> Markup {
     let value = value.unwrap_or_default();
@@ -160,7 +167,11 @@ impl Page for Configuration {
         };
         let controls = html! {
             (forms.input("Key to change", "key", ""))
-            (forms.input("New value", "value", "default"))
+            @if forms.posted.as_ref().is_some_and(|posted| may_be_mirror_credential(posted.text("key"))) {
+                label { "New value" input name="value" placeholder="default"; }
+            } @else {
+                (forms.input("New value", "value", "default"))
+            }
             @if !is_topic { (forms.checkbox("For all brokers", "all")) }
         };
         let action =
@@ -179,5 +190,22 @@ impl Page for Configuration {
             (table("Keys", &["Key", "Value", "Default", "Set for"], &rows))
             (self.part.links(forms))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_sensitive_and_unknown_mirror_keys_may_be_credentials() {
+        let keys = [
+            "mirror.m.sasl.jaas.config",
+            "mirror.m.password",
+            "mirror.m.topics",
+            "mirror.state",
+            "segment.ms",
+        ];
+        assert_eq!(keys.map(may_be_mirror_credential), [true, true, false, false, false]);
     }
 }

@@ -1,4 +1,4 @@
-//! DescribeMirrors: the request of key 20000 and its response. Apache Kafka does not have this API, so this file is not generated.
+//! DescribeMirrors: the request of key 20000 and its response. Kafka does not have this API, so this file is not generated.
 
 use crate::{ByteString, Message, Offset, PartitionIndex};
 

@@ -85,6 +85,21 @@ impl Guard for DescribeClusterRequest {
     }
 }
 
+impl Guard for DescribeMirrorsRequest {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeMirrorsResponse> {
+        if access.is_allowed(Operation::ClusterAction, Kind::Cluster, &CLUSTER)
+            || access.authorize_cluster(Operation::Describe)
+        {
+            return GuardOutcome::Proceed(None);
+        }
+        GuardOutcome::Rejected(DescribeMirrorsResponse {
+            error_code: CLUSTER_DENIED,
+            error_message: message(CLUSTER_DENIED),
+            ..Default::default()
+        })
+    }
+}
+
 impl Guard for DescribeLogDirsRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<DescribeLogDirsResponse> {
         if access.authorize_cluster(Operation::Describe) {

@@ -2,6 +2,7 @@
 
 use bytestring::ByteString;
 use milena_core::acl::{CLUSTER, Kind, Operation};
+use milena_core::mirror::creates_mirrored_topic;
 use milena_protocol::messages::create_partitions::CreatePartitionsTopicResult;
 use milena_protocol::messages::create_topics::CreatableTopicResult;
 use milena_protocol::messages::delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
@@ -192,10 +193,16 @@ impl Access {
 
 impl Guard for CreateTopicsRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<CreateTopicsResponse> {
-        let is_allowed = |topic: &create_topics::CreatableTopic| {
-            access.authorize_cluster_or_topic(Operation::Create, &topic.name)
-        };
-        let denied = remove_denied(&mut self.topics, is_allowed);
+        let denied = remove_rejected(&mut self.topics, |topic: &create_topics::CreatableTopic| {
+            if !access.authorize_cluster_or_topic(Operation::Create, &topic.name) {
+                return Err(ErrorCode::TopicAuthorizationFailed);
+            }
+            // A mirrored topic reads the source with the mirror's credentials.
+            if creates_mirrored_topic(topic) && !access.authorize_cluster(Operation::AlterConfigs) {
+                return Err(ErrorCode::ClusterAuthorizationFailed);
+            }
+            Ok(())
+        });
         let access = access.clone();
         GuardOutcome::then(move |response: &mut CreateTopicsResponse| {
             for topic in &mut response.topics {
@@ -207,9 +214,9 @@ impl Guard for CreateTopicsRequest {
                         (-1, -1, Some(Vec::new()));
                 }
             }
-            response.topics.extend(denied.into_iter().map(|topic| CreatableTopicResult {
+            response.topics.extend(denied.into_iter().map(|(topic, error_code)| CreatableTopicResult {
                 name: topic.name,
-                error_code: TOPIC_DENIED,
+                error_code,
                 error_message: Some("Authorization failed.".into()),
                 ..Default::default()
             }));

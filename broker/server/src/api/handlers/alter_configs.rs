@@ -3,6 +3,7 @@
 //! - Resources are topics, brokers (an empty name means all brokers), groups and client metrics subscriptions. Each resource is
 //!   changed atomically and independently of the others. A duplicate resource or key gets INVALID_REQUEST.
 //! - A value must not be null. To remove a key, omit it.
+//! - Mirror keys stay unchanged, even if they are omitted.
 //! - Values are validated as in IncrementalAlterConfigs (KIP-339), which replaces this API.
 //! - The response is sent when the change is in this broker's metadata image and is applied to its logs.
 //!

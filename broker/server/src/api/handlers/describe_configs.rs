@@ -6,6 +6,8 @@
 //!   listed only if they are set.
 //! - The first synonym is the effective value. Synonyms and documentation (from version 3) are included on request.
 //! - Passwords are marked as sensitive, and their values are null.
+//! - Mirror keys are listed only for the resource that has them. Those of a topic are marked as read-only, so that tools such as
+//!   MirrorMaker do not copy them to other topics.
 //! - A response contains at most [`ENTRIES_MAX`] configs. Further resources get POLICY_VIOLATION. This is a deliberate
 //!   difference: Apache Kafka has no limit, although a response can be a hundred times larger than its request.
 //! - A broker logger resource lists the effective level of each logger of this node.
@@ -14,10 +16,11 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use milena_core::config::effective::{ConfigEntry, Layers, Source, client_metrics};
-use milena_core::config::{Key, broker, group, topic};
+use milena_core::config::effective::{ConfigEntry, Layers, Source, Values, client_metrics};
+use milena_core::config::{Importance, Key, Type, Update, Valid, broker, group, topic};
 use milena_core::controller::Rejection;
 use milena_core::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
+use milena_core::mirror;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
@@ -32,6 +35,17 @@ use crate::request::RequestContext;
 const ENTRIES_MAX: usize = 400_000;
 /// The config source of a log level.
 const LOGGER_SOURCE: i8 = 6;
+/// Describes a mirror key that another version has stored. Its value may be a credential.
+static UNKNOWN_MIRROR_KEY: Key = Key {
+    name: "",
+    value_type: Type::Password,
+    default: None,
+    valid: Valid::Any,
+    update: Update::ClusterWide,
+    importance: Importance::Low,
+    internal: false,
+    documentation: "",
+};
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -148,7 +162,9 @@ fn describe(
             topic_name::validate(name)
                 .map_err(|error| Rejection::new(ErrorCode::InvalidTopicException, error.to_string()))?;
             image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            table_entries(topic::KEYS, |key| layers.describe_topic(key))
+            let mut entries = table_entries(topic::KEYS, |key| layers.describe_topic(key));
+            entries.extend(mirror_entries(layers.own, Source::Topic));
+            entries
         }
         ResourceType::Group if name.is_empty() => return invalid("Group name must not be empty".to_owned()),
         ResourceType::Group => table_entries(group::KEYS, |key| layers.group(key)),
@@ -195,7 +211,10 @@ fn broker_entries(broker: &Broker, name: &str, layers: &Layers<'_>) -> Result<Ve
         let mut per_listener = listener_entries(&only_cluster);
         per_listener.iter_mut().for_each(|entry| entry.found.retain(is_dynamic));
         per_listener.retain(|entry| !entry.found.is_empty());
-        return Ok(set.chain(per_listener).collect());
+        return Ok(set
+            .chain(per_listener)
+            .chain(mirror_entries(layers.cluster, Source::DynamicDefaultBroker))
+            .collect());
     }
     check_broker(broker, name)?;
     let entry = |key: &'static Key| Entry::new(key, !key.is_dynamic(), layers.broker(key));
@@ -209,6 +228,16 @@ fn listener_entries(layers: &Layers<'_>) -> Vec<Entry> {
     layers.listener_entries().into_iter().map(entry).collect()
 }
 
+fn mirror_entries(values: Option<&Values>, source: Source) -> impl Iterator<Item = Entry> {
+    let is_topic = source == Source::Topic;
+    values.into_iter().flatten().filter(|(name, _)| mirror::is_mirror_key(name)).map(move |(name, value)| {
+        let key = if is_topic { mirror::keys::topic_key(name) } else { mirror::keys::broker_key(name) };
+        let found =
+            vec![ConfigEntry { name: name.clone(), value: Some(value.to_string()), source, listed: true }];
+        Entry { key: key.unwrap_or(&UNKNOWN_MIRROR_KEY), name: name.clone(), read_only: is_topic, found }
+    })
+}
+
 /// Checks that `name` is this broker's id. A broker describes only its own configs.
 fn check_broker(broker: &Broker, name: &str) -> Result<(), Rejection> {
     let message = match name.parse::<i32>() {
@@ -219,4 +248,30 @@ fn check_broker(broker: &Broker, name: &str) -> Result<(), Rejection> {
         Err(_) => format!("Broker id must be an integer, but it is: {name}"),
     };
     Err(Rejection::new(ErrorCode::InvalidRequest, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn described(name: &str, source: Source) -> Option<DescribeConfigsResourceResult> {
+        let values = Values::unit(name.into(), "hunter2".into());
+        let request = DescribeConfigsRequest { include_synonyms: true, ..Default::default() };
+        mirror_entries(Some(&values), source).next().map(|entry| entry.into_result(&request))
+    }
+
+    #[test]
+    fn credentials_of_mirrors_appear_in_no_value_or_synonym() {
+        for setting in ["sasl.jaas.config", "ssl.keystore.key", "ssl.key.password", "unknown"] {
+            let result = described(&format!("mirror.m.{setting}"), Source::DynamicDefaultBroker).unwrap();
+            assert!(result.is_sensitive && !format!("{result:?}").contains("hunter2"), "{result:?}");
+        }
+    }
+
+    #[test]
+    fn mirror_keys_of_a_topic_are_visible_and_read_only() {
+        let result = described("mirror.failed.3", Source::Topic).unwrap();
+        assert_eq!((result.value.as_deref(), result.read_only), (Some("hunter2"), true));
+        assert_eq!(described("retention.ms", Source::Topic), None);
+    }
 }

@@ -1,0 +1,79 @@
+//! Permissions for mirrors, and the visibility of their credentials. Apache Kafka has no mirrors to compare with.
+
+use milena_client::admin::ConfigResource;
+
+use super::calls::cluster;
+use super::*;
+
+/// The configuration resource type of brokers.
+const BROKER: i8 = 4;
+
+/// Returns a request that sets one key. The controller rejects each such request of this test, so the cluster stays the same.
+fn set(resource_type: i8, resource: &str, key: &str, value: &str) -> IncrementalAlterConfigsRequest {
+    let config = incremental_alter_configs::AlterableConfig {
+        name: key.into(),
+        config_operation: 0,
+        value: Some(value.into()),
+    };
+    let resource = incremental_alter_configs::AlterConfigsResource {
+        resource_type,
+        resource_name: resource.into(),
+        configs: vec![config],
+    };
+    IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false }
+}
+
+fn create(state: &str) -> CreateTopicsRequest {
+    let configs = [("mirror.name", "m"), ("mirror.state", state)].map(|(name, value)| {
+        create_topics::CreatableTopicConfig { name: name.into(), value: Some(value.into()) }
+    });
+    let topic = create_topics::CreatableTopic {
+        name: "copy".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: configs.into(),
+        ..Default::default()
+    };
+    CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: true }
+}
+
+fn mirror_calls() -> Vec<Call> {
+    let ([alter_configs], [alter]) = (cluster(ALTER_CONFIGS), cluster(ALTER));
+    vec![
+        call(&cluster(DESCRIBE), DescribeMirrorsRequest::default()),
+        call(&cluster(CLUSTER_ACTION), DescribeMirrorsRequest { names: None, local_only: true }),
+        call(&[(TOPIC, CREATE, "copy"), alter_configs], create("following")),
+        call(&[(TOPIC, CREATE, "copy")], create("promoted")),
+        call(
+            &[(TOPIC, ALTER_CONFIGS, "there"), alter_configs],
+            set(TOPIC, "there", "mirror.state", "stopped"),
+        ),
+        call(&[alter_configs], set(BROKER, "", "mirror.new.acls", "false")),
+        call(&[alter_configs, alter], set(BROKER, "", "mirror.new.acls", " TRUE ")),
+        call(&[alter_configs, alter], set(BROKER, "", "mirror.m.topics", "(")),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mirrors_need_permissions_on_the_cluster_and_hide_their_credentials() {
+    // The source never responds, so the mirror copies nothing.
+    let source = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = source.local_addr().unwrap().to_string();
+    let settings =
+        [("bootstrap.servers", address.as_str()), ("acls", "true"), ("ssl.key.password", "hunter2")];
+    let settings = BTreeMap::from(settings.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    for layout in [Layout::Combined(Flavor::Milena), Layout::Separate] {
+        let fixture = Fixture::start(layout).await;
+        let admin = Admin::new([fixture.admin.address().to_owned()], Options::default());
+        admin.set_mirror("m", &settings).await.unwrap();
+        let described = admin.describe_configs(&[ConfigResource::all_brokers()]).await.unwrap();
+        assert!(
+            described[&ConfigResource::all_brokers()].as_ref().unwrap()["mirror.m.ssl.key.password"]
+                .sensitive
+        );
+        assert!(!format!("{described:?}").contains("hunter2"));
+        assert_eq!(fixture.run_calls(mirror_calls()).await.1, Vec::<String>::new());
+        admin.delete_mirror("m").await.unwrap();
+        assert_eq!(admin.describe_mirrors(None).await.unwrap(), Vec::new());
+    }
+}
