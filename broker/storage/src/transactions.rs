@@ -18,13 +18,23 @@ pub struct Marker {
 }
 
 impl Marker {
+    /// Returns true for a control batch that neither commits nor aborts. Other products write such batches, and a mirror copies
+    /// them. They do not affect their producer. `marker` is the decoded batch.
+    pub fn is_other_control(header: &BatchHeader, marker: Option<Self>) -> bool {
+        header.attributes.is_control() && header.count != 0 && marker.is_none()
+    }
+
     /// Decodes a transaction marker. Returns `None` for any other batch, and for a marker whose record the cleaner removed.
     pub(crate) fn from_batch(batch: &RecordBatch) -> Option<Self> {
         if !ends_transaction(batch.header()) {
             return None;
         }
         let record = batch.records().ok()?.next()?.ok()?;
-        let is_abort = control_record_type(&record)? == ControlRecordType::Abort;
+        let is_abort = match control_record_type(&record)? {
+            ControlRecordType::Abort => true,
+            ControlRecordType::Commit => false,
+            _ => return None,
+        };
         let value = record.value.and_then(|value| EndTxnMarker::from_versioned_bytes(value).ok());
         Some(Self { is_abort, coordinator_epoch: value.map_or(-1, |value| value.coordinator_epoch) })
     }
@@ -75,7 +85,7 @@ impl OpenTransactions {
         header: &BatchHeader,
         marker: Option<Marker>,
     ) -> Option<AbortedTransaction> {
-        if !is_transactional(header) {
+        if !is_transactional(header) || Marker::is_other_control(header, marker) {
             return None;
         }
         let (producer_id, offset) = (header.producer_id, header.base_offset);
