@@ -32,7 +32,7 @@ mod role;
 pub use cleaning::{CleaningPlan, CleaningPolicy, LogFacts, SegmentFacts, dirtiest, plan_cleaning};
 pub use followers::{FollowerFetch, LiveBroker};
 pub use isr::{IsrProposal, IsrResponse};
-pub use producers::{BatchMetadata, Marker, ProducerSnapshotEntry, Producers};
+pub use producers::{BatchMetadata, Marker, ProducerSnapshotEntry, Producers, UNKNOWN_MIRROR_END};
 
 use followers::Follower;
 use isr::PendingIsrChange;
@@ -110,6 +110,9 @@ pub struct ReplicaSettings {
     pub min_insync_replicas: usize,
     /// `replica.lag.time.max.ms`.
     pub lag_ms_max: i64,
+    /// The batches below this offset are copies from another cluster. It is 0 without a mirror, and [`UNKNOWN_MIRROR_END`] before
+    /// the promotion.
+    pub mirror_end: Offset,
 }
 
 /// The state of one replica.
@@ -154,7 +157,7 @@ impl Replica {
             log_end,
             high_watermark: Offset(0),
             held_from: None,
-            producers: Producers::default(),
+            producers: Producers::new(settings.mirror_end),
         }
     }
 
@@ -173,6 +176,11 @@ impl Replica {
     /// Caches a batch from the log if it is among the last batches of its producer. Pass the newest batches first.
     pub fn reload_batch(&mut self, header: &BatchHeader) {
         self.producers.reload_batch(header);
+    }
+
+    /// Returns false if the producer state shows that the log has no transaction markers.
+    pub fn may_have_markers(&self) -> bool {
+        self.settings.mirror_end > Offset::ZERO || self.producers.iter().any(|it| it.coordinator_epoch >= 0)
     }
 
     /// Finds the transactions whose markers are not committed yet, which a producer snapshot does not store. `headers` are
@@ -271,9 +279,12 @@ impl Replica {
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER`, `NOT_ENOUGH_REPLICAS`, and the errors of the producer sequence check:
-    /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`.
+    /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`. `POLICY_VIOLATION` if a mirrored partition is not promoted.
     pub fn plan_append(&self, header: &BatchHeader, origin: AppendOrigin) -> Result<AppendPlan, ErrorCode> {
         let leadership = self.leadership.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if self.settings.mirror_end == UNKNOWN_MIRROR_END {
+            return Err(ErrorCode::PolicyViolation);
+        }
         if origin.needs_in_sync_replicas() && !self.has_enough(leadership, leadership.isr.len()) {
             return Err(ErrorCode::NotEnoughReplicas);
         }
@@ -332,6 +343,9 @@ impl Replica {
     /// as the producer's last activity.
     pub fn apply(&mut self, header: &BatchHeader, base_offset: Offset, now: Timestamp) {
         self.producers.apply(header, base_offset, now);
+        if base_offset < self.settings.mirror_end {
+            self.producers.remove_source_state(header.producer_id);
+        }
         if header.attributes.is_control() && base_offset < self.high_watermark {
             self.producers.on_high_watermark(self.high_watermark);
         }

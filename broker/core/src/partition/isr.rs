@@ -15,7 +15,7 @@
 //!
 //! Source: `Partition` of Apache Kafka, KIP-497, KIP-903.
 
-use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp};
+use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
 
 use super::followers::{Follower, FollowerFetch};
 use super::{Leadership, Replica};
@@ -170,6 +170,23 @@ impl Replica {
             }
             Err(code) => !awaits_image(code),
         }
+    }
+
+    /// Returns true if this leader's whole log is committed, and no replica that can be elected has a longer log.
+    ///
+    /// A follower can have uncommitted records of an earlier leader until it has fetched from this one. The controller elects a
+    /// replica outside the ISR only in an unclean election, or if the ISR was below `min.insync.replicas` (KIP-966).
+    pub fn is_log_end_agreed(&self, allows_unclean_election: bool) -> bool {
+        let Some(leadership) = &self.leadership else { return false };
+        let agrees = |follower: &Follower| {
+            if self.is_in_maximal_isr(leadership, follower.node) {
+                return follower.log_end == self.log_end;
+            }
+            !allows_unclean_election
+                || follower.log_end != Offset::NONE
+                || self.led_since == LeaderEpoch::ZERO
+        };
+        self.high_watermark == self.log_end && !self.is_under_min_isr() && self.followers.iter().all(agrees)
     }
 
     pub(super) fn is_in_maximal_isr(&self, leadership: &Leadership, node: NodeId) -> bool {

@@ -32,6 +32,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use milena_protocol::records::{BatchHeader, advance_sequence};
 use milena_protocol::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp};
 
+mod mirrored;
+
+pub use mirrored::UNKNOWN_MIRROR_END;
+
 /// The number of batches per producer that are cached for duplicate detection. A producer has at most this many requests in
 /// flight.
 const BATCHES_KEPT_MAX: usize = 5;
@@ -124,6 +128,8 @@ pub struct Producers {
     last_guard: u64,
     /// True if producers were restored from a snapshot, so the log may have earlier batches that are not cached.
     has_uncached_batches: bool,
+    /// See [`super::ReplicaSettings::mirror_end`].
+    mirror_end: Offset,
 }
 
 /// A verification guard. It proves that the producer's state has not changed since verification with the coordinator began.
@@ -145,6 +151,8 @@ struct Producer {
     last_timestamp: Timestamp,
     transaction_start: Option<Offset>,
     coordinator_epoch: i32,
+    /// The offset of the last marker since the snapshot.
+    marker_offset: Option<Offset>,
 }
 
 impl Producer {
@@ -156,6 +164,7 @@ impl Producer {
             last_timestamp: Timestamp::NONE,
             transaction_start: None,
             coordinator_epoch: -1,
+            marker_offset: None,
         }
     }
 }
@@ -180,7 +189,7 @@ impl Producers {
             last_seen: producer.last_seen,
             last_timestamp: producer.last_timestamp,
             transaction_start: producer.transaction_start,
-            coordinator_epoch: producer.coordinator_epoch,
+            coordinator_epoch: producer.local_coordinator_epoch(self.mirror_end),
         })
     }
 
@@ -293,7 +302,9 @@ impl Producers {
     pub(super) fn on_marker(&mut self, header: &BatchHeader, marker: Marker) {
         if let Some(producer) = self.by_id.get_mut(&header.producer_id) {
             producer.coordinator_epoch = marker.coordinator_epoch;
+            producer.marker_offset = Some(header.base_offset);
         }
+        self.remove_source_state(header.producer_id);
         // If the marker bumped the epoch, keep the guards of the new epoch. They belong to the next transaction, whose
         // verification may already have started.
         let last = header.producer_epoch.0.saturating_sub(marker.has_own_epoch.into());
@@ -328,8 +339,10 @@ impl Producers {
             last_timestamp: entry.last_timestamp,
             transaction_start: entry.transaction_start,
             coordinator_epoch: entry.coordinator_epoch,
+            marker_offset: None,
         };
         self.by_id.insert(entry.producer_id, producer);
+        self.remove_source_state(entry.producer_id);
     }
 
     /// Returns true if the rejected batch may be in the log without being cached. Returns true at most once after a restore.
@@ -344,7 +357,8 @@ impl Producers {
         let batch = BatchMetadata::from_header(header, header.base_offset);
         let is_older = producer.batches.front().is_some_and(|first| batch.last_offset < first.first_offset());
         let is_current_data = header.producer_epoch == producer.epoch && !header.attributes.is_control();
-        if is_older && is_current_data && producer.batches.len() < BATCHES_KEPT_MAX {
+        let is_local = header.base_offset >= self.mirror_end;
+        if is_older && is_current_data && is_local && producer.batches.len() < BATCHES_KEPT_MAX {
             producer.batches.push_front(batch);
         }
     }

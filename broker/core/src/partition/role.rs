@@ -20,6 +20,7 @@ impl Replica {
     /// Applies changed settings.
     pub fn set_settings(&mut self, settings: ReplicaSettings, now: Timestamp) {
         self.settings = settings;
+        self.producers.set_mirror_end(settings.mirror_end);
         self.move_high_watermark(now);
     }
 
@@ -98,7 +99,7 @@ impl Replica {
         self.log_end = log_end;
         self.high_watermark = self.high_watermark.min(log_end);
         self.held_from = self.held_from.filter(|from| *from < log_end);
-        self.producers = Producers::default();
+        self.producers = Producers::new(self.settings.mirror_end);
     }
 
     /// Updates a follower's high watermark from the leader's, capped at the follower's log end offset.

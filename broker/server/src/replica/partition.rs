@@ -36,6 +36,7 @@ mod flusher;
 mod follow;
 #[cfg(feature = "simulation")]
 mod injected_bug;
+mod mirror;
 mod moving;
 mod open;
 mod producers;
@@ -53,6 +54,7 @@ pub(crate) use flusher::Flusher;
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
+pub(crate) use mirror::MirroredRecords;
 pub(crate) use moving::{LogCopy, Step, future_dir_name, log_of_future};
 pub(crate) use open::PartitionParams;
 use producers::{DeferredProducers, ReplicaProducers};
@@ -178,7 +180,7 @@ impl Partition {
 
     /// `min.insync.replicas`.
     pub(crate) fn min_insync_replicas(&self) -> usize {
-        replica_rules(&self.config.load(), self.lag_ms_max).min_insync_replicas
+        replica_rules(&self.config.load(), self.index, self.lag_ms_max).min_insync_replicas
     }
 
     /// Returns the number of log segments.
@@ -205,9 +207,11 @@ impl Partition {
         let _writes = self.lock_writes();
         self.log().set_config(log_config(&config));
         let mut state = self.lock();
-        state.set_settings(replica_rules(&config, self.lag_ms_max), now());
-        self.publish(&state);
+        state.set_settings(replica_rules(&config, self.index, self.lag_ms_max), now());
         self.config.store(config);
+        drop(state);
+        self.complete_promoted_log();
+        self.publish(&self.lock());
     }
 
     fn publish(&self, state: &Replica) {
@@ -275,10 +279,11 @@ impl Partition {
     }
 }
 
-fn replica_rules(config: &TopicConfig, lag_ms_max: i64) -> ReplicaSettings {
+fn replica_rules(config: &TopicConfig, index: PartitionIndex, lag_ms_max: i64) -> ReplicaSettings {
     ReplicaSettings {
         min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1),
         lag_ms_max,
+        mirror_end: mirror::mirror_end(config, index),
     }
 }
 

@@ -328,6 +328,11 @@ impl Inner {
     /// Makes the replica a leader, a follower or neither, according to `assigned`, the partition's entry in `image`.
     fn take_role(&self, image: &MetadataImage, partition: &Partition, assigned: &PartitionImage) {
         let (epoch, partition_epoch) = (assigned.leader_epoch, assigned.partition_epoch);
+        if partition.is_read_only() && partition.progress().leader_epoch != epoch {
+            // The new role must not act on an older mirror state, and the old role must not act on the newer one.
+            partition.resign(partition.progress().leader_epoch);
+            partition.configure(self.topic_config(image, &partition.topic));
+        }
         if assigned.leader == self.node_id {
             let (replicas, isr) = (assigned.replicas.clone(), assigned.isr.clone());
             let leadership = Leadership { epoch, partition_epoch, replicas, isr };

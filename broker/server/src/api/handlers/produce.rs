@@ -9,6 +9,7 @@
 //! - From version 13, topics are identified by id (KIP-516). Version 8 reports the invalid records (KIP-467), and version 10
 //!   reports the new leader (KIP-951).
 //! - As in Kafka, only coordinators and the client id `__admin_client` may write to internal topics.
+//! - A mirrored topic returns POLICY_VIOLATION until it is promoted.
 //! - The first batch of a transaction in a partition waits until the coordinator has verified it (see `verification`).
 //!   Transactional records without a transactional id get TRANSACTIONAL_ID_AUTHORIZATION_FAILED. All transactional batches of a
 //!   request must belong to one producer; otherwise the error is INVALID_PRODUCER_ID_MAPPING.
@@ -231,7 +232,7 @@ impl<'a> Target<'a> {
     fn terms(&self, partition: &Partition, data: &PartitionProduceData) -> Result<ProduceOptions, Rejection> {
         let mut terms = self.terms;
         let header = verification::transactional(data).filter(|_| !terms.transaction.is_unchecked);
-        let reject = |code| Rejection::new(code, "");
+        let reject = |code| partition.check_writable().err().unwrap_or(Rejection::new(code, ""));
         let guard =
             header.map_or(Ok(None), |header| verification::guard(partition, &header)).map_err(reject)?;
         if guard.is_some() {

@@ -5,6 +5,7 @@
 //! - In `__consumer_offsets`, the group coordinator writes the marker, so that the transaction's offsets take effect at the same
 //!   time as the marker.
 //! - An older coordinator epoch gets TRANSACTION_COORDINATOR_FENCED, and an older producer epoch gets INVALID_PRODUCER_EPOCH.
+//! - A mirrored partition has no local records before its promotion. It reports success and writes no marker.
 //!
 //! API version 2 adds the transaction version. From transaction version 2, each transaction has a new producer epoch (KIP-890).
 
@@ -89,8 +90,11 @@ async fn end(
     }
     let (batch, origin) = end_batch(&ended, now());
     let AppendOrigin::Marker(marker) = origin else { return Err(ErrorCode::UnknownServerError) };
-    let appended =
-        partition.enqueue(move |partition| partition.append_marker(&batch, marker)).wait().await??;
+    let appended = partition.enqueue(move |partition| partition.append_marker(&batch, marker)).wait().await?;
+    if appended == Err(ErrorCode::PolicyViolation) {
+        return Ok(());
+    }
+    let appended = appended?;
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
     let request_timeout = clamp::millis(timeout_ms);
     timeout(request_timeout, partition.committed(&appended)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))

@@ -73,9 +73,9 @@ impl Drop for RetryGuard {
 #[derive(Clone, Copy, Default)]
 pub(super) struct WriteOptions {
     /// Whether the high watermark must stay below the batches until they are synced.
-    is_held: bool,
+    pub(super) is_held: bool,
     /// See [`Marker::has_own_epoch`].
-    has_own_epoch: bool,
+    pub(super) has_own_epoch: bool,
 }
 
 impl Partition {
@@ -129,6 +129,7 @@ impl Partition {
     fn validate(&self, records: Bytes, options: ProduceOptions) -> Result<ValidBatch, Rejection> {
         let reject = |code: ErrorCode| Rejection::new(code, "");
         self.check_leader(LeaderEpoch::NONE).map_err(reject)?;
+        self.check_writable()?;
         let (config, now) = (self.config.load(), now());
         let valid = validate_produced(records, &rules(&config, options), now)?;
         let batch = valid.batch();
@@ -148,6 +149,7 @@ impl Partition {
         sequence: i32,
     ) -> Result<Option<u64>, ErrorCode> {
         self.check_leader(LeaderEpoch::NONE)?;
+        self.check_writable().map_err(|rejection| rejection.code)?;
         self.lock().guard(producer, sequence, now())
     }
 

@@ -17,6 +17,9 @@ use super::append::WriteOptions;
 use super::flusher::Waiter;
 use super::{Failure, Partition, now, producers};
 
+/// Maximum number of offsets in a group of batches. One segment can span such a group and a gap of the same size before it.
+pub(super) const GROUP_OFFSETS_MAX: i64 = (1 << 30) - 1;
+
 /// The target of a log truncation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TruncationTarget {
@@ -320,7 +323,7 @@ pub(super) fn groups(
     std::iter::from_fn(move || {
         let mut group = vec![left.pop_front()?];
         let mut bytes = group[0].size_bytes();
-        let end_max = group[0].header().base_offset.0.saturating_add(i32::MAX.into());
+        let end_max = group[0].header().base_offset.0.saturating_add(GROUP_OFFSETS_MAX);
         let fits = |next: &RecordBatch, bytes| {
             bytes + next.size_bytes() <= segment_bytes && next.header().next_offset().0 <= end_max
         };

@@ -95,7 +95,8 @@ impl Partition {
         if log.end_offset() > self.log().end_offset() {
             log.truncate_fully(self.log().start_offset())?;
         }
-        let state = Replica::new(self.node_id, log.end_offset(), replica_rules(&config, self.lag_ms_max));
+        let state =
+            Replica::new(self.node_id, log.end_offset(), replica_rules(&config, self.index, self.lag_ms_max));
         let copy = LogCopy {
             log,
             dir: log_dir.clone(),
@@ -175,6 +176,7 @@ impl Partition {
         if future.is_discarded() || self.is_being_cleaned() {
             return Ok(Step::Idle);
         }
+        state.set_settings(replica_rules(&self.config.load(), self.index, self.lag_ms_max), now());
         let log = self.log();
         let (end, segment_bytes) = (log.end_offset(), self.segment_bytes());
         if future.must_restart(&log) {

@@ -71,7 +71,11 @@ impl Partition {
             tracing::warn!(%topic, partition, %segment, position, bytes, reason, ?side_files, "recovery truncated the log");
         }
         let new_replica = || {
-            Replica::new(params.node_id, log.end_offset(), replica_rules(&params.config, params.lag_ms_max))
+            Replica::new(
+                params.node_id,
+                log.end_offset(),
+                replica_rules(&params.config, params.index, params.lag_ms_max),
+            )
         };
         producers::repair_snapshots(&log, new_replica, now)?;
         let mut replica = new_replica();

@@ -2,7 +2,7 @@
 
 use milena_core::partition::{BatchMetadata, Marker, ProducerSnapshotEntry, Replica};
 use milena_protocol::records::BatchHeader;
-use milena_protocol::{Offset, Timestamp};
+use milena_protocol::{Offset, ProducerId, Timestamp};
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
 
 use super::{Partition, now};
@@ -34,6 +34,10 @@ impl ProducerState for ReplicaProducers<'_> {
     }
 
     fn apply(&mut self, header: &BatchHeader, marker: Option<milena_storage::Marker>) {
+        if milena_storage::Marker::is_other_control(header, marker) {
+            let header = BatchHeader { producer_id: ProducerId(-1), ..*header };
+            return self.replica.apply(&header, header.base_offset, self.now);
+        }
         self.replica.apply(header, header.base_offset, self.now);
         if let Some(milena_storage::Marker { coordinator_epoch, .. }) = marker {
             self.replica.on_marker(header, Marker { coordinator_epoch, has_own_epoch: self.has_own_epoch });
@@ -93,8 +97,7 @@ pub(super) fn repair_snapshots(
 /// Restores the producer state of a replica from its log. The state must be empty.
 pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Result<(), StorageError> {
     let snapshot_offset = log.replay(&mut ReplicaProducers::new(replica, now))?;
-    let has_markers = || replica.producers().iter().any(|producer| producer.coordinator_epoch >= 0);
-    if replica.high_watermark() < snapshot_offset && has_markers() {
+    if replica.high_watermark() < snapshot_offset && replica.may_have_markers() {
         replica.reload_unreplicated_markers(&producer_batches_before(log, snapshot_offset)?);
     }
     Ok(())

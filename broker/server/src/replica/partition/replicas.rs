@@ -51,9 +51,9 @@ impl Partition {
             self.close_for("cannot sync the fetched records before leading");
             return;
         }
-        let mut state = self.lock();
-        state.lead(leadership, brokers, now());
-        self.publish(&state);
+        self.lock().lead(leadership, brokers, now());
+        self.complete_promoted_log();
+        self.publish(&self.lock());
     }
 
     /// Updates the set of live brokers.

@@ -18,6 +18,7 @@ use crate::metrics::StorageMetrics;
 
 mod disk;
 mod group_commit;
+mod mirror;
 mod reads;
 mod replication;
 

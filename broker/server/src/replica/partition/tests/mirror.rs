@@ -1,0 +1,273 @@
+//! Tests of mirrored partitions. The model test combines them with disk failures, compaction and moves.
+
+use std::collections::BTreeMap;
+
+use milena_core::fetcher::truncation::EpochEnd;
+use milena_core::mirror::TopicState::{Following, Promoted, Stopped};
+use milena_core::mirror::{MirroredTopic, TopicState};
+use milena_core::partition::Marker;
+use milena_protocol::records::crc_of;
+
+use super::*;
+use crate::replica::partition::mirror::MirrorTail;
+
+const LOCAL_MARKER: Marker = Marker { coordinator_epoch: 0, has_own_epoch: false };
+
+fn mirrored(state: TopicState, end: i64) -> impl Fn(&mut TopicConfig) {
+    move |config| {
+        config.segment_bytes = 400;
+        config.mirror = Some(Arc::new(MirroredTopic {
+            mirror: "old".into(),
+            state,
+            source_id: None,
+            ends: BTreeMap::from([(PartitionIndex(0), Offset(end))]),
+            failures: BTreeMap::new(),
+            promote_timeout_ms: 60_000,
+        }));
+    }
+}
+
+fn mk_copy(disk: &MemDisk) -> Arc<Partition> {
+    mk_partition(disk, mirrored(Following, 0))
+}
+
+fn change(partition: &Partition, edit: impl Fn(&mut TopicConfig)) {
+    let mut config = TopicConfig::clone(&partition.config.load());
+    edit(&mut config);
+    partition.configure(Arc::new(config));
+}
+
+fn data(offset: i64, sequence: i32, values: &[&str]) -> RecordBatch {
+    mk_batch(sequence, values).stamped(Offset(offset), LeaderEpoch(99))
+}
+
+fn transactional(offset: i64, epoch: i16) -> RecordBatch {
+    let mut batch = BatchBuilder::new(Offset(offset)).producer(ProducerId(7), ProducerEpoch(epoch), 0);
+    batch.push(NewRecord { timestamp: now(), ..NewRecord::default() });
+    batch.transactional().build()
+}
+
+fn commit(offset: i64, epoch: i16, coordinator_epoch: i32) -> RecordBatch {
+    let value = EndTxnMarker { coordinator_epoch }.to_versioned_bytes(0);
+    let batch = BatchBuilder::control(ControlRecordType::Commit, now(), &value).base_offset(Offset(offset));
+    batch.producer(ProducerId(7), ProducerEpoch(epoch), -1).transactional().build()
+}
+
+fn patched(batch: &RecordBatch, position: usize, patch: &[u8]) -> RecordBatch {
+    let mut patched = batch.bytes().to_vec();
+    patched[position..][..patch.len()].copy_from_slice(patch);
+    let crc = crc_of(&patched);
+    patched[17..21].copy_from_slice(&crc.to_be_bytes());
+    RecordBatch::take(&mut patched.into()).unwrap()
+}
+
+fn fetched(partition: &Partition, batches: &[RecordBatch]) -> MirroredRecords {
+    let offset = partition.log_end_offset();
+    MirroredRecords { offset, batches: batches.to_vec(), skip_to: None, source_start: Offset::ZERO }
+}
+
+fn copy(partition: &Arc<Partition>, batches: &[RecordBatch]) -> Result<i64, ErrorCode> {
+    let epoch = partition.progress().leader_epoch;
+    partition.append_mirrored_blocking(fetched(partition, batches), epoch).map(|end| end.0)
+}
+
+/// Fetches as node 2 until the follower has the leader's log.
+fn replicate(leader: &Partition, follower: &Partition) {
+    let epoch = leader.progress().leader_epoch;
+    follower.follow(epoch, epoch.0);
+    loop {
+        let Position { log_end: offset, last_epoch } = follower.position().unwrap();
+        let request = ReadRequest {
+            offset,
+            current_leader_epoch: epoch,
+            last_fetched_epoch: last_epoch,
+            bytes_max: 1 << 20,
+            at_least_one: true,
+            isolation: Isolation::LogEnd,
+            leader_only: true,
+        };
+        let id = FollowerId { node: NodeId(2), broker_epoch: -1 };
+        let (read, _) = leader.read_for_follower(&request, id, follower.log_start_offset()).unwrap();
+        if let Some(diverged) = read.diverged {
+            let end = EpochEnd { epoch: diverged.epoch, end_offset: diverged.end_offset };
+            follower.truncate_as_follower(epoch, TruncationTarget::Diverged(end)).unwrap();
+            continue;
+        }
+        if read.records.is_empty() {
+            return;
+        }
+        let (high_watermark, log_start) = (read.high_watermark, read.log_start_offset);
+        let records = Records::Bytes(read.records.into_bytes().unwrap());
+        follower
+            .append_fetched(FetchedRecords { offset, records, high_watermark, log_start }, epoch)
+            .unwrap();
+    }
+}
+
+/// Returns the offset and the leader epoch of each batch that has records.
+fn stored(partition: &Partition) -> Vec<(i64, i32)> {
+    let mut headers = Vec::new();
+    partition.log().headers_from(Offset::ZERO, |header| headers.push(*header)).unwrap();
+    headers.iter().filter(|it| it.count > 0).map(|it| (it.base_offset.0, it.leader_epoch.0)).collect()
+}
+
+fn aborted(partition: &Partition) -> Vec<(i64, i64)> {
+    let aborted = partition.log().aborted_transactions(Offset::ZERO, partition.log_end_offset()).unwrap();
+    aborted.iter().map(|it| (it.first_offset.0, it.last_offset.0)).collect()
+}
+
+#[test]
+fn large_gaps_survive_replication_and_recovery() {
+    let disks = [MemDisk::new(), MemDisk::new()];
+    let (leader, follower) = (mk_copy(&disks[0]), mk_copy(&disks[1]));
+    lead(&leader, 1, &[1, 2]);
+    let offsets = [1_i64 << 32, (1 << 32) + 5, 1 << 34];
+    copy(&leader, &offsets.map(|offset| data(offset, 0, &["x"]))).unwrap();
+    replicate(&leader, &follower);
+    assert_eq!(leader.high_watermark(), Offset(offsets[2] + 1));
+    for disk in disks {
+        assert_eq!(stored(&mk_copy(&disk.crash(Survival::All))), offsets.map(|offset| (offset, 1)));
+    }
+}
+
+#[test]
+fn follower_removes_its_records_inside_a_gap_at_the_start_of_an_epoch() {
+    let (leader, follower) = (mk_copy(&MemDisk::new()), mk_copy(&MemDisk::new()));
+    copy(&leader, &[data(0, 0, &["a"])]).unwrap();
+    copy(&follower, &[data(0, 0, &["a"]), data(1, 1, &["compacted"])]).unwrap();
+    lead(&leader, 1, &[1, 2]);
+    copy(&leader, &[data(9, 9, &["b"])]).unwrap();
+    replicate(&leader, &follower);
+    assert_eq!(stored(&follower), [(0, 0), (9, 1)]);
+}
+
+#[tokio::test]
+async fn copy_has_the_start_and_the_end_of_the_source() {
+    let (partition, epoch, base) = (mk_copy(&MemDisk::new()), LeaderEpoch(0), Offset(1 << 50));
+    change(&partition, |config| config.flush_messages = 1);
+    assert_eq!(partition.mirror_tail(epoch).await, Ok(MirrorTail { end: Offset::ZERO, last_batch: None }));
+    let batch = data(base.0, 0, &["deleted", "a"]);
+    let last_batch = Some(batch.stamped(base, epoch));
+    let first = MirroredRecords { source_start: base + 1, ..fetched(&partition, &[batch]) };
+    assert_eq!(partition.append_mirrored(first.clone(), epoch).await, Ok(base + 2));
+    assert_eq!(partition.append_mirrored(first, epoch).await, Err(ErrorCode::OffsetOutOfRange));
+    assert_eq!(partition.log_start_offset(), base + 1);
+    assert_eq!(partition.mirror_tail(epoch).await, Ok(MirrorTail { end: base + 2, last_batch }));
+    partition.watch().wait_for(|it| it.high_watermark == base + 2).await.unwrap();
+    assert_eq!(partition.log().durable_end(), base + 2);
+
+    lead(&partition, 1, &[1, 2]);
+    let trimmed =
+        MirroredRecords { source_start: base + 9, skip_to: Some(base + 9), ..fetched(&partition, &[]) };
+    assert_eq!(partition.append_mirrored(trimmed.clone(), epoch).await, Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(partition.append_mirrored(trimmed, LeaderEpoch(1)).await, Ok(base + 9));
+    assert_eq!(partition.log_start_offset(), base + 2, "the start does not pass the high watermark");
+    assert_eq!(
+        partition.mirror_tail(LeaderEpoch(1)).await,
+        Ok(MirrorTail { end: base + 9, last_batch: None })
+    );
+}
+
+#[test]
+fn invalid_offsets_change_nothing() {
+    let partition = mk_copy(&MemDisk::new());
+    let at = |offset| data(offset, 0, &["x"]);
+    let with_delta = |delta: i32| patched(&at(1), 23, &delta.to_be_bytes());
+    for invalid in [at(0), at(-5), at(1 << 50), at(i64::MAX), with_delta(-1), with_delta(i32::MAX)] {
+        assert_eq!(copy(&partition, &[at(0), invalid]), Err(ErrorCode::InvalidRecord));
+    }
+    assert_eq!(copy(&partition, &[at(0)]), Ok(1));
+}
+
+#[tokio::test]
+async fn unusual_batches_are_copied_and_end_no_transaction() {
+    let disk = MemDisk::new();
+    let unknown_control = patched(&commit(4, 0, 0), 68, &1_000_i16.to_be_bytes());
+    let (large, empty) = (data(0, 9, &[&"x".repeat(1_000)]), data(1, 3, &["x"]).emptied());
+    let partition = mk_copy(&disk);
+    assert_eq!(
+        copy(&partition, &[large, empty, transactional(2, 5), transactional(3, 0), unknown_control]),
+        Ok(5)
+    );
+    for partition in [mk_copy(&disk.crash(Survival::All)), partition] {
+        assert_eq!(partition.stop_mirroring(LeaderEpoch(0)).await, Err(ErrorCode::PolicyViolation));
+        change(&partition, mirrored(Stopped, 0));
+        assert_eq!((partition.open_transaction_count(), partition.final_mirror_end()), (1, None));
+        for _ in 0..2 {
+            partition.stop_mirroring(LeaderEpoch(0)).await.unwrap();
+            assert_eq!(partition.final_mirror_end(), Some(Offset(6)));
+        }
+        assert_eq!(aborted(&partition), [(2, 5)]);
+    }
+}
+
+#[test]
+fn local_writes_begin_with_the_promotion() {
+    let partition = mk_copy(&MemDisk::new());
+    copy(&partition, &[data(0, 0, &["source"])]).unwrap();
+    for state in [Following, TopicState::Promoting, Stopped] {
+        change(&partition, mirrored(state, 0));
+        assert!(partition.check_writable().unwrap_err().message.contains("milena mirror promote old"));
+        assert_eq!(produce(&partition, 0, &["x"]), Err(ErrorCode::PolicyViolation));
+        assert_eq!(partition.append_marker(&commit(0, 0, 0), LOCAL_MARKER), Err(ErrorCode::PolicyViolation));
+    }
+    assert_eq!(copy(&partition, &[data(1, 1, &["late"])]), Err(ErrorCode::PolicyViolation));
+    change(&partition, mirrored(Promoted, 1));
+    assert_eq!(produce(&partition, 0, &["local"]), Ok(1));
+}
+
+#[test]
+fn end_is_final_after_each_electable_follower_has_truncated() {
+    for (isr, is_unclean, min_isr) in [(&[1, 2][..], false, 1), (&[1][..], true, 1), (&[1][..], false, 2)] {
+        let (leader, follower) = (mk_copy(&MemDisk::new()), mk_copy(&MemDisk::new()));
+        copy(&leader, &[data(0, 0, &["a"])]).unwrap();
+        copy(&follower, &[data(0, 0, &["a"]), data(1, 1, &["b"])]).unwrap();
+        change(&leader, mirrored(Stopped, 0));
+        change(&leader, |it| {
+            (it.unclean_leader_election_enable, it.min_insync_replicas) = (is_unclean, min_isr)
+        });
+        let (replicas, isr) = (vec![NodeId(1), NodeId(2)], isr.iter().copied().map(NodeId).collect());
+        leader.lead(Leadership { epoch: LeaderEpoch(2), partition_epoch: 2, replicas, isr }, &|_| None);
+        assert_eq!((leader.high_watermark(), leader.final_mirror_end()), (Offset(1), None));
+        replicate(&leader, &follower);
+        assert_eq!(leader.final_mirror_end(), (min_isr == 1).then_some(Offset(1)));
+    }
+}
+
+#[test]
+fn follower_that_learns_of_the_promotion_late_keeps_only_local_producer_state() {
+    let disk = MemDisk::new();
+    let (leader, follower) = (mk_copy(&MemDisk::new()), mk_copy(&disk));
+    lead(&leader, 1, &[1, 2]);
+    copy(&leader, &[data(0, 1, &["a"]), data(1, 5, &["b"]), commit(2, 0, 9)]).unwrap();
+    change(&leader, mirrored(Promoted, 3));
+    assert_eq!(produce(&leader, 0, &["c"]), Ok(3));
+    replicate(&leader, &follower);
+    follower.checkpoint().unwrap();
+    change(&follower, mirrored(Promoted, 3));
+    for partition in [mk_partition(&disk.crash(Survival::All), mirrored(Promoted, 3)), follower] {
+        lead(&partition, 2, &[1]);
+        assert_eq!(produce(&partition, 5, &["x"]), Err(ErrorCode::OutOfOrderSequenceNumber));
+        assert_eq!(produce(&partition, 0, &["c"]), Ok(3), "a duplicate");
+        assert_eq!(produce(&partition, 1, &["d"]), Ok(4));
+        partition.append_marker(&commit(0, 0, 0), LOCAL_MARKER).unwrap();
+    }
+}
+
+#[test]
+fn promoted_leader_with_a_short_log_aborts_and_skips_to_the_end() {
+    let disk = MemDisk::new();
+    let partition = mk_copy(&disk);
+    copy(&partition, &[transactional(0, 5)]).unwrap();
+    let restarted = mk_partition(&disk.crash(Survival::All), mirrored(Promoted, 10));
+    change(&partition, mirrored(Promoted, 10));
+    for partition in [partition, restarted] {
+        assert_eq!(
+            (partition.progress().last_stable_offset, aborted(&partition)),
+            (Offset(10), vec![(0, 1)])
+        );
+        assert_eq!(produce(&partition, 0, &["a"]), Ok(10));
+        assert_eq!(produce(&partition, 0, &["a"]), Ok(10), "a duplicate");
+    }
+    assert_eq!(produce(&mk_partition(&MemDisk::new(), mirrored(Promoted, 1 << 50)), 0, &["a"]), Ok(1 << 50));
+}
