@@ -79,8 +79,24 @@ fn replica_agrees_with_the_model() {
 }
 
 #[test]
+fn mirrored_replica_agrees_with_the_model() {
+    check(2, steps::mirrored_case(1..40, true), |case| {
+        Run::new(case.topic).all(&case.steps);
+    });
+}
+
+#[test]
 fn replica_agrees_with_the_model_whichever_disk_call_fails() {
-    check(CASES_PER_EXHAUSTIVE_CASE, steps::case(4..12, false), |case| {
+    check_every_failure(steps::case(4..12, false));
+}
+
+#[test]
+fn mirrored_replica_agrees_with_the_model_whichever_disk_call_fails() {
+    check_every_failure(steps::mirrored_case(3..8, false));
+}
+
+fn check_every_failure(strategy: impl Strategy<Value = Case>) {
+    check(CASES_PER_EXHAUSTIVE_CASE, strategy, |case| {
         for index in 0..case.steps.len() {
             for errno in [Errno::NOSPC, Errno::MFILE, Errno::IO] {
                 at_every_call(case, index, |call| Disturbance::Fail { call, errno });

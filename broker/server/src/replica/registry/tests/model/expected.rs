@@ -7,7 +7,7 @@ use milena_protocol::messages::control_records::EndTxnMarker;
 use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, RecordBatch};
 use milena_protocol::{LeaderEpoch, Message as _, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-use super::steps::{Kind, NewBatch, PRODUCERS};
+use super::steps::{Kind, NewBatch, PRODUCERS, Topic};
 
 /// The timestamp of records that are older than `retention.ms`.
 pub(super) const OLD: Timestamp = Timestamp(1_000);
@@ -56,6 +56,8 @@ pub(super) struct Expected {
     /// The producer state may have been rebuilt from only the remaining batches.
     pub(super) has_rebuilt_producers: bool,
     pub(super) next_value: u32,
+    /// The batches below this offset are from the source of a mirror.
+    pub(super) mirror_end: i64,
 }
 
 impl Batch {
@@ -65,6 +67,19 @@ impl Batch {
 }
 
 impl Expected {
+    pub(super) fn new(topic: Topic) -> Self {
+        Self { mirror_end: if topic.mirror_gap.is_some() { i64::MAX } else { 0 }, ..Self::default() }
+    }
+
+    pub(super) fn is_mirroring(&self) -> bool {
+        self.mirror_end == i64::MAX
+    }
+
+    /// Returns the batches of this cluster's producers.
+    pub(super) fn local_batches(&self) -> &[Batch] {
+        &self.batches[self.batches.partition_point(|batch| batch.base < self.mirror_end)..]
+    }
+
     pub(super) fn end(&self) -> i64 {
         self.batches.last().map_or(0, Batch::end)
     }
@@ -74,19 +89,23 @@ impl Expected {
         let (base, timestamp) =
             (self.end() + gap, if new.is_old { OLD } else { crate::replica::partition::now() });
         let builder = BatchBuilder::default().base_offset(Offset(base)).leader_epoch(epoch);
-        let sequence = self.batches.iter().filter(|it| it.kind == new.kind).map(|it| it.records.len());
+        // The source has the same producer ids. Its coordinator and one producer of each kind have higher epochs.
+        let is_source = self.is_mirroring();
+        let producer_epoch = |producer: u8| ProducerEpoch(if is_source { producer.into() } else { 0 });
+        let earlier = if is_source { &self.batches[..] } else { self.local_batches() };
+        let sequence = earlier.iter().filter(|it| it.kind == new.kind).map(|it| it.records.len());
         let sequence = i32::try_from(sequence.sum::<usize>()).unwrap();
         let id = |producer: u8| ProducerId(producer.into());
         let mut builder = match new.kind {
             Kind::Plain => builder,
             Kind::Idempotent(producer) => {
-                builder.producer(id(PRODUCERS + producer), ProducerEpoch(0), sequence)
+                builder.producer(id(PRODUCERS + producer), producer_epoch(producer), sequence)
             }
             Kind::Transactional(producer) => {
-                builder.producer(id(producer), ProducerEpoch(0), sequence).transactional()
+                builder.producer(id(producer), producer_epoch(producer), sequence).transactional()
             }
             Kind::Marker { producer, .. } => {
-                builder.producer(id(producer), ProducerEpoch(0), -1).transactional()
+                builder.producer(id(producer), producer_epoch(producer), -1).transactional()
             }
         };
         let mut records = Vec::new();
@@ -95,7 +114,7 @@ impl Expected {
             builder.push_control(
                 kind,
                 timestamp,
-                &EndTxnMarker { coordinator_epoch: 0 }.to_versioned_bytes(0),
+                &EndTxnMarker { coordinator_epoch: is_source.into() }.to_versioned_bytes(0),
             );
         } else {
             for (key, is_tombstone) in new.records.iter().copied() {

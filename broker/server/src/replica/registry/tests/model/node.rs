@@ -127,10 +127,19 @@ impl Node {
         };
         self.replay(partition.into());
         for (name, value) in configs(self.topic) {
-            let (resource_name, name, value) = (TOPIC.into(), name.into(), Some(value.into()));
-            self.replay(ConfigRecord { resource_type: 2, resource_name, name, value }.into());
+            self.configure(name, &value);
+        }
+        if self.topic.mirror_gap.is_some() {
+            self.configure("mirror.name", "old");
+            self.configure("mirror.state", "following");
         }
         self.publish();
+    }
+
+    /// Sets a key of the topic in the next image.
+    pub(super) fn configure(&mut self, name: &str, value: &str) {
+        let (resource_name, name, value) = (TOPIC.into(), name.into(), Some(value.into()));
+        self.replay(ConfigRecord { resource_type: 2, resource_name, name, value }.into());
     }
 
     pub(super) fn elect(&mut self, leader: NodeId) {
@@ -169,7 +178,7 @@ impl Node {
         self.image.replay(self.image.next_offset(), &record).unwrap();
     }
 
-    fn publish(&self) {
+    pub(super) fn publish(&self) {
         if let Some(partitions) = &self.partitions {
             partitions.apply(&self.image);
         }

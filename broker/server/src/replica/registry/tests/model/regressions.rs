@@ -19,6 +19,7 @@ const DELETED: Topic = Topic {
     drops_tombstones: false,
     removes_files_at_once: true,
     commits_appends: false,
+    mirror_gap: None,
 };
 const ONE_SEGMENT: Topic = Topic { segment_bytes: 10_000, ..DELETED };
 /// A compacted topic whose segment size lets the cleaner merge the small segments that it produces.

@@ -17,6 +17,7 @@ use super::read::consume;
 use super::steps::{Disturbance, Operation, Recreate, Step, Stop, Topic};
 use crate::replica::partition::{Isolation, Partition};
 
+mod mirror;
 mod operations;
 
 /// Maximum number of rounds of the periodic tasks before a replica on a healthy disk must serve again.
@@ -61,7 +62,7 @@ impl Run {
         Self(Rc::new(State {
             topic,
             node: RefCell::new(Node::new(topic)),
-            expected: RefCell::default(),
+            expected: RefCell::new(Expected::new(topic)),
             log_dir: RefCell::default(),
             end_min: Cell::default(),
             retained_start: Cell::default(),
@@ -100,6 +101,14 @@ impl Run {
             _ => None,
         };
         if let Some(leader) = leader_for(operation).or(concurrent.and_then(leader_for)) {
+            // No leader has local batches below the mirror end, so a short log is completed before a fetch too.
+            let is_short = self.expected.borrow().end() < self.expected.borrow().mirror_end;
+            if self.is_promoted()
+                && self.node.borrow().assigned().leader != THIS
+                && (leader == THIS || is_short)
+            {
+                self.lead_promoted();
+            }
             let mut node = self.node.borrow_mut();
             if node.assigned().leader != leader || matches!(operation, Operation::Truncate(_)) {
                 node.elect(leader);
@@ -201,7 +210,7 @@ impl Run {
 
     fn reset_model(&self) {
         let next_value = self.expected.borrow().next_value;
-        self.expected.replace(Expected { next_value, ..Expected::default() });
+        self.expected.replace(Expected { next_value, ..Expected::new(self.topic) });
         self.end_min.set(None);
         self.retained_start.set(0);
         self.stored_high_watermark.set(0);
@@ -214,6 +223,10 @@ impl Run {
             node.partition().is_some_and(|it| it.dir().path == *log_dir && it.future_dir().is_none());
         let is_same_topic = self.expected.borrow().end() > 0;
         node.partitions = None;
+        if self.is_promoted() && matches!(stop, Stop::PowerLoss(_) | Stop::Damage(_)) {
+            // The model must see where the log ends before a leader extends it to the mirror end.
+            node.elect(OTHER);
+        }
         if is_in_place && is_same_topic {
             self.stored_high_watermark.set(node.checkpoint(&log_dir, dir::read_high_watermarks));
         }
@@ -307,7 +320,10 @@ impl Run {
 
 fn leader_for(operation: &Operation) -> Option<NodeId> {
     match operation {
-        Operation::Produce(_) | Operation::Retry(_) | Operation::DeleteRecords(_) => Some(THIS),
+        Operation::Produce(_)
+        | Operation::Retry(_)
+        | Operation::DeleteRecords(_)
+        | Operation::Promote { .. } => Some(THIS),
         Operation::Fetch { .. } | Operation::Truncate(_) => Some(OTHER),
         _ => None,
     }

@@ -32,6 +32,8 @@ pub(super) struct Topic {
     pub(super) removes_files_at_once: bool,
     /// A [`Operation::Commit`] follows each append, as with `flush.messages=1`.
     pub(super) commits_appends: bool,
+    /// `Some` for a mirrored topic: the size of the gap before some of the source's batches.
+    pub(super) mirror_gap: Option<i64>,
 }
 
 #[derive(Debug, Clone)]
@@ -42,8 +44,13 @@ pub(super) struct Step {
 
 #[derive(Debug, Clone)]
 pub(super) enum Operation {
-    /// The replica leads and appends the batches one by one.
+    /// The replica leads and appends the batches one by one. Before a promotion, it copies them from the source.
     Produce(Vec<NewBatch>),
+    /// The replica leads, and the topic fails over. If `is_delayed`, the replica then follows, and learns of the promotion only
+    /// when it leads again.
+    Promote {
+        is_delayed: bool,
+    },
     /// The replica leads, and an idempotent producer sends its last batch again.
     Retry(u8),
     /// The replica follows. The high watermark stays `lag` batches behind. For a compacted topic, each batch follows an offset
@@ -140,6 +147,22 @@ pub(super) fn case(length: Range<usize>, is_disturbed: bool) -> impl Strategy<Va
     (topic(), vec(step, length)).prop_map(|(topic, steps)| Case { topic, steps })
 }
 
+pub(super) fn mirrored_case(length: Range<usize>, is_disturbed: bool) -> impl Strategy<Value = Case> {
+    let promotion =
+        (any::<proptest::sample::Index>(), any::<bool>(), proptest::option::weighted(0.25, disturbance()));
+    let gap = prop_oneof![3 => 0..4_i64, 1 => Just(3_i64 << 30)];
+    (case(length, is_disturbed), gap, vec(promotion, 1..3)).prop_map(move |(mut case, gap, promotions)| {
+        // The cleaner sizes its table by the range of offsets, so large gaps would make the test slow.
+        case.topic.mirror_gap = Some(if case.topic.compact { gap.min(100) } else { gap });
+        for (position, is_delayed, disturbance) in promotions {
+            let (operation, disturbance) =
+                (Operation::Promote { is_delayed }, disturbance.filter(|_| is_disturbed));
+            case.steps.insert(position.index(case.steps.len()) + 1, Step { operation, disturbance });
+        }
+        case
+    })
+}
+
 fn topic() -> impl Strategy<Value = Topic> {
     let policy = prop_oneof![Just((false, true)), Just((true, false)), Just((true, true))];
     let segment_bytes = prop_oneof![Just(250), Just(130), Just(700), Just(2_000)];
@@ -153,6 +176,7 @@ fn topic() -> impl Strategy<Value = Topic> {
             drops_tombstones: drops,
             removes_files_at_once: removes,
             commits_appends: commits,
+            mirror_gap: None,
         },
     )
 }

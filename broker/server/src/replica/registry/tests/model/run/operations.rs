@@ -21,8 +21,11 @@ const OPTIONS: ProduceOptions = ProduceOptions { acks_all: true, zstd_allowed: t
 impl Run {
     pub(super) fn operate(&self, operation: &Operation) {
         let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
+        let is_mirroring = self.expected.borrow().is_mirroring();
         match operation {
+            Operation::Produce(batches) if is_mirroring => self.mirror(batches),
             Operation::Produce(batches) => drop(batches.iter().try_for_each(|batch| self.produce(batch))),
+            Operation::Promote { is_delayed } => self.promote(*is_delayed),
             Operation::Retry(producer) => self.retry(*producer),
             Operation::Fetch { batches, lag, gap } => self.fetch(batches, *lag, *gap),
             Operation::Truncate(count) => self.truncate(*count),
@@ -75,7 +78,7 @@ impl Run {
     }
 
     /// Returns the successful value. Panics on an error unless a disk call has failed.
-    fn succeeded<T>(&self, result: Result<T, impl std::fmt::Debug>) -> Option<T> {
+    pub(super) fn succeeded<T>(&self, result: Result<T, impl std::fmt::Debug>) -> Option<T> {
         result.inspect_err(|error| assert!(self.has_failed.get(), "error on a healthy disk: {error:?}")).ok()
     }
 
@@ -104,7 +107,7 @@ impl Run {
         self.commit_append()
     }
 
-    fn commit_append(&self) -> Option<()> {
+    pub(super) fn commit_append(&self) -> Option<()> {
         if self.topic.commits_appends && !self.is_nested.get() { self.commit() } else { Some(()) }
     }
 
@@ -119,20 +122,21 @@ impl Run {
     /// Returns true if the replica may have no state for a producer's batches below `end`.
     fn may_have_forgotten(&self, kind: Kind, end: i64) -> bool {
         let (expected, start) = (self.expected.borrow(), self.partition().log_start_offset().0);
-        let mut remaining = expected.batches.iter().filter(|batch| batch.end() > start && batch.base < end);
+        let mut remaining =
+            expected.local_batches().iter().filter(|batch| batch.end() > start && batch.base < end);
         // As in Kafka, the cleaner keeps only the last batch of a producer, which a truncation can then remove.
         let is_cleaned = |batch: &Batch| batch.records.iter().all(|record| record.may_be_gone);
         expected.has_rebuilt_producers && remaining.all(|batch| batch.kind != kind || is_cleaned(batch))
     }
 
-    fn send(&self, batch: &RecordBatch) -> Result<crate::replica::partition::Appended, ErrorCode> {
+    pub(super) fn send(&self, batch: &RecordBatch) -> Result<crate::replica::partition::Appended, ErrorCode> {
         let records = batch.stamped(Offset::ZERO, batch.header().leader_epoch).into_bytes();
         self.partition().produce(records, OPTIONS).map_err(|rejection| rejection.code)
     }
 
     fn retry(&self, producer: u8) {
         let expected = self.expected.borrow().clone();
-        let last = expected.batches.iter().rfind(|batch| batch.kind == Kind::Idempotent(producer));
+        let last = expected.local_batches().iter().rfind(|batch| batch.kind == Kind::Idempotent(producer));
         if let Some(last) = last.filter(|last| !self.may_have_forgotten(last.kind, last.end()))
             && let Some(appended) = self.succeeded(self.send(&last.bytes))
         {

@@ -1,0 +1,119 @@
+//! The operations on a mirrored topic, and the markers and padding that its leader must add.
+
+use milena_core::mirror::TopicState;
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
+
+use super::Run;
+use crate::replica::partition::MirroredRecords;
+use crate::replica::registry::tests::model::node::{OTHER, THIS};
+use crate::replica::registry::tests::model::steps::{Kind, NewBatch};
+
+const PADDING: NewBatch = NewBatch { kind: Kind::Plain, records: Vec::new(), is_old: true };
+/// The largest gap between two batches of a mirrored log.
+const GAP_MAX: i64 = (1 << 30) - 1;
+
+impl Run {
+    /// Appends the batches as the result of one fetch from the source.
+    pub(super) fn mirror(&self, new: &[NewBatch]) {
+        let partition = self.partition();
+        if partition.mirror().unwrap().state == TopicState::Stopped {
+            return;
+        }
+        let (offset, epoch) = (partition.log_end_offset(), partition.progress().leader_epoch);
+        let push = |new: &NewBatch| {
+            let gap = if new.records.len() == 1 { self.topic.mirror_gap.unwrap() } else { 0 };
+            let gap = self.expect_padding(gap, epoch);
+            let batch = self.expected.borrow_mut().push(new, gap, epoch);
+            batch.bytes.stamped(Offset(batch.base), LeaderEpoch(1_000))
+        };
+        let batches: Vec<_> = new.iter().map(push).collect();
+        assert_eq!(self.send(&batches[0]), Err(ErrorCode::PolicyViolation));
+        let records = MirroredRecords { offset, batches, skip_to: None, source_start: Offset::ZERO };
+        if self.succeeded(partition.append_mirrored_blocking(records, epoch)).is_none() {
+            self.allow_end(offset.0);
+        } else {
+            self.commit_append();
+        }
+    }
+
+    pub(super) fn promote(&self, is_delayed: bool) {
+        if !self.expected.borrow().is_mirroring() {
+            return;
+        }
+        let partition = self.partition();
+        let (offset, epoch) = (partition.log_end_offset(), partition.progress().leader_epoch);
+        self.node.borrow_mut().configure("mirror.state", "stopped");
+        self.node.borrow().publish();
+        self.expect_aborts(epoch);
+        if self.succeeded(partition.stop_mirroring_blocking(epoch)).is_none() {
+            return self.allow_end(offset.0);
+        }
+        let Some(end) = self.succeeded(partition.final_mirror_end().ok_or("the end is not final")) else {
+            return;
+        };
+        self.expected.borrow_mut().mirror_end = end.0;
+        if is_delayed {
+            self.node.borrow_mut().elect(OTHER);
+        } else {
+            self.store_promotion();
+            self.node.borrow().publish();
+        }
+    }
+
+    /// Elects this replica. A delayed promotion arrives in the same image.
+    pub(super) fn lead_promoted(&self) {
+        let epoch = LeaderEpoch(self.node.borrow().assigned().leader_epoch.0 + 1);
+        self.expect_aborts(epoch);
+        let missing = self.expected.borrow().mirror_end - self.expected.borrow().end();
+        if missing > 0 {
+            let gap = self.expect_padding(missing - 1, epoch);
+            self.expected.borrow_mut().push(&PADDING, gap, epoch);
+        }
+        self.store_promotion();
+        self.node.borrow_mut().elect(THIS);
+        let end = Offset(self.expected.borrow().mirror_end);
+        for producer in self.partition().producers() {
+            let offsets = [producer.last_batch.map(|it| it.last_offset), producer.transaction_start];
+            assert!(
+                offsets.iter().flatten().all(|offset| *offset >= end),
+                "state of the source: {producer:?}"
+            );
+        }
+    }
+
+    pub(super) fn is_promoted(&self) -> bool {
+        self.topic.mirror_gap.is_some() && !self.expected.borrow().is_mirroring()
+    }
+
+    fn store_promotion(&self) {
+        let mut node = self.node.borrow_mut();
+        node.configure("mirror.end.0", &self.expected.borrow().mirror_end.to_string());
+        node.configure("mirror.state", "promoted");
+    }
+
+    /// The replica selects the transactions, because it may no longer track one whose records are deleted. The comparison of the
+    /// last stable offset detects any other omission.
+    fn expect_aborts(&self, epoch: LeaderEpoch) {
+        let (mut expected, mut open) = (self.expected.borrow_mut(), self.partition().producers());
+        open.retain(|it| it.transaction_start.is_some_and(|start| start.0 < expected.mirror_end));
+        open.sort_by_key(|it| it.transaction_start);
+        for entry in open {
+            let kind = Kind::Marker { producer: entry.producer_id.0.try_into().unwrap(), commits: false };
+            expected.push(&NewBatch { kind, records: Vec::new(), is_old: false }, 0, epoch);
+        }
+    }
+
+    /// Adds the padding inside a gap at the log end. Returns the rest of the gap.
+    fn expect_padding(&self, mut gap: i64, epoch: LeaderEpoch) -> i64 {
+        let (mut expected, position) = (self.expected.borrow_mut(), self.partition().position().unwrap());
+        if gap > 0 && position.last_epoch != epoch && position.log_end.0 == expected.end() {
+            expected.push(&PADDING, 0, epoch);
+            gap -= 1;
+        }
+        while gap > GAP_MAX {
+            expected.push(&PADDING, GAP_MAX, epoch);
+            gap -= GAP_MAX + 1;
+        }
+        gap
+    }
+}
