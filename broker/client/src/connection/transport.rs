@@ -12,8 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use super::CloseSignal;
 use crate::security::explain_tls_error;
 
-/// Limit on the first allocation for a response. If the previous response was larger, its size is the limit. Responses on one
-/// connection have similar sizes, so most fit without reallocation.
+/// Limit on the first allocation for a response. Twice the size of the previous response is the limit if that is more. Responses
+/// on one connection have similar sizes, so most fit without reallocation.
 const READ_CHUNK_BYTES: usize = 16 * 1024;
 
 /// A request to write.
@@ -93,7 +93,7 @@ async fn read(
     let mut reader = BufReader::new(reader);
     let mut chunk_bytes = READ_CHUNK_BYTES;
     while let Some(frame) = read_frame(&mut reader, response_bytes_max, chunk_bytes).await? {
-        chunk_bytes = frame.len().max(READ_CHUNK_BYTES);
+        chunk_bytes = frame.len().saturating_mul(2).max(READ_CHUNK_BYTES);
         let correlation_id = frames::correlation_id(&frame).map_err(invalid)?;
         let reply = waiting.pop().ok_or_else(|| invalid("received a response without a pending request"))?;
         if reply.correlation_id != correlation_id {
