@@ -31,7 +31,7 @@ use milena_protocol::messages::fetch::{FetchResponse, PartitionData};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Records, Timestamp, TopicId};
 
 mod request;
-mod session;
+pub(crate) mod session;
 mod step;
 pub mod truncation;
 

@@ -24,34 +24,34 @@ const ID_NONE: i32 = 0;
 
 /// The session id and epoch, and the last fetch parameters of each partition.
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(crate) struct Session {
     id: i32,
     epoch: i32,
     requested: BTreeMap<Key, FetchPartition>,
 }
 
 /// The part of a request that concerns its session.
-pub(super) struct SessionFields {
-    pub(super) session_id: i32,
-    pub(super) epoch: i32,
-    pub(super) topics: Vec<FetchTopic>,
-    pub(super) forgotten: Vec<ForgottenTopic>,
+pub(crate) struct SessionFields {
+    pub(crate) session_id: i32,
+    pub(crate) epoch: i32,
+    pub(crate) topics: Vec<FetchTopic>,
+    pub(crate) forgotten: Vec<ForgottenTopic>,
 }
 
 impl Session {
     /// Returns true if the next request must list all partitions.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.epoch == EPOCH_INITIAL
     }
 
     /// Returns the partitions in the session, with their last fetch parameters.
-    pub(super) fn partitions(&self) -> &BTreeMap<Key, FetchPartition> {
+    pub(crate) fn partitions(&self) -> &BTreeMap<Key, FetchPartition> {
         &self.requested
     }
 
     /// Adds or updates `partitions` and removes `gone`. Returns the session fields of the next request, or `None` if there is
     /// nothing to fetch or remove.
-    pub(super) fn next(
+    pub(crate) fn next(
         &mut self,
         mut partitions: Vec<(Key, FetchPartition)>,
         mut gone: Vec<Key>,
@@ -71,12 +71,12 @@ impl Session {
     }
 
     /// Returns the last fetch parameters of a partition.
-    pub(super) fn requested(&self, key: Key) -> Option<&FetchPartition> {
+    pub(crate) fn requested(&self, key: Key) -> Option<&FetchPartition> {
         self.requested.get(&key)
     }
 
     /// Updates the session from a response.
-    pub(super) fn on_response(&mut self, response: &FetchResponse) -> Result<(), ErrorCode> {
+    pub(crate) fn on_response(&mut self, response: &FetchResponse) -> Result<(), ErrorCode> {
         match ErrorCode::from(response.error_code) {
             ErrorCode::None => {}
             code => {
@@ -93,13 +93,13 @@ impl Session {
     }
 
     /// Makes the next request close this session and start a new one.
-    pub(super) fn renew(&mut self) {
+    pub(crate) fn renew(&mut self) {
         self.epoch = EPOCH_INITIAL;
     }
 }
 
 /// Returns true for errors that affect only the session. The next request is then a full fetch.
-pub(super) fn is_session_error(code: ErrorCode) -> bool {
+pub(crate) fn is_session_error(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch)
 }
 

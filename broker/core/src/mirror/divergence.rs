@@ -1,0 +1,153 @@
+//! Decides whether a mirrored partition and its source still have the same batch.
+//!
+//! Compaction removes records, sets a delete horizon and changes the CRC. It keeps the offset range, the producer and the
+//! sequence of a batch, and the contents of the remaining records. Source: `MemoryRecords.filterTo` of Apache Kafka.
+
+use milena_protocol::records::{BatchError, BatchHeader, RecordBatch};
+use milena_protocol::{Offset, TopicId};
+
+/// Why a copy cannot continue without removing or skipping records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Divergence {
+    /// The batches that contain this offset differ.
+    #[error("the source has different records at offset {0}")]
+    Mismatch(Offset),
+    /// The source's log ends below this end of the copy.
+    #[error("the source was truncated: its log is shorter than the copy, which ends at offset {0}")]
+    Shorter(Offset),
+    /// The source topic has this new id.
+    #[error("the source topic was recreated: it has the new topic id {0}")]
+    Recreated(TopicId),
+    /// The source's log starts above the end of the copy.
+    #[error(
+        "the source deleted records before they were copied: it starts at offset {start}, and the copy ends at {end}"
+    )]
+    Overtaken {
+        /// The source's log start offset.
+        start: Offset,
+        /// The copy's log end offset.
+        end: Offset,
+    },
+}
+
+/// The result of comparing two batch headers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Same,
+    Different,
+    /// The source no longer has a batch at these offsets.
+    Removed,
+    /// One of the batches is compacted, so only [`records_match`] can decide.
+    Compacted,
+}
+
+/// Compares a copied batch with the first batch that the source returns for its last offset.
+pub(super) fn compare(copied: &BatchHeader, source: &BatchHeader) -> Comparison {
+    let identity = |it: &BatchHeader| {
+        let producer = (it.producer_id, it.producer_epoch, it.base_sequence);
+        (it.base_offset, it.last_offset_delta, producer, it.attributes.is_control())
+    };
+    let is_compacted =
+        |it: &BatchHeader| it.count <= it.last_offset_delta || it.attributes.has_delete_horizon();
+    if source.base_offset > copied.last_offset() {
+        Comparison::Removed
+    } else if identity(copied) != identity(source) {
+        Comparison::Different
+    } else if copied.crc == source.crc {
+        Comparison::Same
+    } else if is_compacted(copied) || is_compacted(source) {
+        Comparison::Compacted
+    } else {
+        Comparison::Different
+    }
+}
+
+/// Returns true if the records are equal at every offset that both batches have. Decompresses both batches.
+///
+/// # Errors
+/// As [`RecordBatch::records`].
+pub fn records_match(copied: &RecordBatch, source: &RecordBatch) -> Result<bool, BatchError> {
+    let mut others = source.records()?;
+    let mut other = others.next().transpose()?;
+    for record in copied.records()? {
+        let record = record?;
+        while other.as_ref().is_some_and(|it| it.offset < record.offset) {
+            other = others.next().transpose()?;
+        }
+        if other.as_ref().is_some_and(|it| it.offset == record.offset && *it != record) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use milena_protocol::records::{BatchBuilder, DeleteHorizon, Filtered, NewRecord};
+    use milena_protocol::{LeaderEpoch, ProducerEpoch, ProducerId, Timestamp};
+
+    use super::*;
+
+    /// Builds a batch without a producer, with one record for each word of `values`.
+    pub(crate) fn batch(base: i64, values: &str) -> RecordBatch {
+        build(BatchBuilder::new(Offset(base)), values)
+    }
+
+    fn build(mut builder: BatchBuilder, values: &str) -> RecordBatch {
+        for value in values.split(' ') {
+            builder.push(NewRecord { value: Some(value.as_bytes()), ..NewRecord::default() });
+        }
+        builder.build()
+    }
+
+    /// Removes the record at `offset`, if there is one, and sets a delete horizon.
+    pub(crate) fn without(batch: &RecordBatch, offset: i64) -> RecordBatch {
+        match batch.filter(DeleteHorizon { at: Timestamp(99), always: true }, |it| it.offset.0 != offset) {
+            Ok(Filtered::Changed(batch)) => batch,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn headers_decide_unless_a_batch_is_compacted() {
+        let copied = batch(4, "a b c");
+        for (source, expected) in [
+            (copied.stamped(Offset(4), LeaderEpoch(9)), Comparison::Same),
+            (batch(4, "a b x"), Comparison::Different),
+            (batch(5, "a b c"), Comparison::Different),
+            (batch(4, "a b c d").emptied(), Comparison::Different),
+            (batch(7, "d"), Comparison::Removed),
+            (without(&copied, 6), Comparison::Compacted),
+            (without(&copied, -1), Comparison::Compacted),
+            (copied.emptied(), Comparison::Compacted),
+        ] {
+            assert_eq!(compare(copied.header(), source.header()), expected, "{source:?}");
+        }
+        assert_eq!(compare(copied.emptied().header(), copied.header()), Comparison::Compacted);
+    }
+
+    #[test]
+    fn producer_and_sequence_of_an_emptied_batch_are_compared() {
+        let header = |id, epoch, sequence| {
+            let builder = BatchBuilder::default().producer(ProducerId(id), ProducerEpoch(epoch), sequence);
+            *build(builder, "a").emptied().header()
+        };
+        for other in [header(2, 1, 1), header(1, 2, 1), header(1, 1, 2)] {
+            assert_eq!(compare(&header(1, 1, 1), &other), Comparison::Different);
+        }
+    }
+
+    #[test]
+    fn only_records_that_both_sides_kept_are_compared() {
+        let copied = without(&batch(0, "a b c"), 0);
+        for (source, expected) in [
+            (batch(0, "a b c"), true),
+            (without(&batch(0, "a b c"), 1), true),
+            (batch(0, "a b c").emptied(), true),
+            (without(&batch(0, "a b x"), 1), false),
+        ] {
+            assert_eq!(records_match(&copied, &source), Ok(expected));
+            assert_eq!(records_match(&source, &copied), Ok(expected));
+        }
+    }
+}
