@@ -9,7 +9,7 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 23] = [
+const ORDER: [&str; 25] = [
     "runtime",
     "logging",
     "metrics",
@@ -22,10 +22,12 @@ const ORDER: [&str; 23] = [
     "replica",
     "membership",
     "replication",
+    "mirror",
     "coordinator",
     "share",
     "broker",
     "transactions",
+    "mirror_sync",
     "api",
     "network",
     "http",

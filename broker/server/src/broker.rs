@@ -28,6 +28,7 @@ use crate::membership::controller_registration;
 use crate::membership::failure_detector::FailureDetector;
 use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
+use crate::mirror::Mirrors;
 use crate::quorum::{self, QuorumHandle};
 use crate::replica::partition::{Watcher, wake_fetches_on_stalls};
 use crate::replica::registry::Partitions;
@@ -60,6 +61,7 @@ pub(crate) struct Broker {
     pub(crate) disk_io: DiskIo,
     pub(crate) partitions: Partitions,
     pub(crate) isr_changes: IsrChanges,
+    pub(crate) mirrors: Arc<Mirrors>,
     pub(crate) throttles: Throttles,
     pub(crate) quotas: Quotas,
     pub(crate) coordinators: Coordinators<Coordinator>,
@@ -147,6 +149,7 @@ impl Broker {
                 leader_liveness: Arc::default(),
                 throttles: Throttles::new(&live),
                 quotas: Quotas::new(&config.properties),
+                mirrors: Mirrors::new(partitions.clone()),
                 live,
                 disk_io,
                 partitions,
@@ -250,9 +253,11 @@ impl Broker {
                 stop: stop.clone(),
             },
         );
-        let (reopened, stop) = (followers.clone().follow_reopened(), stop.clone());
+        let (mirrors, stopped) = (self.mirrors.clone(), stop.clone());
+        let reopened = followers.clone().follow_reopened(move || mirrors.on_reopened(&stopped));
+        let (stop, stopped) = (stop.clone(), stop.clone());
         task::spawn_essential("reopened replicas", async move {
-            stop.run_until_cancelled(reopened).await;
+            stopped.run_until_cancelled(reopened).await;
         });
         let follow = self.quorum.clone().follow(move |delta, image| {
             follower.live.apply(delta, image);
@@ -261,6 +266,7 @@ impl Broker {
                 follower.metrics.changes.apply(follower.node_id, delta);
                 follower.partitions.apply(image);
                 followers.apply(delta, image);
+                follower.mirrors.apply(delta, image, &stop);
                 follower.coordinators.apply(delta, image);
                 follower.transactions.apply(delta, image);
                 follower.share_states.apply(delta, image);

@@ -110,11 +110,13 @@ impl Followers {
     }
 
     /// Starts following logs that are reopened, or get their roles, outside of an image update. Runs until the future is dropped.
-    pub(crate) async fn follow_reopened(self) {
+    /// Also calls `notify` each time, because the registry wakes only one task.
+    pub(crate) async fn follow_reopened(self, notify: impl Fn() + Clone + Send + 'static) {
         loop {
             self.0.partitions.reopened().await;
-            let followers = self.clone();
+            let (followers, notify) = (self.clone(), notify.clone());
             let update = move || {
+                notify();
                 let newest = followers.image();
                 newest.topics().for_each(|topic| followers.update_topic(topic));
             };

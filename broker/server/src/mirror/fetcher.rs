@@ -1,0 +1,167 @@
+//! The task of one mirror. It runs all commands of its [`MirrorFetcher`] concurrently, so a source broker or a log directory that
+//! does not respond delays only its own commands.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use milena_client::Options;
+use milena_core::clamp;
+use milena_core::fetcher::Key;
+use milena_core::mirror::MirrorSettings;
+use milena_core::mirror::fetch::{Assignment, Command, CopyStatus, Event, MirrorFetcher};
+use milena_protocol::Timestamp;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::Instrument as _;
+
+use super::links::Links;
+use super::local::{Leader, LocalWork};
+use super::source;
+use crate::runtime::task;
+use crate::runtime::turn::Turn;
+
+/// The maximum number of events between two polls.
+const EVENTS_MAX: usize = 256;
+/// The interval between attempts to load the client settings. Reading the system's CAs can fail temporarily.
+const OPTIONS_BACKOFF: Duration = Duration::from_secs(5);
+
+/// A handle on the task. Dropping it ends the task and closes its connections.
+pub(super) struct FetcherTask {
+    shared: Arc<Shared>,
+    _stop: DropGuard,
+}
+
+struct Shared {
+    settings: MirrorSettings,
+    started_at: Instant,
+    state: Mutex<State>,
+    assigned: Notify,
+}
+
+struct State {
+    fetcher: MirrorFetcher,
+    leaders: BTreeMap<Key, Leader>,
+    options_error: Option<String>,
+}
+
+impl FetcherTask {
+    pub(super) fn start(settings: MirrorSettings, stop: &CancellationToken) -> Self {
+        let span = tracing::info_span!(parent: None, "mirror", name = %settings.name);
+        let fetcher = MirrorFetcher::new(settings.rate_bytes);
+        let state = Mutex::new(State { fetcher, leaders: BTreeMap::new(), options_error: None });
+        let shared =
+            Arc::new(Shared { settings, started_at: Instant::now(), state, assigned: Notify::new() });
+        let stop = stop.child_token();
+        let handle = Self { shared: shared.clone(), _stop: stop.clone().drop_guard() };
+        task::spawn_essential("mirror fetcher", async move {
+            stop.run_until_cancelled(shared.run().instrument(span)).await;
+        });
+        handle
+    }
+
+    /// Returns true if `settings` would not change how the task fetches.
+    pub(super) fn runs_with(&self, settings: &MirrorSettings) -> bool {
+        let own = &self.shared.settings;
+        own.bootstrap_servers == settings.bootstrap_servers
+            && own.client == settings.client
+            && own.rate_bytes == settings.rate_bytes
+    }
+
+    /// Starts to copy a partition, unless it is already copied to the same replica in the same epoch.
+    pub(super) fn add(&self, assignment: Assignment, leader: &Leader) {
+        let mut state = self.shared.state();
+        if state.leaders.insert(assignment.key, leader.clone()).as_ref() != Some(leader) {
+            state.fetcher.add(assignment);
+            self.shared.assigned.notify_one();
+        }
+    }
+
+    pub(super) fn remove(&self, key: Key) {
+        let mut state = self.shared.state();
+        if state.leaders.remove(&key).is_some() {
+            state.fetcher.remove(key);
+            self.shared.assigned.notify_one();
+        }
+    }
+
+    pub(super) fn status(&self, key: Key) -> CopyStatus {
+        let state = self.shared.state();
+        let status = state.fetcher.status(self.shared.now(), key);
+        CopyStatus { error: state.options_error.clone().or(status.error), ..status }
+    }
+}
+
+impl Shared {
+    async fn run(&self) {
+        let links = Links::new(self.options().await, self.settings.bootstrap_servers.clone());
+        let mut running: FuturesUnordered<BoxFuture<'static, Event>> = FuturesUnordered::new();
+        let (mut local, mut turn, mut events) = (LocalWork::default(), Turn::default(), Vec::new());
+        loop {
+            for (command, leader) in self.step(std::mem::take(&mut events), &links) {
+                turn.step().await;
+                running.push(match (command, leader) {
+                    (Command::Metadata(request), _) => links.clone().metadata(request).boxed(),
+                    (Command::Send(node, request), _) => links.clone().send(node, request).boxed(),
+                    (Command::Local(ticket, work), Some(leader)) => local.start(leader, ticket, work),
+                    (Command::Local(..), None) => continue,
+                });
+            }
+            let deadline = self.state().fetcher.next_deadline();
+            let deadline = deadline.map(|at| self.started_at + clamp::millis(at.0));
+            tokio::select! {
+                biased;
+                Some(event) = running.next() => events.push(event),
+                () = self.assigned.notified() => {}
+                () = sleep_until(deadline.unwrap_or(self.started_at)), if deadline.is_some() => {}
+            }
+            while events.len() < EVENTS_MAX
+                && let Some(Some(event)) = running.next().now_or_never()
+            {
+                events.push(event);
+            }
+        }
+    }
+
+    /// Applies the events and returns the next commands. It finds their replicas under the same lock, because a command is not
+    /// valid for a later assignment of its partition.
+    fn step(&self, events: Vec<Event>, links: &Links) -> Vec<(Command, Option<Leader>)> {
+        let (mut state, now) = (self.state(), self.now());
+        for event in events {
+            state.fetcher.handle(now, event);
+        }
+        let commands = state.fetcher.poll(now);
+        links.retain(|node| state.fetcher.uses(node));
+        let with_leader = |command: Command| {
+            let leader = match &command {
+                Command::Local(ticket, _) => state.leaders.get(&ticket.key).cloned(),
+                Command::Metadata(_) | Command::Send(..) => None,
+            };
+            (command, leader)
+        };
+        commands.into_iter().map(with_leader).collect()
+    }
+
+    async fn options(&self) -> Options {
+        loop {
+            let options = source::options(&self.settings).await;
+            self.state().options_error = options.as_ref().err().cloned();
+            if let Ok(options) = options {
+                return options;
+            }
+            sleep(OPTIONS_BACKOFF).await;
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp(i64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(i64::MAX))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
