@@ -27,6 +27,7 @@ mod expiry;
 mod join;
 mod leave;
 mod member;
+mod mirrored;
 mod modern;
 mod offsets;
 mod re2;
@@ -38,6 +39,7 @@ mod streams;
 mod sync;
 mod table;
 
+pub use mirrored::MIRROR_GENERATION;
 pub use modern::request::*;
 pub use modern::{
     Assignor, ModernRecord, ModernType, Partitions, TopicPartition, by_topic, topic_partitions,
@@ -176,6 +178,9 @@ impl Machine for Coordinator {
                     Reply::AlterStarts(share_partitions::alter(groups, context, request))
                 }
                 Request::Shared(request) => Reply::Shared(share_partitions::step(groups, context, request)),
+                Request::Commit(request) if request.caller.generation == MIRROR_GENERATION => {
+                    Reply::Commit(mirrored::commit(groups, offsets, context, request))
+                }
                 Request::Commit(request) => Reply::Commit(offsets::commit(groups, context, request)),
                 Request::Fetch(request) => Reply::Fetch(offsets.fetch(groups, context.topics, request)),
                 Request::Describe(ids) => Reply::Describe(describe::describe(groups, ids)),

@@ -6,6 +6,7 @@ use milena_protocol::Timestamp;
 use super::StepContext;
 use super::classic::{ClassicGroup, State};
 use super::deadlines::{Deadlines, Timer};
+use super::mirrored;
 use super::modern::ModernType;
 use super::offsets::Offsets;
 use super::record::GroupRecord;
@@ -98,7 +99,7 @@ pub(super) fn sync(groups: &mut Groups, context: &mut StepContext<'_>, group: &B
 /// Removes offsets that were unused for the retention time, and empty groups that have no offsets left.
 ///
 /// As in Kafka, an offset does not expire while an open transaction has a newer offset for the same partition. The tombstone
-/// would remove the newer offset too.
+/// would remove the newer offset too. Offsets of mirrored topics have their own rules; see [`mirrored::is_kept`].
 pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut StepContext<'_>) {
     groups.prune_transient();
     let pending_groups = offsets.pending_groups();
@@ -141,6 +142,13 @@ fn expire_offsets(
     }
     let mut remains = false;
     for (topic, partition, offset) in offsets.for_group(group) {
+        if mirrored::is_kept(context, topic) {
+            if !offsets.is_pending(group, topic, partition) {
+                mirrored::renew(context, group, topic, partition, offset);
+            }
+            remains = true;
+            continue;
+        }
         let is_old = unused_since(topic, offset.committed_at).is_some_and(|start| {
             context.now >= offset.expires_at.unwrap_or(start.plus_ms(context.settings.offsets_retention_ms))
         });

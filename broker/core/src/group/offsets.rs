@@ -47,6 +47,20 @@ impl From<&OffsetCommitValue> for CommittedOffset {
     }
 }
 
+impl CommittedOffset {
+    /// Returns a record with the same offset, which is committed at `now`.
+    pub(super) fn renewed(&self, now: Timestamp) -> OffsetCommitValue {
+        OffsetCommitValue {
+            offset: self.offset.0,
+            leader_epoch: self.leader_epoch.0,
+            metadata: self.metadata.clone(),
+            commit_timestamp: now.0,
+            expire_timestamp: Timestamp::NONE.0,
+            topic_id: self.topic_id.0,
+        }
+    }
+}
+
 type ByPartition = BTreeMap<i32, CommittedOffset>;
 type ByTopic = BTreeMap<ByteString, ByPartition>;
 /// Group, topic and partition.
@@ -145,6 +159,16 @@ impl Offsets {
         if topics.is_empty() {
             self.groups.remove(&key.group);
         }
+    }
+
+    /// Returns the committed offset of one partition.
+    pub(super) fn committed(
+        &self,
+        group: &str,
+        topic: &str,
+        index: PartitionIndex,
+    ) -> Option<&CommittedOffset> {
+        self.groups.get(group)?.get(topic)?.get(&index.0)
     }
 
     /// Returns the committed offsets of a group.

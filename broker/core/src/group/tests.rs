@@ -14,6 +14,7 @@ use super::*;
 mod assignment;
 mod expiry;
 mod joining;
+mod mirrored;
 mod modern;
 mod offsets;
 mod property;

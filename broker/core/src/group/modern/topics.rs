@@ -7,7 +7,8 @@ use bytestring::ByteString;
 use milena_protocol::{Offset, TopicId};
 use twox_hash::XxHash3_64;
 
-use crate::metadata::{MetadataImage, TopicImage};
+use crate::metadata::{ConfigResource, MetadataImage, ResourceType, TopicImage};
+use crate::mirror::{TopicState, keys};
 
 /// The current metadata image with cached topic hashes.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -35,6 +36,12 @@ impl Topics {
     /// Returns the current id of a topic, or zero if it does not exist.
     pub(in crate::group) fn id_of(&self, name: &str) -> TopicId {
         self.image.topic(name).map_or(TopicId::ZERO, |topic| topic.id)
+    }
+
+    /// Returns the state of a mirrored topic, or `None` for any other topic.
+    pub(in crate::group) fn mirror_state(&self, name: &ByteString) -> Option<TopicState> {
+        let values = self.image.config(&ConfigResource::new(ResourceType::Topic, name.clone()))?;
+        TopicState::parse(values.get(keys::STATE)?)
     }
 
     /// Returns the ids of the named topics that exist.
