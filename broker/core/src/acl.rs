@@ -20,12 +20,12 @@ use resource_index::ResourceIndex;
 pub use text::AclText;
 
 /// The principal that matches all users.
-const WILDCARD_PRINCIPAL: ByteString = ByteString::from_static("User:*");
+pub(crate) const WILDCARD_PRINCIPAL: ByteString = ByteString::from_static("User:*");
 /// The wildcard that matches any resource name or host.
-const ANY: &str = "*";
+pub(crate) const ANY: &str = "*";
 /// Kafka's codes for the Deny permission, the literal and prefixed pattern types, and the All operation.
-const DENY: i8 = 2;
-const LITERAL: i8 = 3;
+pub(crate) const DENY: i8 = 2;
+pub(crate) const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 const ALL: i8 = 2;
 

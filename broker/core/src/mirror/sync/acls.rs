@@ -1,0 +1,109 @@
+//! Plans the ACLs to copy: those of topics, groups and transactional ids. No ACL is ever deleted.
+//!
+//! ACLs of the cluster resource are not copied. They would give the source control over this cluster, and could lock out its
+//! brokers. A DENY ACL is copied even if the patterns exclude its name, because it may restrict a wildcard or a prefix.
+
+use std::collections::BTreeSet;
+
+use milena_protocol::messages::create_acls::AclCreation;
+use milena_protocol::messages::describe_acls::DescribeAclsResource;
+
+use super::{Findings, SourceTopics, copies, has_ended};
+use crate::acl::{ANY, DENY, Kind, LITERAL, WILDCARD_PRINCIPAL};
+use crate::metadata::MetadataImage;
+use crate::mirror::MirrorSettings;
+
+const TOPIC: i8 = Kind::Topic as i8;
+const GROUP: i8 = Kind::Group as i8;
+const TRANSACTIONAL_ID: i8 = Kind::TransactionalId as i8;
+
+/// The missing ACLs.
+#[derive(Debug, Default, PartialEq)]
+pub struct AclPlan {
+    /// The DENY ACLs, which must be created first.
+    pub deny: Vec<AclCreation>,
+    /// The ALLOW ACLs.
+    pub allow: Vec<AclCreation>,
+}
+
+/// Returns the ACLs in `resources` that the mirror copies and that this cluster lacks.
+pub fn plan(
+    settings: &MirrorSettings,
+    image: &MetadataImage,
+    source: &SourceTopics,
+    resources: &[DescribeAclsResource],
+    findings: &mut Findings,
+) -> AclPlan {
+    let (copies, mut plan) = (copies(image, &settings.name), AclPlan::default());
+    if resources.is_empty() || has_ended(&copies) {
+        return plan;
+    }
+    let mut known: BTreeSet<_> = image
+        .acl_records()
+        .map(|it| {
+            (
+                it.resource_type,
+                it.pattern_type,
+                &it.resource_name,
+                &it.principal,
+                &it.host,
+                it.operation,
+                it.permission_type,
+            )
+        })
+        .collect();
+    for resource in resources {
+        let (kind, pattern, name) = (resource.resource_type, resource.pattern_type, &resource.resource_name);
+        let is_one_name = pattern == LITERAL && **name != *ANY;
+        let is_included = match kind {
+            TOPIC if is_one_name => match copies.get(name) {
+                Some(copy) if copy.follows() && source.get(name).is_some_and(|it| copy.is_copy_of(it)) => {
+                    true
+                }
+                Some(_) => continue,
+                None => image.topic(name).is_none() && settings.includes_topic(name),
+            },
+            GROUP if is_one_name => settings.includes_group(name),
+            TOPIC | GROUP | TRANSACTIONAL_ID => true,
+            _ => {
+                findings.warn("ACLs of the cluster, of users and of delegation tokens are not copied");
+                continue;
+            }
+        };
+        for acl in resource.acls.iter().filter(|acl| is_included || acl.permission_type == DENY) {
+            if known.insert((
+                kind,
+                pattern,
+                name,
+                &acl.principal,
+                &acl.host,
+                acl.operation,
+                acl.permission_type,
+            )) {
+                let list = if acl.permission_type == DENY { &mut plan.deny } else { &mut plan.allow };
+                list.push(AclCreation {
+                    resource_type: kind,
+                    resource_name: name.clone(),
+                    resource_pattern_type: pattern,
+                    principal: acl.principal.clone(),
+                    host: acl.host.clone(),
+                    operation: acl.operation,
+                    permission_type: acl.permission_type,
+                });
+            }
+        }
+    }
+    plan
+}
+
+/// Returns true if both ACLs may apply to one request. `allow` must then not be created without `deny`.
+pub fn may_restrict(deny: &AclCreation, allow: &AclCreation) -> bool {
+    let covers = |wide: &AclCreation, narrow: &AclCreation| match wide.resource_pattern_type {
+        LITERAL => *wide.resource_name == *ANY || wide.resource_name == narrow.resource_name,
+        _ => narrow.resource_name.starts_with(&*wide.resource_name),
+    };
+    let everyone = WILDCARD_PRINCIPAL;
+    deny.resource_type == allow.resource_type
+        && (deny.principal == allow.principal || deny.principal == everyone || allow.principal == everyone)
+        && (covers(deny, allow) || covers(allow, deny))
+}

@@ -1,0 +1,169 @@
+//! Tests of the plans for topics and ACLs.
+
+use milena_protocol::messages::create_acls::AclCreation;
+use milena_protocol::messages::describe_acls::{AclDescription, DescribeAclsResource};
+use milena_protocol::messages::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResult};
+use milena_protocol::messages::metadata_records::AccessControlEntryRecord;
+
+use super::*;
+
+const OWN: i8 = 1;
+const INHERITED: i8 = 4;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+
+/// Plans with the same configuration for all source topics. The source rejects the request for the topic `denied`.
+fn plan(fixture: &mut Fixture, entries: &[(&str, &str, i8)]) -> topics::TopicPlan {
+    let all = entries.iter().copied().chain([("cleanup.policy", "compact", INHERITED)]);
+    let entries = Vec::from_iter(all.map(|(name, value, config_source)| DescribeConfigsResourceResult {
+        name: name.into(),
+        value: Some(value.into()),
+        config_source,
+        ..Default::default()
+    }));
+    let configs = fixture.source.keys().map(|name| {
+        let error_code = if *name == "denied" { 29 } else { 0 };
+        (
+            name.clone(),
+            DescribeConfigsResult {
+                error_code,
+                resource_name: name.clone(),
+                configs: entries.clone(),
+                ..Default::default()
+            },
+        )
+    });
+    topics::plan(
+        &fixture.settings(),
+        &fixture.image,
+        &fixture.source,
+        &configs.collect(),
+        &mut fixture.findings,
+    )
+}
+
+#[test]
+fn new_topic_gets_effective_retention_and_no_cluster_specific_keys() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.add_source("a", 3);
+    let entries = [
+        ("retention.ms", "77", INHERITED),
+        ("retention.bytes", "much", OWN),
+        ("delete.retention.ms", "8", INHERITED),
+        ("flush.ms", "1", INHERITED),
+        ("compression.type", "lz4", OWN),
+        ("min.insync.replicas", "3", OWN),
+        ("remote.storage.enable", "true", OWN),
+        ("mirror.state", "promoted", OWN),
+        ("mirror.end.0", "4", OWN),
+        ("vendor.key", "1", OWN),
+    ];
+    let topic = plan(&mut fixture, &entries).create.remove(0);
+    assert_eq!((topic.num_partitions, topic.replication_factor), (3, -1));
+    let configs =
+        Vec::from_iter(topic.configs.into_iter().map(|it| format!("{}={}", it.name, it.value.unwrap())));
+    let copied = "cleanup.policy=compact compression.type=lz4 delete.retention.ms=8 retention.bytes=-1 retention.ms=77";
+    assert_eq!(
+        configs.join(" "),
+        format!("{copied} mirror.name=m mirror.state=following mirror.source.topic.id={SOURCE_ID}")
+    );
+    assert!(
+        fixture.warns("vendor.key")
+            && fixture.warns("retention.bytes")
+            && fixture.findings.warnings.len() == 2
+    );
+}
+
+#[test]
+fn unusable_topics_do_not_affect_others() {
+    let mut fixture =
+        Fixture::new(&[("deleted", "following"), ("done", "promoted"), ("recreated", "following")]);
+    fixture.configure("", "mirror.m.topics", "[^x]*");
+    for name in ["__own", "denied", "done", "good", "recreated", "taken", "x"] {
+        fixture.add_source(name, 20_000);
+    }
+    fixture.add_local("taken");
+    fixture.source.remove("deleted");
+    fixture.recreate_source("recreated");
+    let plan = plan(&mut fixture, &[]);
+    assert_eq!(
+        Vec::from_iter(plan.create.iter().map(|it| (&*it.name, it.num_partitions))),
+        [("good", 5_000)]
+    );
+    assert!(plan.grow.is_empty() && plan.alter.is_empty() && fixture.findings.error.is_none());
+    for text in ["topic deleted", "topic recreated", "topic taken", "DESCRIBE_CONFIGS"] {
+        assert!(fixture.warns(text), "{text}");
+    }
+}
+
+#[test]
+fn copy_follows_partitions_and_keys_until_it_is_equal() {
+    let mut fixture = Fixture::new(&[("a", "promoting")]);
+    for config in plan(&mut fixture, &[("flush.ms", "1", OWN)]).alter.remove(0).configs {
+        fixture.configure("a", &config.name, &config.value.unwrap());
+    }
+    assert_eq!(plan(&mut fixture, &[("flush.ms", "1", OWN)]), topics::TopicPlan::default());
+    fixture.add_source("a", 4);
+    let plan = plan(&mut fixture, &[("flush.ms", "9", INHERITED)]);
+    assert_eq!(values(&plan.alter), ["a flush.ms=9"]);
+    assert_eq!(plan.grow[0].count, 4);
+}
+
+fn plan_acls(fixture: &mut Fixture, all: &[(i8, &str, i8)]) -> acls::AclPlan {
+    let resources =
+        Vec::from_iter(all.iter().map(|&(resource_type, name, permission_type)| DescribeAclsResource {
+            resource_type,
+            resource_name: name.into(),
+            pattern_type: 3,
+            acls: vec![AclDescription {
+                principal: "User:u".into(),
+                host: "*".into(),
+                operation: 3,
+                permission_type,
+            }],
+        }));
+    acls::plan(&fixture.settings(), &fixture.image, &fixture.source, &resources, &mut fixture.findings)
+}
+
+#[test]
+fn promoted_mirror_adds_no_topics_and_no_acls() {
+    let mut fixture = Fixture::new(&[("a", "promoted")]);
+    fixture.add_source("b", 1);
+    assert_eq!(plan(&mut fixture, &[]), topics::TopicPlan::default());
+    assert_eq!(plan_acls(&mut fixture, &[(2, "*", ALLOW)]), acls::AclPlan::default());
+}
+
+#[test]
+fn missing_acls_are_copied_without_widening_access() {
+    let mut fixture = Fixture::new(&[("a", "following"), ("done", "promoted")]);
+    fixture.add_local("taken");
+    fixture.replay(AccessControlEntryRecord {
+        id: Uuid::from_u128(5),
+        resource_type: 3,
+        resource_name: "known".into(),
+        pattern_type: 3,
+        principal: "User:u".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: ALLOW,
+    });
+    let all = [
+        (2, "*", ALLOW),
+        (2, "a", ALLOW),
+        (2, "done", ALLOW),
+        (2, "taken", ALLOW),
+        (2, "taken", DENY),
+        (3, "g", ALLOW),
+        (3, "known", ALLOW),
+        (4, "kafka-cluster", ALLOW),
+    ];
+    let plan = plan_acls(&mut fixture, &all);
+    let names = |acls: &[AclCreation]| Vec::from_iter(acls.iter().map(|it| it.resource_name.to_string()));
+    assert_eq!(names(&plan.deny), ["taken"]);
+    assert_eq!(names(&plan.allow), ["*", "a", "g"]);
+    assert_eq!(
+        Vec::from_iter(plan.allow.iter().map(|it| acls::may_restrict(&plan.deny[0], it))),
+        [true, false, false]
+    );
+    assert!(fixture.warns("ACLs of the cluster"));
+}

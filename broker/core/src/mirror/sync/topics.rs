@@ -1,0 +1,189 @@
+//! Plans new topics, new partitions and changes of topic keys. A topic that the mirror did not create is never changed.
+
+use std::collections::BTreeMap;
+
+use bytestring::ByteString;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
+use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
+use milena_protocol::messages::describe_configs::DescribeConfigsResult;
+use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+
+use super::{Findings, RECORDS_MAX, SourceTopic, SourceTopics, copies, has_ended, set, topic_change};
+use crate::config::effective::{Source, Values};
+use crate::config::topic;
+use crate::metadata::MetadataImage;
+use crate::mirror::{MirrorSettings, TopicState, keys};
+
+/// The keys that decide which records a log accepts and keeps. They are set on the copy even if the source inherits them from
+/// its brokers, because the local defaults can differ.
+const ALWAYS_COPIED: [&str; 11] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+];
+/// The values that delete nothing. They apply if the source reports no valid value.
+const UNLIMITED: [(&str, &str); 3] =
+    [("delete.retention.ms", "9223372036854775807"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+/// Prefixes of the keys for replication, tiers and mirrors, which each cluster sets for itself.
+const NEVER_COPIED: [&str; 8] = [
+    "follower.replication.",
+    "leader.replication.",
+    "min.insync.replicas",
+    "unclean.leader.",
+    "local.retention.",
+    "remote.",
+    "internal.",
+    "mirror.",
+];
+
+/// The configurations of source topics by name.
+pub type SourceConfigs = BTreeMap<ByteString, DescribeConfigsResult>;
+
+/// The changes of one round.
+#[derive(Debug, Default, PartialEq)]
+pub struct TopicPlan {
+    /// New topics, with the default replication factor.
+    pub create: Vec<CreatableTopic>,
+    /// New partition counts.
+    pub grow: Vec<CreatePartitionsTopic>,
+    /// New values of topic keys.
+    pub alter: Vec<AlterConfigsResource>,
+}
+
+/// Returns the source topics to create or to update. An existing copy continues even if the pattern no longer matches it.
+pub fn select(
+    settings: &MirrorSettings,
+    image: &MetadataImage,
+    source: &SourceTopics,
+    findings: &mut Findings,
+) -> Vec<ByteString> {
+    let (copies, mut selected) = (copies(image, &settings.name), Vec::new());
+    if has_ended(&copies) {
+        return selected;
+    }
+    for (name, copy) in copies.iter().filter(|(_, copy)| copy.follows()) {
+        match source.get(name) {
+            Some(topic) if copy.is_copy_of(topic) => selected.push(name.clone()),
+            Some(_) => findings
+                .warn(format!("topic {name} is skipped: it was recreated at the source, or has diverged")),
+            None => findings.warn(format!(
+                "topic {name} is skipped: the source has deleted it, or denies DESCRIBE on it"
+            )),
+        }
+    }
+    for name in source.keys().filter(|name| !copies.contains_key(*name) && settings.includes_topic(name)) {
+        match image.topic(name) {
+            Some(_) => findings.warn(format!("topic {name} is skipped: it already exists in this cluster")),
+            None => selected.push(name.clone()),
+        }
+    }
+    if copies.is_empty() && !source.keys().any(|name| settings.includes_topic(name)) {
+        findings.warn("no source topic matches the pattern, or the source denies DESCRIBE on all that match");
+    }
+    selected
+}
+
+/// Plans the changes that make the local topics equal to those of the source.
+pub fn plan(
+    settings: &MirrorSettings,
+    image: &MetadataImage,
+    source: &SourceTopics,
+    configs: &SourceConfigs,
+    findings: &mut Findings,
+) -> TopicPlan {
+    let (copies, no_values, mut plan) = (copies(image, &settings.name), Values::new(), TopicPlan::default());
+    for name in select(settings, image, source, findings) {
+        let (Some(topic), copy) = (source.get(&name), copies.get(&name)) else { continue };
+        if let Some(copy) = copy.filter(|copy| copy.partition_count < topic.leaders.len()) {
+            let count = next_count(copy.partition_count, topic);
+            plan.grow.push(CreatePartitionsTopic { name: name.clone(), count, assignments: None });
+        }
+        let Some(described) = configs.get(&name) else { continue };
+        match changed_keys(described, copy.map_or(&no_values, |copy| &copy.values), findings) {
+            Err(cause) => {
+                findings.warn(format!("cannot read the configuration of source topic {name}: {cause}"))
+            }
+            Ok(changes) if copy.is_none() => {
+                plan.create.push(new_topic(&settings.name, name, topic, changes))
+            }
+            Ok(changes) if changes.is_empty() => {}
+            Ok(changes) => plan.alter.push(topic_change(&name, changes)),
+        }
+    }
+    plan
+}
+
+/// A topic with more partitions than one request can create grows over several rounds.
+fn next_count(current: usize, source: &SourceTopic) -> i32 {
+    i32::try_from(source.leaders.len().min(current + RECORDS_MAX)).unwrap_or(i32::MAX)
+}
+
+fn new_topic(
+    mirror: &str,
+    name: ByteString,
+    source: &SourceTopic,
+    mut configs: Vec<AlterableConfig>,
+) -> CreatableTopic {
+    configs.extend([set(keys::NAME, mirror), set(keys::STATE, TopicState::Following.as_str())]);
+    if !source.id.is_zero() {
+        configs.push(set(keys::SOURCE_TOPIC_ID, source.id));
+    }
+    CreatableTopic {
+        name,
+        num_partitions: next_count(0, source),
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: configs
+            .into_iter()
+            .map(|it| CreatableTopicConfig { name: it.name, value: it.value })
+            .collect(),
+    }
+}
+
+/// Returns the values to set. A key that the source topic no longer sets gets the source's default.
+fn changed_keys(
+    source: &DescribeConfigsResult,
+    local: &Values,
+    findings: &mut Findings,
+) -> Result<Vec<AlterableConfig>, &'static str> {
+    match ErrorCode::from(source.error_code) {
+        ErrorCode::None => {}
+        ErrorCode::TopicAuthorizationFailed => {
+            return Err("TOPIC_AUTHORIZATION_FAILED; the mirror needs DESCRIBE_CONFIGS");
+        }
+        code => return Err(code.name()),
+    }
+    let mut desired: BTreeMap<&str, &str> = BTreeMap::from(UNLIMITED);
+    for entry in &source.configs {
+        let (name, topic_name): (&str, &str) = (&entry.name, &source.resource_name);
+        let is_wanted = entry.config_source == Source::Topic as i8
+            || ALWAYS_COPIED.contains(&name)
+            || local.contains_key(name);
+        if !is_wanted || NEVER_COPIED.iter().any(|prefix| name.starts_with(*prefix)) {
+            continue;
+        }
+        match (topic::key(name), entry.value.as_deref()) {
+            (Some(key), Some(value)) if key.parse(value).is_ok() => {
+                desired.insert(name, value);
+            }
+            (Some(_), _) => findings
+                .warn(format!("key {name} of topic {topic_name} is skipped: its value is invalid here")),
+            // The topic is not named, because a vendor's key is often set on all topics.
+            (None, _) => findings.warn(format!("key {name} is skipped: it is unknown here")),
+        }
+    }
+    if !desired.contains_key(topic::CLEANUP_POLICY.name) {
+        return Err("it has no valid cleanup.policy");
+    }
+    desired.retain(|name, value| local.get(*name).is_none_or(|stored| stored.trim() != value.trim()));
+    Ok(desired.into_iter().map(|(name, value)| set(name, value)).collect())
+}
