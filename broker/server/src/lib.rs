@@ -27,6 +27,8 @@ pub mod inspect;
 mod logging;
 mod membership;
 mod metrics;
+mod mirror;
+mod mirror_sync;
 mod network;
 mod quorum;
 mod replica;
@@ -144,6 +146,7 @@ async fn serve(
     }
     tracing::info!(node_id = broker.node_id.0, cluster_id = %broker.cluster_id, "broker started");
     listener::accept(broker, bound, &clients.tasks, &clients.stop);
+    mirror_sync::start(broker, &clients.stop);
     console::start(broker, &clients.stop);
     logging::announce();
     if !broker.config.create_topics.is_empty() {

@@ -306,6 +306,7 @@ apis! {
     DescribeShareGroupOffsetsRequest, 0..=1, B => describe_share_group_offsets;
     AlterShareGroupOffsetsRequest, 0..=0, B => alter_share_group_offsets;
     DeleteShareGroupOffsetsRequest, 0..=0, B => delete_share_group_offsets;
+    DescribeMirrorsRequest, 0..=0, B => describe_mirrors;
 }
 
 /// Returns true if brokers forward requests with this API key to the active controller.

@@ -59,8 +59,8 @@ impl Api {
     }
 }
 
-/// The series of every API, indexed by API key; `None` where the protocol table has no such API.
-pub(crate) struct Requests(Vec<Option<Api>>);
+/// The series of every API, sorted by API key. The keys are not contiguous.
+pub(crate) struct Requests(Vec<(i16, Box<Api>)>);
 
 /// Sums over several APIs since the process started.
 #[derive(Debug, Default)]
@@ -92,13 +92,11 @@ impl Timing {
 impl Requests {
     pub(crate) fn new(apis: impl Iterator<Item = (i16, &'static str)>) -> Self {
         let apis: BTreeMap<i16, &'static str> = apis.collect();
-        let keys = apis.last_key_value().map_or(0, |(key, _)| *key);
-        let api_for_key = |key: i16| apis.get(&key).map(|name| Api::new(name));
-        Self((0..=keys).map(api_for_key).collect())
+        Self(apis.into_iter().map(|(key, name)| (key, Box::new(Api::new(name)))).collect())
     }
 
     fn api(&self, key: i16) -> Option<&Api> {
-        usize::try_from(key).ok().and_then(|key| self.0.get(key)?.as_ref())
+        self.0.binary_search_by_key(&key, |(key, _)| *key).ok().map(|at| &*self.0[at].1)
     }
 
     /// Records the start of a request of size `bytes`, whose last byte was read at `arrived`.
@@ -144,7 +142,7 @@ impl Requests {
     /// Returns the sums over the APIs whose name matches the predicate.
     pub(crate) fn totals(&self, is_included: impl Fn(&str) -> bool) -> Totals {
         let mut totals = Totals::default();
-        for api in self.0.iter().flatten().filter(|api| is_included(api.name)) {
+        for api in self.0.iter().map(|(_, api)| &**api).filter(|api| is_included(api.name)) {
             totals.requests += api.total.count();
             totals.errors += api.errors().iter().map(|(_, _, count)| count).sum::<u64>();
             totals.received_bytes += api.request.sum();
@@ -155,7 +153,7 @@ impl Requests {
     }
 
     pub(crate) fn write(&self, page: &mut Page<'_>) -> fmt::Result {
-        let used_apis = || self.0.iter().flatten().filter(|api| api.request.count() > 0);
+        let used_apis = || self.0.iter().map(|(_, api)| &**api).filter(|api| api.request.count() > 0);
         for (name, help, histogram) in HISTOGRAMS {
             page.histograms(
                 family(name, help),

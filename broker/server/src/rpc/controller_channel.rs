@@ -26,6 +26,7 @@ use milena_protocol::messages::broker_registration::BrokerRegistrationRequest;
 use milena_protocol::messages::controller_registration::ControllerRegistrationRequest;
 use milena_protocol::messages::create_topics::CreateTopicsRequest;
 use milena_protocol::messages::envelope::EnvelopeRequest;
+use milena_protocol::messages::{CreateAclsRequest, CreatePartitionsRequest, IncrementalAlterConfigsRequest};
 use milena_protocol::{ErrorCode, Request};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -70,11 +71,23 @@ to_controller! {
     EnvelopeRequest;
 }
 
-/// Uses the error of the first topic, because an inactive controller rejects all topics with the same error.
-impl ToController for CreateTopicsRequest {
-    fn error_code(response: &Self::Response) -> i16 {
-        response.topics.first().map_or(0, |topic| topic.error_code)
-    }
+/// For responses that have only results per item. An item that fails authorization can have another error than the rest.
+macro_rules! to_controller_by_item {
+    ($($request:ty, $items:ident;)*) => {
+        $(impl ToController for $request {
+            fn error_code(response: &Self::Response) -> i16 {
+                let mut codes = response.$items.iter().map(|item| item.error_code);
+                codes.find(|code| *code == ErrorCode::NotController.code()).unwrap_or(0)
+            }
+        })*
+    };
+}
+
+to_controller_by_item! {
+    CreateAclsRequest, results;
+    CreatePartitionsRequest, results;
+    CreateTopicsRequest, topics;
+    IncrementalAlterConfigsRequest, responses;
 }
 
 /// Channel to the active controller. Clones share one connection.

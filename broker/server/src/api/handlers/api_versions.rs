@@ -9,11 +9,13 @@
 //!   metadata, but the response omits it so that clients do not rely on it. For example, transactional producers choose their
 //!   protocol by `transaction.version`.
 //! - Versions below 4 omit features whose minimum level is 0, because older clients cannot read them (KAFKA-17492).
+//! - DescribeMirrors is listed only for Milena's own client, so that other clients see only the APIs of Apache Kafka.
 
 use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_core::metadata::features::{KRAFT_VERSION, SUPPORTED, is_supported};
+use milena_protocol::messages::DescribeMirrorsRequest;
 use milena_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -25,6 +27,8 @@ use crate::request::{Origin, RequestContext};
 
 /// Maximum length of the client software name and version.
 const SOFTWARE_NAME_CHARS_MAX: usize = 1024;
+/// The client software name that `milena_client` sends.
+const OWN_SOFTWARE_NAME: &str = "milena";
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -42,6 +46,9 @@ pub(crate) async fn handle(
         api_keys: dispatch::advertised()
             .into_iter()
             .filter(|api| api.scope.includes(&context.listener))
+            .filter(|api| {
+                api.key != DescribeMirrorsRequest::KEY || request.client_software_name == OWN_SOFTWARE_NAME
+            })
             .map(|api| ApiVersion {
                 api_key: api.key,
                 min_version: *api.versions.start(),

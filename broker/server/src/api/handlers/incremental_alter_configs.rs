@@ -10,6 +10,7 @@
 //! - Read-only broker keys and the list of listeners cannot change while a broker runs. Unknown broker keys are rejected;
 //!   Apache Kafka stores them for plugins.
 //! - TLS and SASL settings that a listener cannot load are rejected; see [`listeners`].
+//! - With `validate_only`, the broker also connects to the source of each changed mirror; see [`mirrors`].
 //! - Broker logger resources change only the node that receives the request; see [`loggers`].
 //! - The response is sent when the change is in this broker's metadata image and is applied to its logs.
 
@@ -30,6 +31,7 @@ use crate::request::RequestContext;
 
 pub(super) mod listeners;
 mod loggers;
+mod mirrors;
 
 /// The operation that sets a value.
 const SET: i8 = 0;
@@ -37,6 +39,17 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 
 pub(crate) async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let mirror_changes = mirrors::changes(context, &request);
+    let mut response = alter(broker, context, request).await;
+    mirrors::probe(broker, &mirror_changes, &mut response).await;
+    response
+}
+
+async fn alter(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,

@@ -3,6 +3,7 @@
 //! - Members send their generation. A wrong generation gets ILLEGAL_GENERATION. While a rebalance waits for the leader's
 //!   assignment, the error is REBALANCE_IN_PROGRESS. A commit keeps the member's session alive.
 //! - With generation -1 and no member id, any client can commit to a group without members. The group is created if necessary.
+//! - Mirrors commit with [`milena_core::group::MIRROR_GENERATION`], which only advances offsets.
 //! - Unknown topics and partitions get UNKNOWN_TOPIC_OR_PARTITION (UNKNOWN_TOPIC_ID for an id). The other offsets are still
 //!   stored.
 //! - Metadata longer than `offset.metadata.max.bytes` gets OFFSET_METADATA_TOO_LARGE. Null metadata is read back as empty.

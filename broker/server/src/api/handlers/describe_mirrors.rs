@@ -1,0 +1,39 @@
+//! DescribeMirrors (key 20000, version 0): returns the settings and the progress of mirrors. Apache Kafka does not have this API.
+//!
+//! - A name that is not a mirror is omitted from the response.
+//! - With `local_only`, the response has only the partitions that this broker leads, and its sync status.
+//! - Otherwise the broker asks all brokers and lists every partition. If a leader does not respond, its partitions have an error.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use milena_core::mirror::mirror_names;
+use milena_core::mirror::sync::cluster_values;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::describe_mirrors::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+
+use crate::broker::Broker;
+use crate::mirror_sync::reports;
+use crate::request::RequestContext;
+use crate::runtime::task;
+
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
+    _context: &RequestContext,
+    request: DescribeMirrorsRequest,
+) -> DescribeMirrorsResponse {
+    let mut names: Vec<ByteString> =
+        mirror_names(&cluster_values(&broker.image())).into_iter().map(Into::into).collect();
+    names.retain(|name| request.names.as_ref().is_none_or(|wanted| wanted.contains(name)));
+    if request.local_only || names.is_empty() {
+        return DescribeMirrorsResponse { mirrors: reports::local(broker, &names), ..Default::default() };
+    }
+    // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
+    let broker = broker.clone();
+    match task::spawn(async move { reports::merged(&broker, &names).await }).await {
+        Ok(mirrors) => DescribeMirrorsResponse { mirrors, ..Default::default() },
+        Err(_) => {
+            DescribeMirrorsResponse { error_code: ErrorCode::UnknownServerError.code(), ..Default::default() }
+        }
+    }
+}

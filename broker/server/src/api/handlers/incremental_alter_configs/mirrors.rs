@@ -1,0 +1,76 @@
+//! Tests the connection to the source of each mirror that a `validate_only` request sets keys of.
+//!
+//! The test runs after the controller has accepted the change, so only valid settings of an authorized client are used.
+
+use futures::future::try_join_all;
+use milena_core::controller::altered_values;
+use milena_core::metadata::{ConfigResource, ResourceType};
+use milena_core::mirror::sync::cluster_values;
+use milena_core::mirror::{MIRRORS_MAX, MirrorSettings, keys, mirrors};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::incremental_alter_configs::{
+    AlterableConfig, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
+
+use super::DELETE;
+use crate::broker::Broker;
+use crate::mirror::source;
+use crate::request::RequestContext;
+use crate::runtime::task;
+
+/// Maximum length of the cause, which can contain text from the source.
+const CAUSE_CHARS_MAX: usize = 2_000;
+
+/// Returns the changes to mirrors that this node must test. A controller may have no route to the source.
+pub(super) fn changes(
+    context: &RequestContext,
+    request: &IncrementalAlterConfigsRequest,
+) -> Vec<AlterableConfig> {
+    if !request.validate_only || context.listener.is_controller {
+        return Vec::new();
+    }
+    let resource = request.resources.iter().find(|it| is_cluster_wide(it.resource_type, &it.resource_name));
+    resource
+        .into_iter()
+        .flat_map(|it| &it.configs)
+        .filter(|it| keys::is_mirror_key(&it.name))
+        .cloned()
+        .collect()
+}
+
+/// Replaces the successful result of `changes` with INVALID_CONFIG if a source cannot be used.
+pub(super) async fn probe(
+    broker: &Broker,
+    changes: &[AlterableConfig],
+    response: &mut IncrementalAlterConfigsResponse,
+) {
+    let result =
+        response.responses.iter_mut().find(|it| is_cluster_wide(it.resource_type, &it.resource_name));
+    let Some(result) = result.filter(|it| it.error_code == 0 && !changes.is_empty()) else { return };
+    let probes: Vec<_> = changed_mirrors(broker, changes).into_iter().map(probe_one).collect();
+    // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
+    let message = match task::spawn(try_join_all(probes)).await {
+        Ok(Ok(_)) => return,
+        Ok(Err(message)) => message,
+        Err(_) => "The test of the source was interrupted.".to_owned(),
+    };
+    (result.error_code, result.error_message) = (ErrorCode::InvalidConfig.code(), Some(message.into()));
+}
+
+async fn probe_one(settings: MirrorSettings) -> Result<(), String> {
+    let result = source::probe(&settings).await;
+    result
+        .map_err(|cause| format!("Mirror {} cannot use its source: {cause:.CAUSE_CHARS_MAX$}", settings.name))
+}
+
+fn changed_mirrors(broker: &Broker, changes: &[AlterableConfig]) -> Vec<MirrorSettings> {
+    let resource = ConfigResource::new(ResourceType::Broker, "");
+    let after = altered_values(&resource, &cluster_values(&broker.image()), changes).unwrap_or_default();
+    let set = changes.iter().filter(|it| it.config_operation != DELETE);
+    let mut all = mirrors(&after);
+    set.filter_map(|it| all.remove(keys::split(&it.name)?.0)?.ok()).take(MIRRORS_MAX).collect()
+}
+
+fn is_cluster_wide(resource_type: i8, name: &str) -> bool {
+    resource_type == ResourceType::Broker as i8 && name.is_empty()
+}

@@ -1,0 +1,84 @@
+//! Builds this broker's report on its mirrors, and collects the reports of all brokers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytestring::ByteString;
+use futures::future::join_all;
+use milena_client::Refused;
+use milena_core::mirror::sync::copies;
+use milena_core::mirror::sync::describe::{self, FAILED, Progress, Reports};
+use milena_protocol::messages::describe_mirrors::{
+    DescribeMirrorsRequest, DescribedMirror, DescribedPartition,
+};
+use milena_protocol::{NodeId, Offset};
+use tokio::time::timeout;
+
+use crate::broker::Broker;
+use crate::mirror::PartitionStatus;
+
+/// The time limit for the report of another broker.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reports the partitions that this broker leads, and its sync status.
+pub(crate) fn local(broker: &Broker, names: &[ByteString]) -> Vec<DescribedMirror> {
+    let image = broker.image();
+    let mut led: BTreeMap<ByteString, Progress> = BTreeMap::new();
+    for status in broker.mirrors.partitions().into_iter().filter(|it| names.contains(&it.mirror)) {
+        let topics = led.entry(status.mirror.clone()).or_default();
+        topics.entry(status.partition.topic.clone()).or_default().extend(partition(status));
+    }
+    let report = |name: &ByteString| {
+        let (copies, led) = (copies(&image, name), led.remove(name).unwrap_or_default());
+        broker.mirrors.sync.read(name, |state| describe::report(name, &copies, led, state))
+    };
+    names.iter().map(report).collect()
+}
+
+fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
+    let PartitionStatus { partition, source_end, error, failure, .. } = status;
+    let state = if failure.is_some() { FAILED } else { partition.mirror()?.state.as_str() };
+    let final_end = partition.final_mirror_end();
+    Some(DescribedPartition {
+        index: partition.index,
+        state: ByteString::from_static(state),
+        source_end: source_end.unwrap_or(Offset::NONE),
+        // The end is read first, so that the count includes each transaction that is still open at that end.
+        end: final_end.unwrap_or_else(|| partition.high_watermark()),
+        open_transactions: i32::try_from(partition.open_transaction_count()).unwrap_or(i32::MAX),
+        is_final: final_end.is_some(),
+        error: failure.or(error).map(Into::into),
+    })
+}
+
+/// Describes mirrors with the reports of all unfenced brokers.
+pub(crate) async fn merged(broker: &Broker, names: &[ByteString]) -> Vec<DescribedMirror> {
+    let image = broker.image();
+    let nodes: Vec<NodeId> = image.brokers().filter(|it| !it.fenced).map(|it| it.id).collect();
+    let requests: Vec<_> = nodes.iter().map(|node| report_of(broker, *node, names)).collect();
+    let responses = join_all(requests).await;
+    let reports: Reports = nodes.into_iter().zip(responses).collect();
+    names.iter().map(|name| describe::merge(&image, name, &reports)).collect()
+}
+
+/// Returns the progress of all partitions of one mirror.
+pub(super) async fn progress(broker: &Broker, name: &ByteString) -> Progress {
+    let mirrors = merged(broker, std::slice::from_ref(name)).await;
+    mirrors.into_iter().flat_map(|it| it.topics).map(|it| (it.name, it.partitions)).collect()
+}
+
+async fn report_of(
+    broker: &Broker,
+    node: NodeId,
+    names: &[ByteString],
+) -> Result<Vec<DescribedMirror>, String> {
+    if node == broker.node_id {
+        return Ok(local(broker, names));
+    }
+    let request = DescribeMirrorsRequest { names: Some(names.to_vec()), local_only: true };
+    let response = timeout(REPORT_TIMEOUT, broker.channel.send(node, &request)).await;
+    let response = response.map_err(|_| "the request timed out")?.map_err(|error| error.to_string())?;
+    Refused::check(response.error_code, response.error_message.as_ref())
+        .map_err(|error| error.to_string())?;
+    Ok(response.mirrors)
+}
