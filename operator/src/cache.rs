@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::watch::{Decoded, WatchStatus, WatchTask, Watched};
-use crate::crd::{KafkaCluster, KafkaTopic, KafkaUser};
+use crate::crd::{KafkaCluster, KafkaMirror, KafkaTopic, KafkaUser};
 use crate::names::{CLUSTER_LABEL, ClusterKey, MANAGED_BY_LABEL, MANAGER};
 use crate::queue::Queue;
 use crate::report::OperatorEvents;
@@ -71,6 +71,7 @@ pub(crate) struct Caches {
     pub(crate) clusters: Cache<KafkaCluster>,
     pub(crate) topics: Cache<KafkaTopic>,
     pub(crate) users: Cache<KafkaUser>,
+    pub(crate) mirrors: Cache<KafkaMirror>,
     /// Metadata of all Secrets, without their data.
     pub(crate) secrets: Cache<PartialObjectMeta<Secret>>,
     pub(crate) stateful_sets: Cache<StatefulSet>,
@@ -93,6 +94,8 @@ pub(crate) struct Queues {
     pub(crate) topics: Queue,
     /// Each entry names a cluster. All users of that cluster are reconciled together.
     pub(crate) users: Queue,
+    /// Each entry names a cluster. All mirrors of that cluster are reconciled together.
+    pub(crate) mirrors: Queue,
     /// Each entry names a resource that cannot be decoded.
     pub(crate) unreadable: Queue,
 }
@@ -112,13 +115,16 @@ impl Watches<'_> {
     /// Starts all watches and waits until each has completed its initial list or keeps failing.
     pub(crate) async fn start(&self) -> Caches {
         let users = self.watch_custom(|user: &KafkaUser, queues| queues.users.push(user.cluster()));
+        let mirrors = self.watch_custom(|mirror: &KafkaMirror, queues| queues.mirrors.push(mirror.cluster()));
         let caches = Caches {
-            secrets: self.watch_secrets(users.clone()),
+            secrets: self.watch_secrets(users.clone(), mirrors.clone()),
             users,
+            mirrors,
             clusters: self.watch_custom(|cluster: &KafkaCluster, queues| {
                 let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
                 queues.clusters.push(key.clone());
                 queues.topics.push(key.clone());
+                queues.mirrors.push(key.clone());
                 queues.users.push(key);
             }),
             topics: self.watch_custom(|topic: &KafkaTopic, queues| queues.topics.push(topic.cluster())),
@@ -157,12 +163,20 @@ impl Watches<'_> {
         })
     }
 
-    /// Watches all Secrets, and queues a KafkaUser for reconciliation when one of its Secrets is created, changed or deleted.
-    fn watch_secrets(&self, users: Cache<KafkaUser>) -> Cache<PartialObjectMeta<Secret>> {
+    /// Watches all Secrets, and queues a KafkaUser or KafkaMirror when one of its Secrets is created, changed or deleted.
+    fn watch_secrets(
+        &self,
+        users: Cache<KafkaUser>,
+        mirrors: Cache<KafkaMirror>,
+    ) -> Cache<PartialObjectMeta<Secret>> {
         self.watch(false, move |secret: &PartialObjectMeta<Secret>, queues| {
             let (namespace, name) = (secret.namespace(), secret.name_any());
             let following = users.filter(|user| user.namespace() == namespace && user.uses_secret(&name));
             following.iter().for_each(|user| queues.users.push(user.cluster()));
+            let uses_secret = |mirror: &KafkaMirror| {
+                mirror.namespace() == namespace && mirror.spec.source.secret_names().any(|used| *used == name)
+            };
+            mirrors.filter(uses_secret).iter().for_each(|mirror| queues.mirrors.push(mirror.cluster()));
         })
     }
 
@@ -259,7 +273,10 @@ impl Caches {
     }
 
     pub(crate) fn watches(&self) -> impl Iterator<Item = &Arc<WatchStatus>> {
-        self.cluster_watches().chain(&self.topics.watches).chain(self.optional_watches())
+        self.cluster_watches()
+            .chain(&self.topics.watches)
+            .chain(&self.mirrors.watches)
+            .chain(self.optional_watches())
     }
 
     async fn wait(&self) {
@@ -270,6 +287,9 @@ impl Caches {
         }
         if !self.optional_watches().all(|watch| watch.is_listed()) {
             tracing::warn!("cannot watch KafkaUsers or Secrets; continuing without them");
+        }
+        if !self.mirrors.watches.iter().all(|watch| watch.is_listed()) {
+            tracing::warn!("cannot watch KafkaMirrors; continuing without them");
         }
     }
 

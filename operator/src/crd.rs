@@ -6,6 +6,7 @@
 mod cluster;
 mod console;
 mod listener;
+mod mirror;
 mod schema;
 mod security;
 mod topic;
@@ -20,11 +21,12 @@ pub(crate) use cluster::{
 };
 pub(crate) use console::Console;
 pub(crate) use listener::{Gateway, Listener, ListenerType, NodeAddressType};
+pub(crate) use mirror::{KafkaMirror, MirrorState, MirrorStatus, MirrorTarget};
 pub(crate) use schema::ConfigValue;
 pub(crate) use security::{
     AuthenticationType, CertificateStatus, ClusterCa, KeyAlgorithm, ListenerCertificate,
 };
-pub(crate) use topic::{DeletionPolicy, KafkaTopic, TopicStatus};
+pub(crate) use topic::{DeletionPolicy, INTEGER_MAX, KafkaTopic, TopicStatus};
 pub(crate) use user::{
     Acl, AclOperation, AclPatternType, AclResource, AclResourceType, AclType, KafkaUser, ManagedEntries,
     Quotas, SecretKeyRef, UserAuthentication, UserAuthenticationType, UserStatus,
@@ -83,12 +85,29 @@ impl KafkaUser {
     }
 }
 
+impl KafkaMirror {
+    /// Returns the cluster that receives the copy.
+    pub(crate) fn cluster(&self) -> ClusterKey {
+        self.spec.cluster_ref.key(self.namespace())
+    }
+
+    /// Returns the state that the status has recorded.
+    pub(crate) fn state(&self) -> MirrorState {
+        self.status.as_ref().map(|status| status.state).unwrap_or_default()
+    }
+
+    pub(crate) fn is_terminating(&self) -> bool {
+        self.metadata.deletion_timestamp.is_some()
+    }
+}
+
 /// Returns the CRDs with their file names in `crds/`.
-pub(crate) fn definitions() -> [(&'static str, CustomResourceDefinition); 3] {
+pub(crate) fn definitions() -> [(&'static str, CustomResourceDefinition); 4] {
     [
         ("kafkaclusters.yaml", KafkaCluster::crd()),
         ("kafkatopics.yaml", KafkaTopic::crd()),
         ("kafkausers.yaml", KafkaUser::crd()),
+        ("kafkamirrors.yaml", KafkaMirror::crd()),
     ]
 }
 

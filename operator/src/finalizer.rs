@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use thiserror::Error;
 
-use crate::crd::{KafkaTopic, KafkaUser};
+use crate::crd::{KafkaMirror, KafkaTopic, KafkaUser};
 use crate::operator::Operator;
 use crate::report::error_message;
 
@@ -32,6 +32,10 @@ impl Finalized for KafkaTopic {
 
 impl Finalized for KafkaUser {
     const FINALIZER: &'static str = "kafka.milena.dev/user";
+}
+
+impl Finalized for KafkaMirror {
+    const FINALIZER: &'static str = "kafka.milena.dev/mirror";
 }
 
 /// An error while updating the finalizers of a resource.

@@ -1,19 +1,19 @@
-//! The operator: reconciles `KafkaCluster`, `KafkaTopic` and `KafkaUser` resources into brokers, topics and users.
+//! The operator: reconciles `KafkaCluster`, `KafkaTopic`, `KafkaUser` and `KafkaMirror` resources.
 //!
 //! The table lists its permissions in the watched namespaces. `charts/milena/templates/rbac.yaml` grants exactly these, and the
 //! tests run the operator with the same RBAC rules:
 //!
 //! | group | resources | verbs | purpose |
 //! |---|---|---|---|
-//! | kafka.milena.dev | kafkaclusters, kafkatopics, kafkausers | get, list, watch | `get` reads the status of a resource that cannot be decoded |
-//! | kafka.milena.dev | kafkatopics, kafkausers | patch | the finalizer |
-//! | kafka.milena.dev | kafkaclusters/status, kafkatopics/status, kafkausers/status | patch | |
+//! | kafka.milena.dev | kafkaclusters, kafkatopics, kafkausers, kafkamirrors | get, list, watch | `get` reads the status of a resource that cannot be decoded |
+//! | kafka.milena.dev | kafkatopics, kafkausers, kafkamirrors | patch | the finalizer |
+//! | kafka.milena.dev | kafkaclusters/status, kafkatopics/status, kafkausers/status, kafkamirrors/status | patch | |
 //! | kafka.milena.dev | kafkaclusters/finalizers | update | owner references that block the owner's deletion |
 //! | apps, core, networking.k8s.io, policy | the objects of a cluster | get, list, watch, create, patch, delete | `get` checks the owner before the first apply; `delete` removes unused objects |
 //! | core | pods | list, watch, create, patch, delete | setting the zone label, refreshing changed addresses, testing a new storage class |
 //! | core | persistentvolumeclaims | get, list, watch, create, patch, delete | expanding volumes, removing nodes, testing and changing the storage class |
 //! | core | pods/eviction | create | |
-//! | core | secrets | get, list, watch, create, patch, delete | certificates and user credentials; `get` reads the Secrets that listeners and users refer to |
+//! | core | secrets | get, list, watch, create, patch, delete | certificates and user credentials; `get` reads the Secrets that listeners, users and mirrors refer to |
 //! | cert-manager.io | certificates | get, list, create, patch, delete | listeners with an `issuerRef` |
 //! | gateway.networking.k8s.io | tlsroutes, httproutes | get, list, create, patch, delete | listeners and consoles with a `gateway` |
 //! | events.k8s.io | events | list, create, patch | `list` finds out why pods are not created |
@@ -33,6 +33,7 @@ mod http;
 mod kafka;
 mod lease;
 mod metrics;
+mod mirror;
 mod names;
 mod operator;
 mod ownership;

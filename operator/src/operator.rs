@@ -29,6 +29,8 @@ pub(crate) struct Operator {
     /// True if the operator copies the zone label from nodes to pods.
     pub(crate) copies_zones: bool,
     pub(crate) sessions: Sessions,
+    /// Mirrors have their own connections, because the check of a source delays all later requests on a connection.
+    pub(crate) mirror_sessions: Sessions,
     pub(crate) apply_tracker: ApplyTracker,
     /// The reporter named in published Events.
     pub(crate) reporter: Reporter,
@@ -39,6 +41,11 @@ impl Operator {
     /// Returns the admin client of a cluster with `brokers` brokers. It connects to the IPs of ready pods, because cached DNS
     /// names can still resolve to deleted pods.
     pub(crate) fn admin(&self, key: &ClusterKey, brokers: i32) -> Arc<Admin> {
+        self.admin_from(&self.sessions, key, brokers)
+    }
+
+    /// Like [`Self::admin`], with a client from `sessions`.
+    pub(crate) fn admin_from(&self, sessions: &Sessions, key: &ClusterKey, brokers: i32) -> Arc<Admin> {
         let pod = |id: i32| self.caches.pods.get(&key.namespace, &key.pod(Role::Broker, id));
         let uses_tls = (0..brokers).filter_map(pod).any(|pod| Encryption::from_pod(&pod).connects_with_tls());
         let ca = || self.caches.certificates.get(&key.namespace, &key.ca_secret());
@@ -56,7 +63,7 @@ impl Operator {
             let name = |id| format!("{}:{REPLICATION_PORT}", key.pod_host(Role::Broker, id));
             addresses.extend((0..brokers).map(name));
         }
-        self.sessions.admin(key, addresses, uses_tls.then(ca).flatten().as_deref())
+        sessions.admin(key, addresses, uses_tls.then(ca).flatten().as_deref())
     }
 
     /// Closes the connection to a cluster that no topic or user refers to.

@@ -16,7 +16,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use crate::conditions::{self, Health, find};
-use crate::crd::{ClusterStatus, KafkaCluster, KafkaTopic, KafkaUser, TopicStatus, UserStatus};
+use crate::crd::{ClusterStatus, KafkaCluster, KafkaTopic, KafkaUser, MirrorStatus, TopicStatus, UserStatus};
 use crate::names::MANAGER;
 use crate::operator::Operator;
 
@@ -62,7 +62,7 @@ macro_rules! statuses {
     )*};
 }
 
-statuses!(ClusterStatus, TopicStatus, UserStatus);
+statuses!(ClusterStatus, TopicStatus, UserStatus, MirrorStatus);
 
 /// A custom resource that has a `Status`.
 pub(crate) trait Reporting:
@@ -197,8 +197,13 @@ pub(crate) async fn acls_kept(operator: &Operator, user: &KafkaUser, message: &s
 }
 
 /// Publishes an Event. A failure is not retried, because a condition has the same information.
-async fn publish<K>(operator: &Operator, resource: &K, kind: EventType, reason: &str, message: &str)
-where
+pub(crate) async fn publish<K>(
+    operator: &Operator,
+    resource: &K,
+    kind: EventType,
+    reason: &str,
+    message: &str,
+) where
     K: Resource<DynamicType = ()>,
 {
     // Use a new recorder each time. A shared recorder would merge Events that have the same reason, and keep only the text of the

@@ -30,9 +30,9 @@ use crate::operator::Operator;
 use crate::queue::Requeue;
 use crate::report::OperatorEvents;
 use crate::shutdown;
-use crate::{cluster, topic, user};
+use crate::{cluster, mirror, topic, user};
 
-/// Number of workers for each of the three queues: clusters, topics and users.
+/// Number of workers for each of the queues of clusters, topics, users and mirrors.
 const WORKERS: usize = 8;
 /// How long a shutdown waits for the workers. Must be shorter than the Lease duration, so that running work ends before another
 /// operator can take over.
@@ -127,6 +127,7 @@ impl Process {
         for _ in 0..WORKERS {
             self.tasks.spawn(work_on_clusters(operator.clone(), self.stop.clone()));
             self.tasks.spawn(work_on_topics(operator.clone(), self.stop.clone()));
+            self.tasks.spawn(work_on_mirrors(operator.clone(), self.stop.clone()));
             self.tasks.spawn(work_on_users(operator.clone(), self.stop.clone()));
         }
         self.readiness.set(true);
@@ -161,6 +162,7 @@ impl Process {
             queues,
             reporter,
             sessions: Sessions::new(self.options.broker_address_override.clone()),
+            mirror_sessions: Sessions::new(self.options.broker_address_override.clone()),
             apply_tracker: ApplyTracker::default(),
             client: self.client.clone(),
             options: self.options.clone(),
@@ -224,6 +226,24 @@ async fn work_on_users(operator: Arc<Operator>, stop: CancellationToken) {
         };
         operator.metrics.record_reconcile("user", started_at.elapsed());
         let requeue = result.unwrap_or_else(|error| failed(&operator, "user", &key, error.reason(), &error));
+        queue.done(&key, requeue);
+    }
+}
+
+async fn work_on_mirrors(operator: Arc<Operator>, stop: CancellationToken) {
+    let queue = &operator.queues.mirrors;
+    while let Some(key) = stop.run_until_cancelled(queue.next()).await {
+        let started_at = Instant::now();
+        let result = match operator.caches.cluster_problem(&key) {
+            None => mirror::reconcile(&operator, &key).instrument(span("mirror", &key)).await,
+            Some(problem) => {
+                let mirrors = operator.caches.mirrors.filter(|mirror| mirror.cluster() == key);
+                unreadable::wait_for_cluster(&operator, mirrors, problem).await.map_err(Into::into)
+            }
+        };
+        operator.metrics.record_reconcile("mirror", started_at.elapsed());
+        let requeue =
+            result.unwrap_or_else(|error| failed(&operator, "mirror", &key, error.reason(), &error));
         queue.done(&key, requeue);
     }
 }

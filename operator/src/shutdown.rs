@@ -1,4 +1,4 @@
-//! Removes the finalizers of topics and users when the operator stops and no other operator will take over. Otherwise, deleting a
+//! Removes the finalizers of all resources when the operator stops and no other operator will take over. Otherwise, deleting a
 //! namespace later would hang forever.
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
 use crate::cli::{RunOptions, Scope};
-use crate::crd::{KafkaTopic, KafkaUser};
+use crate::crd::{KafkaMirror, KafkaTopic, KafkaUser};
 use crate::finalizer::Finalized;
 use crate::operator::run_all;
 use crate::report::error_message;
@@ -73,12 +73,13 @@ pub(crate) async fn release_finalizers(client: &Client, options: &RunOptions) {
     }
 }
 
-/// Removes the finalizers of all topics and users. Returns false if some remain.
+/// Removes the finalizers of all topics, users and mirrors. Returns false if some remain.
 pub(crate) async fn remove_all_finalizers(client: &Client, scope: &Scope) -> bool {
     for _ in 0..ATTEMPTS_MAX {
         let users = remove_finalizers::<KafkaUser>(client, scope).await;
         let topics = remove_finalizers::<KafkaTopic>(client, scope).await;
-        if users && topics {
+        let mirrors = remove_finalizers::<KafkaMirror>(client, scope).await;
+        if users && topics && mirrors {
             tracing::info!("removed finalizers because no operator will take over");
             return true;
         }

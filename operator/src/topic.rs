@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use k8s_openapi::jiff::Timestamp;
 use milena_client::{Admin, ClientError};
+use milena_core::java_regex::Pattern;
 use thiserror::Error;
 
 use self::apply::Batch;
@@ -28,6 +29,7 @@ use self::validate::{Ownership, Rejection, ValidatedTopic};
 use crate::conditions::Health;
 use crate::crd::{KafkaCluster, KafkaTopic};
 use crate::finalizer;
+use crate::mirror;
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused, run_all, run_concurrently};
 use crate::ownership::OwnershipStore;
@@ -80,6 +82,8 @@ struct Reconciler<'a> {
     unreferenced: Vec<String>,
     /// False if some KafkaTopics cannot be listed or decoded.
     is_complete: bool,
+    /// The mirrors that have not created their topics yet, with their topic patterns.
+    mirrors: Vec<(String, Pattern)>,
     /// The first failed write for a single resource. It is returned after all other resources are reconciled.
     error: Option<TopicError>,
 }
@@ -119,7 +123,8 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     paused.retain(|topic| topic.metadata.deletion_timestamp.is_none());
     let paused = run_all(paused.iter().map(|topic| report::pause(operator, &**topic)).collect()).await;
     let error = others.and(paused.map_err(TopicError::from)).err();
-    let mut reconciler = Reconciler { operator, store, owners, unreferenced, is_complete, error };
+    let mirrors = mirror::starting(operator, key);
+    let mut reconciler = Reconciler { operator, store, owners, unreferenced, is_complete, mirrors, error };
     let requeue = match cluster {
         Some(cluster) if !reconciler.owners.is_empty() => reconciler.run(key, &cluster).await?,
         // Keep the connection: the cluster reconciler also uses it for clusters with several nodes.
@@ -201,6 +206,7 @@ impl Reconciler<'_> {
             self.owners.iter().filter(|owner| owner.has_config()).map(|owner| owner.name.clone()).collect();
         let (mut topics, mut reassignments) = observe_topics(admin, &names, &configured, single).await?;
         self.check_claims(&topics);
+        self.wait_for_mirrors(&topics);
         self.prepare_owners(&topics).await;
         let (mut batch, mut rejections) = plan_all(&self.owners, &topics, &reassignments);
         let new = batch.take_new_topics();
@@ -254,6 +260,18 @@ impl Reconciler<'_> {
             let id = self.store.get::<Claim>(name).and_then(|claim| claim.id);
             if existing.as_ref().is_none_or(|existing| id.as_ref() != Some(&existing.id)) {
                 self.store.set::<Claim>(name, None);
+            }
+        }
+    }
+
+    /// Delays the creation of topics that a new mirror selects, because the mirror would skip them.
+    fn wait_for_mirrors(&mut self, topics: &observe::Topics) {
+        for (mirror, pattern) in &self.mirrors {
+            for owner in &mut self.owners {
+                let is_missing = matches!(topics.get(&owner.name), Some(Ok(None)));
+                if is_missing && owner.desired.is_ok() && pattern.matches(&owner.name).unwrap_or(true) {
+                    owner.desired = Err(Rejection::WaitingForMirror(mirror.clone()));
+                }
             }
         }
     }

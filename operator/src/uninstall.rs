@@ -10,7 +10,8 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
 use crate::cli::{RunOptions, Scope};
-use crate::crd::KafkaTopic;
+use crate::crd::{KafkaMirror, KafkaTopic};
+use crate::finalizer::Finalized as _;
 use crate::lease::Candidate;
 use crate::shutdown::{self, FORBIDDEN, NOT_FOUND, Pages};
 
@@ -18,8 +19,10 @@ use crate::shutdown::{self, FORBIDDEN, NOT_FOUND, Pages};
 const NAMED_MAX: usize = 10;
 
 /// Fails if any KafkaTopic has `deletionPolicy: Delete`, because only the operator can delete its topic. The error lists them.
+/// Also fails while a KafkaMirror needs the operator to reach its state.
 pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
     let client = Client::try_default().await.context("cannot find the API server")?;
+    check_mirrors(&client, scope).await?;
     let mut pages = Pages::new::<KafkaTopic>(&client, scope);
     let mut names = Vec::new();
     while let Some(page) = pages.next_page().await {
@@ -40,6 +43,24 @@ pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
         names.join(", "),
         if count > NAMED_MAX { ", ..." } else { "" }
     )
+}
+
+async fn check_mirrors(client: &Client, scope: &Scope) -> anyhow::Result<()> {
+    let mut pages = Pages::new::<KafkaMirror>(client, scope);
+    while let Some(page) = pages.next_page().await {
+        for mirror in page.context("cannot list the KafkaMirrors")? {
+            let (desired, reached) = (&mirror.data["spec"]["state"], &mirror.data["status"]["state"]);
+            // A promoted mirror has its finalizer until its settings are deleted from the cluster.
+            let has_settings = mirror.finalizers().iter().any(|name| name == KafkaMirror::FINALIZER);
+            ensure!(
+                !has_settings || (desired == "Following" && reached != "Promoting"),
+                "KafkaMirror {}/{} needs a running operator to reach the state {desired}. Wait until it is ready.",
+                mirror.namespace().unwrap_or_default(),
+                mirror.name_any()
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Scales the operator to zero, waits until it has stopped, and removes the finalizers that remain.

@@ -9,6 +9,7 @@ mod fixture;
 mod kafka;
 mod kubernetes;
 mod load;
+mod mirror;
 mod operator;
 mod replicated;
 mod security;

@@ -18,6 +18,7 @@ pub(crate) fn resource(kind: &str) -> ApiResource {
         "HTTPRoute" => ("gateway.networking.k8s.io", "v1", "httproutes"),
         "TLSRoute" => ("gateway.networking.k8s.io", "v1", "tlsroutes"),
         "KafkaUser" => ("kafka.milena.dev", "v1alpha1", "kafkausers"),
+        "KafkaMirror" => ("kafka.milena.dev", "v1alpha1", "kafkamirrors"),
         "CustomResourceDefinition" => ("apiextensions.k8s.io", "v1", "customresourcedefinitions"),
         "StorageClass" => ("storage.k8s.io", "v1", "storageclasses"),
         "Deployment" => ("apps", "v1", "deployments"),

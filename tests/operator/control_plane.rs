@@ -172,7 +172,7 @@ impl ControlPlane {
         let client = self.admin().await?;
         let definitions: Api<DynamicObject> =
             Api::all_with(client, &api::resource("CustomResourceDefinition"));
-        for file in ["kafkaclusters.yaml", "kafkatopics.yaml", "kafkausers.yaml"] {
+        for file in ["kafkaclusters.yaml", "kafkatopics.yaml", "kafkausers.yaml", "kafkamirrors.yaml"] {
             let text = fs::read_to_string(paths::repository().join("crds").join(file))?;
             let definition: Value = serde_saphyr::from_str(&text)?;
             let name = definition["metadata"]["name"].as_str().context("a definition has a name")?.to_owned();

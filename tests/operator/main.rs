@@ -12,6 +12,7 @@ mod fixture;
 mod isolation;
 mod kubelet;
 mod listeners;
+mod mirror;
 mod process;
 mod proxy;
 mod released;

@@ -27,7 +27,7 @@ const ADMINISTRATORS: (&str, &str) = ("super.users", "User:ANONYMOUS");
 /// A broker with a second listener on which users authenticate. The first listener is only for administrators.
 pub(crate) struct SecuredBroker {
     pub(crate) broker: TestBroker,
-    address: String,
+    pub(crate) address: String,
     /// The broker's key files, which it rereads periodically.
     _files: Option<TempDir>,
 }
@@ -38,7 +38,7 @@ impl SecuredBroker {
         Self::start_with("SASL_PLAINTEXT", &[AUTHORIZER, ADMINISTRATORS])
     }
 
-    fn start_with(protocol: &str, settings: &[(&str, &str)]) -> Result<Self> {
+    pub(crate) fn start_with(protocol: &str, settings: &[(&str, &str)]) -> Result<Self> {
         let address = format!("127.0.0.1:{}", free_port()?);
         let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
         let listeners = format!("{advertised},CONTROLLER://{{controller}}");
@@ -131,7 +131,7 @@ async fn secret(fixture: &Fixture, name: &str) -> Value {
     fixture.await_object("Secret", name).await.data
 }
 
-async fn set_password(kafka: &Admin, name: &str, password: &str) -> Result<()> {
+pub(crate) async fn set_password(kafka: &Admin, name: &str, password: &str) -> Result<()> {
     let change = PasswordChange::Set(SaltedPassword::new(Hash::Sha512, password, 4096));
     kafka
         .alter_passwords(&BTreeMap::from([(name.to_owned(), change)]))

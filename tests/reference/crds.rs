@@ -60,7 +60,7 @@ fn rows(page: &mut String, prefix: &str, schema: &Value) {
 
 fn markdown() -> String {
     let mut page = INTRODUCTION.to_owned();
-    for file in ["kafkaclusters", "kafkatopics", "kafkausers"] {
+    for file in ["kafkaclusters", "kafkatopics", "kafkausers", "kafkamirrors"] {
         let text = fs::read_to_string(paths::repository().join(format!("crds/{file}.yaml"))).unwrap();
         let crd: Value = serde_saphyr::from_str(&text).unwrap();
         let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];

@@ -37,7 +37,7 @@ fn leaves(path: &str) -> Entries {
 
 #[test]
 fn crd_schemas_are_unchanged() {
-    for name in ["kafkaclusters", "kafkatopics", "kafkausers"] {
+    for name in ["kafkaclusters", "kafkatopics", "kafkausers", "kafkamirrors"] {
         compare(name, &leaves(&format!("crds/{name}.yaml")));
     }
 }

@@ -1,13 +1,13 @@
 {{- /* The complete list of the operator's permissions in the watched namespaces. */}}
 {{- define "milena.rules" -}}
 - apiGroups: [kafka.milena.dev]
-  resources: [kafkaclusters, kafkatopics, kafkausers]
+  resources: [kafkaclusters, kafkatopics, kafkausers, kafkamirrors]
   verbs: [get, list, watch]
 - apiGroups: [kafka.milena.dev]
-  resources: [kafkatopics, kafkausers]   # to set their finalizers
+  resources: [kafkatopics, kafkausers, kafkamirrors]   # to set their finalizers
   verbs: [patch]
 - apiGroups: [kafka.milena.dev]
-  resources: [kafkaclusters/status, kafkatopics/status, kafkausers/status]
+  resources: [kafkaclusters/status, kafkatopics/status, kafkausers/status, kafkamirrors/status]
   verbs: [patch]
 - apiGroups: [kafka.milena.dev]
   resources: [kafkaclusters/finalizers]   # to set blockOwnerDeletion, if admission checks it
@@ -32,7 +32,7 @@
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [""]
-  resources: [secrets]   # for clusters and users; get: also Secrets that listeners and users refer to
+  resources: [secrets]   # for clusters and users; get: also Secrets that listeners, users and mirrors refer to
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [cert-manager.io]
   resources: [certificates]   # for listeners with an issuerRef
@@ -88,7 +88,7 @@ subjects:
     namespace: {{ .Release.Namespace }}
 {{- end }}
 {{- if .Values.watchNamespaces }}
-# Deleting a namespace deletes its Role, possibly before the finalizers of its topics and users are removed. The permission to
+# Deleting a namespace deletes its Role, possibly before the finalizers of its resources are removed. The permission to
 # remove them is therefore cluster-wide.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -98,7 +98,7 @@ metadata:
     {{- include "milena.labels" . | nindent 4 }}
 rules:
   - apiGroups: [kafka.milena.dev]
-    resources: [kafkatopics, kafkausers]
+    resources: [kafkatopics, kafkausers, kafkamirrors]
     verbs: [list, watch, patch]
   - apiGroups: [kafka.milena.dev]
     resources: [kafkaclusters]   # to confirm that their cluster is deleted

@@ -27,10 +27,16 @@ pub(crate) async fn report(operator: &Operator, key: &ClusterKey) -> Result<Requ
     let cluster = report_kind(operator, &operator.caches.clusters, key).await;
     let topic = report_kind(operator, &operator.caches.topics, key).await;
     let user = report_kind(operator, &operator.caches.users, key).await;
+    let mirror = report_kind(operator, &operator.caches.mirrors, key).await;
     let topic_waits = release(operator, &operator.caches.topics, key).await;
     let user_waits = release(operator, &operator.caches.users, key).await;
-    cluster.and(topic).and(user)?;
-    Ok(if topic_waits? || user_waits? { Requeue::After(POLL_INTERVAL) } else { Requeue::Never })
+    let mirror_waits = release(operator, &operator.caches.mirrors, key).await;
+    cluster.and(topic).and(user).and(mirror)?;
+    Ok(if topic_waits? || user_waits? || mirror_waits? {
+        Requeue::After(POLL_INTERVAL)
+    } else {
+        Requeue::Never
+    })
 }
 
 /// Removes the finalizer of a terminating resource whose cluster is gone. Returns true if the deletion must wait.
@@ -92,7 +98,7 @@ async fn report_kind<K: Watched>(
     Ok(())
 }
 
-/// Reports that the topics or users of a cluster wait until the operator can read that cluster.
+/// Reports that the topics, users or mirrors of a cluster wait until the operator can read that cluster.
 pub(crate) async fn wait_for_cluster<K: Reporting>(
     operator: &Operator,
     resources: Vec<std::sync::Arc<K>>,

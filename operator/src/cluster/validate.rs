@@ -9,6 +9,7 @@ use jiff_cron::{Schedule, TimeUnitSpec as _};
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use kube::ResourceExt;
 use milena_core::config::{Properties, constraints, stall_timeout, unsupported};
+use milena_core::mirror::is_mirror_key;
 use thiserror::Error;
 
 use super::plan::tls_migration::Encryption;
@@ -403,6 +404,11 @@ fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>, Validation
         |key: &str| !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
     if let Some(key) = cluster.spec.config.keys().find(|key| !is_key(key)) {
         return Err(ValidationError::InvalidConfig(format!("{key}: is not a valid Kafka config key")));
+    }
+    if let Some(key) = cluster.spec.config.keys().find(|key| is_mirror_key(key)) {
+        return Err(ValidationError::InvalidConfig(format!(
+            "{key}: use a KafkaMirror to configure a mirror"
+        )));
     }
     let text = |(key, value): (&String, &crate::crd::ConfigValue)| match value.text() {
         Some(text) if !text.contains(['\n', '\r']) => Ok((key.clone(), text)),

@@ -11,7 +11,7 @@ use super::schema::{ConfigValue, bare};
 use crate::names::ClusterKey;
 
 /// The upper bound of 64-bit fields. The API server stores bounds as floating-point numbers, which are exact up to this value.
-pub(super) const INTEGER_MAX: i64 = (1 << 53) - 1;
+pub(crate) const INTEGER_MAX: i64 = (1 << 53) - 1;
 
 /// A topic of a Kafka cluster.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, CustomResource, KubeSchema)]

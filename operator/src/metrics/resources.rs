@@ -11,7 +11,7 @@ use prometheus_client::metrics::MetricType;
 
 use super::Labels;
 use crate::cache::{Cache, Caches};
-use crate::crd::{KafkaTopic, KafkaUser};
+use crate::crd::{KafkaMirror, KafkaTopic, KafkaUser};
 use crate::names::ClusterKey;
 use crate::operator::Operator;
 use crate::report::{Reporting, Status as _};
@@ -39,13 +39,14 @@ impl Collector for ResourceCollector {
         gauges.add_clusters(&operator.caches);
         gauges.add_resources(&operator.caches.topics, KafkaTopic::cluster);
         gauges.add_resources(&operator.caches.users, KafkaUser::cluster);
+        gauges.add_resources(&operator.caches.mirrors, KafkaMirror::cluster);
         gauges.add_watches(&operator.caches);
         for (name, help, series) in [
             ("cluster_condition", "1 if the condition of a KafkaCluster is true", gauges.conditions),
             ("cluster_brokers", "Brokers in the spec", gauges.brokers),
             ("cluster_ready_brokers", "Brokers that are ready", gauges.ready_brokers),
             ("certificate_expiry_timestamp_seconds", "When a certificate expires", gauges.expiries),
-            ("resource_conditions", "KafkaTopics and KafkaUsers with a condition", gauges.resources),
+            ("resource_conditions", "Topics, users and mirrors with a condition", gauges.resources),
             ("watch_failing", "1 while a watch fails", gauges.failing_watches),
             ("unreadable_resources", "Resources that cannot be decoded", gauges.unreadable),
         ] {

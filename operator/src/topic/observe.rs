@@ -7,6 +7,7 @@ use milena_client::admin::{
     TopicPartition,
 };
 use milena_client::{Admin, ClientError, Refused};
+use milena_core::mirror::{TopicState, keys};
 use milena_protocol::{ErrorCode, NodeId};
 
 use super::plan::ObservedTopic;
@@ -69,9 +70,7 @@ pub(super) async fn observe(
         };
         topics.insert(name, topic);
     }
-    if reassignments.brokers.is_some() {
-        observe_min_in_sync(admin, &mut topics).await?;
-    }
+    observe_common_keys(admin, &mut topics, reassignments.brokers.is_some()).await?;
     let exists = |name: &&String| matches!(topics.get(*name), Some(Ok(Some(_))));
     let resources: Vec<_> = configured.iter().filter(exists).map(ConfigResource::topic).collect();
     if resources.is_empty() {
@@ -88,16 +87,25 @@ pub(super) async fn observe(
     Ok(topics)
 }
 
-/// Reads the effective `min.insync.replicas` of each existing topic.
-async fn observe_min_in_sync(admin: &Admin, topics: &mut Topics) -> Result<(), ClientError> {
+/// Reads the mirror state of each existing topic, and its effective `min.insync.replicas` if the cluster is replicated.
+async fn observe_common_keys(
+    admin: &Admin,
+    topics: &mut Topics,
+    is_replicated: bool,
+) -> Result<(), ClientError> {
     let existing = topics.iter().filter(|(_, topic)| matches!(topic, Ok(Some(_))));
     let resources: Vec<_> = existing.map(|(name, _)| ConfigResource::topic(name)).collect();
     if resources.is_empty() {
         return Ok(());
     }
-    for (resource, entries) in admin.describe_config_keys(&resources, Some(&[MIN_IN_SYNC_KEY])).await? {
+    for (resource, entries) in
+        admin.describe_config_keys(&resources, Some(&[MIN_IN_SYNC_KEY, keys::STATE])).await?
+    {
         let Some(Ok(Some(topic))) = topics.get_mut(&resource.name) else { continue };
-        topic.min_in_sync = entries.ok().and_then(|entries| min_in_sync(&entries));
+        let Ok(entries) = entries else { continue };
+        topic.min_in_sync = min_in_sync(&entries).filter(|_| is_replicated);
+        let state = entries.get(keys::STATE).and_then(|entry| TopicState::parse(entry.value.as_deref()?));
+        topic.is_mirrored = state.is_some_and(|state| state != TopicState::Promoted);
     }
     Ok(())
 }
@@ -112,6 +120,7 @@ fn observed(topic: &TopicDescription, reassignments: &Reassignments) -> Observed
         partitions: topic.partitions.iter().map(view).collect(),
         min_in_sync: None,
         config: BTreeMap::new(),
+        is_mirrored: false,
     }
 }
 

@@ -9,6 +9,9 @@ use super::validate::{Rejection, ValidatedTopic};
 use crate::cluster::observe::kafka::PartitionView;
 use crate::replicas::{Assignments, Spread};
 
+/// The keys that a mirror does not copy from its source.
+const REPLICATION_KEYS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
+
 /// The state of a topic in Kafka.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ObservedTopic {
@@ -19,6 +22,8 @@ pub(crate) struct ObservedTopic {
     pub(crate) min_in_sync: Option<usize>,
     /// The keys that are set on the topic itself.
     pub(crate) config: BTreeMap<String, String>,
+    /// True if a mirror has created the topic, and the topic is not promoted.
+    pub(crate) is_mirrored: bool,
 }
 
 impl ObservedTopic {
@@ -71,6 +76,13 @@ pub(crate) fn plan(
     if has > desired.partitions {
         return Err(Rejection::PartitionDecrease { has, wants: desired.partitions });
     }
+    let changes = config_changes(desired, observed, applied);
+    let copied_key = changes.keys().map(String::as_str).find(|key| !REPLICATION_KEYS.contains(key));
+    if observed.is_mirrored
+        && let Some(field) = (has < desired.partitions).then_some("partitions").or(copied_key)
+    {
+        return Err(Rejection::Mirrored(field.to_owned()));
+    }
     let moves = match desired.replication_factor {
         Some(wants) => resize(wants, observed, spread)?,
         None => Assignments::new(),
@@ -79,7 +91,6 @@ pub(crate) fn plan(
     if has < desired.partitions {
         actions.push(Action::AddPartitions(desired.partitions));
     }
-    let changes = config_changes(desired, observed, applied);
     if !changes.is_empty() {
         actions.push(Action::Configure(changes));
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use kube::ResourceExt;
+use milena_core::mirror::is_mirror_key;
 use milena_protocol::STRING_BYTES_MAX;
 use thiserror::Error;
 
@@ -64,7 +65,13 @@ pub(crate) enum Rejection {
     ReplicationFactorChange { has: i32, wants: i32 },
     #[error("replicationFactor: {wants} needs that many brokers, but only {active} are available")]
     WaitingForBrokers { wants: i32, active: usize },
-    #[error("config: {0} is reserved for reassignments")]
+    #[error("waiting for the first sync of KafkaMirror {0}, which may create this topic")]
+    WaitingForMirror(String),
+    #[error(
+        "the topic is mirrored, and the spec differs from its source in {0}; the spec is applied after the promotion"
+    )]
+    Mirrored(String),
+    #[error("config: {0} is reserved for reassignments and mirrors")]
     OperatorOwnedKey(String),
     #[error(
         "config: {key}: the value must be a number, a boolean or a string of at most {STRING_BYTES_MAX} bytes"
@@ -86,6 +93,8 @@ impl Rejection {
             Self::NotEnoughBrokers { .. } => "NotEnoughBrokers",
             Self::ReplicationFactorChange { .. } => "ReplicationFactorChange",
             Self::WaitingForBrokers { .. } => "WaitingForBrokers",
+            Self::WaitingForMirror(_) => "WaitingForMirror",
+            Self::Mirrored(_) => "Mirrored",
             Self::OperatorOwnedKey(_) => "OperatorOwnedKey",
             Self::InvalidConfig { .. } => "InvalidConfig",
             Self::RefusedByKafka { .. } => "RefusedByKafka",
@@ -96,7 +105,7 @@ impl Rejection {
 impl Rejection {
     /// Returns true if the problem can resolve without a change to the spec.
     pub(crate) fn is_temporary(&self) -> bool {
-        matches!(self, Self::WaitingForBrokers { .. })
+        matches!(self, Self::WaitingForBrokers { .. } | Self::WaitingForMirror(_) | Self::Mirrored(_))
     }
 }
 
@@ -191,7 +200,8 @@ fn validate(topic: &KafkaTopic, brokers: i32) -> Result<ValidatedTopic, Rejectio
     if let Some(wants) = spec.replication_factor.filter(|wants| *wants > brokers) {
         return Err(Rejection::NotEnoughBrokers { wants, brokers });
     }
-    if let Some(key) = spec.config.keys().find(|key| key.ends_with(REASSIGNMENT_SUFFIX)) {
+    if let Some(key) = spec.config.keys().find(|key| key.ends_with(REASSIGNMENT_SUFFIX) || is_mirror_key(key))
+    {
         return Err(Rejection::OperatorOwnedKey(key.clone()));
     }
     let text = |(key, value): (&String, &crate::crd::ConfigValue)| {

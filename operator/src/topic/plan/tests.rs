@@ -18,7 +18,13 @@ fn desired_topic(partitions: i32, config: &[(&str, &str)]) -> ValidatedTopic {
 
 fn observed(partitions: i32, config: &[(&str, &str)]) -> ObservedTopic {
     let partitions = (0..partitions).map(|index| partition(index, &[0])).collect();
-    ObservedTopic { id: "id".to_owned(), partitions, min_in_sync: None, config: pairs(config) }
+    ObservedTopic {
+        id: "id".to_owned(),
+        partitions,
+        min_in_sync: None,
+        config: pairs(config),
+        is_mirrored: false,
+    }
 }
 
 fn partition(index: i32, replicas: &[i32]) -> PartitionView {
@@ -178,5 +184,22 @@ fn configuration_moves_only_the_keys_that_the_resource_sets_or_has_set() {
             "{}",
             json!({"config": format!("{config:?}"), "there": format!("{existing:?}")})
         );
+    }
+}
+
+#[test]
+fn a_mirrored_topic_changes_only_in_its_replication() {
+    let config = [("mirror.state", "following"), ("retention.ms", "1")];
+    let mirrored = ObservedTopic { is_mirrored: true, ..observed(2, &config) };
+    for (desired, expected) in [
+        (desired_topic(2, &[("retention.ms", "1")]), Ok(vec![])),
+        (
+            desired_topic(2, &[("min.insync.replicas", "2")]),
+            Ok(vec![configure(&[("min.insync.replicas", set("2"))])]),
+        ),
+        (desired_topic(2, &[("retention.ms", "2")]), Err(Rejection::Mirrored("retention.ms".to_owned()))),
+        (desired_topic(3, &[]), Err(Rejection::Mirrored("partitions".to_owned()))),
+    ] {
+        assert_eq!(plan(&desired, Some(&mirrored), &[]), expected);
     }
 }

@@ -1,0 +1,208 @@
+//! Reconciles the mirrors of one cluster: observe, validate, plan, apply, status.
+//!
+//! The brokers copy and promote the topics. The operator only writes configuration, with at most one action per mirror and
+//! reconcile. Each action can be repeated, so the operator may stop at any point.
+//!
+//! A mirror can create any topic and ACL, and makes the brokers connect to any address. It must therefore be in the namespace of
+//! its cluster, which also makes its name unique.
+
+mod apply;
+mod observe;
+mod plan;
+mod secret;
+mod status;
+mod validate;
+
+use std::time::Duration;
+
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+use kube::runtime::events::EventType;
+use milena_client::{Admin, ClientError};
+use milena_core::java_regex::Pattern;
+use thiserror::Error;
+
+use self::observe::ObservedMirror;
+use self::plan::Action;
+use self::validate::Rejection;
+use crate::conditions::{Health, find};
+use crate::crd::{KafkaMirror, MirrorState, MirrorStatus, MirrorTarget};
+use crate::finalizer;
+use crate::names::ClusterKey;
+use crate::operator::{Operator, is_paused};
+use crate::queue::Requeue;
+use crate::report::{self, ReportError};
+
+/// Requeue delay while the brokers work on a change.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Requeue delay after a failure. A backoff would also delay the other mirrors of the cluster.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// An error that aborted the reconcile of a mirror. The variant's name is the metric's label.
+#[derive(Debug, Error)]
+pub(crate) enum MirrorError {
+    #[error("the cluster cannot be reached: {0}")]
+    ClusterUnreachable(#[from] ClientError),
+    #[error(transparent)]
+    Finalizer(#[from] finalizer::FinalizerError),
+    #[error(transparent)]
+    Report(#[from] ReportError),
+}
+
+impl MirrorError {
+    pub(crate) fn reason(&self) -> &'static str {
+        match self {
+            Self::ClusterUnreachable(_) => "ClusterUnreachable",
+            Self::Finalizer(_) => "FinalizerFailed",
+            Self::Report(_) => "ReportFailed",
+        }
+    }
+}
+
+/// Reconciles all mirrors that refer to the cluster `key`.
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, MirrorError> {
+    let mut mirrors = operator.caches.mirrors.filter(|mirror| mirror.cluster() == *key);
+    // Failovers come first, because the check of another mirror's source can take seconds.
+    mirrors.sort_by_key(|mirror| mirror.spec.state != MirrorTarget::FailedOver);
+    let (mut requeue, mut first_error) = (Requeue::Never, None);
+    for mirror in mirrors {
+        match reconcile_one(operator, key, &mirror).await {
+            Ok(Some(delay)) => requeue = requeue.within(delay.min(operator.options.drift_interval)),
+            Ok(None) => {}
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    if requeue == Requeue::Never && first_error.is_none() {
+        operator.mirror_sessions.close(key);
+    }
+    first_error.map_or(Ok(requeue), Err)
+}
+
+/// Returns the name and the topic pattern of each mirror of a cluster that has not created its topics yet.
+pub(crate) fn starting(operator: &Operator, key: &ClusterKey) -> Vec<(String, Pattern)> {
+    let mirrors = operator.caches.mirrors.filter(|mirror| {
+        mirror.cluster() == *key
+            && is_in_namespace_of(mirror, key)
+            && mirror.spec.state == MirrorTarget::Following
+            && mirror.state() == MirrorState::Starting
+    });
+    mirrors.iter().filter_map(|it| Some((it.name_any(), Pattern::new(it.spec.topics.trim()).ok()?))).collect()
+}
+
+fn is_in_namespace_of(mirror: &KafkaMirror, key: &ClusterKey) -> bool {
+    mirror.metadata.namespace.as_ref() == Some(&key.namespace)
+}
+
+/// Returns the delay until the next reconcile, or `None` if only a watch event can change the result.
+async fn reconcile_one(
+    operator: &Operator,
+    key: &ClusterKey,
+    mirror: &KafkaMirror,
+) -> Result<Option<Duration>, MirrorError> {
+    if !is_in_namespace_of(mirror, key) {
+        without_cluster(operator, mirror, &Rejection::NamespaceNotAllowed(key.clone()).health()).await?;
+        return Ok(None);
+    }
+    let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
+    let Some(cluster) = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
+        let health = Health::progressing("ClusterNotFound", format!("waiting for KafkaCluster {key}"));
+        without_cluster(operator, mirror, &health).await?;
+        return Ok(None);
+    };
+    if mirror.is_terminating() && !finalizer::is_set(mirror) {
+        return Ok(None);
+    }
+    if is_paused(mirror) {
+        report::pause(operator, mirror).await?;
+        return Ok(None);
+    }
+    let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
+    if !is_up && !operator.sessions.is_overridden() {
+        let message = format!("waiting until KafkaCluster {key} has a ready broker");
+        report::wait(operator, mirror, &Health::progressing("ClusterNotReady", message)).await?;
+        return Ok(None);
+    }
+    let admin = operator.admin_from(&operator.mirror_sessions, key, cluster.brokers());
+    let result = match observe::observe(&admin, &mirror.name_any()).await {
+        Ok(observed) => reconcile_in_kafka(operator, &admin, mirror, observed.as_ref()).await,
+        Err(ClientError::Version { .. }) => {
+            admin.move_on().await;
+            report::health(operator, mirror, &Rejection::MirrorsUnsupported.health()).await?;
+            Ok(Some(RETRY_INTERVAL))
+        }
+        Err(error) => Err(error.into()),
+    };
+    if let Err(MirrorError::ClusterUnreachable(source)) = &result {
+        admin.move_on().await;
+        let health = Health::progressing("ClusterUnreachable", format!("KafkaCluster {key}: {source}"));
+        report::wait(operator, mirror, &health).await?;
+    }
+    result
+}
+
+/// Handles a resource that cannot change a cluster. Its finalizer is removed, so that it cannot block a deletion.
+async fn without_cluster(
+    operator: &Operator,
+    mirror: &KafkaMirror,
+    health: &Health,
+) -> Result<(), MirrorError> {
+    if finalizer::set(operator, mirror, false).await? && !mirror.is_terminating() {
+        report::health(operator, mirror, health).await?;
+    }
+    Ok(())
+}
+
+async fn reconcile_in_kafka(
+    operator: &Operator,
+    admin: &Admin,
+    mirror: &KafkaMirror,
+    observed: Option<&ObservedMirror>,
+) -> Result<Option<Duration>, MirrorError> {
+    let desired = validate::validate(mirror, |name| observe::secret_version(operator, mirror, name));
+    let mut plan = plan::plan(mirror, desired, observed);
+    if plan.needs_finalizer && !finalizer::set(operator, mirror, true).await? {
+        return Ok(Some(POLL_INTERVAL));
+    }
+    if let Some(action) = &plan.action
+        && let Err(error) = apply::apply(operator, admin, mirror, action).await
+    {
+        plan = plan::Plan::blocked(mirror, error.into_health()?);
+    }
+    if !plan.needs_finalizer {
+        finalizer::set(operator, mirror, false).await?;
+        if mirror.is_terminating() {
+            return Ok(None);
+        }
+    }
+    let health = status::health(mirror, &plan, observed);
+    if let Some(status) = status::update(mirror, &plan, observed, &health, Timestamp::now()) {
+        write_status(operator, mirror, status, &health).await?;
+    }
+    Ok(Some(match (&health, &plan.action) {
+        (Health::Failing { .. }, _) => RETRY_INTERVAL,
+        (Health::Progressing { .. }, _) | (_, Some(Action::Configure(_))) => POLL_INTERVAL,
+        _ => operator.options.drift_interval,
+    }))
+}
+
+/// Writes the status, and publishes Events for a new state and for a new failure.
+async fn write_status(
+    operator: &Operator,
+    mirror: &KafkaMirror,
+    status: MirrorStatus,
+    health: &Health,
+) -> Result<(), ReportError> {
+    let state = status.state;
+    report::status(operator, mirror, status, Some(health)).await?;
+    if state != mirror.state() {
+        let message = format!("the state changed from {:?} to {state:?}", mirror.state());
+        report::publish(operator, mirror, EventType::Normal, "MirrorStateChanged", &message).await;
+    }
+    let before = mirror.status.as_ref().and_then(|status| find(&status.conditions, "Degraded"));
+    if let Health::Failing { reason, message } = health
+        && before.is_none_or(|before| before.reason != *reason)
+    {
+        report::publish(operator, mirror, EventType::Warning, reason, message).await;
+    }
+    Ok(())
+}

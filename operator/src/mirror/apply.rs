@@ -1,0 +1,116 @@
+//! Executes the planned action for a mirror. Credentials go from the Secrets to the brokers, and are not kept.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, ResourceExt};
+use milena_client::{Admin, ClientError};
+use milena_protocol::ErrorCode;
+
+use super::MirrorError;
+use super::plan::Action;
+use super::secret;
+use super::validate::{Rejection, ValidatedMirror};
+use crate::conditions::Health;
+use crate::crd::KafkaMirror;
+use crate::finalizer;
+use crate::operator::Operator;
+use crate::report::error_message;
+
+/// After this time the brokers end a promotion that still waits, and the operator starts it again.
+const PROMOTE_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) enum ApplyError {
+    /// The action was not executed, for a reason that belongs in the status.
+    Blocked(Health),
+    Aborted(MirrorError),
+}
+
+impl ApplyError {
+    pub(super) fn into_health(self) -> Result<Health, MirrorError> {
+        match self {
+            Self::Blocked(health) => Ok(health),
+            Self::Aborted(error) => Err(error),
+        }
+    }
+}
+
+impl From<ClientError> for ApplyError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Refused(error) => Self::Blocked(Health::failing("ChangeFailed", error.to_string())),
+            error => Self::Aborted(error.into()),
+        }
+    }
+}
+
+impl From<Rejection> for ApplyError {
+    fn from(rejection: Rejection) -> Self {
+        Self::Blocked(rejection.health())
+    }
+}
+
+pub(super) async fn apply(
+    operator: &Operator,
+    admin: &Admin,
+    mirror: &KafkaMirror,
+    action: &Action,
+) -> Result<(), ApplyError> {
+    match action {
+        Action::Configure(desired) => configure(operator, admin, mirror, desired).await?,
+        Action::Promote(topics) => admin.promote_topics(&names(topics), PROMOTE_TIMEOUT).await?,
+        Action::CancelPromotion(topics) => admin.cancel_promotion(&names(topics)).await?,
+        Action::FailOver(topics) => admin.fail_over_topics(&names(topics)).await?,
+        Action::Delete => admin.delete_mirror(&mirror.name_any()).await?,
+    }
+    Ok(())
+}
+
+fn names(topics: &[String]) -> Vec<&str> {
+    topics.iter().map(String::as_str).collect()
+}
+
+/// Stores the settings only if a broker can connect with them, so that a wrong Secret cannot stop a working mirror.
+async fn configure(
+    operator: &Operator,
+    admin: &Admin,
+    mirror: &KafkaMirror,
+    desired: &ValidatedMirror,
+) -> Result<(), ApplyError> {
+    let (name, source) = (mirror.name_any(), &mirror.spec.source);
+    let api: Api<Secret> = Api::namespaced(operator.client.clone(), &mirror.namespace().unwrap_or_default());
+    let credentials = read(&api, source.secret_name.as_deref()).await?;
+    let ca = read(&api, source.ca_secret_name.as_deref()).await?;
+    let mut settings = secret::client_settings(credentials.as_ref(), ca.as_ref())?;
+    settings.extend(desired.settings.clone());
+    match admin.check_mirror(&name, &settings).await {
+        Err(ClientError::Refused(error)) if error.code == ErrorCode::InvalidConfig => {
+            return Err(ApplyError::Blocked(Health::failing(
+                "SourceCheckFailed",
+                error.message.unwrap_or_default(),
+            )));
+        }
+        checked => checked?,
+    }
+    if !finalizer::set(operator, mirror, true).await.map_err(|error| ApplyError::Aborted(error.into()))? {
+        return Err(ApplyError::Blocked(Health::progressing(
+            "MirrorStarting",
+            "the resource changed during the check",
+        )));
+    }
+    admin.set_mirror(&name, &settings).await?;
+    tracing::info!(name, "wrote the settings of a mirror");
+    Ok(())
+}
+
+async fn read(api: &Api<Secret>, name: Option<&str>) -> Result<Option<Secret>, ApplyError> {
+    let Some(name) = name else { return Ok(None) };
+    match api.get_opt(name).await {
+        Ok(None) => Err(Rejection::SecretMissing(name.to_owned()).into()),
+        Ok(secret) => Ok(secret),
+        Err(error) => {
+            let message = format!("read Secret {name}: {}", error_message(&error));
+            Err(ApplyError::Blocked(Health::failing("SecretFailed", message)))
+        }
+    }
+}

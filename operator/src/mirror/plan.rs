@@ -1,0 +1,160 @@
+//! Plans the next action for a mirror, and the state to record after it. This module does no I/O.
+//!
+//! | From | To | Trigger |
+//! |---|---|---|
+//! | Starting | Following | The brokers have completed their first sync. |
+//! | Starting, Following | Promoting | The spec says Promoted, and the settings are applied. |
+//! | Promoting | Following | The spec says Following. Topics that have stopped still become writable. |
+//! | Starting, Following, Promoting | FailingOver | The spec says FailedOver. It needs neither the source nor the Secrets. |
+//! | Promoting, FailingOver | Promoted, FailedOver | All topics are writable. |
+//!
+//! Promoting is recorded before a promotion starts, so the operator cancels only promotions of its own. A final state is recorded
+//! before the mirror is deleted from the cluster. If the mirror stayed, it would restore deleted topics and ACLs from the source.
+
+use std::collections::BTreeSet;
+
+use milena_core::mirror::TopicState;
+
+use super::observe::{ObservedMirror, is_in, read_only};
+use super::validate::{Rejection, ValidatedMirror};
+use crate::conditions::Health;
+use crate::crd::{KafkaMirror, MirrorState, MirrorTarget};
+use crate::finalizer;
+
+const COPYING: [TopicState; 2] = [TopicState::Following, TopicState::Promoting];
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Action {
+    /// Creates the mirror or replaces its settings.
+    Configure(ValidatedMirror),
+    Promote(Vec<String>),
+    CancelPromotion(Vec<String>),
+    FailOver(Vec<String>),
+    /// Deletes the settings. The topics stay.
+    Delete,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Plan {
+    pub(super) action: Option<Action>,
+    pub(super) state: MirrorState,
+    /// Why the mirror cannot reach its spec.
+    pub(super) problem: Option<Health>,
+    /// The finalizer is added before the action, and removed after it. `Configure` adds it once the source is checked.
+    pub(super) needs_finalizer: bool,
+}
+
+impl Plan {
+    fn new(state: MirrorState, action: Option<Action>) -> Self {
+        Self { needs_finalizer: action != Some(Action::Delete), action, state, problem: None }
+    }
+
+    fn unchanged(mirror: &KafkaMirror) -> Self {
+        Self { needs_finalizer: finalizer::is_set(mirror), ..Self::new(mirror.state(), None) }
+    }
+
+    pub(super) fn blocked(mirror: &KafkaMirror, problem: Health) -> Self {
+        Self { problem: Some(problem), ..Self::unchanged(mirror) }
+    }
+}
+
+pub(super) fn plan(
+    mirror: &KafkaMirror,
+    desired: Result<ValidatedMirror, Rejection>,
+    observed: Option<&ObservedMirror>,
+) -> Plan {
+    let planned = match observed {
+        // A resource that has deleted its mirror must not change a later mirror with the same name.
+        _ if mirror.state().is_final() && !finalizer::is_set(mirror) => plan_missing(mirror, desired),
+        Some(observed) => plan_existing(mirror, desired, observed),
+        None => plan_missing(mirror, desired),
+    };
+    planned.unwrap_or_else(|rejection| Plan::blocked(mirror, rejection.health()))
+}
+
+fn plan_missing(
+    mirror: &KafkaMirror,
+    desired: Result<ValidatedMirror, Rejection>,
+) -> Result<Plan, Rejection> {
+    let released = Plan { needs_finalizer: false, ..Plan::unchanged(mirror) };
+    match (mirror.spec.state, mirror.state().is_final()) {
+        _ if mirror.is_terminating() => Ok(released),
+        (MirrorTarget::Following, false) => {
+            Ok(Plan { state: MirrorState::Starting, ..configure(mirror, desired?) })
+        }
+        (MirrorTarget::Following, true) => Err(Rejection::AlreadyPromoted),
+        (_, false) => Err(Rejection::MirrorNotFound),
+        (_, true) => Ok(released),
+    }
+}
+
+fn plan_existing(
+    mirror: &KafkaMirror,
+    desired: Result<ValidatedMirror, Rejection>,
+    observed: &ObservedMirror,
+) -> Result<Plan, Rejection> {
+    // A mirror with the same source is adopted. This also covers a resource that was restored without its status.
+    if !finalizer::is_set(mirror) && applied_version(mirror).is_none() && !has_same_source(mirror, observed) {
+        return Err(Rejection::MirrorExists(observed.bootstrap_servers.to_string()));
+    }
+    let (state, remaining) = (mirror.state(), read_only(observed).count());
+    if remaining == 0 && (state.is_final() || mirror.is_terminating()) {
+        return Ok(Plan::new(state, Some(Action::Delete)));
+    }
+    let topics = |states: &[TopicState]| {
+        let selected = observed.topics.iter().filter(|topic| is_in(topic, states));
+        let names: Vec<_> = selected.map(|topic| topic.name.to_string()).collect();
+        (!names.is_empty()).then_some(names)
+    };
+    let is_current = desired.as_ref().is_ok_and(|desired| is_applied(mirror, desired, observed));
+    let has_synced = observed.last_sync_ms >= 0;
+    Ok(match mirror.spec.state {
+        MirrorTarget::FailedOver if remaining == 0 => Plan::new(MirrorState::FailedOver, None),
+        MirrorTarget::FailedOver => {
+            Plan::new(MirrorState::FailingOver, topics(&COPYING).map(Action::FailOver))
+        }
+        MirrorTarget::Following if state == MirrorState::Promoting => {
+            Plan::new(MirrorState::Following, topics(&COPYING).map(Action::CancelPromotion))
+        }
+        MirrorTarget::Following if mirror.is_terminating() => return Err(Rejection::TopicsFollow(remaining)),
+        _ if !is_current => configure(mirror, desired?),
+        MirrorTarget::Following if state == MirrorState::Starting && !has_synced => Plan::new(state, None),
+        MirrorTarget::Following => Plan::new(MirrorState::Following, None),
+        // Before a complete sync, some topics of the source may have no copy.
+        MirrorTarget::Promoted
+            if state != MirrorState::Promoting || !has_synced || observed.topics.is_empty() =>
+        {
+            Plan::new(MirrorState::Promoting, None)
+        }
+        MirrorTarget::Promoted if remaining == 0 => Plan::new(MirrorState::Promoted, None),
+        MirrorTarget::Promoted => Plan::new(state, topics(&[TopicState::Following]).map(Action::Promote)),
+    })
+}
+
+fn configure(mirror: &KafkaMirror, desired: ValidatedMirror) -> Plan {
+    Plan { action: Some(Action::Configure(desired)), ..Plan::unchanged(mirror) }
+}
+
+fn applied_version(mirror: &KafkaMirror) -> Option<&String> {
+    mirror.status.as_ref()?.settings_version.as_ref()
+}
+
+fn has_same_source(mirror: &KafkaMirror, observed: &ObservedMirror) -> bool {
+    addresses(&mirror.spec.source.bootstrap_servers) == addresses(&observed.bootstrap_servers)
+}
+
+fn addresses(list: &str) -> BTreeSet<&str> {
+    list.split(',').map(str::trim).filter(|address| !address.is_empty()).collect()
+}
+
+/// The brokers report neither the credentials nor the rate, so the version stands for them.
+fn is_applied(mirror: &KafkaMirror, desired: &ValidatedMirror, observed: &ObservedMirror) -> bool {
+    applied_version(mirror) == Some(&desired.version)
+        && has_same_source(mirror, observed)
+        && mirror.spec.topics.trim() == observed.topics_pattern.trim()
+        && mirror.spec.groups.trim() == observed.groups_pattern.trim()
+        && mirror.spec.acls == observed.acls
+}
+
+#[cfg(test)]
+pub(super) mod tests;

@@ -1,0 +1,147 @@
+//! Table tests: the spec, the recorded state and the states of the topics determine the plan.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use milena_protocol::messages::describe_mirrors::DescribedTopic;
+use serde_json::json;
+
+use super::*;
+use crate::mirror::validate::validate;
+
+fn desired(mirror: &KafkaMirror) -> Result<ValidatedMirror, Rejection> {
+    validate(mirror, |_| Some("1".to_owned()))
+}
+
+/// Returns a resource whose settings are applied.
+pub(in crate::mirror) fn resource(target: &str, state: &str) -> KafkaMirror {
+    let source = json!({"bootstrapServers": "a:1, b:1", "secretName": "login"});
+    let mut mirror: KafkaMirror = serde_json::from_value(json!({
+        "apiVersion": "kafka.milena.dev/v1alpha1", "kind": "KafkaMirror",
+        "metadata": {"name": "old", "finalizers": ["kafka.milena.dev/mirror"]},
+        "spec": {"clusterRef": {"name": "demo"}, "source": source, "state": target},
+        "status": {"state": state},
+    }))
+    .unwrap();
+    let version = desired(&mirror).unwrap().version;
+    mirror.status.as_mut().unwrap().settings_version = Some(version);
+    mirror
+}
+
+/// Returns a mirror with one topic per word in `states`. Each topic is named after its state.
+pub(in crate::mirror) fn observed(states: &str) -> ObservedMirror {
+    let topic =
+        |state: &str| DescribedTopic { name: state.into(), state: state.into(), ..Default::default() };
+    ObservedMirror {
+        bootstrap_servers: "b:1,a:1".into(),
+        topics_pattern: ".*".into(),
+        groups_pattern: ".*".into(),
+        last_sync_ms: 1,
+        topics: states.split_whitespace().map(topic).collect(),
+        ..Default::default()
+    }
+}
+
+pub(in crate::mirror) fn planned(mirror: &KafkaMirror, observed: Option<&ObservedMirror>) -> Plan {
+    plan(mirror, desired(mirror), observed)
+}
+
+fn summary(plan: Plan) -> String {
+    match (plan.problem, plan.action) {
+        (Some(Health::Rejected { reason, .. } | Health::Failing { reason, .. }), None) => reason,
+        (_, Some(Action::Configure(_))) => format!("{:?} Configure", plan.state),
+        (_, Some(action)) => format!("{:?} {action:?}", plan.state).replace(['"', '[', ']'], ""),
+        (_, None) => format!("{:?}", plan.state),
+    }
+}
+
+#[test]
+fn each_state_has_one_next_step() {
+    let all = Some("following promoting stopped promoted");
+    for (target, state, topics, expected) in [
+        ("Following", "Starting", None, "Starting Configure"),
+        ("Following", "Following", None, "Starting Configure"),
+        ("Following", "Starting", Some("following"), "Following"),
+        ("Following", "Following", all, "Following"),
+        ("Following", "Following", Some("promoted"), "Following"),
+        ("Following", "Promoting", all, "Following CancelPromotion(following, promoting)"),
+        ("Following", "Promoted", None, "AlreadyPromoted"),
+        ("Promoted", "Starting", None, "MirrorNotFound"),
+        ("Promoted", "Following", all, "Promoting"),
+        ("Promoted", "Promoting", all, "Promoting Promote(following)"),
+        ("Promoted", "Promoting", Some("stopped promoted"), "Promoting"),
+        ("Promoted", "Promoting", Some(""), "Promoting"),
+        ("Promoted", "Promoting", Some("promoted"), "Promoted"),
+        ("Promoted", "Promoted", Some("following promoted"), "Promoting"),
+        ("Promoted", "Promoted", Some("promoted"), "Promoted Delete"),
+        ("Promoted", "Promoted", None, "Promoted"),
+        ("FailedOver", "Promoting", all, "FailingOver FailOver(following, promoting)"),
+        ("FailedOver", "FailingOver", Some("stopped"), "FailingOver"),
+        ("FailedOver", "FailingOver", Some("promoted"), "FailedOver"),
+        ("FailedOver", "FailedOver", Some("promoted"), "FailedOver Delete"),
+    ] {
+        let plan = planned(&resource(target, state), topics.map(observed).as_ref());
+        assert_eq!(summary(plan), expected, "{target} {state} {topics:?}");
+    }
+}
+
+#[test]
+fn deletion_waits_until_all_topics_are_writable() {
+    for (target, topics, expected, waits) in [
+        ("Following", Some("following promoted"), "TopicsFollow", true),
+        ("FailedOver", Some("following"), "FailingOver FailOver(following)", true),
+        ("Following", Some("promoted"), "Following Delete", false),
+        ("Following", None, "Following", false),
+    ] {
+        let mut mirror = resource(target, "Following");
+        mirror.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+        let plan = planned(&mirror, topics.map(observed).as_ref());
+        assert_eq!(plan.needs_finalizer, waits);
+        assert_eq!(summary(plan), expected);
+    }
+}
+
+#[test]
+fn failover_and_cancellation_do_not_depend_on_the_secret() {
+    for (target, version, expected) in [
+        ("Promoted", Some("2"), "Promoting Configure"),
+        ("Promoted", None, "SecretMissing"),
+        ("Following", None, "Following CancelPromotion(promoting)"),
+        ("FailedOver", Some("2"), "FailingOver FailOver(promoting)"),
+        ("FailedOver", None, "FailingOver FailOver(promoting)"),
+    ] {
+        let mirror = resource(target, "Promoting");
+        let desired = validate(&mirror, |_| version.map(str::to_owned));
+        assert_eq!(summary(plan(&mirror, desired, Some(&observed("promoting")))), expected);
+    }
+}
+
+#[test]
+fn only_a_mirror_with_the_same_source_is_adopted() {
+    let other = ObservedMirror { bootstrap_servers: "c:1".into(), ..observed("following") };
+    let mut mirror = resource("Following", "Following");
+    assert_eq!(summary(planned(&mirror, Some(&other))), "Following Configure");
+    (mirror.status, mirror.metadata.finalizers) = (None, None);
+    assert_eq!(summary(planned(&mirror, Some(&other))), "MirrorExists");
+    assert_eq!(summary(planned(&mirror, Some(&observed("following")))), "Starting Configure");
+
+    let mut finished = resource("FailedOver", "FailedOver");
+    finished.metadata.finalizers = None;
+    assert_eq!(summary(planned(&finished, Some(&observed("following")))), "FailedOver");
+}
+
+#[test]
+fn state_does_not_advance_before_the_first_sync() {
+    let unsynced = ObservedMirror { last_sync_ms: -1, ..observed("following") };
+    for (target, state) in [("Following", "Starting"), ("Promoted", "Promoting")] {
+        assert_eq!(summary(planned(&resource(target, state), Some(&unsynced))), state);
+    }
+}
+
+#[test]
+fn rate_and_patterns_are_validated() {
+    let mut mirror = resource("Following", "Starting");
+    mirror.spec.rate = Some("2Ki".to_owned());
+    assert_eq!(desired(&mirror).unwrap().settings["rate.bytes"], "2048");
+    mirror.spec.topics = "(".to_owned();
+    assert_eq!(summary(planned(&mirror, None)), "InvalidMirror");
+}

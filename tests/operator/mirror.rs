@@ -1,0 +1,139 @@
+//! Tests of KafkaMirror with two brokers: credentials, promotion, failover, ownership and deletion.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use milena_client::Admin;
+use milena_tests::{Flavor, TestBroker};
+use serde_json::{Value, json};
+
+use crate::api::until;
+use crate::cluster::{small, with};
+use crate::fixture::Fixture;
+use crate::topic::{await_config, create, describe, kafka};
+use crate::user::{SecuredBroker, set_password};
+
+const KIND: &str = "KafkaMirror";
+
+fn mirror(address: &str) -> Value {
+    json!({"spec": {"clusterRef": {"name": "demo"}, "source": {"bootstrapServers": address}}})
+}
+
+fn state(state: &str) -> Value {
+    json!({"spec": {"state": state}})
+}
+
+/// Applies the cluster `demo`, and the mirror `old` with the Secret `login`.
+async fn apply_with_secret(fixture: &Fixture, address: &str) -> Result<()> {
+    let mut body = mirror(address);
+    body["spec"]["source"]["secretName"] = json!("login");
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.apply(KIND, "old", body).await?;
+    Ok(())
+}
+
+async fn await_reason(fixture: &Fixture, reason: &str) {
+    fixture.await_condition(KIND, "old", ("Ready", "False", reason)).await;
+}
+
+async fn await_mirrors(admin: &Admin, count: usize) {
+    let probe = || async { (admin.describe_mirrors(None).await.ok()?.len() == count).then_some(()) };
+    until(&format!("the cluster has {count} mirrors"), probe).await;
+}
+
+#[tokio::test]
+async fn mirror_applies_new_passwords_and_is_promoted_before_its_topic_changes() -> Result<()> {
+    let source = SecuredBroker::start_with("SASL_PLAINTEXT", &[])?;
+    let mut target = TestBroker::start_with(Flavor::Milena, &[])?;
+    create(&kafka(&source.broker), "orders", 2).await?;
+    let fixture = Fixture::new("mirror").await?;
+    let operator = fixture.operator(Some(&target))?;
+    apply_with_secret(&fixture, &source.address).await?;
+    await_reason(&fixture, "SecretMissing").await;
+    let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 3}});
+    fixture.apply("KafkaTopic", "orders", topic).await?;
+    fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "WaitingForMirror")).await;
+
+    for password in ["hush-1", "hush-2"] {
+        let keys = json!({"username": "copy", "password": password, "security.protocol": "SASL_PLAINTEXT"});
+        fixture.apply("Secret", "login", json!({"stringData": keys})).await?;
+        await_reason(&fixture, "SourceCheckFailed").await;
+        assert!(!json!(fixture.get(KIND, "old").await).to_string().contains("hush"));
+        set_password(&kafka(&source.broker), "copy", password).await?;
+        fixture.await_ready(KIND, "old").await;
+    }
+    // After a restart, the broker can only connect with the new password.
+    target.stop();
+    target.restart()?;
+    let admin = kafka(&target);
+    fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "Mirrored")).await;
+    assert_eq!(describe(&admin, "orders").await.map(|topic| topic.partitions.len()), Some(2));
+
+    fixture.merge(KIND, "old", state("Promoted")).await?;
+    assert_eq!(fixture.await_ready(KIND, "old").await.data["status"]["state"], "Promoted");
+    await_mirrors(&admin, 0).await;
+    fixture.await_ready("KafkaTopic", "orders").await;
+    await_config(&admin, "orders", "mirror.state", "promoted").await;
+    let error = fixture.merge(KIND, "old", state("Following")).await.unwrap_err();
+    assert!(error.to_string().contains("state cannot change"), "{error}");
+    assert!(fixture.events("old").await.contains(&"MirrorStateChanged".to_owned()));
+    assert!(!fixture.notes("old").await.iter().chain(&operator.lines()).any(|line| line.contains("hush")));
+    Ok(())
+}
+
+#[tokio::test]
+async fn deletion_waits_for_a_failover_that_needs_no_source_and_no_secret() -> Result<()> {
+    let (mut source, target) = (TestBroker::start()?, TestBroker::start_with(Flavor::Milena, &[])?);
+    create(&kafka(&source), "orders", 1).await?;
+    let fixture = Fixture::new("mirror-failover").await?;
+    let _operator = fixture.operator(Some(&target))?;
+    fixture.apply("Secret", "login", json!({"stringData": {"security.protocol": "PLAINTEXT"}})).await?;
+    apply_with_secret(&fixture, &source.bootstrap()).await?;
+    fixture.await_ready(KIND, "old").await;
+    await_config(&kafka(&target), "orders", "mirror.state", "following").await;
+    assert!(fixture.command(&["uninstall-check"])?.status.success());
+
+    source.kill();
+    fixture.merge(KIND, "old", state("Promoted")).await?;
+    await_reason(&fixture, "SyncFailed").await;
+    let check = fixture.command(&["uninstall-check"])?;
+    assert!(!check.status.success() && String::from_utf8(check.stderr)?.contains("/old"));
+    fixture.merge(KIND, "old", state("Following")).await?;
+    fixture.delete("Secret", "login").await?;
+    fixture.delete(KIND, "old").await?;
+    await_reason(&fixture, "TopicsFollow").await;
+    await_config(&kafka(&target), "orders", "mirror.state", "following").await;
+
+    fixture.merge(KIND, "old", state("FailedOver")).await?;
+    fixture.await_gone(KIND, "old").await;
+    await_mirrors(&kafka(&target), 0).await;
+    await_config(&kafka(&target), "orders", "mirror.state", "promoted").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_the_namespace_of_the_cluster_adopts_a_mirror_and_it_can_be_deleted() -> Result<()> {
+    let (source, target) = (TestBroker::start()?, TestBroker::start_with(Flavor::Milena, &[])?);
+    create(&kafka(&source), "orders", 1).await?;
+    let admin = kafka(&target);
+    admin.set_mirror("old", &BTreeMap::from([("bootstrap.servers".to_owned(), source.bootstrap())])).await?;
+    await_config(&admin, "orders", "mirror.state", "following").await;
+    let fixture = Fixture::with_others("mirror-owner", &["tenant"]).await?;
+    let _operator = fixture.operator(Some(&target))?;
+    fixture.apply("KafkaCluster", "demo", with("allowedNamespaces", json!(["*"]))).await?;
+
+    let (tenant, mut foreign) = (fixture.other("tenant"), mirror(&source.bootstrap()));
+    foreign["spec"]["clusterRef"]["namespace"] = json!(fixture.namespace);
+    foreign["spec"]["state"] = json!("FailedOver");
+    fixture.apply_in(&tenant, KIND, "old", foreign).await?;
+    fixture.await_condition_in(&tenant, KIND, "old", ("Ready", "False", "NamespaceNotAllowed")).await;
+    fixture.apply(KIND, "old", mirror(&target.bootstrap())).await?;
+    await_reason(&fixture, "MirrorExists").await;
+    fixture.apply(KIND, "old", mirror(&source.bootstrap())).await?;
+    fixture.await_ready(KIND, "old").await;
+
+    fixture.delete_namespace().await?;
+    fixture.await_namespace_gone().await;
+    await_config(&admin, "orders", "mirror.state", "following").await;
+    Ok(())
+}
