@@ -199,15 +199,16 @@ pub struct ConfigError(pub String);
 impl ConfigError {
     /// Fails with one line that contains all `messages`, if there are any.
     pub fn check_all(messages: &[String]) -> Result<(), Self> {
-        match messages {
-            [] => Ok(()),
-            [only] => Err(Self(only.clone())),
-            _ => {
-                let numbered: Vec<_> =
-                    (1..).zip(messages).map(|(number, it)| format!("({number}) {it}")).collect();
-                Err(Self(format!("{} configuration errors: {}", messages.len(), numbered.join("; "))))
-            }
+        if messages.is_empty() { Ok(()) } else { Err(Self::joined(messages)) }
+    }
+
+    /// Returns one line that contains all `messages`.
+    pub fn joined(messages: &[String]) -> Self {
+        if let [only] = messages {
+            return Self(only.clone());
         }
+        let numbered: Vec<_> = (1..).zip(messages).map(|(number, it)| format!("({number}) {it}")).collect();
+        Self(format!("{} configuration errors: {}", messages.len(), numbered.join("; ")))
     }
 }
 

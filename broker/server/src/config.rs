@@ -121,26 +121,24 @@ impl Config {
     ) -> anyhow::Result<Self> {
         let mut merged = source::read(file, overrides, environment)?;
         let provided = std::mem::take(&mut merged.provided);
-        Self::from_merged(merged).map_err(|error| providers::hide(&provided, &error))
+        Self::from_merged(merged)
+            .map_err(|errors| providers::hide(&provided, &ConfigError::joined(&errors).into()))
     }
 
-    fn from_merged(source_config: source::MergedSettings) -> anyhow::Result<Self> {
+    /// Fails with one message for each rejected setting.
+    fn from_merged(source_config: source::MergedSettings) -> Result<Self, Vec<String>> {
         let (mut properties, mut errors) = (source_config.properties, source_config.errors);
         let voters = voters::parse(&properties);
         let log_dirs = directories::parse_log_dirs(&properties);
         let topic_names = source_config.topic_names.parse();
         let failed = [voters.as_ref().err(), log_dirs.as_ref().err(), topic_names.as_ref().err()];
         errors.extend(failed.into_iter().flatten().map(|error| format!("{error:#}")));
-        if source_config.has_rejected_node_key || voters.is_err() {
-            ConfigError::check_all(&errors)?;
-        }
-        let voters = voters?;
+        let (Ok(voters), false) = (voters, source_config.has_rejected_node_key) else { return Err(errors) };
         let node = parse_node(&mut properties, &voters, source_config.is_sample);
         errors.extend(node.as_ref().err().map(|error| format!("{error:#}")));
-        ConfigError::check_all(&errors)?;
-        let ((roles, node_id, parsed), log_dirs, topic_names) = (node?, log_dirs?, topic_names?);
+        let (Ok((roles, node_id, parsed)), Ok(log_dirs)) = (node, log_dirs) else { return Err(errors) };
         let metadata_dir = directories::parse_metadata_dir(&properties, &log_dirs);
-        Ok(Self {
+        let config = Self {
             node_id,
             roles,
             voters,
@@ -149,7 +147,7 @@ impl Config {
             create_users: source_config.create_users,
             addresses: source_config.addresses,
             tls_optional: source_config.tls_optional,
-            topic_names,
+            topic_names: topic_names.unwrap_or_default(),
             rebuilds_aborted_indexes: source_config.rebuilds_aborted_indexes,
             stall_timeout: source_config.stall_timeout.unwrap_or(stall_timeout::DEFAULT),
             listeners: parsed,
@@ -166,11 +164,30 @@ impl Config {
             is_local: source_config.is_local,
             has_default_console: source_config.has_default_console,
             security: Security::default(),
-        })
+        };
+        // The startup ends before `load_security`, so the errors of that step are added here.
+        if !errors.is_empty() && !source_config.lacks_security_value {
+            errors.extend(config.security_errors());
+        }
+        if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
 
     /// Reads the keys and certificates of every listener that this process serves or connects to.
     pub(crate) fn load_security(&mut self) -> anyhow::Result<()> {
+        self.security = Security::load(&self.properties, self.listener_specs()?, self.jaas_sections.clone())?;
+        Ok(())
+    }
+
+    /// Returns a message for each listener that [`Config::load_security`] would reject.
+    fn security_errors(&self) -> Vec<String> {
+        let load = |spec| Security::load(&self.properties, vec![spec], self.jaas_sections.clone()).err();
+        match self.listener_specs() {
+            Ok(specs) => specs.into_iter().filter_map(load).map(|error| format!("{error:#}")).collect(),
+            Err(error) => vec![format!("{error:#}")],
+        }
+    }
+
+    fn listener_specs(&self) -> anyhow::Result<Vec<ListenerSpec>> {
         let (brokers, controllers) =
             (self.inter_broker_listener(), listeners::controller_names(&self.properties));
         let connects_to =
@@ -204,8 +221,7 @@ impl Config {
                 is_tls_optional: false,
             });
         }
-        self.security = Security::load(&self.properties, specs, self.jaas_sections.clone())?;
-        Ok(())
+        Ok(specs)
     }
 
     /// Returns `connections.max.idle.ms`, or `None` if idle connections are never closed.

@@ -26,7 +26,7 @@ pub fn list(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The metrics reporters that are accepted. Milena cannot load Java classes.
-const REPORTERS: &[&str] = &["org.apache.kafka.common.metrics.JmxReporter"];
+pub(super) const REPORTERS: &[&str] = &["org.apache.kafka.common.metrics.JmxReporter"];
 
 pub(super) fn parse(key: &Key, text: &str) -> Result<Value, ConfigError> {
     let value = parse_type(key, text)?;

@@ -1,11 +1,11 @@
 //! Rejects keys that enable features this version does not implement. Ignoring them silently would be worse than failing at
-//! startup, so each error names the line to remove.
+//! startup, so each error names the line to remove. Also explains the keys and classes that are ignored.
 
 use bytestring::ByteString;
 
 use super::broker;
 use super::effect::{self, Effect};
-use super::{ConfigError, Key, Properties};
+use super::{ConfigError, Key, Properties, list, parse};
 
 /// Keys whose value is a Java class name, each with its accepted values: the Kafka classes whose behaviour is built into Milena.
 const CLASSES: [(&str, &[&str]); 4] = [
@@ -47,6 +47,32 @@ pub const UNSIGNED_VALIDATOR: &str = "org.apache.kafka.common.security.oauthbear
 /// The class that creates unsigned access tokens.
 pub const UNSIGNED_LOGIN: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
 
+/// The authorizer of Apache Kafka.
+pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// The authorizers of Kafka with ZooKeeper, whose ACLs have the same meaning.
+pub const LEGACY_AUTHORIZERS: [&str; 2] =
+    ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
+
+/// Returns the replacement of a broker key or topic key that Kafka 3.9 applies and Kafka 4 has removed.
+pub fn replacement(name: &str) -> Option<&'static str> {
+    match name {
+        "delegation.token.master.key" => Some("delegation.token.secret.key"),
+        "log.message.timestamp.difference.max.ms" => {
+            Some("log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms")
+        }
+        "message.timestamp.difference.max.ms" => {
+            Some("message.timestamp.before.max.ms and message.timestamp.after.max.ms")
+        }
+        _ => None,
+    }
+}
+
+/// Returns the classes other than Kafka's default, if the broker key `name` lists metrics reporters.
+pub fn foreign_reporters<'a>(name: &str, value: &'a str) -> Vec<&'a str> {
+    let lists_reporters = ["metric.reporters", "kafka.metrics.reporters"].contains(&name);
+    list(value).filter(|class| lists_reporters && !parse::REPORTERS.contains(class)).collect()
+}
+
 /// Whether `name` is a security key, with or without the prefix of one listener.
 pub fn is_security(name: &str) -> bool {
     let listener_key = || name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
@@ -71,15 +97,17 @@ fn changed(properties: &Properties) -> Vec<(ByteString, &'static Key, &str)> {
         let key = broker::key(&name).or_else(listener_key)?;
         Some((name, key, value))
     };
-    let is_default = |key: &Key, value: &str| {
-        key.display_value(value) == key.default.map(|text| key.display_value(text)).unwrap_or_default()
-    };
     let broker_wide = properties.iter().map(|(name, value)| (ByteString::from(name), value));
     let set = broker_wide.chain(properties.listener_values()).filter_map(with_key);
     set.filter(|(_, key, value)| !is_default(key, value)).collect()
 }
 
-fn error(name: &str, key: &Key, value: &str) -> Option<String> {
+pub(crate) fn is_default(key: &Key, value: &str) -> bool {
+    key.display_value(value) == key.default.map(|text| key.display_value(text)).unwrap_or_default()
+}
+
+/// Returns the reason why a value other than the default is rejected.
+pub(crate) fn error(name: &str, key: &Key, value: &str) -> Option<String> {
     if effect::for_broker_key(key) == Effect::Rejected {
         let value = if key.is_sensitive() { "[hidden]".to_owned() } else { key.display_value(value) };
         return Some(format!("{name}={value} is not built yet: remove this line"));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
+use milena_core::config::unsupported::{LEGACY_AUTHORIZERS, STANDARD_AUTHORIZER};
 
 /// The static authorization settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -12,12 +13,6 @@ pub(crate) struct AccessSettings {
     /// `allow.everyone.if.no.acl.found`.
     pub(crate) allow_if_no_acl: bool,
 }
-
-/// The authorizer of Apache Kafka.
-const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-/// The authorizers of older Kafka versions, whose ACLs have the same meaning.
-const LEGACY: [&str; 2] =
-    ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
 
 /// Parses `super.users`. The separator is a semicolon, because certificate names contain commas.
 pub(super) fn super_users(text: &str) -> anyhow::Result<BTreeSet<String>> {
@@ -33,13 +28,15 @@ pub(super) fn super_users(text: &str) -> anyhow::Result<BTreeSet<String>> {
 
 /// Returns true if this authorizer class enables ACL enforcement.
 pub(super) fn is_enabled(class: &str, allow_if_no_acl: bool) -> anyhow::Result<bool> {
-    if class.is_empty() || class == STANDARD || LEGACY.contains(&class) {
+    if class.is_empty() || class == STANDARD_AUTHORIZER || LEGACY_AUTHORIZERS.contains(&class) {
         return Ok(!class.is_empty());
     }
     ensure!(
         allow_if_no_acl,
-        "authorizer.class.name={class} is not supported because Milena cannot load Java classes: use {STANDARD}"
+        "authorizer.class.name={class} is not supported because Milena cannot load Java classes: use {STANDARD_AUTHORIZER}"
     );
-    tracing::warn!("cannot load {class}; ACLs are enforced with the behaviour of {STANDARD} instead");
+    tracing::warn!(
+        "cannot load {class}; ACLs are enforced with the behaviour of {STANDARD_AUTHORIZER} instead"
+    );
     Ok(true)
 }

@@ -146,6 +146,8 @@ pub(super) struct MergedSettings {
     pub(super) errors: Vec<String>,
     /// True if a key that the roles or listeners depend on was rejected. Further errors about them would be misleading.
     pub(super) has_rejected_node_key: bool,
+    /// True if a TLS or SASL setting has no valid value. Errors of the listeners that need it would be misleading.
+    pub(super) lacks_security_value: bool,
 }
 
 impl MergedSettings {
@@ -177,6 +179,8 @@ impl MergedSettings {
         let mut node_keys =
             IDENTITY_KEYS.iter().chain(&LISTENER_KEYS).chain(&ADDRESS_KEYS).chain(&QUORUM_KEYS);
         self.has_rejected_node_key = node_keys.any(|key| rejected.contains(key));
+        self.lacks_security_value |=
+            rejected.iter().any(|name| broker::is_security(name) || broker::listener_key(name).is_some());
     }
 
     fn resolve_and_set(
@@ -256,13 +260,21 @@ impl MergedSettings {
     /// Sets a Kafka broker key.
     fn set_key(&mut self, name: &str, value: &str) -> anyhow::Result<()> {
         if broker::key(name).is_some() || broker::listener_key(name).is_some() {
-            return Ok(self.properties.set(name, value)?);
+            self.properties.set(name, value)?;
+            for class in unsupported::foreign_reporters(name, value) {
+                tracing::warn!(
+                    "ignoring {class} in {name}, because Milena cannot load Java classes: scrape /metrics instead"
+                );
+            }
+            return Ok(());
         }
         ensure!(
             !unsupported::is_security(name),
             "unknown security key; ignoring it could leave a listener unprotected"
         );
-        tracing::warn!("ignoring {name}, which is not a broker key");
+        let advice =
+            unsupported::replacement(name).map(|keys| format!(": set {keys} instead")).unwrap_or_default();
+        tracing::warn!("ignoring {name}, which is not a broker key{advice}");
         Ok(())
     }
 }
@@ -292,7 +304,10 @@ pub(super) fn read(
     };
     match jaas::load(&environment.jvm_options) {
         Ok(sections) => merged.jaas_sections = sections,
-        Err(error) => merged.errors.push(error.to_string()),
+        Err(error) => {
+            merged.errors.push(error.to_string());
+            merged.lacks_security_value = true;
+        }
     }
     let default = |(name, value): (&str, String)| Entry {
         name: name.to_owned(),

@@ -80,3 +80,16 @@ fn the_report_includes_listeners_and_the_jaas_file_but_no_consequences() {
     }
     assert!(load_error(&["node.id=x"], &[]).starts_with("--override node.id"));
 }
+
+#[test]
+fn errors_of_listeners_are_reported_with_the_rejected_keys() {
+    let overrides = [
+        "create.topic.policy.class.name=a.B",
+        "listeners=PLAINTEXT://:1,A://:2,CONTROLLER://:4",
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,A:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    ];
+    let error = load_error(&overrides, &[]);
+    for part in ["2 configuration errors", "create.topic.policy.class.name", "GSSAPI"] {
+        assert!(error.contains(part), "{part}: {error}");
+    }
+}
