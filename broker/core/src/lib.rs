@@ -13,6 +13,7 @@ pub mod lifecycle;
 pub mod machine;
 pub mod metadata;
 pub mod mirror;
+pub mod migrate;
 pub mod partition;
 pub mod placement;
 pub mod principal;

@@ -33,6 +33,7 @@ mod initial_topics;
 mod initial_users;
 mod limits;
 mod listeners;
+mod migrate;
 mod providers;
 mod roles;
 mod secrets;

@@ -17,6 +17,7 @@ mod consume;
 mod group;
 mod help;
 mod kubernetes;
+mod migrate;
 mod password;
 mod produce;
 mod profile;
@@ -70,6 +71,9 @@ enum Command {
     Cluster,
     /// Show the replicas of the metadata quorum
     Quorum,
+    /// Check a move between Apache Kafka and Milena, node by node
+    #[command(subcommand)]
+    Migrate(migrate::Command),
     /// Write records, one from each line of standard input
     Produce(produce::Arguments),
     /// Read records
@@ -110,6 +114,10 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
         Command::Acl(command) => acl::run(&cluster()?, command, output, out).await,
         Command::Cluster => cluster::brokers(&cluster()?, output, out).await,
         Command::Quorum => cluster::quorum(&cluster()?, output, out).await,
+        Command::Migrate(command) => {
+            let target = target()?;
+            migrate::run(&target.brokers, target.properties(client_config)?, command, output, out).await
+        }
         Command::Produce(arguments) => produce::run(&cluster()?, arguments, out).await,
         Command::Consume(arguments) => consume::run(&cluster()?, arguments, output, out).await,
         Command::Ready { wait } => {

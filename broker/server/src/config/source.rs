@@ -46,7 +46,7 @@ const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 /// The keys that are not in the table of broker keys.
-const OTHER_KEYS: [&str; 12] = [
+pub(super) const OTHER_KEYS: [&str; 12] = [
     CLUSTER_ID,
     INITIAL_CONTROLLERS,
     CREATE_TOPICS,
@@ -368,7 +368,7 @@ pub(super) fn properties_from_environment(
     Ok(entries.iter().map(|(name, value)| line(name, value)).collect())
 }
 
-fn read_properties_file(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+pub(super) fn read_properties_file(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let path = file.display();
     let contents = std::fs::read(file).with_context(|| format!("open {path}"))?;
     let entries = entries(&contents).with_context(|| format!("read {path}"))?;

@@ -1,0 +1,240 @@
+//! Rules for the static keys, dynamic keys and topic keys of a cluster.
+
+use milena_protocol::messages::describe_configs::DescribeConfigsResourceResult;
+
+use super::{Code, Report, Target};
+use crate::config::effect::{self, Effect};
+use crate::config::effective::Source;
+use crate::config::unsupported::{self, LEGACY_AUTHORIZERS, STANDARD_AUTHORIZER};
+use crate::config::{Key, Update, broker, list, stall_timeout, topic};
+use crate::mirror;
+
+/// Keys of Milena that clients depend on.
+const ESSENTIAL_OWN_KEYS: [&str; 3] = ["advertised.listeners.file", "tls.optional.listeners", "topic.names"];
+/// Keys of Milena that a running cluster does not need.
+const OPTIONAL_OWN_KEYS: [&str; 7] = [
+    "cluster.id",
+    "create.topics",
+    "create.users",
+    "initial.controllers",
+    "log.txnindex.rebuild",
+    "topic.names.words",
+    stall_timeout::KEY,
+];
+/// Keys that are dynamic in Apache Kafka, and that Milena reads only at startup.
+const STARTUP_KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map"];
+const AUTHORIZER_KEY: &str = "authorizer.class.name";
+/// Kafka 4 lowered the default of this key from unlimited to one hour.
+const FUTURE_TIMESTAMPS_KEY: &str = "log.message.timestamp.after.max.ms";
+const NO_EFFECT: &str = "This key has no effect in Milena. Make sure that you do not depend on it.";
+
+/// A key that is set.
+#[derive(Clone, Copy)]
+pub struct Setting<'a> {
+    /// The name, with its listener prefix if it has one.
+    pub name: &'a str,
+    /// `None` if the broker hides the value.
+    pub value: Option<&'a str>,
+    /// The place where the key is set.
+    pub source: Source,
+}
+
+/// The code and the remedy of a finding, if there is one.
+type Verdict = Option<(Code, String)>;
+
+impl Report {
+    /// Checks one key of `owner`, which is a broker, a topic or a file.
+    pub fn check_setting(&mut self, owner: &str, setting: Setting<'_>) {
+        let verdict = match self.target {
+            Target::Kafka => for_kafka(setting),
+            Target::Milena if setting.source == Source::Topic => for_topic(setting),
+            Target::Milena => for_broker(setting),
+        };
+        if let Some((code, remedy)) = verdict {
+            // If a multi-line secret lacks a backslash, its next line is parsed as a key.
+            let is_name =
+                setting.name.contains('.') || setting.name.bytes().all(|byte| byte.is_ascii_lowercase());
+            self.add(code, format!("{owner}: {}", if is_name { setting.name } else { "[hidden]" }), remedy);
+        }
+    }
+
+    /// Checks the values from `source` in a DescribeConfigs result, including overridden ones.
+    pub fn check_configs(&mut self, owner: &str, configs: &[DescribeConfigsResourceResult], source: Source) {
+        for config in configs {
+            let overridden =
+                config.synonyms.iter().find(|it| it.name == config.name && it.source == source as i8);
+            let effective = (config.config_source == source as i8).then_some(&config.value);
+            if let Some(value) = effective.or(overridden.map(|it| &it.value)) {
+                self.check_setting(owner, Setting { name: &config.name, value: value.as_deref(), source });
+            }
+        }
+    }
+
+    /// Checks the DescribeConfigs result of one broker, except for cluster-wide values.
+    pub fn check_broker_configs(&mut self, node: i32, configs: &[DescribeConfigsResourceResult]) {
+        self.check_configs(&format!("broker {node}"), configs, Source::StaticBroker);
+        self.check_configs(&format!("broker {node} (dynamic)"), configs, Source::DynamicBroker);
+        if self.target == Target::Kafka {
+            return;
+        }
+        for listener in kerberos_listeners(configs) {
+            let remedy =
+                "Milena does not support GSSAPI. Move the clients to another mechanism, and remove GSSAPI.";
+            self.add(
+                Code::ConfigKey,
+                format!("broker {node}: sasl.enabled.mechanisms of listener {listener}"),
+                remedy,
+            );
+        }
+        let has_providers = value_of(configs, "config.providers").is_some_and(|value| !value.is_empty());
+        for config in configs {
+            let name: &str = &config.name;
+            let is_from = |source: Source| config.config_source == source as i8;
+            if has_providers
+                && is_from(Source::DynamicBroker)
+                && broker_key(name).is_some_and(Key::is_sensitive)
+            {
+                let remedy =
+                    "The value is hidden. If it refers to a config provider, move it to the properties file.";
+                self.add(Code::NotChecked, format!("broker {node} (dynamic): {name}"), remedy);
+            }
+            if name == FUTURE_TIMESTAMPS_KEY
+                && is_from(Source::Default)
+                && config.value.as_deref() != broker_key(name).and_then(|key| key.default)
+            {
+                let remedy = "Like Kafka 4, Milena rejects timestamps more than one hour ahead. Set this key to allow them.";
+                self.add(Code::IgnoredKey, format!("default of {name}"), remedy);
+            }
+        }
+    }
+}
+
+fn value_of<'a>(configs: &'a [DescribeConfigsResourceResult], name: &str) -> Option<&'a str> {
+    configs.iter().find(|config| *config.name == *name)?.value.as_deref()
+}
+
+/// GSSAPI is the default mechanism, so it counts only for the listeners that use SASL.
+fn kerberos_listeners(configs: &[DescribeConfigsResourceResult]) -> Vec<&str> {
+    let pairs = |name: &str| {
+        list(value_of(configs, name).unwrap_or_default()).filter_map(|entry| entry.split_once(':'))
+    };
+    let has_kerberos = |listener: &&str| {
+        let own =
+            value_of(configs, &format!("listener.name.{}.sasl.enabled.mechanisms", listener.to_lowercase()));
+        let mechanisms = own.or(value_of(configs, "sasl.enabled.mechanisms")).unwrap_or_default();
+        list(mechanisms).any(|mechanism| mechanism == "GSSAPI")
+            && pairs("listener.security.protocol.map").any(|(name, protocol)| {
+                name.eq_ignore_ascii_case(listener) && protocol.to_uppercase().contains("SASL")
+            })
+    };
+    pairs("listeners").map(|(listener, _)| listener).filter(has_kerberos).collect()
+}
+
+fn broker_key(name: &str) -> Option<&'static Key> {
+    broker::key(name).or_else(|| broker::listener_key(name).map(|(_, _, key)| key))
+}
+
+fn for_kafka(Setting { name, value, source }: Setting<'_>) -> Verdict {
+    let is_mirror = source == Source::DynamicDefaultBroker
+        && mirror::keys::split(name).is_some_and(|(_, setting)| setting == "bootstrap.servers");
+    let remedy = if is_mirror {
+        "Kafka has no mirrors. Promote the topics of this mirror, then run milena mirror delete.".to_owned()
+    } else if source == Source::Topic && name == mirror::keys::NAME {
+        format!(
+            "Promote the topic and delete its mirror, then run kafka-configs --alter --delete-config {name} for the topic."
+        )
+    } else if ESSENTIAL_OWN_KEYS.contains(&name) && value.is_none_or(|value| !value.trim().is_empty()) {
+        "Kafka does not have this feature. Stop using it, and remove the key.".to_owned()
+    } else if name == AUTHORIZER_KEY && value.is_some_and(|class| LEGACY_AUTHORIZERS.contains(&class.trim()))
+    {
+        format!("Kafka cannot use this class in KRaft mode. Use {STANDARD_AUTHORIZER}.")
+    } else {
+        return OPTIONAL_OWN_KEYS
+            .contains(&name)
+            .then(|| (Code::IgnoredKey, "This key has no effect in Kafka.".to_owned()));
+    };
+    Some((Code::MilenaOnly, remedy))
+}
+
+fn for_topic(Setting { name, value, .. }: Setting<'_>) -> Verdict {
+    let Some(key) = topic::key(name) else {
+        return (!mirror::is_mirror_key(name)).then(|| (Code::IgnoredKey, unknown_key_remedy(name)));
+    };
+    let value = value.filter(|value| !unsupported::is_default(key, value))?;
+    match (key.parse(value), effect::for_topic_key(key)) {
+        (Err(error), _) => Some((Code::ConfigKey, format!("Milena would use the default instead. {error}"))),
+        (_, Effect::Rejected) => Some((
+            Code::ConfigKey,
+            "Milena cannot read tiered storage. Use a mirror to keep the remote records.".to_owned(),
+        )),
+        (_, Effect::Unimplemented) => Some((Code::IgnoredKey, NO_EFFECT.to_owned())),
+        _ => None,
+    }
+}
+
+fn for_broker(setting: Setting<'_>) -> Verdict {
+    let Setting { name, value, source } = setting;
+    let Some(key) = broker_key(name) else { return for_unknown_broker_key(setting) };
+    let (is_static, effect) = (source == Source::StaticBroker, effect::for_broker_key(key));
+    let has_reference = value.is_some_and(|value| value.contains("${"));
+    if !is_static
+        && effect == Effect::Supported
+        && (has_reference || key.update == Update::ReadOnly || STARTUP_KEYS.contains(&name))
+    {
+        let remedy = "Milena applies this value only from the properties file. Move it there, and delete the dynamic value.";
+        return Some((Code::ConfigKey, remedy.to_owned()));
+    }
+    let value =
+        value.map(str::trim).filter(|value| !has_reference && !unsupported::is_default(key, value))?;
+    let reporters = unsupported::foreign_reporters(name, value).join(", ");
+    if !reporters.is_empty() {
+        return Some((
+            Code::IgnoredKey,
+            format!("Milena sends no metrics to {reporters}. Scrape /metrics instead."),
+        ));
+    }
+    if name == AUTHORIZER_KEY && value != STANDARD_AUTHORIZER && !LEGACY_AUTHORIZERS.contains(&value) {
+        return Some((
+            Code::ConfigKey,
+            format!("Milena cannot load {value}. Use {STANDARD_AUTHORIZER} and ACLs."),
+        ));
+    }
+    let parsed = if is_static { key.parse(value) } else { key.parse_change(value) };
+    match parsed.err().map(|error| error.0).or_else(|| unsupported::error(name, key, value)) {
+        Some(error) => Some((Code::ConfigKey, error)),
+        None => (effect == Effect::Unimplemented).then(|| (Code::IgnoredKey, NO_EFFECT.to_owned())),
+    }
+}
+
+fn for_unknown_broker_key(Setting { name, value, .. }: Setting<'_>) -> Verdict {
+    let is_supported = ESSENTIAL_OWN_KEYS.contains(&name)
+        || OPTIONAL_OWN_KEYS.contains(&name)
+        || broker::is_security(name)
+        || mirror::is_mirror_key(name)
+        || name.starts_with("config.providers.");
+    match name {
+        _ if is_supported => None,
+        "zookeeper.metadata.migration.enable"
+            if value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) =>
+        {
+            Some((
+                Code::ZooKeeper,
+                "Finalize the migration to KRaft: remove this key and restart Kafka.".to_owned(),
+            ))
+        }
+        // Clients with delegation tokens could not authenticate.
+        "delegation.token.master.key" => Some((Code::ConfigKey, unknown_key_remedy(name))),
+        _ if unsupported::is_security(name) => Some((
+            Code::ConfigKey,
+            "Milena rejects unknown security keys. Correct or remove this key.".to_owned(),
+        )),
+        _ => Some((Code::IgnoredKey, unknown_key_remedy(name))),
+    }
+}
+
+fn unknown_key_remedy(name: &str) -> String {
+    match unsupported::replacement(name) {
+        Some(keys) => format!("Like Kafka 4, Milena ignores this key. Replace it with {keys}."),
+        None => NO_EFFECT.to_owned(),
+    }
+}

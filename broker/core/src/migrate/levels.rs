@@ -1,0 +1,100 @@
+//! Rules for feature levels, and for the groups and record formats that depend on a Kafka version.
+
+use std::collections::BTreeMap;
+
+use super::{Code, Report, Target};
+use crate::metadata::features::{
+    self, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_LEVEL, METADATA_VERSION_LEVEL_MIN, SHARE_VERSION,
+};
+use crate::metadata::releases;
+
+/// The finalized features with a level above 0, by name.
+pub type Levels = BTreeMap<String, i16>;
+
+/// The position of the format version in a log entry of any format.
+const MAGIC_AT: usize = 16;
+
+impl Report {
+    /// Checks the ApiVersions response of a broker. `has_quorum` is true if it lists DescribeQuorum.
+    pub fn check_levels(&mut self, levels: &Levels, has_quorum: bool) {
+        let upgrade =
+            "Upgrade all nodes to Kafka 3.9 or later, then run kafka-features upgrade --metadata 3.9.";
+        let too_new = "Milena does not support this level. Lower it if Kafka allows that, or use a mirror.";
+        match levels.get(METADATA_VERSION).copied() {
+            None if !has_quorum => self.add(
+                Code::ZooKeeper,
+                "cluster",
+                "A broker does not run in KRaft mode. Migrate to KRaft with Kafka 3.9, or use a mirror.",
+            ),
+            _ if self.target == Target::Kafka => return,
+            None => self.add(Code::MetadataVersion, METADATA_VERSION, upgrade),
+            Some(METADATA_VERSION_LEVEL_MIN) => self.add(
+                Code::NotChecked,
+                "client versions",
+                "Upgrade any client that is older than Kafka 2.1. Like Kafka 4, Milena does not serve such clients.",
+            ),
+            Some(level) if features::is_supported(METADATA_VERSION, level) => {}
+            Some(level) => {
+                let remedy = if level > METADATA_VERSION_LEVEL { too_new } else { upgrade };
+                self.add(Code::MetadataVersion, describe(METADATA_VERSION, level), remedy);
+            }
+        }
+        for (name, &level) in levels {
+            if name != METADATA_VERSION
+                && !features::is_supported(name, level)
+                && !features::is_acceptable(name, level)
+            {
+                self.add(Code::Feature, describe(name, level), too_new);
+            }
+        }
+    }
+
+    /// Adds the finding that every report has.
+    pub fn add_point_of_no_return(&mut self, levels: &Levels) {
+        let described: Vec<_> = levels.iter().map(|(name, level)| describe(name, *level)).collect();
+        self.add(
+            Code::PointOfNoReturn,
+            if described.is_empty() { "feature levels".to_owned() } else { described.join(", ") },
+            "Every node can return to a Kafka release that supports these levels, also after the last node has moved. \
+             Raising a level can end that. Milena raises none by itself.",
+        );
+    }
+
+    /// Checks a group with the type that ListGroups reports.
+    pub fn check_group(&mut self, id: &str, group_type: &str, levels: &Levels) {
+        let feature = match group_type.to_ascii_lowercase().as_str() {
+            "consumer" => GROUP_VERSION,
+            "share" => SHARE_VERSION,
+            "streams" => {
+                let remedy =
+                    "Stop all instances of the application, then start them with group.protocol=classic.";
+                return self.add(Code::StreamsGroup, format!("group {id}"), remedy);
+            }
+            _ => return,
+        };
+        if !levels.contains_key(feature) {
+            let remedy = format!(
+                "Milena needs {feature}=1 for this type of group. Enable it, or use a classic group."
+            );
+            self.add(Code::Feature, format!("group {id}"), remedy);
+        }
+    }
+
+    /// Checks the format of the log entry at the start of `entry`. Returns true if Milena supports it.
+    pub fn check_format(&mut self, topic: &str, index: i32, entry: &[u8]) -> bool {
+        let is_old = matches!(entry.get(MAGIC_AT), Some(0 | 1));
+        if is_old {
+            let remedy = "Milena cannot replicate or compact records in format v0 or v1. Wait until they expire, remove them \
+                          with kafka-delete-records, or let Kafka 4 compact them.";
+            self.add_partition(Code::OldRecordFormat, topic, index, remedy);
+        }
+        !is_old
+    }
+}
+
+fn describe(name: &str, level: i16) -> String {
+    match releases::name(level).filter(|_| name == METADATA_VERSION) {
+        Some(release) => format!("{name}={level} ({release})"),
+        None => format!("{name}={level}"),
+    }
+}

@@ -1,0 +1,196 @@
+//! Tests of the rules for a move in place.
+
+use milena_protocol::messages::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
+use milena_protocol::messages::describe_quorum::{ReplicaState, ResponsePartitionData};
+use milena_protocol::messages::metadata::{
+    MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+
+use super::*;
+use crate::config::effective::Source::{self, DynamicBroker, DynamicDefaultBroker, StaticBroker, Topic};
+
+fn findings(target: Target, check: impl FnOnce(&mut Report)) -> Vec<Finding> {
+    let mut report = Report::new(target);
+    check(&mut report);
+    report.into_findings()
+}
+
+fn summary(check: impl FnOnce(&mut Report)) -> String {
+    let lines =
+        findings(Target::Milena, check).into_iter().map(|it| format!("{} {}", it.code.name(), it.subject));
+    lines.collect::<Vec<_>>().join("; ")
+}
+
+fn assert_setting(target: Target, source: Source, line: &str, expected: &str) {
+    let (name, value) = line.split_once('=').map_or((line, None), |(name, value)| (name, Some(value)));
+    let found = findings(target, |report| report.check_setting("owner", Setting { name, value, source }));
+    assert_eq!(found.first().map_or("", |it| it.code.name()), expected, "{line}");
+    assert!(!format!("{found:?}").contains("hunter2"), "{found:?}");
+}
+
+#[test]
+fn keys_that_milena_rejects_or_ignores_are_reported_without_secrets() {
+    for (source, line, expected) in [
+        (StaticBroker, "num.io.threads=16", ""),
+        (StaticBroker, "super.users", ""),
+        (StaticBroker, "num.partitions=${env:COUNT}", ""),
+        (StaticBroker, "remote.log.storage.system.enable=false", ""),
+        (StaticBroker, "remote.log.storage.system.enable=true", "config-key"),
+        (StaticBroker, "authorizer.class.name=a.B", "config-key"),
+        (StaticBroker, "listener.name.a.ssl.typo=hunter2", "config-key"),
+        (StaticBroker, "delegation.token.master.key=hunter2", "config-key"),
+        (StaticBroker, "zookeeper.metadata.migration.enable=true", "zookeeper"),
+        (StaticBroker, "password.encoder.secret=hunter2", "ignored-key"),
+        (StaticBroker, "MIIhunter2=", "ignored-key"),
+        (DynamicBroker, "leader.replication.throttled.rate", ""),
+        (DynamicBroker, "listeners=A://:1", "config-key"),
+        (DynamicBroker, "listener.name.a.ssl.keystore.location=${env:STORE}", "config-key"),
+        (DynamicDefaultBroker, "metric.reporters=a.B", "ignored-key"),
+        (DynamicDefaultBroker, "log.message.downconversion.enable=false", "ignored-key"),
+        (DynamicDefaultBroker, "mirror.m.bootstrap.servers=a:1", ""),
+        (Topic, "retention.ms=1", ""),
+        (Topic, "message.format.version=2.8", "ignored-key"),
+        (Topic, "segment.bytes=1000", "config-key"),
+        (Topic, "remote.storage.enable=true", "config-key"),
+    ] {
+        assert_setting(Target::Milena, source, line, expected);
+    }
+}
+
+#[test]
+fn features_of_milena_block_the_return() {
+    for (source, line, expected) in [
+        (StaticBroker, "create.topic.policy.class.name=a.B", ""),
+        (StaticBroker, "topic.names=[a-z]+", "milena-only"),
+        (StaticBroker, "authorizer.class.name=kafka.security.authorizer.AclAuthorizer", "milena-only"),
+        (StaticBroker, "create.users=alice:hunter2", "ignored-key"),
+        (DynamicDefaultBroker, "mirror.m.bootstrap.servers=a:1", "milena-only"),
+        (Topic, "mirror.name=m", "milena-only"),
+    ] {
+        assert_setting(Target::Kafka, source, line, expected);
+    }
+}
+
+#[test]
+fn overridden_values_and_defaults_of_a_broker_are_checked() {
+    let config = |name: &str, value: &str, source: Source| DescribeConfigsResourceResult {
+        name: name.into(),
+        value: Some(value.into()),
+        config_source: source as i8,
+        ..Default::default()
+    };
+    let mut configs = [
+        config("log.segment.bytes", "2000000", DynamicBroker),
+        config("listeners", "A://:1,B://:2,C://:3", StaticBroker),
+        config("listener.security.protocol.map", "A:SSL,B:SASL_SSL,C:SASL_SSL", StaticBroker),
+        config("listener.name.b.sasl.enabled.mechanisms", "PLAIN", StaticBroker),
+        config("sasl.enabled.mechanisms", "GSSAPI", Source::Default),
+        config("log.message.timestamp.after.max.ms", "9223372036854775807", Source::Default),
+    ];
+    let name = configs[0].name.clone();
+    configs[0].synonyms.push(DescribeConfigsSynonym {
+        name,
+        value: Some("100".into()),
+        source: StaticBroker as i8,
+    });
+    assert_eq!(
+        summary(|report| report.check_broker_configs(1, &configs)),
+        "config-key broker 1: log.segment.bytes; config-key broker 1: sasl.enabled.mechanisms of listener C; \
+         ignored-key default of log.message.timestamp.after.max.ms"
+    );
+}
+
+#[test]
+fn levels_of_kafka_3_9_to_4_3_are_accepted() {
+    for (version, feature, level, expected) in [
+        (20, "kraft.version", 1, "metadata-version metadata.version=20 (3.8-IV0)"),
+        (21, "kraft.version", 1, "not-checked client versions"),
+        (30, "streams.version", 1, ""),
+        (30, "group.version", 2, "feature group.version=2"),
+        (99, "other.version", 1, "metadata-version metadata.version=99; feature other.version=1"),
+    ] {
+        let levels = Levels::from([("metadata.version".to_owned(), version), (feature.to_owned(), level)]);
+        assert_eq!(summary(|report| report.check_levels(&levels, true)), expected);
+    }
+    assert_eq!(summary(|report| report.check_levels(&Levels::new(), false)), "zookeeper cluster");
+}
+
+#[test]
+fn groups_need_a_supported_and_enabled_protocol() {
+    let levels = Levels::from([("group.version".to_owned(), 1)]);
+    for (kind, expected) in [
+        ("classic", ""),
+        ("consumer", ""),
+        ("share", "feature group g"),
+        ("Streams", "streams-group group g"),
+    ] {
+        assert_eq!(summary(|report| report.check_group("g", kind, &levels)), expected);
+    }
+}
+
+/// A topic on brokers 1 and 2, with one partition for each ISR.
+fn topic(isrs: &[&[i32]]) -> MetadataResponseTopic {
+    let partitions = (0..).zip(isrs).map(|(partition_index, isr)| MetadataResponsePartition {
+        partition_index,
+        leader_id: 1,
+        replica_nodes: vec![1, 2],
+        isr_nodes: isr.to_vec(),
+        ..Default::default()
+    });
+    MetadataResponseTopic { name: Some("t".into()), partitions: partitions.collect(), ..Default::default() }
+}
+
+#[test]
+fn partitions_of_a_topic_share_one_finding() {
+    let mut topic = topic(&[&[1], &[1], &[1, 2], &[1, 2]]);
+    topic.partitions[3].leader_id = -1;
+    assert_eq!(
+        summary(|report| report.check_replicas(&topic, 1)),
+        "under-replicated topic t, partitions 0-1,3"
+    );
+    assert!(
+        summary(|report| report.check_replicas(&topic, 2))
+            .ends_with("no-spare-replica topic t, partitions 0-3")
+    );
+}
+
+#[test]
+fn broker_is_ready_when_it_is_unfenced_and_in_sync() {
+    let brokers = [1, 2].map(|node_id| MetadataResponseBroker { node_id, ..Default::default() }).to_vec();
+    let mut metadata =
+        MetadataResponse { brokers, topics: vec![topic(&[&[1, 2], &[1]])], ..Default::default() };
+    assert_eq!(broker_delay(&metadata, 1, true), None);
+    assert!(broker_delay(&metadata, 2, true).unwrap().ends_with("t-1"));
+    assert_eq!(broker_delay(&metadata, 3, false), None);
+    assert!(broker_delay(&metadata, 3, true).is_some());
+    metadata.brokers.clear();
+    assert!(broker_delay(&metadata, 1, false).unwrap().contains("fenced"));
+}
+
+#[test]
+fn only_progress_after_the_first_response_of_a_leader_counts() {
+    let replica = |replica_id, last_caught_up_timestamp| ReplicaState {
+        replica_id,
+        last_caught_up_timestamp,
+        ..Default::default()
+    };
+    let mut progress = QuorumProgress::default();
+    assert!(!progress.is_caught_up(0));
+    for (leader_epoch, now_ms, voter_ms, lagging) in [
+        (1, 5000, 5000, vec![2, 3]),
+        (1, 7000, 5500, vec![2]),
+        (1, 8000, 7900, vec![]),
+        (2, 90_000, 90_000, vec![2, 3]),
+    ] {
+        progress.observe(ResponsePartitionData {
+            leader_id: 1,
+            leader_epoch,
+            current_voters: vec![replica(1, now_ms), replica(2, voter_ms)],
+            observers: vec![replica(2, now_ms), replica(3, now_ms)],
+            ..Default::default()
+        });
+        assert_eq!(progress.lagging(&[3].into()), lagging, "at {now_ms}");
+    }
+    let found = summary(|report| report.check_quorum(&progress, &BTreeSet::new()));
+    assert_eq!(found, "quorum-lag node 2; no-spare-replica metadata quorum");
+}

@@ -1,0 +1,98 @@
+//! `milena migrate`: the checks before and after a node changes between Apache Kafka and Milena.
+//!
+//! Both commands only read. They never send FindCoordinator or name a topic in Metadata, because both can create topics.
+//! The rules are in `milena_core::migrate`.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Subcommand;
+use milena_core::migrate::{Finding, Target};
+
+use super::table::{Format, Table};
+use crate::Out;
+use crate::connect::{Cluster, Properties};
+use crate::failure::Failure;
+
+mod check;
+mod first_batches;
+mod requests;
+mod wait;
+
+/// Defaults that keep one unresponsive node from delaying a command for long.
+const TIMEOUTS_MS: [(&str, &str); 3] = [
+    ("socket.connection.setup.timeout.ms", "3000"),
+    ("request.timeout.ms", "15000"),
+    ("default.api.timeout.ms", "5000"),
+];
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List the problems that a move in place would have. Exits with 1 if one is a blocker
+    Check {
+        /// Also check this server.properties and its log directories. The node may be running
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+        /// The broker that the nodes will run
+        #[arg(long, value_parser = ["milena", "kafka"], default_value = "milena")]
+        to: String,
+    },
+    /// Wait until a node serves clients, is in all its ISRs, and has caught up with the metadata quorum
+    Wait {
+        /// The node.id of a broker or a voter
+        #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
+        node: i32,
+        /// Seconds after which to exit with 1
+        #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
+        timeout: u32,
+    },
+}
+
+pub(super) async fn run(
+    bootstrap: &str,
+    mut properties: Properties,
+    command: Command,
+    format: Format,
+    out: &mut Out,
+) -> Result<(), Failure> {
+    for (name, value) in TIMEOUTS_MS {
+        properties.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+    }
+    match command {
+        Command::Check { config, to } => {
+            let cluster = Cluster::new(bootstrap, &properties, "milena")?;
+            let target = if to == "kafka" { Target::Kafka } else { Target::Milena };
+            let findings = check::run(&cluster, target, config.as_deref()).await?.into_findings();
+            let blockers = findings.iter().filter(|finding| finding.code.is_blocker()).count();
+            let printed = print(findings, format, out);
+            // A closed pipe must not hide the blockers from a script.
+            if blockers > 0 && matches!(printed, Ok(()) | Err(Failure::Closed)) {
+                return Err(Failure::Failed(format!(
+                    "Blockers: {blockers}. Resolve them before you stop a node."
+                )));
+            }
+            printed
+        }
+        Command::Wait { node, timeout } => {
+            // Failed connections are expected here, and are printed as the reason for waiting.
+            let cluster = Cluster::for_report(bootstrap, &properties, "milena", |_| {})?;
+            wait::run(&cluster.admin, node, Duration::from_secs(timeout.into())).await
+        }
+    }
+}
+
+/// Text has two lines for each finding, because subjects and remedies are too long for columns.
+fn print(findings: Vec<Finding>, format: Format, out: &mut Out) -> Result<(), Failure> {
+    if format == Format::Text {
+        for Finding { code, subject, remedy } in findings {
+            writeln!(out, "{} {}: {subject}\n    {remedy}", code.severity(), code.name())?;
+        }
+        return Ok(());
+    }
+    let mut table = Table::new(["severity", "code", "subject", "remedy"]);
+    for Finding { code, subject, remedy } in findings {
+        table.row([code.severity().into(), code.name().into(), subject.into(), remedy.into()]);
+    }
+    table.print(format, out)
+}
