@@ -12,6 +12,7 @@ use std::time::Duration;
 mod cases;
 mod damage;
 mod fixture;
+mod old_formats;
 mod outcome;
 mod table;
 mod undecided;

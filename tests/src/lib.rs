@@ -12,6 +12,7 @@ pub mod frame;
 pub mod http;
 pub mod identity;
 pub mod java;
+pub mod legacy;
 pub mod network;
 pub mod paths;
 pub mod ports;

@@ -17,6 +17,7 @@ use milena_tests::{Flavor, Process, TestBroker, paths};
 use tempfile::TempDir;
 
 mod dump_log;
+mod migrate;
 
 /// Shorter than the time after which a tool stops retrying.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -3,7 +3,6 @@
 use std::fs::{self, OpenOptions};
 use std::process::Command;
 
-use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::messages::FindCoordinatorRequest;
 use milena_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -11,7 +10,7 @@ use milena_protocol::messages::delete_records::{
 use milena_protocol::records::batches;
 use milena_protocol::{ProducerEpoch, ProducerId};
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{Flavor, TestBroker, eventually, paths};
+use milena_tests::{Flavor, TestBroker, eventually, legacy, paths};
 
 use super::{
     TIMESTAMP, TOPIC, batch, call, create_topic, fetch, fetch_bytes, offsets, produce, segment_file,
@@ -69,23 +68,6 @@ fn aborted(broker: &TestBroker) -> Vec<i64> {
     data.aborted_transactions.unwrap_or_default().iter().map(|aborted| aborted.first_offset).collect()
 }
 
-/// Encodes an uncompressed message of format v1 with a null key, as stored in a log.
-fn message_v1(offset: i64, value: &[u8]) -> Vec<u8> {
-    let length = |bytes: usize| i32::try_from(bytes).unwrap().to_be_bytes();
-    let (magic, attributes) = (1_u8, 0_u8);
-    let mut message = vec![magic, attributes];
-    message.extend(TIMESTAMP.0.to_be_bytes());
-    message.extend((-1_i32).to_be_bytes());
-    message.extend(length(value.len()));
-    message.extend_from_slice(value);
-    let crc = u32::try_from(checksum(CrcAlgorithm::Crc32IsoHdlc, &message)).unwrap();
-    let mut entry = offset.to_be_bytes().to_vec();
-    entry.extend(length(4 + message.len()));
-    entry.extend(crc.to_be_bytes());
-    entry.extend(message);
-    entry
-}
-
 #[test]
 fn message_of_format_v1_and_later_batches_survive_an_unclean_stop() {
     let mut broker = start();
@@ -97,7 +79,7 @@ fn message_of_format_v1_and_later_batches_survive_an_unclean_stop() {
     let segment = segment_file(&broker, "log");
     let written = batches(fs::read(&segment).unwrap().into());
     let mut entries: Vec<Vec<u8>> = written.map(|batch| batch.unwrap().into_bytes().to_vec()).collect();
-    entries[1] = message_v1(1, b"format v1");
+    entries[1] = legacy::message_v1(1, TIMESTAMP, b"format v1");
     fs::write(&segment, entries.concat()).unwrap();
 
     broker.restart().unwrap();
