@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # Writes a Java class data sharing (CDS) archive for the jars from install.sh, once per version of the jars and of Java.
 # The tests start hundreds of Kafka tools and servers, and the archive halves the CPU time of each start.
+# Usage: archive.sh [kafka|kafka-3.9|kafka-4.1]
 set -euo pipefail
-cd "${XDG_CACHE_HOME:-$HOME/.cache}/milena/kafka"
+name=${1:-kafka}
+cd "${XDG_CACHE_HOME:-$HOME/.cache}/milena/$name"
 versions=$(cat pom.xml; java -version 2>&1)
 if [[ -f classes.stamp && $(< classes.stamp) == "$versions" ]]; then
   exit 0
 fi
-echo "kafka: writing the class data archive"
+echo "$name: writing the class data archive"
 java_home=$(java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home = //p')
 {
   cat "$java_home/lib/classlist"

@@ -1,16 +1,32 @@
 #!/usr/bin/env bash
 # Fetches the jars of Apache Kafka by Maven coordinates (pom.xml) into the cache, once per version of the pom.
-# Usage: install.sh [kafka|ecosystem]. kafka is the broker and its tools; ecosystem is the programs that use a broker.
+# Usage: install.sh [kafka|kafka-3.9|kafka-4.1|ecosystem]. kafka is the broker and its tools, kafka-X.Y is an older release of
+# them, and ecosystem is the programs that use a broker.
 set -euo pipefail
 name=${1:-kafka}
-here=$(cd "$(dirname "$0")/../$name" && pwd)
+pom=$(cd "$(dirname "$0")/../${name%-*}" && cat pom.xml)
 target=${XDG_CACHE_HOME:-$HOME/.cache}/milena/$name
 stamp=$target/pom.xml
 
-if [[ -f $stamp ]] && cmp -s "$here/pom.xml" "$stamp"; then
+with_version() {
+  sed "s|<kafka.version>[^<]*|<kafka.version>$1|" <<< "$pom"
+}
+
+case $name in
+  kafka | ecosystem) ;;
+  kafka-3.9) pom=$(with_version 3.9.1) ;;
+  kafka-4.1) pom=$(with_version 4.1.1) ;;
+  *) echo "install.sh: unknown name $name" >&2; exit 2 ;;
+esac
+if [[ -f $stamp && $(< "$stamp") == "$pom" ]]; then
   exit 0
 fi
 echo "$name: fetching the jars of Apache Kafka"
+# The jars of another version must not stay on the class path.
+rm -rf "$stamp" "$target/libs"
 mkdir -p "$target/libs"
-mvn -q -B -f "$here/pom.xml" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$target/libs"
-cp "$here/pom.xml" "$stamp"
+echo "$pom" > "$stamp.new"
+# Without slf4j-reload4j, Kafka 3.9 logs through Log4j 2 like the later releases.
+mvn -q -B -f "$stamp.new" dependency:copy-dependencies -DincludeScope=runtime -DexcludeArtifactIds=slf4j-reload4j \
+  -DoutputDirectory="$target/libs"
+mv "$stamp.new" "$stamp"
