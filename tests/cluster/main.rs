@@ -9,6 +9,7 @@ mod decided;
 mod dirs;
 mod failing;
 mod failover;
+mod in_place;
 mod leaders;
 mod limits;
 mod members;

@@ -8,7 +8,7 @@ use crate::TIMEOUT;
 use crate::dirs::{PARTITIONS, TOPIC, create, produce};
 
 /// Returns the newest metadata snapshot of a node.
-fn snapshot(node: &Node) -> Option<PathBuf> {
+pub(crate) fn snapshot(node: &Node) -> Option<PathBuf> {
     let dir = node.dir().join("data/__cluster_metadata-0");
     let files = std::fs::read_dir(dir).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
     let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "checkpoint");

@@ -13,6 +13,7 @@ use anyhow::Context;
 use milena_protocol::messages::MetadataRequest;
 use tempfile::TempDir;
 
+use crate::java::Release;
 use crate::network::Host;
 use crate::ports::free_port;
 use crate::wait::eventually;
@@ -101,7 +102,7 @@ impl TestBroker {
         if flavor == Flavor::Kafka {
             format(directory.path(), features)?;
         }
-        let process = spawn(flavor, directory.path(), &[], None)?;
+        let process = spawn(flavor, Release::default(), directory.path(), &[], None)?;
         let mut broker = Self { flavor, directory, settings, port, controller_port, http: None, process };
         broker.await_ready();
         Ok(broker)
@@ -165,7 +166,7 @@ impl TestBroker {
         // While Kafka replays a log, it can register with its own controller before that controller is active, and then logs an
         // error. The faster startup from the class data archive exposes this race, so restarts do not use the archive.
         let variables = [("_JAVA_OPTIONS", "-XX:SharedArchiveFile=")];
-        self.process = spawn(self.flavor, self.directory.path(), &variables, None)?;
+        self.process = spawn(self.flavor, Release::default(), self.directory.path(), &variables, None)?;
         self.await_ready();
         Ok(())
     }
@@ -173,7 +174,7 @@ impl TestBroker {
     /// Restarts the broker without waiting until it is ready.
     pub fn launch(&mut self) -> io::Result<()> {
         self.process.kill();
-        self.process = spawn(self.flavor, self.directory.path(), &[], None)?;
+        self.process = spawn(self.flavor, Release::default(), self.directory.path(), &[], None)?;
         Ok(())
     }
 
@@ -241,19 +242,25 @@ fn write_properties(
 }
 
 fn format(directory: &Path, without: &[&str]) -> anyhow::Result<()> {
-    format_with(directory, without, &["--standalone"])
+    format_with(Release::default(), directory, without, &["--standalone"])
 }
 
 /// Formats the directory of an Apache Kafka node.
-pub(crate) fn format_with(directory: &Path, without: &[&str], extra: &[&str]) -> anyhow::Result<()> {
+pub(crate) fn format_with(
+    release: Release,
+    directory: &Path,
+    without: &[&str],
+    extra: &[&str],
+) -> anyhow::Result<()> {
     let properties = directory.join("server.properties").to_string_lossy().into_owned();
     let mut arguments: Vec<String> =
         ["format", "-t", CLUSTER_ID, "-c", &properties].iter().chain(extra).map(|&a| a.to_owned()).collect();
     for feature in without {
         arguments.extend(["--feature".to_owned(), format!("{feature}.version=0")]);
     }
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    java::tool("kafka.tools.StorageTool", &arguments).map(drop)
+    let mut command = release.java();
+    command.arg("kafka.tools.StorageTool").args(&arguments);
+    java::run(command, "").map(drop).with_context(|| format!("run StorageTool {}", arguments.join(" ")))
 }
 
 /// Builds the Java option that allows Apache Kafka to read keys from the configured identity providers.
@@ -263,16 +270,17 @@ fn allowed_urls(directory: &Path) -> io::Result<String> {
     Ok(format!("-D{ALLOWED_URLS}={}", urls.collect::<Vec<_>>().join(",")))
 }
 
-/// Starts a broker with additional environment variables, on this machine or on `host`.
+/// Starts a broker with additional environment variables, on this machine or on `host`. `release` applies only to Kafka.
 pub(crate) fn spawn(
     flavor: Flavor,
+    release: Release,
     directory: &Path,
     variables: &[(&str, &str)],
     host: Option<&Host>,
 ) -> io::Result<Process> {
     let mut command = match flavor {
         Flavor::Milena => Command::new(paths::binary("milena-broker")),
-        Flavor::Kafka => java::java(),
+        Flavor::Kafka => release.java(),
     };
     if flavor == Flavor::Kafka {
         let logging = paths::repository().join("tests/kafka/log4j2.properties");

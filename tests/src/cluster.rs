@@ -1,7 +1,7 @@
 //! A cluster of several processes. Each is a broker, a controller or both, and runs Milena or Apache Kafka.
 //!
-//! The voters are static, or optionally dynamic if all nodes run Milena. Every node can be formatted independently. Node ids
-//! start at 1. The output and the data of the processes are kept when a test fails.
+//! The voters are static, or optionally dynamic if all nodes start with the same flavor. Every node can be formatted
+//! independently. Node ids start at 1. The output and the data of the processes are kept when a test fails.
 
 use std::fs;
 use std::io;
@@ -14,13 +14,16 @@ use tempfile::TempDir;
 
 use crate::Process;
 use crate::broker::{DISABLED_FEATURES, Flavor, TIMEOUT, format_with, terminate};
+use crate::java::Release;
 use crate::network::Network;
 use crate::ports::free_port;
 use crate::wait::{eventually, within};
 
+pub use kafka::Quorum;
 pub use node::Node;
 pub use records::ReadRecord;
 
+mod kafka;
 mod node;
 mod records;
 
@@ -139,6 +142,7 @@ impl TestCluster {
                 id,
                 role,
                 flavor,
+                release: Release::default(),
                 host,
                 dir,
                 port,
@@ -153,7 +157,7 @@ impl TestCluster {
         for node in &cluster.nodes {
             cluster.write_properties(node)?;
             if node.flavor == Flavor::Kafka {
-                format_with(&node.dir, DISABLED_FEATURES, &[])?;
+                format_with(node.release, &node.dir, DISABLED_FEATURES, &[])?;
             }
         }
         Ok(cluster)
@@ -200,7 +204,7 @@ impl TestCluster {
         let node = self.node(id);
         match node.flavor {
             Flavor::Milena => Ok(()),
-            Flavor::Kafka => format_with(&node.dir, DISABLED_FEATURES, &["--ignore-formatted"]),
+            Flavor::Kafka => format_with(node.release, &node.dir, DISABLED_FEATURES, &["--ignore-formatted"]),
         }
     }
 
@@ -329,7 +333,7 @@ impl TestCluster {
     }
 
     /// Returns the properties that configure the voters.
-    fn voters(&self) -> String {
+    fn voters(&self, flavor: Flavor) -> String {
         let controllers = || self.nodes.iter().filter(|node| node.role.is_controller());
         let voters: Vec<_> =
             controllers().map(|node| format!("{}@{}", node.id, node.controller_address())).collect();
@@ -337,11 +341,11 @@ impl TestCluster {
         let Some(first) = self.recorded_voters else { return format!("controller.quorum.voters={voters}") };
         let servers: Vec<_> = controllers().map(Node::controller_address).collect();
         let first: Vec<&str> = voters.split(',').take(first).collect();
-        format!(
-            "controller.quorum.bootstrap.servers={}\ninitial.controllers={}",
-            servers.join(","),
-            first.join(",")
-        )
+        let bootstrap = format!("controller.quorum.bootstrap.servers={}", servers.join(","));
+        match flavor {
+            Flavor::Milena => format!("{bootstrap}\ninitial.controllers={}", first.join(",")),
+            Flavor::Kafka => bootstrap,
+        }
     }
 
     fn write_properties(&self, node: &Node) -> io::Result<()> {
@@ -357,7 +361,7 @@ impl TestCluster {
              listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n",
             node.id,
             node.role.names(),
-            self.voters(),
+            self.voters(node.flavor),
             node.dir.join("data").display()
         );
         if node.role.is_broker() {

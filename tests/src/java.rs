@@ -9,13 +9,41 @@ use anyhow::{Context, ensure};
 
 use crate::paths;
 
+/// A release of Apache Kafka.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Release {
+    /// Kafka 3.9, the oldest release whose metadata Milena reads.
+    V3_9,
+    /// Kafka 4.1.
+    V4_1,
+    /// Kafka 4.3, the reference of all tests.
+    #[default]
+    V4_3,
+}
+
+impl Release {
+    /// Returns the name of its directory in the cache, which is also the make target that installs it.
+    fn directory(self) -> &'static str {
+        match self {
+            Self::V3_9 => "kafka-3.9",
+            Self::V4_1 => "kafka-4.1",
+            Self::V4_3 => "kafka",
+        }
+    }
+
+    /// Like [`java`], with the jars of this release.
+    pub(crate) fn java(self) -> Command {
+        java_of(self, Path::new(""))
+    }
+}
+
 /// Builds a `java` command with Kafka's class path but no main class. The heap and JIT settings suit a small, short-lived
 /// program, and classes are loaded from the archive that `make kafka` wrote.
 ///
 /// # Panics
 /// If the jars are missing.
 pub fn java() -> Command {
-    java_with(Path::new(""))
+    Release::default().java()
 }
 
 /// Like [`java`], with additional classes on the class path.
@@ -23,8 +51,12 @@ pub fn java() -> Command {
 /// # Panics
 /// If the jars are missing.
 pub fn java_with(classes: &Path) -> Command {
-    let libs = paths::cache().join("kafka/libs");
-    assert!(libs.exists(), "{} is missing: make kafka", libs.display());
+    java_of(Release::default(), classes)
+}
+
+fn java_of(release: Release, classes: &Path) -> Command {
+    let libs = paths::cache().join(release.directory()).join("libs");
+    assert!(libs.exists(), "{} is missing: make {}", libs.display(), release.directory());
     let mut command = Command::new("java");
     command.args(["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]);
     command.arg(format!("-XX:SharedArchiveFile={}", libs.with_file_name("classes.jsa").display()));

@@ -13,6 +13,7 @@ use milena_protocol::{NodeId, Request};
 
 use super::Role;
 use crate::broker::{Flavor, spawn};
+use crate::java::Release;
 use crate::network::Host;
 use crate::{Process, frame, http};
 
@@ -22,6 +23,8 @@ pub struct Node {
     pub(super) id: NodeId,
     pub(super) role: Role,
     pub(super) flavor: Flavor,
+    /// The release that runs while the flavor is Kafka.
+    pub(super) release: Release,
     /// The node's separate host, or `None` if it runs directly on this machine.
     pub(super) host: Option<Host>,
     pub(super) dir: PathBuf,
@@ -133,7 +136,7 @@ impl Node {
 
     pub(super) fn launch(&mut self, variables: &[(&str, &str)]) -> io::Result<()> {
         self.end(Process::kill);
-        self.process = Some(spawn(self.flavor, &self.dir, variables, self.host.as_ref())?);
+        self.process = Some(spawn(self.flavor, self.release, &self.dir, variables, self.host.as_ref())?);
         Ok(())
     }
 

@@ -1,0 +1,160 @@
+//! State that one implementation creates and the other must serve.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use milena_client::admin::{AccessRule, PasswordChange};
+use milena_client::security::scram::{Hash, SaltedPassword};
+use milena_client::security::{Login, Mechanism};
+use milena_client::{Admin, Options, Security};
+use milena_protocol::messages::AddPartitionsToTxnRequest;
+use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
+use milena_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, Request};
+use milena_tests::transactional::{self, Producer};
+use milena_tests::{TestCluster, eventually};
+
+use super::driver::Driver;
+use super::load::create_topic;
+use super::retry;
+use crate::TIMEOUT;
+
+const PASSWORD: &str = "secret";
+const QUOTA_KEY: &str = "producer_byte_rate";
+const QUOTA: f64 = 5_000_000.0;
+const GROUP_OFFSET: i64 = 1;
+/// Kafka's maximum, which is above the time limit of a test.
+const TRANSACTION_TIMEOUT_MS: i32 = 900_000;
+
+/// A topic, an open transaction in it, a group with an offset, and a SCRAM user with a quota and an ACL. All have one name.
+pub(super) struct Resources {
+    name: &'static str,
+    producer: Producer,
+}
+
+impl Resources {
+    pub(super) fn create(driver: &Driver, name: &'static str) -> Self {
+        let cluster = &driver.cluster;
+        create_topic(cluster, name, 1);
+        retry("create a user", async || create_user(&cluster.admin(), name).await);
+        retry("commit an offset", async || {
+            let offsets = BTreeMap::from([((name.to_owned(), PartitionIndex(0)), GROUP_OFFSET)]);
+            cluster
+                .admin()
+                .alter_group_offsets(name, &offsets)
+                .await?
+                .into_values()
+                .collect::<Result<(), _>>()?;
+            Ok(())
+        });
+        let resources = Self { name, producer: open_transaction(cluster, name) };
+        resources.check(driver);
+        resources
+    }
+
+    /// Checks everything except the transaction, through every node.
+    pub(super) fn check(&self, driver: &Driver) {
+        let name = self.name;
+        for (node, scram_address) in driver.cluster.nodes().iter().zip(&driver.scram_addresses) {
+            retry(&format!("find {name} on node {} ({:?})", node.id(), node.flavor()), async || {
+                let login = Login::new(Mechanism::Scram(Hash::Sha512), name.to_owned(), PASSWORD.to_owned());
+                let security = Security { login: Some(login), ..Security::default() };
+                let user = Admin::new([scram_address.clone()], Options { security, ..Options::default() });
+                let visible: Vec<String> = user.list_topics().await?.into_keys().collect();
+                ensure!(visible == [name], "the user may describe the topics {visible:?}");
+
+                let admin = Admin::new([node.bootstrap()], Options::default());
+                let quotas = admin.describe_user_quotas().await?;
+                let quota = quotas.get(name).and_then(|user| user.get(QUOTA_KEY));
+                ensure!(quota == Some(&QUOTA), "the quotas are {quotas:?}");
+                let offsets: Vec<i64> =
+                    admin.group_offsets(name).await?.values().map(|it| it.offset.0).collect();
+                ensure!(offsets == [GROUP_OFFSET], "the group's offsets are {offsets:?}");
+                Ok(())
+            });
+        }
+    }
+
+    /// Checks that the transaction is still open and that its batch is deduplicated. Then adds a record and commits.
+    pub(super) fn commit_transaction(&self, cluster: &TestCluster) {
+        let Self { name, producer } = *self;
+        let fetched = send(cluster, 12, &transactional::read_committed(name), |response| {
+            response.responses[0].partitions[0].error_code
+        });
+        assert_eq!(
+            fetched.responses[0].partitions[0].last_stable_offset, 0,
+            "the transaction {name} is not open"
+        );
+        produce(cluster, name, producer, 0);
+        produce(cluster, name, producer, 1);
+        send(cluster, 3, &transactional::end(name, producer, true), |response| response.error_code);
+        let records = eventually(&format!("the records of the transaction {name}"), TIMEOUT, || {
+            cluster.read_committed((name, 0)).ok().filter(|records| !records.is_empty())
+        });
+        assert_eq!(records.iter().map(|record| record.offset.0).collect::<Vec<_>>(), [0, 1], "{name}");
+    }
+}
+
+async fn create_user(admin: &Admin, name: &str) -> anyhow::Result<()> {
+    let password = PasswordChange::Set(SaltedPassword::new(Hash::Sha512, PASSWORD, 4096));
+    let passwords = BTreeMap::from([(name.to_owned(), password)]);
+    admin.alter_passwords(&passwords).await?.into_values().collect::<Result<(), _>>()?;
+    let quotas = BTreeMap::from([(name.to_owned(), BTreeMap::from([(QUOTA_KEY.to_owned(), Some(QUOTA))]))]);
+    admin.alter_user_quotas(&quotas).await?.into_values().collect::<Result<(), _>>()?;
+    let may_read_topic = AccessRule {
+        principal: format!("User:{name}").into(),
+        resource: 2,
+        pattern: 3,
+        name: name.into(),
+        host: "*".into(),
+        operation: 3,
+        permission: 3,
+    };
+    admin.create_access_rules(&[may_read_topic]).await?.into_iter().collect::<Result<(), _>>()?;
+    Ok(())
+}
+
+fn open_transaction(cluster: &TestCluster, name: &'static str) -> Producer {
+    let init =
+        send(cluster, 4, &transactional::init(name, TRANSACTION_TIMEOUT_MS), |response| response.error_code);
+    let add = AddPartitionsToTxnRequest {
+        v3_and_below_transactional_id: name.into(),
+        v3_and_below_producer_id: init.producer_id,
+        v3_and_below_producer_epoch: init.producer_epoch,
+        v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: name.into(), partitions: vec![0] }],
+        ..Default::default()
+    };
+    send(cluster, 3, &add, |response| {
+        response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+    });
+    let producer = (ProducerId(init.producer_id), ProducerEpoch(init.producer_epoch));
+    produce(cluster, name, producer, 0);
+    producer
+}
+
+/// Writes one record of the transaction. Its offset must equal its sequence.
+fn produce(cluster: &TestCluster, name: &'static str, producer: Producer, sequence: i32) {
+    let request = transactional::produce(name, name, producer, sequence);
+    let response =
+        send(cluster, 9, &request, |response| response.responses[0].partition_responses[0].error_code);
+    assert_eq!(response.responses[0].partition_responses[0].base_offset, i64::from(sequence), "{name}");
+}
+
+/// Sends a request to the nodes in turn until one accepts it.
+fn send<R: Request>(
+    cluster: &TestCluster,
+    version: i16,
+    request: &R,
+    error_code: impl Fn(&R::Response) -> i16,
+) -> R::Response {
+    retry(&format!("send {}", std::any::type_name::<R>()), async || {
+        let mut codes = Vec::new();
+        for node in cluster.nodes() {
+            let response = node.send(version, request)?;
+            match ErrorCode::from(error_code(&response)) {
+                ErrorCode::None => return Ok(response),
+                code => codes.push(code),
+            }
+        }
+        Err(anyhow::anyhow!("the nodes respond with {codes:?}"))
+    })
+}
