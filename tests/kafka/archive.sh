@@ -5,6 +5,9 @@
 set -euo pipefail
 name=${1:-kafka}
 cd "${XDG_CACHE_HOME:-$HOME/.cache}/milena/$name"
+# Parallel make targets can need the same archive.
+exec 9< .
+flock 9
 versions=$(cat pom.xml; java -version 2>&1)
 if [[ -f classes.stamp && $(< classes.stamp) == "$versions" ]]; then
   exit 0

@@ -18,6 +18,10 @@ case $name in
   kafka-4.1) pom=$(with_version 4.1.1) ;;
   *) echo "install.sh: unknown name $name" >&2; exit 2 ;;
 esac
+# Parallel make targets can need the same jars.
+mkdir -p "$target"
+exec 9< "$target"
+flock 9
 if [[ -f $stamp && $(< "$stamp") == "$pom" ]]; then
   exit 0
 fi
