@@ -212,7 +212,7 @@ test-operator-long: binaries ## every change while the operator is killed, rejec
 	$(TEST) --test operator -- --test-threads=3 --nocapture disruptions:: extremes::
 
 .PHONY: e2e
-e2e: setup compile kubernetes quick-images ## broker and operator as pods of the real Kubernetes
+e2e: setup compile kafka kubernetes quick-images ## broker and operator as pods of the real Kubernetes
 	$(TEST) --test e2e -- --test-threads=1 --nocapture
 
 .PHONY: kafka

@@ -3,8 +3,12 @@
 //! All durable state of a mirror is configuration, so the metadata log has only records that Apache Kafka can read. The
 //! cluster-wide broker keys `mirror.NAME.*` are its [`MirrorSettings`], and the topic keys `mirror.*` are a [`MirroredTopic`].
 
+pub mod divergence;
+pub mod fetch;
 pub mod keys;
+pub mod promotion;
 mod settings;
+pub mod sync;
 mod topic;
 
 pub use keys::{is_client_key, is_mirror_key};

@@ -91,6 +91,7 @@ impl Controller {
         check_sizes(after.values())?;
         self.validate(&resource, &after, &after.keys().collect())?;
         self.check_min_isr(&resource, &before, &after)?;
+        self.check_config_level(&resource, &before, &after)?;
         self.check_existence(&resource)?;
         Ok(changes(&resource, &before, &after))
     }
@@ -100,11 +101,13 @@ impl Controller {
         let resource = self.check_resource(requested.resource_type, &requested.resource_name, logger)?;
         check_config_operations(&requested.configs)?;
         let before = self.image.config(&resource).cloned().unwrap_or_default();
+        crate::mirror::promotion::check_stop(&before, &requested.configs)?;
         let after = altered_values(&resource, &before, &requested.configs)?;
         let touched: BTreeSet<&ByteString> = requested.configs.iter().map(|config| &config.name).collect();
         check_sizes(touched.iter().filter_map(|name| after.get(*name)))?;
         self.validate(&resource, &mirrors::without_mirror_keys(&after), &touched)?;
         self.check_min_isr(&resource, &before, &after)?;
+        self.check_config_level(&resource, &before, &after)?;
         self.check_existence(&resource)?;
         let touched = touched.into_iter().filter(|name| is_mirror_key(name)).cloned().collect();
         let after = MirrorChange { image: &self.image, resource: &resource, before: &before, after, touched }

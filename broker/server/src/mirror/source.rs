@@ -28,7 +28,7 @@ const PROBED_BROKERS_MAX: usize = 32;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One way to get a result. It starts when it is first polled.
-pub(super) type Attempt<'a, T> = BoxFuture<'a, Result<T, String>>;
+pub(crate) type Attempt<'a, T> = BoxFuture<'a, Result<T, String>>;
 
 /// Returns the settings for connections to the source. Uses a blocking thread, because it may read the system's CAs.
 pub(crate) async fn options(settings: &MirrorSettings) -> Result<Options, String> {
@@ -74,7 +74,7 @@ async fn check_advertised(node: NodeId, address: String, options: Options) -> Re
     })
 }
 
-pub(super) async fn dial(address: &str, options: Options) -> Result<Connection, String> {
+pub(crate) async fn dial(address: &str, options: Options) -> Result<Connection, String> {
     Connection::dial(address, options).await.map_err(|error| match error {
         // The source's own message could repeat the credentials.
         ClientError::Refused(rejection) if rejection.code == ErrorCode::SaslAuthenticationFailed => {
@@ -85,7 +85,7 @@ pub(super) async fn dial(address: &str, options: Options) -> Result<Connection, 
     })
 }
 
-pub(super) async fn metadata(
+pub(crate) async fn metadata(
     connection: &Connection,
     request: &MetadataRequest,
 ) -> Result<MetadataResponse, String> {
@@ -103,7 +103,7 @@ pub(super) async fn metadata(
     }
 }
 
-pub(super) fn addresses(response: &MetadataResponse) -> BTreeMap<NodeId, String> {
+pub(crate) fn addresses(response: &MetadataResponse) -> BTreeMap<NodeId, String> {
     response
         .brokers
         .iter()
@@ -113,7 +113,7 @@ pub(super) fn addresses(response: &MetadataResponse) -> BTreeMap<NodeId, String>
 }
 
 /// Starts the attempts in order, each after a failure or after `delay`. Returns the first result, or else the first few errors.
-pub(super) async fn first_success<T>(
+pub(crate) async fn first_success<T>(
     mut attempts: Vec<Attempt<'_, T>>,
     delay: Duration,
 ) -> Result<T, String> {
