@@ -1,8 +1,12 @@
 //! Tests the connection to the source of each mirror that a `validate_only` request sets keys of.
 //!
 //! The test runs after the controller has accepted the change, so only valid settings of an authorized client are used.
+//! It never sends a stored password, which may have been stored after the controller's check, for another server. A mirror
+//! with SASL is therefore tested only if the request sets its password.
 
 use futures::future::try_join_all;
+use milena_core::config::effective::Values;
+use milena_core::config::mirror::client::SASL_JAAS_CONFIG;
 use milena_core::controller::altered_values;
 use milena_core::metadata::{ConfigResource, ResourceType};
 use milena_core::mirror::sync::cluster_values;
@@ -47,7 +51,8 @@ pub(super) async fn probe(
     let result =
         response.responses.iter_mut().find(|it| is_cluster_wide(it.resource_type, &it.resource_name));
     let Some(result) = result.filter(|it| it.error_code == 0 && !changes.is_empty()) else { return };
-    let probes: Vec<_> = changed_mirrors(broker, changes).into_iter().map(probe_one).collect();
+    let probes: Vec<_> =
+        changed_mirrors(cluster_values(&broker.image()), changes).into_iter().map(probe_one).collect();
     // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
     let message = match task::spawn(try_join_all(probes)).await {
         Ok(Ok(_)) => return,
@@ -63,9 +68,12 @@ async fn probe_one(settings: MirrorSettings) -> Result<(), String> {
         .map_err(|cause| format!("Mirror {} cannot use its source: {cause:.CAUSE_CHARS_MAX$}", settings.name))
 }
 
-fn changed_mirrors(broker: &Broker, changes: &[AlterableConfig]) -> Vec<MirrorSettings> {
+fn changed_mirrors(stored: Values, changes: &[AlterableConfig]) -> Vec<MirrorSettings> {
     let resource = ConfigResource::new(ResourceType::Broker, "");
-    let after = altered_values(&resource, &cluster_values(&broker.image()), changes).unwrap_or_default();
+    let is_password =
+        |name: &str| keys::split(name).is_some_and(|(_, setting)| setting == SASL_JAAS_CONFIG.name);
+    let before: Values = stored.into_iter().filter(|(name, _)| !is_password(name)).collect();
+    let after = altered_values(&resource, &before, changes).unwrap_or_default();
     let set = changes.iter().filter(|it| it.config_operation != DELETE);
     let mut all = mirrors(&after);
     set.filter_map(|it| all.remove(keys::split(&it.name)?.0)?.ok()).take(MIRRORS_MAX).collect()
@@ -73,4 +81,31 @@ fn changed_mirrors(broker: &Broker, changes: &[AlterableConfig]) -> Vec<MirrorSe
 
 fn is_cluster_wide(resource_type: i8, name: &str) -> bool {
     resource_type == ResourceType::Broker as i8 && name.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(setting: &str, value: &str) -> AlterableConfig {
+        AlterableConfig {
+            name: keys::setting("m", setting).into(),
+            config_operation: 0,
+            value: Some(value.into()),
+        }
+    }
+
+    #[test]
+    fn probe_uses_only_the_password_of_its_request() {
+        let stored = [
+            set("bootstrap.servers", "localhost:1"),
+            set("security.protocol", "SASL_PLAINTEXT"),
+            set("sasl.mechanism", "PLAIN"),
+            set("sasl.jaas.config", "stored"),
+        ];
+        let stored: Values = stored.into_iter().map(|it| (it.name, it.value.unwrap())).collect();
+        let changes = [set("bootstrap.servers", "localhost:2"), set("sasl.jaas.config", "new")];
+        assert!(changed_mirrors(stored.clone(), &changes[..1]).is_empty());
+        assert_eq!(changed_mirrors(stored, &changes)[0].client["sasl.jaas.config"], "new");
+    }
 }
