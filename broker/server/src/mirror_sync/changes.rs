@@ -118,15 +118,36 @@ async fn create_acls(
 fn check(action: &str, code: i16, message: Option<ByteString>, findings: &mut Findings) -> bool {
     use ErrorCode::{
         ClusterAuthorizationFailed, InvalidReplicationFactor, RequestTimedOut, SecurityDisabled,
+        TopicAuthorizationFailed,
     };
     let Err(rejection) = Refused::check(code, message.as_ref()) else { return true };
     let problem = format!("the broker cannot {action} in this cluster: {rejection}");
     if matches!(
         rejection.code,
-        ClusterAuthorizationFailed | InvalidReplicationFactor | RequestTimedOut | SecurityDisabled
+        ClusterAuthorizationFailed
+            | InvalidReplicationFactor
+            | RequestTimedOut
+            | SecurityDisabled
+            | TopicAuthorizationFailed
     ) {
         findings.fail(&problem);
     }
     findings.warn(problem);
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_permission_of_the_broker_is_an_error_of_the_mirror() {
+        for (code, is_error) in
+            [(ErrorCode::TopicAuthorizationFailed, true), (ErrorCode::InvalidConfig, false)]
+        {
+            let mut findings = Findings::default();
+            assert!(!check("create topic a", code.code(), None, &mut findings));
+            assert_eq!(findings.error.is_some(), is_error);
+        }
+    }
 }

@@ -138,7 +138,11 @@ impl Rounds<'_> {
                 Err(ClientError::Refused(it)) if it.code == ErrorCode::SecurityDisabled => {
                     self.findings.warn("no ACLs are copied: the source has no authorizer");
                 }
-                Err(error) => self.findings.fail(format!("cannot read the ACLs of the source: {error}")),
+                Err(error) => {
+                    // A topic without a configuration is not created. It could need a DENY ACL that restricts a wildcard.
+                    snapshot.configs.retain(|name, _| copies.contains_key(name));
+                    self.findings.fail(format!("cannot read the ACLs of the source: {error}"));
+                }
             }
         }
         if copies.values().any(|copy| !copy.is(TopicState::Promoted)) {

@@ -101,8 +101,16 @@ pub fn plan(
     findings: &mut Findings,
 ) -> TopicPlan {
     let (copies, no_values, mut plan) = (copies(image, &settings.name), Values::new(), TopicPlan::default());
+    // A mirror adds no topics after its last promotion.
+    let is_ending = !copies.is_empty() && !copies.values().any(|copy| copy.is(TopicState::Following));
     for name in select(settings, image, source, findings) {
         let (Some(topic), copy) = (source.get(&name), copies.get(&name)) else { continue };
+        if is_ending && copy.is_none() {
+            findings.block(
+                None,
+                format_args!("source topic {name} has no copy; see the warnings, or exclude it"),
+            );
+        }
         if let Some(copy) = copy.filter(|copy| copy.partition_count < topic.leaders.len()) {
             let count = next_count(copy.partition_count, topic);
             plan.grow.push(CreatePartitionsTopic { name: name.clone(), count, assignments: None });

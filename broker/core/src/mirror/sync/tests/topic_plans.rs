@@ -109,6 +109,20 @@ fn copy_follows_partitions_and_keys_until_it_is_equal() {
     assert_eq!(plan.grow[0].count, 4);
 }
 
+#[test]
+fn topic_without_a_copy_blocks_only_the_last_promotion() {
+    for missing in ["denied", "new"] {
+        let mut fixture = Fixture::new(&[("a", "promoting"), ("b", "following")]);
+        fixture.add_source(missing, 1);
+        plan(&mut fixture, &[]);
+        assert!(fixture.findings.blockers.is_empty());
+        fixture.configure("b", keys::STATE, "promoting");
+        plan(&mut fixture, &[]);
+        let cause = fixture.findings.blockers.get(&None).unwrap();
+        assert!(cause.contains(&format!("topic {missing} has no copy")), "{cause}");
+    }
+}
+
 fn plan_acls(fixture: &mut Fixture, all: &[(i8, &str, i8)]) -> acls::AclPlan {
     let resources =
         Vec::from_iter(all.iter().map(|&(resource_type, name, permission_type)| DescribeAclsResource {
