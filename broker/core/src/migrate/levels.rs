@@ -66,8 +66,8 @@ impl Report {
             "consumer" => GROUP_VERSION,
             "share" => SHARE_VERSION,
             "streams" => {
-                let remedy =
-                    "Stop all instances of the application, then start them with group.protocol=classic.";
+                let remedy = "Stop all instances of the application, then start them with group.protocol=classic. \
+                              If the group is unused, delete it.";
                 return self.add(Code::StreamsGroup, format!("group {id}"), remedy);
             }
             _ => return,
