@@ -258,6 +258,58 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, instance: b}
             exp_annotations: {summary: "b receives no metadata, while other brokers of c do"}
+  - name: MilenaMirrorLagHigh
+    interval: 1m
+    input_series:
+      - {series: 'milena_mirror_max_lag_records{cluster="c", instance="a", mirror="m"}', values: '90000x5 150000x20'}
+      - {series: 'milena_mirror_max_lag_records{cluster="c", instance="b", mirror="m"}', values: '90000x5 90000x20'}
+      - {series: 'milena_mirror_max_lag_records{cluster="c", instance="a", mirror="healthy"}', values: '90000x5 90000x20'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MilenaMirrorLagHigh}
+      - eval_time: 22m
+        alertname: MilenaMirrorLagHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, mirror: m}
+            exp_annotations: {summary: "A partition of the mirror m in c is 150000 records behind its source"}
+  - name: MilenaMirrorPartitionsFailed
+    interval: 1m
+    input_series:
+      - {series: 'milena_mirror_failed_partitions{cluster="c", instance="a", mirror="m"}', values: '0x5 2x20'}
+      - {series: 'milena_mirror_failed_partitions{cluster="c", instance="b", mirror="m"}', values: '0x5 2x20'}
+      - {series: 'milena_mirror_failed_partitions{cluster="c", instance="a", mirror="healthy"}', values: '0x5 0x20'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MilenaMirrorPartitionsFailed}
+      - eval_time: 8m
+        alertname: MilenaMirrorPartitionsFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, mirror: m}
+            exp_annotations: {summary: "4 partitions of the mirror m in c have diverged from their source and are no longer copied"}
+  - name: MilenaMirrorPartitionsRetrying
+    interval: 1m
+    input_series:
+      - {series: 'milena_mirror_retrying_partitions{cluster="c", instance="a", mirror="m"}', values: '0x5 3x20'}
+      - {series: 'milena_mirror_retrying_partitions{cluster="c", instance="b", mirror="m"}', values: '0x5 3x20'}
+      - {series: 'milena_mirror_retrying_partitions{cluster="c", instance="a", mirror="healthy"}', values: '0x5 0x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MilenaMirrorPartitionsRetrying}
+      - eval_time: 12m
+        alertname: MilenaMirrorPartitionsRetrying
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, mirror: m}
+            exp_annotations: {summary: "6 partitions of the mirror m in c have errors; run milena mirror describe"}
+  - name: MilenaMirrorSyncFails
+    interval: 1m
+    input_series:
+      - {series: 'milena_mirror_sync_failing{cluster="c", instance="a", mirror="m"}', values: '0x5 1x20'}
+      - {series: 'milena_mirror_sync_failing{cluster="c", instance="b", mirror="m"}', values: '0x5 0x20'}
+      - {series: 'milena_mirror_sync_failing{cluster="c", instance="a", mirror="healthy"}', values: '0x5 0x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MilenaMirrorSyncFails}
+      - eval_time: 12m
+        alertname: MilenaMirrorSyncFails
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, mirror: m}
+            exp_annotations: {summary: "The mirror m in c cannot copy topics, ACLs or group offsets; run milena mirror describe"}
   - name: MilenaOperatorFails
     interval: 1m
     input_series:

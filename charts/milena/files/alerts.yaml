@@ -133,6 +133,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} receives no metadata, while other brokers of {{ $labels.cluster }} do"
+      - alert: MilenaMirrorLagHigh
+        expr: max by (cluster, mirror) (milena_mirror_max_lag_records) > 100000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A partition of the mirror {{ $labels.mirror }} in {{ $labels.cluster }} is {{ $value }} records behind its source"
+      - alert: MilenaMirrorPartitionsFailed
+        expr: sum by (cluster, mirror) (milena_mirror_failed_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of the mirror {{ $labels.mirror }} in {{ $labels.cluster }} have diverged from their source and are no longer copied"
+      - alert: MilenaMirrorPartitionsRetrying
+        expr: sum by (cluster, mirror) (milena_mirror_retrying_partitions) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of the mirror {{ $labels.mirror }} in {{ $labels.cluster }} have errors; run milena mirror describe"
+      - alert: MilenaMirrorSyncFails
+        expr: max by (cluster, mirror) (milena_mirror_sync_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} in {{ $labels.cluster }} cannot copy topics, ACLs or group offsets; run milena mirror describe"
       - alert: MilenaOperatorFails
         expr: sum by (namespace, pod) (increase(milena_operator_failures_total[5m])) > 0
         for: 15m

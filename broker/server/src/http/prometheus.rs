@@ -21,6 +21,7 @@ mod disk_call;
 mod end_offsets;
 mod exporter;
 mod groups;
+mod mirrors;
 mod partitions;
 mod quotas;
 mod shares;
@@ -110,6 +111,7 @@ impl Collector for Scrape {
         page.histogram(SYNC_TIME, &self.metrics.sync_time)?;
         self.groups.write(&mut page)?;
         shares::write(self.broker.as_deref(), &mut page)?;
+        mirrors::write(self.broker.as_deref(), &mut page)?;
         state::write(self.broker.as_deref(), &mut page)?;
         self.metrics.process.write(&mut page)
     }
