@@ -7,6 +7,7 @@ mod cluster;
 mod field_filter;
 mod fixture;
 mod groups;
+mod mirrors;
 mod permissions;
 mod records;
 mod round_trip;

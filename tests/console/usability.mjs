@@ -28,6 +28,7 @@ const PAGES = {
   transactions: "transactions",
   graphs: "graphs",
   moves: "moves",
+  mirrors: "mirrors",
   configuration: "configuration",
   users: "users",
   acls: "rules",

@@ -31,6 +31,8 @@ mod group;
 mod groups;
 mod guard;
 mod login;
+mod mirror;
+mod mirrors;
 mod moves;
 mod overview;
 mod page;
@@ -132,6 +134,8 @@ fn router(console: Arc<Console>) -> Router {
         .route("/reset", search(reset::preview, "id").merge(change(reset::preview, reset::apply)))
         .route("/transactions", page(transactions::show))
         .route("/moves", page(moves::show))
+        .route("/mirrors", page(mirrors::show))
+        .route("/mirror", page(mirror::show))
         .route("/configuration", form(configuration::show, configuration::set))
         .route("/users", form(users::show, users::set))
         .route("/delete-user", form(users::show, users::delete))

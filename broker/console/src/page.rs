@@ -72,12 +72,12 @@ pub(crate) fn fact(name: &str, value: Option<String>, note: &str) -> Markup {
     }
 }
 
-/// Renders the state of a broker, group or transaction as a coloured badge.
+/// Renders the state of a broker, group, transaction or mirrored partition as a coloured badge.
 pub(crate) fn state_badge(state: &str) -> Markup {
     let class = match state {
-        "running" | "Stable" => "badge good",
-        "down" | "Dead" | "Unknown" => "badge bad",
-        "Empty" | "Ongoing" => "badge",
+        "running" | "Stable" | "following" => "badge good",
+        "down" | "Dead" | "Unknown" | "failed" => "badge bad",
+        "Empty" | "Ongoing" | "promoted" => "badge",
         _ => "badge warning",
     };
     html! { span class=(class) { (state) } }
