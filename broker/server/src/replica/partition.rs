@@ -173,6 +173,10 @@ impl Partition {
 
     /// Returns true if this replica is the leader and its oldest open transaction has been idle for longer than `silence_ms_max`.
     pub(crate) fn has_late_transaction(&self, silence_ms_max: i64) -> bool {
+        // A mirror that catches up copies old timestamps, and only the source can end those transactions.
+        if self.is_read_only() {
+            return false;
+        }
         let state = self.lock();
         let is_late = |last: Timestamp| last.0 > 0 && now().ms_since(last) > silence_ms_max;
         state.is_leader() && state.producers().oldest_open_timestamp().is_some_and(is_late)

@@ -271,3 +271,11 @@ fn promoted_leader_with_a_short_log_aborts_and_skips_to_the_end() {
     }
     assert_eq!(produce(&mk_partition(&MemDisk::new(), mirrored(Promoted, 1 << 50)), 0, &["a"]), Ok(1 << 50));
 }
+
+#[test]
+fn copied_transaction_is_not_late() {
+    let partition = mk_copy(&MemDisk::new());
+    copy(&partition, &[transactional(0, 5)]).unwrap();
+    assert_eq!(partition.open_transaction_count(), 1);
+    assert!(!partition.has_late_transaction(i64::MIN));
+}
