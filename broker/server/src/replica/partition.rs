@@ -54,7 +54,7 @@ pub(crate) use flusher::Flusher;
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
-pub(crate) use mirror::MirroredRecords;
+pub(crate) use mirror::{MirrorTail, MirroredRecords};
 pub(crate) use moving::{LogCopy, Step, future_dir_name, log_of_future};
 pub(crate) use open::PartitionParams;
 use producers::{DeferredProducers, ReplicaProducers};
