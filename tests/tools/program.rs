@@ -18,6 +18,7 @@ use tempfile::TempDir;
 
 mod dump_log;
 mod migrate;
+mod mirror;
 
 /// Shorter than the time after which a tool stops retrying.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -18,6 +18,7 @@ mod group;
 mod help;
 mod kubernetes;
 mod migrate;
+mod mirror;
 mod password;
 mod produce;
 mod profile;
@@ -74,6 +75,9 @@ enum Command {
     /// Check a move between Apache Kafka and Milena, node by node
     #[command(subcommand)]
     Migrate(migrate::Command),
+    /// Copy the topics of another cluster with their offsets
+    #[command(subcommand)]
+    Mirror(mirror::Command),
     /// Write records, one from each line of standard input
     Produce(produce::Arguments),
     /// Read records
@@ -118,6 +122,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
             let target = target()?;
             migrate::run(&target.brokers, target.properties(client_config)?, command, output, out).await
         }
+        Command::Mirror(command) => mirror::run(&cluster()?, command, output, out).await,
         Command::Produce(arguments) => produce::run(&cluster()?, arguments, out).await,
         Command::Consume(arguments) => consume::run(&cluster()?, arguments, output, out).await,
         Command::Ready { wait } => {

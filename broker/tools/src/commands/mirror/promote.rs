@@ -1,0 +1,162 @@
+//! `milena mirror promote` and `failover`: request a change of state, and wait until the topics are writable.
+//!
+//! The brokers do the work and enforce the timeout. A repeated command waits for the topics that have already stopped.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use milena_core::mirror::TopicState::{self, Following, Promoted, Promoting};
+use milena_protocol::messages::describe_mirrors::{DescribedMirror, DescribedTopic};
+use tokio::time::{Instant, sleep};
+
+use super::{POLL_INTERVAL, describe, matching, print_warnings};
+use crate::connect::Cluster;
+use crate::failure::Failure;
+use crate::signals::Signals;
+
+/// How long a command waits for stopped topics to become writable.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a change of state may take after a signal.
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// The time between two notes about the reason for waiting.
+const NOTE_INTERVAL: Duration = Duration::from_secs(15);
+/// The maximum number of problems that are printed.
+const PROBLEMS_MAX: usize = 10;
+
+pub(super) async fn promote(
+    cluster: &Cluster,
+    name: &str,
+    pattern: Option<&str>,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let mirror = select(cluster, name, pattern).await?;
+    let topics = following(&mirror);
+    let mut signals = Signals::new()?;
+    // The request is not dropped at a signal, because it could then take effect after its cancellation.
+    let start = cluster.retry(|| cluster.admin.promote_topics(&topics, timeout));
+    let started = signals.cancel_after(GRACE_PERIOD, start).await;
+    let result = match started {
+        Some(Ok(())) => signals.cancel(wait(cluster, &mirror, Some(timeout))).await,
+        other => other.map(|result| result.map_err(Failure::from)),
+    };
+    match result {
+        Some(Ok(())) => return Ok(()),
+        Some(Err(failure)) => eprintln!("{}", failure.message()),
+        None => {}
+    }
+    if !topics.is_empty() {
+        let cancel = cluster.retry(|| cluster.admin.cancel_promotion(&topics));
+        let advice = format!("See `milena mirror describe {name}` for the states of the topics.");
+        match signals.cancel_after(GRACE_PERIOD, cancel).await {
+            Some(Ok(())) => eprintln!("Cancelled the promotion. The topics follow the source."),
+            Some(Err(error)) => eprintln!("Cannot cancel the promotion: {error}\n{advice}"),
+            None => eprintln!("Cannot cancel the promotion: the cluster does not respond.\n{advice}"),
+        }
+    }
+    signals.exit_if_received();
+    Err(Failure::Reported)
+}
+
+pub(super) async fn fail_over(cluster: &Cluster, name: &str, pattern: Option<&str>) -> Result<(), Failure> {
+    let mirror = select(cluster, name, pattern).await?;
+    let topics = following(&mirror);
+    cluster.retry(|| cluster.admin.fail_over_topics(&topics)).await?;
+    wait(cluster, &mirror, None).await.map_err(|failure| {
+        Failure::Failed(format!(
+            "{}\nThe failover continues. Repeat the command to wait for it.",
+            failure.message()
+        ))
+    })
+}
+
+/// Returns the mirror with only the topics that match, of which there must be at least one.
+async fn select(cluster: &Cluster, name: &str, pattern: Option<&str>) -> Result<DescribedMirror, Failure> {
+    let mut mirror = describe(cluster, name).await?;
+    print_warnings(&mirror);
+    let names = BTreeSet::from_iter(matching(&mirror, pattern)?);
+    if names.is_empty() {
+        return Err(Failure::Failed(match pattern {
+            Some(pattern) => {
+                format!("No topic of mirror {name} matches {pattern}. The pattern must match whole names.")
+            }
+            None => format!("Mirror {name} has no topics."),
+        }));
+    }
+    mirror.topics.retain(|topic| names.contains::<str>(&topic.name));
+    Ok(mirror)
+}
+
+fn has_state(topic: &DescribedTopic, state: TopicState) -> bool {
+    TopicState::parse(&topic.state) == Some(state)
+}
+
+/// Returns the topics that still copy records.
+fn following(mirror: &DescribedMirror) -> Vec<&str> {
+    let topics = mirror.topics.iter().filter(|it| has_state(it, Following) || has_state(it, Promoting));
+    topics.map(|it| &*it.name).collect()
+}
+
+/// Waits until the topics of `selected` are promoted. A failover has no `timeout`.
+async fn wait(
+    cluster: &Cluster,
+    selected: &DescribedMirror,
+    timeout: Option<Duration>,
+) -> Result<(), Failure> {
+    let names: BTreeSet<_> = selected.topics.iter().map(|topic| topic.name.to_string()).collect();
+    let (name, started_at) = (&selected.name, Instant::now());
+    let (mut noted_at, mut has_started) = (started_at, false);
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let mut mirror = describe(cluster, name).await?;
+        mirror.topics.retain(|topic| names.contains::<str>(&topic.name));
+        if mirror.topics.len() < names.len() {
+            return Err(Failure::Failed(format!("A topic of mirror {name} was deleted during the command.")));
+        }
+        if mirror.topics.iter().all(|topic| has_state(topic, Promoted)) {
+            for problem in problems(&mirror) {
+                eprintln!("warning: {problem}");
+            }
+            eprintln!("Writable topics: {}.", names.len());
+            return Ok(());
+        }
+        mirror.topics.retain(|topic| !has_state(topic, Promoted));
+        // A broker that has not applied the change yet also reports `following`.
+        let follows = mirror.topics.iter().any(|topic| has_state(topic, Following));
+        has_started |= !follows;
+        let has_returned =
+            follows && timeout.is_some_and(|limit| has_started || started_at.elapsed() >= limit);
+        let mut cause = problems(&mirror).join("; ");
+        if cause.is_empty() {
+            cause.push_str(if has_returned {
+                "the promotion was cancelled or timed out"
+            } else {
+                "no cause is reported"
+            });
+        }
+        if has_returned || started_at.elapsed() >= timeout.unwrap_or_default() + STOP_WAIT_MAX {
+            return Err(Failure::Failed(format!("Topics of mirror {name} are not writable: {cause}")));
+        }
+        if noted_at.elapsed() >= NOTE_INTERVAL {
+            eprintln!("Waiting: {cause}");
+            noted_at = Instant::now();
+        }
+    }
+}
+
+/// Returns the distinct errors of the mirror, its topics and their partitions.
+fn problems(mirror: &DescribedMirror) -> Vec<String> {
+    let errors =
+        mirror.topics.iter().filter_map(|topic| topic.error.as_deref()).chain(mirror.error.as_deref());
+    let mut problems: Vec<String> = BTreeSet::from_iter(errors).into_iter().map(str::to_owned).collect();
+    for topic in &mirror.topics {
+        let partitions = topic.partitions.iter();
+        problems.extend(
+            partitions.filter_map(|it| Some(format!("{}-{}: {}", topic.name, it.index, it.error.as_ref()?))),
+        );
+    }
+    if problems.len() > PROBLEMS_MAX {
+        problems.truncate(PROBLEMS_MAX);
+        problems.push(format!("`milena mirror describe {}` shows more problems", mirror.name));
+    }
+    problems
+}
