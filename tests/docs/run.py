@@ -23,8 +23,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-# The examples connect to these ports: clients, controller, console. They must reach only the broker of the page.
-PORTS = (9092, 9093, 8080)
+# The examples connect to these ports: clients, controller, the same for a second broker, console.
+# They must reach only the page's brokers.
+PORTS = (9092, 9093, 9094, 9095, 8080)
 PORT_TIMEOUT_S = 10
 COMMAND_TIMEOUT_S = 90
 # A block in any other language, or without one, counts as a shell block.
@@ -34,7 +35,7 @@ REQUIREMENTS = ("Docker", "Kubernetes", "make", "cargo", "Apache Kafka")
 
 FENCE = re.compile(r"(\s*)(`{3,}|~{3,})\s*(\S*).*")
 # `milena ready` prints this warning only if the broker needs more than a second to start.
-SLOW_START = re.compile(r"warning: cannot connect to localhost:9092: .*(no broker listens|no response within)")
+SLOW_START = re.compile(r"warning: cannot connect to localhost:909[24]: .*(no broker listens|no response within)")
 MARKER = re.compile(r"\s*<!-- (not run: needs|file:) (.+) -->\s*")
 
 
