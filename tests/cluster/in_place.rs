@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use milena_protocol::messages::ApiVersionsRequest;
 use milena_tests::cluster::Quorum;
 use milena_tests::java::Release;
-use milena_tests::{Flavor, Node, TestCluster, eventually, within};
+use milena_tests::{Flavor, Node, TestCluster, eventually};
 
 use self::driver::{Driver, NODES, Stop};
 use self::resources::Resources;
 use crate::TIMEOUT;
+use crate::retried::retry;
 use crate::tools::snapshot;
 
 mod driver;
@@ -139,14 +140,4 @@ fn await_snapshots(cluster: &TestCluster) {
             (offset >= end).then_some(())
         });
     }
-}
-
-/// Repeats `attempt` until it succeeds. Panics with its last error at the timeout.
-fn retry<T>(action: &str, attempt: impl AsyncFn() -> anyhow::Result<T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mut last_error = String::new();
-    let result = within(TIMEOUT, || {
-        runtime.block_on(attempt()).map_err(|error| last_error = format!("{error:#}")).ok()
-    });
-    result.unwrap_or_else(|| panic!("cannot {action} within {TIMEOUT:?}: {last_error}"))
 }

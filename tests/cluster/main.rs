@@ -18,6 +18,7 @@ mod moves;
 mod pipelined;
 mod released;
 mod requests;
+mod retried;
 mod secured;
 mod stalls;
 mod storage;

@@ -7,9 +7,7 @@ use milena_client::admin::{AccessRule, PasswordChange};
 use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::security::{Login, Mechanism};
 use milena_client::{Admin, Options, Security};
-use milena_protocol::messages::AddPartitionsToTxnRequest;
-use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
-use milena_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, Request};
+use milena_protocol::PartitionIndex;
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{TestCluster, eventually};
 
@@ -17,13 +15,12 @@ use super::driver::Driver;
 use super::load::create_topic;
 use super::retry;
 use crate::TIMEOUT;
+use crate::retried::{open_transaction, produce, send};
 
 const PASSWORD: &str = "secret";
 const QUOTA_KEY: &str = "producer_byte_rate";
 const QUOTA: f64 = 5_000_000.0;
 const GROUP_OFFSET: i64 = 1;
-/// Kafka's maximum, which is above the time limit of a test.
-const TRANSACTION_TIMEOUT_MS: i32 = 900_000;
 
 /// A topic, an open transaction in it, a group with an offset, and a SCRAM user with a quota and an ACL. All have one name.
 pub(super) struct Resources {
@@ -111,50 +108,4 @@ async fn create_user(admin: &Admin, name: &str) -> anyhow::Result<()> {
     };
     admin.create_access_rules(&[may_read_topic]).await?.into_iter().collect::<Result<(), _>>()?;
     Ok(())
-}
-
-fn open_transaction(cluster: &TestCluster, name: &'static str) -> Producer {
-    let init =
-        send(cluster, 4, &transactional::init(name, TRANSACTION_TIMEOUT_MS), |response| response.error_code);
-    let add = AddPartitionsToTxnRequest {
-        v3_and_below_transactional_id: name.into(),
-        v3_and_below_producer_id: init.producer_id,
-        v3_and_below_producer_epoch: init.producer_epoch,
-        v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: name.into(), partitions: vec![0] }],
-        ..Default::default()
-    };
-    send(cluster, 3, &add, |response| {
-        response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
-    });
-    let producer = (ProducerId(init.producer_id), ProducerEpoch(init.producer_epoch));
-    produce(cluster, name, producer, 0);
-    producer
-}
-
-/// Writes one record of the transaction. Its offset must equal its sequence.
-fn produce(cluster: &TestCluster, name: &'static str, producer: Producer, sequence: i32) {
-    let request = transactional::produce(name, name, producer, sequence);
-    let response =
-        send(cluster, 9, &request, |response| response.responses[0].partition_responses[0].error_code);
-    assert_eq!(response.responses[0].partition_responses[0].base_offset, i64::from(sequence), "{name}");
-}
-
-/// Sends a request to the nodes in turn until one accepts it.
-fn send<R: Request>(
-    cluster: &TestCluster,
-    version: i16,
-    request: &R,
-    error_code: impl Fn(&R::Response) -> i16,
-) -> R::Response {
-    retry(&format!("send {}", std::any::type_name::<R>()), async || {
-        let mut codes = Vec::new();
-        for node in cluster.nodes() {
-            let response = node.send(version, request)?;
-            match ErrorCode::from(error_code(&response)) {
-                ErrorCode::None => return Ok(response),
-                code => codes.push(code),
-            }
-        }
-        Err(anyhow::anyhow!("the nodes respond with {codes:?}"))
-    })
 }
