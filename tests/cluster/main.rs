@@ -13,6 +13,7 @@ mod in_place;
 mod leaders;
 mod limits;
 mod members;
+mod mirror;
 mod mixed;
 mod moves;
 mod pipelined;

@@ -1,0 +1,97 @@
+//! Tests that a partition fails and keeps its records when its source diverges.
+
+use std::fs;
+use std::process::Command;
+
+use milena_tests::eventually;
+
+use super::data::{append, create_topic, only, read, topic_config, trim};
+use super::pair::Pair;
+use super::{PARTITION, TOPIC, assert_contains};
+use crate::TIMEOUT;
+use crate::retried::retry;
+
+/// A partition of the same mirror that does not diverge.
+const HEALTHY: (&str, i32) = ("healthy", 0);
+
+#[test]
+fn recreated_source_fails_although_it_starts_with_the_same_batch() {
+    check(Pair::following(), "recreated", |pair| {
+        retry("delete the topic", async || {
+            only(pair.source.admin().delete_topics(&[TOPIC.to_owned()]).await?)
+        });
+        create_topic(&pair.source, TOPIC, &[]);
+        append(&pair.source, PARTITION, 0..3);
+        append(&pair.source, PARTITION, 3..6);
+    });
+}
+
+#[test]
+fn truncated_source_fails() {
+    check(ahead_of_backup(), "truncated", restore_backup);
+}
+
+#[test]
+fn source_that_was_truncated_and_has_grown_again_fails() {
+    check(ahead_of_backup(), "different records", |pair| {
+        pair.target.stop(1);
+        restore_backup(pair);
+        append(&pair.source, PARTITION, 6..9);
+        append(&pair.source, PARTITION, 9..12);
+        pair.target.restart(1).unwrap();
+    });
+}
+
+#[test]
+fn source_that_deleted_uncopied_records_fails() {
+    check(Pair::following(), "before they were copied", |pair| {
+        pair.target.stop(1);
+        append(&pair.source, PARTITION, 3..6);
+        append(&pair.source, PARTITION, 6..9);
+        trim(&pair.source, TOPIC, 6);
+        pair.target.restart(1).unwrap();
+    });
+}
+
+/// Checks that `diverge` fails the partition with `cause`, and that later writes and a restart do not change the copy.
+fn check(mut pair: Pair, cause: &str, diverge: impl FnOnce(&mut Pair)) {
+    let before = read(&pair.target, PARTITION);
+    let assert_failed = |pair: &Pair| {
+        let row = pair.await_row(PARTITION, |row| row.state == "failed");
+        assert_contains(&row.error.unwrap(), cause);
+        append(&pair.source, PARTITION, 20..30);
+        // Once this later write has arrived, the mirror could also have fetched the previous one.
+        append(&pair.source, HEALTHY, 0..1);
+        pair.await_copy(HEALTHY);
+        assert_eq!(read(&pair.target, PARTITION), before);
+        pair.assert_read_only();
+    };
+    diverge(&mut pair);
+    create_topic(&pair.source, HEALTHY.0, &[]);
+    assert_failed(&pair);
+
+    eventually("the stored failure", TIMEOUT, || topic_config(&pair.target, "mirror.failed.0"));
+    pair.target.kill(1);
+    pair.target.restart(1).unwrap();
+    assert_failed(&pair);
+}
+
+/// Returns a mirror that has copied six records. A backup of the source has the first three.
+fn ahead_of_backup() -> Pair {
+    let mut pair = Pair::following();
+    pair.source.stop(1);
+    let dir = pair.source.node(1).dir();
+    assert!(Command::new("cp").args(["-a", "data", "backup"]).current_dir(dir).status().unwrap().success());
+    pair.source.restart(1).unwrap();
+    append(&pair.source, PARTITION, 3..6);
+    pair.await_copy(PARTITION);
+    pair
+}
+
+fn restore_backup(pair: &mut Pair) {
+    pair.source.kill(1);
+    let dir = pair.source.node(1).dir();
+    fs::remove_dir_all(dir.join("data")).unwrap();
+    fs::rename(dir.join("backup"), dir.join("data")).unwrap();
+    pair.source.restart(1).unwrap();
+}

@@ -1,0 +1,111 @@
+//! Tests `promote` and `failover`.
+
+use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
+use milena_protocol::messages::{InitProducerIdRequest, ProduceRequest};
+use milena_protocol::records::{BatchBuilder, NewRecord};
+use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
+use milena_tests::{Process, TestCluster, eventually};
+
+use super::data::{append, await_committed, commit, read};
+use super::pair::Pair;
+use super::{PARTITION, TOPIC, assert_contains};
+use crate::TIMEOUT;
+use crate::retried::{open_transaction, send};
+
+/// Longer than the 5 s without a write that every promotion needs.
+const SHORT_TIMEOUT: &[&str] = &["--timeout", "8"];
+
+#[test]
+fn local_producer_with_the_id_of_a_source_producer_loses_no_record() {
+    let mut pair = Pair::start();
+    let [first, second] = [(); 2].map(|()| new_producer(&pair.target));
+    assert_eq!([first, second].map(|id| produce_first_batch(&pair.source, id)), [0, 1]);
+    pair.create(&[]);
+    pair.await_copy(PARTITION);
+    pair.run("promote", &[]);
+
+    assert_eq!(produce_first_batch(&pair.target, first), 2);
+    pair.target.kill(1);
+    pair.target.restart(1).unwrap();
+    assert_eq!(produce_first_batch(&pair.target, second), 3);
+    assert_eq!(produce_first_batch(&pair.target, first), 2, "a local retry is a duplicate");
+    assert_eq!(read(&pair.target, PARTITION).len(), 4);
+}
+
+#[test]
+fn open_transaction_blocks_promote_and_is_aborted_by_failover() {
+    let pair = Pair::start();
+    open_transaction(&pair.source, TOPIC);
+    append(&pair.source, PARTITION, 1..2);
+    pair.create(&[]);
+    pair.await_copy(PARTITION);
+
+    assert_contains(&pair.run_failing("promote", SHORT_TIMEOUT), "orders-0 has an open transaction");
+    pair.await_row(PARTITION, |row| row.state == "following");
+    pair.assert_read_only();
+    assert!(pair.target.read_committed(PARTITION).unwrap().is_empty());
+
+    pair.run("failover", &[]);
+    assert_eq!(append(&pair.target, PARTITION, 3..4), 3, "the abort marker has offset 2");
+    let committed = pair.target.read_committed(PARTITION).unwrap();
+    assert_eq!(committed.iter().map(|record| record.offset.0).collect::<Vec<_>>(), [1, 3]);
+}
+
+#[test]
+fn late_writer_blocks_promote_and_is_reported_after_it() {
+    let pair = Pair::following();
+    let mut tool = Process::start(pair.command("promote", SHORT_TIMEOUT)).unwrap();
+    let status = eventually("the end of `promote`", TIMEOUT, || {
+        append(&pair.source, PARTITION, 0..1);
+        tool.ended()
+    });
+    assert!(!status.success());
+    // The cause is the lag or the recent write, depending on the time of the last fetch.
+    eventually("the cause", TIMEOUT, || tool.lines().into_iter().find(|line| line.contains("orders-0 has")));
+    pair.await_row(PARTITION, |row| row.state == "following");
+    pair.assert_read_only();
+
+    pair.run("promote", &[]);
+    let expected = read(&pair.source, PARTITION);
+    append(&pair.source, PARTITION, 0..2);
+    let row = pair.await_row(PARTITION, |row| row.state == "promoted" && row.lag == Some(2));
+    assert_contains(&row.error.unwrap(), "records that were not copied");
+    assert_eq!(read(&pair.target, PARTITION), expected);
+}
+
+#[test]
+fn failover_with_a_dead_source_keeps_records_and_group_offsets() {
+    let mut pair = Pair::following();
+    let expected = read(&pair.source, PARTITION);
+    commit(&pair.source, 2);
+    await_committed(&pair.target, 2);
+    pair.source.kill(1);
+    pair.await_row(PARTITION, |row| row.state == "following" && row.error.is_some());
+
+    pair.run("failover", &[]);
+    assert_eq!(pair.rows().unwrap()[0].state, "promoted");
+    assert_eq!(read(&pair.target, PARTITION), expected);
+    await_committed(&pair.target, 2);
+    assert_eq!(append(&pair.target, PARTITION, 3..4), 3);
+    pair.run("delete", &[]);
+}
+
+fn new_producer(cluster: &TestCluster) -> ProducerId {
+    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+    ProducerId(send(cluster, 4, &request, |response| response.error_code).producer_id)
+}
+
+/// Sends one record with sequence 0, and returns its offset.
+fn produce_first_batch(cluster: &TestCluster, producer: ProducerId) -> i64 {
+    // The state of a producer with an old timestamp would expire.
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let mut batch = BatchBuilder::default().producer(producer, ProducerEpoch(0), 0);
+    batch.push(NewRecord { timestamp: Timestamp(i64::try_from(now_ms).unwrap()), ..NewRecord::default() });
+    let records = Some(Records::Bytes(batch.build().into_bytes()));
+    let partition_data = vec![PartitionProduceData { index: 0, records }];
+    let topic_data = vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 30_000, topic_data };
+    let response =
+        send(cluster, 9, &request, |response| response.responses[0].partition_responses[0].error_code);
+    response.responses[0].partition_responses[0].base_offset
+}

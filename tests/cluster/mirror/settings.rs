@@ -1,0 +1,125 @@
+//! Tests wrong settings of a mirror, and that the source's password is never shown.
+
+use std::fs;
+
+use milena_client::admin::ConfigResource;
+use milena_protocol::messages::DescribeConfigsRequest;
+use milena_protocol::messages::describe_configs::DescribeConfigsResource;
+use milena_tests::ports::free_port;
+use milena_tests::{Flavor, eventually};
+
+use super::data::{append, configs};
+use super::pair::{NAME, Pair};
+use super::{PARTITION, TOPIC, assert_contains};
+use crate::TIMEOUT;
+
+/// Every password that the target receives contains this text.
+const PASSWORD: &str = "k7-source-Zq9";
+const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+
+#[test]
+fn wrong_address_or_pattern_creates_no_mirror() {
+    let pair = Pair::start();
+    let (source, closed) = (pair.source.bootstrap(), format!("127.0.0.1:{}", free_port().unwrap()));
+    let check = |arguments: &[&str], expected: &str| {
+        assert_contains(&pair.run_failing("create", arguments), expected);
+        await_no_mirror(&pair);
+    };
+    check(&["--source", &closed], &format!("cannot connect to {closed}"));
+    check(&["--source", &pair.source.node(1).controller_address()], "controller listener");
+    check(&["--source", &source, "--topics", "orders("], "regular expression");
+    check(&["--source", &source, "--groups", "[a"], "regular expression");
+    check(&["--source", &source, "--topics", "order"], "matches no topic");
+}
+
+#[test]
+fn wrong_password_is_reported_and_no_password_is_shown() {
+    let (mut pair, address) = start_with_sasl();
+    let file = pair.target.node(1).dir().join("source.properties");
+    let arguments = ["--source", address.as_str(), "--source-config", file.to_str().unwrap()];
+    let write_password = |password: &str| {
+        let entry = format!("{MODULE} username=\"mirror\" password=\"{password}\";");
+        let text =
+            format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={entry}\n");
+        fs::write(&file, text).unwrap();
+    };
+    let mut shown = Vec::new();
+    for (prefix, expected) in
+        [("wrong-", "check the user name and password"), ("malformed\" ", "sasl.jaas.config")]
+    {
+        write_password(&format!("{prefix}{PASSWORD}"));
+        let output = pair.run_failing("create", &arguments);
+        assert_contains(&output, expected);
+        await_no_mirror(&pair);
+        shown.push(output);
+    }
+
+    write_password(PASSWORD);
+    shown.push(pair.run("create", &arguments));
+    append(&pair.source, PARTITION, 0..3);
+    pair.await_copy(PARTITION);
+    let stored = configs(&pair.target, ConfigResource::all_brokers());
+    assert!(stored[&format!("mirror.{NAME}.sasl.jaas.config")].sensitive);
+    shown.push(configs_with_synonyms(&pair));
+
+    set_source_password(&mut pair, "changed");
+    pair.source.stop(1);
+    pair.source.restart(1).unwrap();
+    pair.await_row(PARTITION, |row| row.error.as_ref().is_some_and(|error| error.contains("authentication")));
+    for format in [&[][..], &["-o", "json"][..]] {
+        let output = pair.command("describe", format).output().unwrap();
+        shown.extend([output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap()));
+    }
+    shown.push(pair.target.node(1).page("/metrics").unwrap().1);
+    pair.target.stop(1);
+    shown.extend(pair.target.node(1).lines());
+    assert_eq!(shown.iter().find(|text| text.contains(PASSWORD)), None);
+}
+
+fn await_no_mirror(pair: &Pair) {
+    eventually("a configuration without mirror keys", TIMEOUT, || {
+        let stored = configs(&pair.target, ConfigResource::all_brokers());
+        stored.keys().all(|key| !key.starts_with("mirror.")).then_some(())
+    });
+}
+
+/// Starts a target with debug logging and a source with a SASL listener. Also returns the address of that listener.
+fn start_with_sasl() -> (Pair, String) {
+    let mut pair = Pair::prepare(Flavor::Milena, 1, &[]);
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let advertised = format!("PLAINTEXT://{},USERS://{address}", pair.source.bootstrap());
+    let listeners = format!("{advertised},CONTROLLER://{}", pair.source.node(1).controller_address());
+    let settings = [
+        ("listeners", listeners.as_str()),
+        ("advertised.listeners", advertised.as_str()),
+        ("listener.security.protocol.map", "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+    ];
+    pair.source.configure(1, &settings).unwrap();
+    set_source_password(&mut pair, PASSWORD);
+    pair.target.launch_with(1, &[("RUST_LOG", "debug")]).unwrap();
+    (pair.launch(), address)
+}
+
+/// The password applies from the source's next start.
+fn set_source_password(pair: &mut Pair, password: &str) {
+    let entry = format!("{MODULE} user_mirror=\"{password}\";");
+    pair.source.configure(1, &[("listener.name.users.plain.sasl.jaas.config", entry.as_str())]).unwrap();
+}
+
+/// Returns the target's DescribeConfigs response for all brokers, its one broker and the topic, as text.
+fn configs_with_synonyms(pair: &Pair) -> String {
+    let resources = [(4, ""), (4, "1"), (2, TOPIC)].map(|(resource_type, name)| DescribeConfigsResource {
+        resource_type,
+        resource_name: name.into(),
+        configuration_keys: None,
+    });
+    let request = DescribeConfigsRequest {
+        resources: resources.into(),
+        include_synonyms: true,
+        include_documentation: true,
+    };
+    let response = pair.target.node(1).send(4, &request).unwrap();
+    assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
+    format!("{response:?}")
+}
