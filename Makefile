@@ -323,6 +323,11 @@ bench-scale: bench-build ## three brokers with many partitions, beside Apache Ka
 bench-synced: bench-build ## latency with flush.messages=1 and three replicas, beside Apache Kafka
 	$(BENCH_RUN) --rows synced
 
+.PHONY: bench-mirror
+bench-mirror: bench-build ## the mirror beside MirrorMaker 2: rate, memory and lag; the times of promotion and failover
+	@tests/kafka/install.sh ecosystem
+	$(BENCH_RUN) --rows mirror
+
 .PHONY: bench-failover
 bench-failover: bench-build ## what clients notice when one of three brokers fails, beside Apache Kafka; as root: CASES="kill cut" ROUNDS=5 KAFKA_ROUNDS=2 ALONE=1
 	$(RELEASE)/milena-bench failover --cases "$(CASES)" --rounds $(or $(ROUNDS),3) --kafka-rounds $(or $(KAFKA_ROUNDS),1) $(if $(ALONE),--alone)

@@ -71,6 +71,21 @@ impl Cluster {
         network: Option<Network>,
         log_dirs: &[PathBuf],
     ) -> anyhow::Result<Self> {
+        Self::start_nodes(peer, data, network, log_dirs, "")
+    }
+
+    /// Starts the nodes on loopback, with extra lines for their properties.
+    pub(crate) fn start_with(peer: Peer, data: &Path, extra: &str) -> anyhow::Result<Self> {
+        Self::start_nodes(peer, data, None, &[], extra)
+    }
+
+    fn start_nodes(
+        peer: Peer,
+        data: &Path,
+        network: Option<Network>,
+        log_dirs: &[PathBuf],
+        extra: &str,
+    ) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix_in("milena-bench-", data)?;
         let mut nodes = Vec::new();
         for id in 1..=NODES {
@@ -87,7 +102,7 @@ impl Cluster {
         let voters = voters.collect::<Vec<_>>().join(",");
         for (index, node) in nodes.iter().enumerate() {
             let log_dir = log_dirs.get(index).cloned().unwrap_or_else(|| node.dir.join("data"));
-            node.write_properties(&voters, &log_dir)?;
+            node.write_properties(&voters, &log_dir, extra)?;
             if peer == Peer::Kafka {
                 format_kafka(&node.properties(), &[])?;
             }
@@ -254,13 +269,13 @@ impl Node {
         self.dir.join("server.properties")
     }
 
-    fn write_properties(&self, voters: &str, log_dir: &Path) -> anyhow::Result<()> {
+    fn write_properties(&self, voters: &str, log_dir: &Path, extra: &str) -> anyhow::Result<()> {
         let Self { id, address, controller_address, .. } = self;
         let properties = format!(
             "node.id={id}\nprocess.roles=broker,controller\ncontroller.quorum.voters={voters}\n\
              listeners=PLAINTEXT://{address},CONTROLLER://{controller_address}\n\
              advertised.listeners=PLAINTEXT://{address}\ncontroller.listener.names=CONTROLLER\n\
-             inter.broker.listener.name=PLAINTEXT\nlog.dirs={}\n",
+             inter.broker.listener.name=PLAINTEXT\nlog.dirs={}\n{extra}",
             log_dir.display()
         );
         Ok(fs::write(self.properties(), properties)?)

@@ -85,6 +85,13 @@ impl ProduceFrame {
         self.bytes[CORRELATION_ID_AT..][..4].copy_from_slice(&id.to_be_bytes());
     }
 
+    /// Counts the partitions without an error in a response, given without its size prefix.
+    pub(crate) fn accepted(frame: bytes::Bytes) -> anyhow::Result<usize> {
+        let response = frames::decode_response::<ProduceRequest>(frame, PRODUCE_VERSION)?;
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        Ok(partitions.filter(|partition| partition.error_code == 0).count())
+    }
+
     /// Checks a response, given without its size prefix, for errors.
     pub(crate) fn check(frame: &[u8]) -> anyhow::Result<()> {
         let frame = bytes::Bytes::copy_from_slice(frame);

@@ -28,7 +28,7 @@ impl std::ops::AddAssign for Totals {
 }
 
 /// Runs `load` on one thread, which leaves the rest of the machine to the server.
-fn block_on<F: Future>(load: F) -> anyhow::Result<F::Output> {
+pub(crate) fn block_on<F: Future>(load: F) -> anyhow::Result<F::Output> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(load))
 }
 

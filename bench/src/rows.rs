@@ -8,6 +8,7 @@ mod frozen;
 mod groups;
 mod latency;
 mod members;
+mod mirror;
 mod process;
 mod produce;
 mod scale;
@@ -62,6 +63,7 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
 /// Rows that run only when they are named, after [`ROWS`]. They start their own brokers. Those with loop devices require root.
 pub(crate) const OPTIONAL_ROWS: &[(&str, Row)] = &[
     ("synced", synced::synced),
+    ("mirror", mirror::mirror),
     ("cold", cold::plain),
     ("cold-tls", cold::tls),
     ("frozen-dir", frozen::data_directory),

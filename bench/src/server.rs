@@ -135,6 +135,12 @@ impl Server {
         Ok(Self { peer: Some(peer), http_address, ..started? })
     }
 
+    /// Kills the process and returns the directory that contains its files.
+    pub(crate) fn kill(mut self) -> TempDir {
+        self.process.kill();
+        self.directory
+    }
+
     /// Kills the broker and restarts it with the same directory.
     pub(crate) fn restart(self) -> anyhow::Result<Self> {
         let Self { mut process, peer, address, directory, .. } = self;

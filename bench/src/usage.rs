@@ -25,14 +25,19 @@ pub(crate) fn cpu_seconds(process: u32) -> anyhow::Result<f64> {
 
 /// Returns the resident memory of a process.
 pub(crate) fn memory(process: u32) -> anyhow::Result<Memory> {
+    Ok(Memory { anonymous: status_bytes(process, "RssAnon:")?, file: status_bytes(process, "RssFile:")? })
+}
+
+/// Returns the highest resident memory of a process so far, in bytes.
+pub(crate) fn peak_memory(process: u32) -> anyhow::Result<f64> {
+    status_bytes(process, "VmHWM:")
+}
+
+fn status_bytes(process: u32, name: &str) -> anyhow::Result<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let field = |name: &str| {
-        let line =
-            status.lines().find_map(|line| line.strip_prefix(name)).context("find a field in status")?;
-        let kibibytes: f64 = line.trim().trim_end_matches(" kB").parse()?;
-        anyhow::Ok(kibibytes * 1024.0)
-    };
-    Ok(Memory { anonymous: field("RssAnon:")?, file: field("RssFile:")? })
+    let line = status.lines().find_map(|line| line.strip_prefix(name)).context("find a field in status")?;
+    let kibibytes: f64 = line.trim().trim_end_matches(" kB").parse()?;
+    Ok(kibibytes * 1024.0)
 }
 
 /// Returns the number of open file descriptors of a process.
