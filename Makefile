@@ -106,7 +106,7 @@ test-cluster: kafka kafka-3.9 binaries ## clusters of several processes
 	@tests/clients/install.sh
 	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA))'
 	$(NEXTEST) --test disks --test-threads=1
-	$(NEXTEST) --test checker
+	$(NEXTEST) --test checker --test-threads=1
 
 .PHONY: test-kafka
 test-kafka: kafka kafka-3.9 kafka-4.1 binaries ## clusters, quorums and data directories that Milena shares with Apache Kafka servers
@@ -123,7 +123,7 @@ checker: kafka binaries ## faults on a cluster, and a verdict on the history of 
 	@tests/clients/install.sh
 	MILENA_CHECKER_SEED=$(or $(SEED),1) MILENA_CHECKER_SECONDS=$(or $(SECONDS),600) \
 		MILENA_CHECKER_BROKERS=$(or $(BROKERS),3) MILENA_CHECKER_RATE=$(or $(RATE),200) \
-		$(TEST) --test checker -- --nocapture
+		$(TEST) --test checker -- --test-threads=1 --nocapture
 
 .PHONY: checker-broken
 checker-broken: kafka ## deliberately faulty brokers, which the checker must detect: BROKEN="acks truncation votes guard reply stable"

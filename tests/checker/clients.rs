@@ -59,8 +59,15 @@ pub(crate) struct Workload<'a> {
     pub(crate) rate: u32,
     /// The directory where the output of the programs is saved.
     pub(crate) dir: &'a Path,
-    /// The host of each program.
+    /// The host of each program. If empty, the programs run in the network namespace of the test.
     pub(crate) hosts: &'a [Host],
+}
+
+impl Workload<'_> {
+    /// Returns a command that runs on the host of program `number`.
+    pub(crate) fn on_host(&self, number: usize, command: Command) -> Command {
+        if self.hosts.is_empty() { command } else { self.hosts[number].enter(&command) }
+    }
 }
 
 impl Clients {
@@ -80,9 +87,9 @@ impl Clients {
             .arg(program)
             .args([workload.bootstrap, workload.topic, &partitions])
             .args(numbers(confluent_first));
-        let programs = [("franz-go", franz), ("librdkafka", confluent)].into_iter().zip(workload.hosts);
-        let start = |((name, command), host): ((_, Command), &Host)| {
-            Self(Program::start(name, host.enter(&command), workload.dir))
+        let programs = [("franz-go", franz), ("librdkafka", confluent)].into_iter().enumerate();
+        let start = |(number, (name, command)): (usize, (&str, Command))| {
+            Self(Program::start(name, workload.on_host(number, command), workload.dir))
         };
         programs.map(start).collect()
     }
@@ -92,7 +99,7 @@ impl Clients {
         let mut command = franz();
         let target = format!("{}:{}", workload.topic, workload.partitions);
         command.args([workload.bootstrap, &target, "watch", controllers]);
-        Self(Program::start("metadata", workload.hosts[0].enter(&command), workload.dir))
+        Self(Program::start("metadata", workload.on_host(0, command), workload.dir))
     }
 
     /// Starts a program that reads all partitions from start to end with the id `reader`.

@@ -7,6 +7,8 @@
 //! alone. The seed determines the faults, but their timing relative to the requests depends on the machine.
 //!
 //! Every broker runs on a separate virtual host, which requires root. `MILENA_TEST_BROKER=kafka` checks Apache Kafka.
+//!
+//! `mirror` is a second, short run in which another cluster copies the topics.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
@@ -27,6 +29,7 @@ use transactions::Transactors;
 mod clients;
 mod faults;
 mod history;
+mod mirror;
 mod network_partitions;
 mod program;
 mod statistics;
@@ -72,7 +75,7 @@ fn acknowledged_records_outlive_every_fault() {
         rate: setting("RATE", 200),
     };
     let (cluster, disks) = start(plan.brokers);
-    let topics: Vec<_> = [TOPIC.0].into_iter().chain(transactions::topics()).collect();
+    let topics = topics();
     create(&cluster, &topics);
     let bootstrap = cluster.bootstrap();
     let dir = cluster.node(1).dir().parent().unwrap().to_owned();
@@ -178,6 +181,10 @@ fn start(brokers: usize) -> (TestCluster, Option<(LoopDisk, SmallDisk)>) {
     cluster.launch_all().unwrap();
     cluster.await_all();
     (cluster, disks)
+}
+
+fn topics() -> Vec<&'static str> {
+    [TOPIC.0].into_iter().chain(transactions::topics()).collect()
 }
 
 fn create(cluster: &TestCluster, topics: &[&str]) {

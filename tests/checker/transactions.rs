@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use milena_tests::{Host, Random, within};
+use milena_tests::{Random, within};
 
 use crate::TIMEOUT;
 use crate::clients::{Workload, franz};
@@ -201,6 +201,9 @@ fn start(workload: Workload<'_>, number: usize, process: u32) -> Program<Progres
         program.args([workload.bootstrap, TOPIC, &partitions, copies]);
     }
     program.args(numbers);
-    let host: &Host = &workload.hosts[number];
-    Program::start(&format!("{family}-{process}-transactions"), host.enter(&program), workload.dir)
+    Program::start(
+        &format!("{family}-{process}-transactions"),
+        workload.on_host(number, program),
+        workload.dir,
+    )
 }
