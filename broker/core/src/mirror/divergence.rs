@@ -28,6 +28,12 @@ pub enum Divergence {
         /// The copy's log end offset.
         end: Offset,
     },
+    /// The outcome of the transaction that starts at this offset is unknown.
+    #[error("the source removed the marker of the transaction at offset {0} before it was copied")]
+    MarkerRemoved(Offset),
+    /// The copy would have more open transactions than this limit.
+    #[error("the source has more than {0} open transactions in this partition")]
+    TooManyTransactions(usize),
 }
 
 /// The result of comparing two batch headers.

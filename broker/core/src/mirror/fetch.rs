@@ -5,7 +5,8 @@
 //! monotonic clock that starts at zero.
 //!
 //! `routes` finds the source's leaders, `link` exchanges requests with one of them, `copy` is the state machine of one partition,
-//! `batches` checks fetched bytes, and `budget` limits the rate, the memory and the lag of followers.
+//! `batches` checks fetched bytes, `transactions` detects lost markers, and `budget` limits the rate, the memory and the lag of
+//! followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,11 +25,13 @@ mod budget;
 mod copy;
 mod link;
 mod routes;
+mod transactions;
 
 use budget::Budget;
 use copy::{PartitionCopy, Stage};
 use link::Link;
 use routes::Routes;
+pub use transactions::OpenTransactions;
 
 /// A wait for the source or for the local replicas is reported as an error after this time.
 const SILENCE_MS_MAX: i64 = 4_000;
@@ -79,7 +82,7 @@ pub enum Work {
         offset: Offset,
         /// Batches with correct CRCs and ascending offsets.
         batches: Vec<RecordBatch>,
-        /// The new log end offset, if the source has deleted all of its records.
+        /// The new log end offset, if the source has deleted or compacted the records up to it.
         skip_to: Option<Offset>,
         /// The source's log start offset.
         source_start: Offset,
@@ -113,6 +116,8 @@ pub struct Tail {
     pub end: Offset,
     /// The last copied batch, unless it was deleted.
     pub last: Option<BatchHeader>,
+    /// True if the log ends with padding, at an offset where a replica of the source had no records.
+    pub is_padded: bool,
 }
 
 /// The result of a [`Command`].
@@ -127,7 +132,7 @@ pub enum Event {
     /// A request failed with this error. Without an error, the connection had ended between two requests.
     Disconnected(NodeId, Option<String>),
     /// The result of [`Work::ReadTail`].
-    Tail(Ticket, Result<Tail, ErrorCode>),
+    Tail(Ticket, Result<(Tail, OpenTransactions), ErrorCode>),
     /// The result of [`Work::Compare`]: true if the records match.
     Compared(Ticket, Result<bool, String>),
     /// The result of [`Work::Append`]: the new log end offset.

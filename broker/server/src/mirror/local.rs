@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use milena_core::mirror::divergence::records_match;
-use milena_core::mirror::fetch::{Event, Tail, Ticket, Work};
+use milena_core::mirror::fetch::{Event, OpenTransactions, Tail, Ticket, Work};
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use tokio::sync::Semaphore;
@@ -56,10 +56,12 @@ impl LocalWork {
 }
 
 impl Leader {
-    async fn tail(self, reads: Arc<Semaphore>) -> Result<Tail, ErrorCode> {
+    async fn tail(self, reads: Arc<Semaphore>) -> Result<(Tail, OpenTransactions), ErrorCode> {
         let _permit = reads.acquire().await;
         let MirrorTail { end, last_batch } = self.partition.mirror_tail(self.epoch).await?;
-        Ok(Tail { end, last: last_batch.map(|batch| *batch.header()) })
+        let is_padded = last_batch.is_none() && self.partition.log_start_offset() < end;
+        let tail = Tail { end, last: last_batch.map(|batch| *batch.header()), is_padded };
+        Ok((tail, OpenTransactions::new(&self.partition.producers())))
     }
 
     async fn compare(self, source: RecordBatch, reads: Arc<Semaphore>) -> Result<bool, String> {

@@ -8,6 +8,7 @@
 //! | verifying | a compacted batch | comparing |
 //! | comparing | equal records | copying |
 //! | verifying, comparing, copying | another batch or other records | failed |
+//! | copying | a lost marker, or too many open transactions | failed |
 //! | verifying, copying | a high watermark below the local end | behind, which fetches at the local end and copies nothing |
 //! | behind | the high watermark reaches the local end | verifying |
 //! | verifying, copying, behind | OFFSET_OUT_OF_RANGE | listing, which requests the source's log start |
@@ -25,7 +26,7 @@ use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Records, Timestamp};
 
 use super::budget::Window;
-use super::{CopyStatus, SILENCE_MS_MAX, Tail, Work, batches};
+use super::{CopyStatus, OpenTransactions, SILENCE_MS_MAX, Tail, Work, batches};
 use crate::mirror::divergence::{Comparison, Divergence, compare};
 
 const BACKOFF_MS_MIN: i64 = 50;
@@ -83,6 +84,10 @@ pub(super) struct PartitionCopy {
     /// The end of the log after all queued appends.
     tail: Tail,
     is_tail_known: bool,
+    /// The open transactions after all queued appends.
+    transactions: OpenTransactions,
+    /// The start of an open transaction that the source has reported as ended.
+    ended_at_source: Option<Offset>,
     window: Window,
     /// The offset at which an empty copy starts.
     first_offset: Offset,
@@ -138,6 +143,7 @@ impl PartitionCopy {
     pub(super) fn verify_again(&mut self) {
         if self.is_tail_known && !self.has_failed() {
             (self.stage, self.is_new) = (Stage::Verifying, true);
+            (self.transactions.resumed_at, self.ended_at_source) = (self.tail.end, None);
         }
     }
 
@@ -182,13 +188,18 @@ impl PartitionCopy {
         self.fail_if_confirmed(now, cause);
     }
 
-    pub(super) fn on_tail(&mut self, now: Timestamp, ticket: u64, tail: Result<Tail, ErrorCode>) {
+    pub(super) fn on_tail(
+        &mut self,
+        now: Timestamp,
+        ticket: u64,
+        tail: Result<(Tail, OpenTransactions), ErrorCode>,
+    ) {
         if self.stage != Stage::Reading || ticket != self.last_ticket {
             return;
         }
         match tail {
-            Ok(tail) => {
-                (self.tail, self.is_tail_known) = (tail, true);
+            Ok((tail, transactions)) => {
+                (self.tail, self.transactions, self.is_tail_known) = (tail, transactions, true);
                 (self.first_offset, self.applied_start) = (Offset::ZERO, Offset::ZERO);
                 self.window.add(now, 0);
                 self.work = Some(Work::AwaitCommit(tail.end));
@@ -238,17 +249,36 @@ impl PartitionCopy {
         }
         if self.stage == Stage::Copying {
             batches.retain(|batch| batch.header().next_offset() > end);
-            match batches.first().map(|batch| batch.header().base_offset) {
-                Some(base) if base < end => self.stage = Stage::Failed(Divergence::Mismatch(base)),
+            match batches.first().map(|batch| (batch.header().base_offset, batch.header().next_offset())) {
+                // The padding shows that another replica of the source has removed this whole batch.
+                Some((base, next)) if base < end && self.tail.is_padded => {
+                    self.append(now, Vec::new(), Some(next))
+                }
+                Some((base, _)) if base < end => self.stage = Stage::Failed(Divergence::Mismatch(base)),
                 Some(_) => self.append(now, batches, None),
                 None if end < offset && high_watermark == offset => self.append(now, batches, Some(offset)),
                 None => self.follow_start(now),
             }
         }
+        if self.stage == Stage::Copying && self.tail.end >= high_watermark {
+            self.check_stable_offset(Offset(data.last_stable_offset));
+        }
         self.source_end = Some(high_watermark.max(self.tail.end));
         // A comparison must finish first, so that the valid batches before the invalid one are copied.
         if let Some(error) = error.filter(|_| self.stage != Stage::Comparing) {
             self.retry(now, error);
+        }
+    }
+
+    /// A copy that has reached the source's high watermark must have no open transaction below the source's last stable offset.
+    /// Kafka reads the two offsets at different times, so a second response must confirm a violation.
+    fn check_stable_offset(&mut self, stable: Offset) {
+        let ended = self.transactions.first_between(self.source_start, stable);
+        let before = std::mem::replace(&mut self.ended_at_source, ended);
+        match ended {
+            Some(start) if before == ended => self.stage = Stage::Failed(Divergence::MarkerRemoved(start)),
+            Some(_) => self.is_new = true,
+            None => {}
         }
     }
 
@@ -338,8 +368,12 @@ impl PartitionCopy {
 
     fn append(&mut self, now: Timestamp, batches: Vec<RecordBatch>, skip_to: Option<Offset>) {
         let offset = self.tail.end;
+        if let Err(cause) = self.transactions.apply(offset, &batches) {
+            self.stage = Stage::Failed(cause);
+            return;
+        }
         self.tail = match batches.last().map(RecordBatch::header) {
-            Some(last) => Tail { end: last.next_offset(), last: Some(*last) },
+            Some(last) => Tail { end: last.next_offset(), last: Some(*last), is_padded: false },
             None => Tail { end: skip_to.unwrap_or(offset), ..self.tail },
         };
         self.window.add(now, batches.iter().map(RecordBatch::size_bytes).sum());

@@ -11,6 +11,7 @@ use super::*;
 use crate::mirror::divergence::records_match;
 use crate::mirror::divergence::tests::{batch, without};
 
+mod compaction;
 mod limits;
 mod verification;
 
@@ -50,6 +51,8 @@ struct Pair {
     leader: i32,
     epoch: i32,
     high_watermark: Option<i64>,
+    last_stable_offset: i64,
+    is_padded: bool,
     fetch_error: Option<ErrorCode>,
     append_error: Option<ErrorCode>,
     /// Replaces the records of each response.
@@ -72,16 +75,27 @@ impl Pair {
             log.batches.iter().find(|it| (offset..high_watermark).contains(&it.header().last_offset().0));
         let bytes = self.raw.clone().map(bytes::Bytes::from).or(batch.map(|it| it.bytes().clone()));
         let records = bytes.filter(|_| has_room).map(Records::Bytes);
-        PartitionData { high_watermark, log_start_offset: log.start, records, ..data }
+        PartitionData {
+            high_watermark,
+            last_stable_offset: self.last_stable_offset,
+            log_start_offset: log.start,
+            records,
+            ..data
+        }
     }
 
     fn run(&mut self, ticket: Ticket, work: Work) -> Event {
         let copy = &mut self.copy;
         match work {
-            Work::ReadTail => Event::Tail(
-                ticket,
-                Ok(Tail { end: Offset(copy.end), last: copy.batches.last().map(|it| *it.header()) }),
-            ),
+            Work::ReadTail => {
+                let (mut open, last) =
+                    (OpenTransactions::default(), copy.batches.last().map(|it| *it.header()));
+                open.apply(Offset::ZERO, &copy.batches).unwrap();
+                Event::Tail(
+                    ticket,
+                    Ok((Tail { end: Offset(copy.end), last, is_padded: self.is_padded }, open)),
+                )
+            }
             Work::Compare(batch) => {
                 Event::Compared(ticket, Ok(records_match(copy.batches.last().unwrap(), &batch).unwrap()))
             }

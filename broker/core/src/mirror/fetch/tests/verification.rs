@@ -3,7 +3,7 @@
 use super::*;
 
 /// The events after which a copy is verified.
-const INTERRUPTIONS: [fn(&mut World); 5] = [
+pub(super) const INTERRUPTIONS: [fn(&mut World); 5] = [
     |world| world.pairs[0].epoch += 1,
     |world| (world.pairs[0].leader, world.pairs[0].epoch) = (1, 1),
     |world| world.lead(0),
