@@ -221,8 +221,9 @@ impl Table {
         };
         match (&led.stop_error, self.fetchers.get(&status.mirror)) {
             (Some(error), _) => {
-                status.error =
+                let error =
                     error.borrow().map(|code| format!("cannot abort open transactions: {}", code.name()));
+                status.error = error.or_else(|| led.leader.partition.mirror_end_obstacle());
             }
             _ if status.failure.is_some() => {}
             (None, Some(Ok(fetcher))) => {

@@ -178,15 +178,19 @@ impl Replica {
     /// replica outside the ISR only in an unclean election, or if the ISR was below `min.insync.replicas` (KIP-966).
     pub fn is_log_end_agreed(&self, allows_unclean_election: bool) -> bool {
         let Some(leadership) = &self.leadership else { return false };
-        let agrees = |follower: &Follower| {
-            if self.is_in_maximal_isr(leadership, follower.node) {
-                return follower.log_end == self.log_end;
-            }
-            !allows_unclean_election
-                || follower.log_end != Offset::NONE
-                || self.led_since == LeaderEpoch::ZERO
-        };
-        self.high_watermark == self.log_end && !self.is_under_min_isr() && self.followers.iter().all(agrees)
+        let agrees =
+            |it: &Follower| !self.is_in_maximal_isr(leadership, it.node) || it.log_end == self.log_end;
+        self.high_watermark == self.log_end
+            && !self.is_under_min_isr()
+            && self.followers.iter().all(agrees)
+            && (!allows_unclean_election || self.unchecked_replica().is_none())
+    }
+
+    /// Returns a replica outside the ISR that can have records of an earlier leader, because it has not fetched from this one.
+    pub fn unchecked_replica(&self) -> Option<NodeId> {
+        let leadership = self.leadership.as_ref().filter(|_| self.led_since != LeaderEpoch::ZERO)?;
+        let mut outside = self.followers.iter().filter(|it| !self.is_in_maximal_isr(leadership, it.node));
+        outside.find(|it| it.log_end == Offset::NONE).map(|it| it.node)
     }
 
     pub(super) fn is_in_maximal_isr(&self, leadership: &Leadership, node: NodeId) -> bool {

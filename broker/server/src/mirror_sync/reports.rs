@@ -39,6 +39,8 @@ fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
     let PartitionStatus { partition, source_end, error, failure, .. } = status;
     let state = if failure.is_some() { FAILED } else { partition.mirror()?.state.as_str() };
     let final_end = partition.final_mirror_end();
+    // The error is older than a final end, and would exclude the partition from the last commit of group offsets.
+    let error = error.filter(|_| final_end.is_none());
     Some(DescribedPartition {
         index: partition.index,
         state: ByteString::from_static(state),

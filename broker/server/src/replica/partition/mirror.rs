@@ -86,6 +86,21 @@ impl Partition {
         is_final.then_some(state.log_end())
     }
 
+    /// Returns the cause and the remedy if the end cannot become final through replication within the ISR.
+    pub(crate) fn mirror_end_obstacle(&self) -> Option<String> {
+        let state = self.lock();
+        if state.is_under_min_isr() {
+            let text =
+                "too few replicas are in sync; start their brokers, or lower the topic's min.insync.replicas";
+            return Some(text.to_owned());
+        }
+        let node = state.unchecked_replica().filter(|_| self.config.load().unclean_leader_election_enable)?;
+        Some(format!(
+            "broker {node} may have a longer log and can be elected; start it, or set the topic's \
+             unclean.leader.election.enable to false"
+        ))
+    }
+
     /// Returns the end of the log after the queued appends.
     pub(crate) async fn mirror_tail(self: &Arc<Self>, epoch: LeaderEpoch) -> Result<MirrorTail, ErrorCode> {
         let queued = self.enqueue(move |partition| {

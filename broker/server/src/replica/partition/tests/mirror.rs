@@ -229,8 +229,11 @@ fn end_is_final_after_each_electable_follower_has_truncated() {
         let (replicas, isr) = (vec![NodeId(1), NodeId(2)], isr.iter().copied().map(NodeId).collect());
         leader.lead(Leadership { epoch: LeaderEpoch(2), partition_epoch: 2, replicas, isr }, &|_| None);
         assert_eq!((leader.high_watermark(), leader.final_mirror_end()), (Offset(1), None));
+        let names = |key: &str| leader.mirror_end_obstacle().is_some_and(|it| it.contains(key));
+        assert_eq!((names("unclean.leader"), names("min.insync")), (is_unclean, min_isr == 2));
         replicate(&leader, &follower);
         assert_eq!(leader.final_mirror_end(), (min_isr == 1).then_some(Offset(1)));
+        assert_eq!(leader.mirror_end_obstacle().is_none(), min_isr == 1);
     }
 }
 
