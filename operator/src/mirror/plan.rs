@@ -6,7 +6,7 @@
 //! | Starting, Following | Promoting | The spec says Promoted, and the settings are applied. |
 //! | Promoting | Following | The spec says Following. Topics that have stopped still become writable. |
 //! | Starting, Following, Promoting | FailingOver | The spec says FailedOver. It needs neither the source nor the Secrets. |
-//! | Promoting, FailingOver | Promoted, FailedOver | All topics are writable. |
+//! | Any | Promoted, FailedOver | The spec says so, and all topics are writable. |
 //!
 //! Promoting is recorded before a promotion starts, so the operator cancels only promotions of its own. A final state is recorded
 //! before the mirror is deleted from the cluster. If the mirror stayed, it would restore deleted topics and ACLs from the source.
@@ -117,6 +117,10 @@ fn plan_existing(
             Plan::new(MirrorState::Following, topics(&COPYING).map(Action::CancelPromotion))
         }
         MirrorTarget::Following if mirror.is_terminating() => return Err(Rejection::TopicsFollow(remaining)),
+        // A mirror adds no topics after its last promotion, so this needs neither the source nor the Secrets.
+        MirrorTarget::Promoted if remaining == 0 && !observed.topics.is_empty() => {
+            Plan::new(MirrorState::Promoted, None)
+        }
         _ if !is_current => configure(mirror, desired?),
         MirrorTarget::Following if state == MirrorState::Starting && !has_synced => Plan::new(state, None),
         MirrorTarget::Following => Plan::new(MirrorState::Following, None),
@@ -126,7 +130,6 @@ fn plan_existing(
         {
             Plan::new(MirrorState::Promoting, None)
         }
-        MirrorTarget::Promoted if remaining == 0 => Plan::new(MirrorState::Promoted, None),
         MirrorTarget::Promoted => Plan::new(state, topics(&[TopicState::Following]).map(Action::Promote)),
     })
 }

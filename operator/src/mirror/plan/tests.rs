@@ -138,6 +138,18 @@ fn state_does_not_advance_before_the_first_sync() {
 }
 
 #[test]
+fn complete_promotion_needs_neither_the_source_nor_the_secret() {
+    let unsynced = ObservedMirror { last_sync_ms: -1, ..observed("promoted") };
+    for state in ["Following", "Promoting"] {
+        for version in [Some("1"), Some("2"), None] {
+            let mirror = resource("Promoted", state);
+            let desired = validate(&mirror, |_| version.map(str::to_owned));
+            assert_eq!(summary(plan(&mirror, desired, Some(&unsynced))), "Promoted", "{state} {version:?}");
+        }
+    }
+}
+
+#[test]
 fn rate_and_patterns_are_validated() {
     let mut mirror = resource("Following", "Starting");
     mirror.spec.rate = Some("2Ki".to_owned());
