@@ -82,16 +82,17 @@ async fn alter(
     Ok(())
 }
 
-/// Creates the DENY ACLs, and then each ALLOW ACL that needs none of the rejected ones.
+/// Creates the DENY ACLs, and then each ALLOW ACL that needs none of the rejected ones. Returns the rejected DENY ACLs.
 pub(super) async fn apply_acls(
     controller: &ControllerChannel,
     plan: AclPlan,
     findings: &mut Findings,
-) -> Result<(), ClientError> {
+) -> Result<Vec<AclCreation>, ClientError> {
     let AclPlan { deny, mut allow } = plan;
     let rejected = create_acls(controller, deny, findings).await?;
     allow.retain(|allow| !rejected.iter().any(|deny| may_restrict(deny, allow)));
-    create_acls(controller, allow, findings).await.map(drop)
+    create_acls(controller, allow, findings).await?;
+    Ok(rejected)
 }
 
 /// Returns the rejected ACLs.

@@ -191,14 +191,15 @@ impl Rounds<'_> {
         let (broker, findings) = (&self.mirror.broker, &mut self.findings);
         let plan =
             acls::plan(self.settings, &broker.quorum.committed(), &snapshot.topics, &snapshot.acls, findings);
-        changes::apply_acls(&self.controller, plan, findings).await?;
-        let plan = topics::plan(
+        let rejected = changes::apply_acls(&self.controller, plan, findings).await?;
+        let mut plan = topics::plan(
             self.settings,
             &broker.quorum.committed(),
             &snapshot.topics,
             &snapshot.configs,
             findings,
         );
+        acls::skip_unprotected(&mut plan.create, &rejected, findings);
         changes::apply_topics(&self.controller, plan, findings).await
     }
 

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use bytestring::ByteString;
 use milena_protocol::messages::create_acls::AclCreation;
+use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
 
 use super::{Findings, SourceTopics, copies, has_ended};
@@ -98,12 +100,57 @@ pub fn plan(
 
 /// Returns true if both ACLs may apply to one request. `allow` must then not be created without `deny`.
 pub fn may_restrict(deny: &AclCreation, allow: &AclCreation) -> bool {
-    let covers = |wide: &AclCreation, narrow: &AclCreation| match wide.resource_pattern_type {
-        LITERAL => *wide.resource_name == *ANY || wide.resource_name == narrow.resource_name,
-        _ => narrow.resource_name.starts_with(&*wide.resource_name),
-    };
     let everyone = WILDCARD_PRINCIPAL;
     deny.resource_type == allow.resource_type
         && (deny.principal == allow.principal || deny.principal == everyone || allow.principal == everyone)
-        && (covers(deny, allow) || covers(allow, deny))
+        && (covers(deny, &allow.resource_name) || covers(allow, &deny.resource_name))
+}
+
+/// Removes the new topics that a rejected DENY ACL applies to, because an existing ALLOW ACL could expose their records.
+pub fn skip_unprotected(topics: &mut Vec<CreatableTopic>, rejected: &[AclCreation], findings: &mut Findings) {
+    topics.retain(|topic| {
+        let lacks_acl = rejected.iter().any(|deny| deny.resource_type == TOPIC && covers(deny, &topic.name));
+        if lacks_acl {
+            findings
+                .warn(format!("topic {} is skipped: this cluster rejects one of its DENY ACLs", topic.name));
+        }
+        !lacks_acl
+    });
+}
+
+fn covers(acl: &AclCreation, name: &ByteString) -> bool {
+    match acl.resource_pattern_type {
+        LITERAL => *acl.resource_name == *ANY || acl.resource_name == *name,
+        _ => name.starts_with(&*acl.resource_name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_is_not_created_without_its_deny_acl() {
+        const PREFIXED: i8 = 4;
+        for (resource_type, resource_pattern_type, name, expected) in [
+            (TOPIC, LITERAL, "a", "ab b"),
+            (TOPIC, PREFIXED, "a", "b"),
+            (TOPIC, LITERAL, "*", ""),
+            (GROUP, LITERAL, "*", "a ab b"),
+        ] {
+            let deny = AclCreation {
+                resource_type,
+                resource_pattern_type,
+                resource_name: name.into(),
+                ..Default::default()
+            };
+            let mut topics = Vec::from(
+                ["a", "ab", "b"].map(|name| CreatableTopic { name: name.into(), ..Default::default() }),
+            );
+            let mut findings = Findings::default();
+            skip_unprotected(&mut topics, &[deny], &mut findings);
+            assert_eq!(Vec::from_iter(topics.iter().map(|it| &*it.name)).join(" "), expected);
+            assert_eq!(findings.warnings.len(), 3 - topics.len());
+        }
+    }
 }
