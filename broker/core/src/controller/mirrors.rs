@@ -109,7 +109,8 @@ impl MirrorChange<'_> {
         self.set_keys().next().map_or(Ok(()), |name| invalid(format!("{name} can be set only on {place}.")))
     }
 
-    /// Removes all mirror keys of a topic whose `mirror.name` is deleted.
+    /// Removes all mirror keys of a topic whose `mirror.name` is deleted. Replicas need the ends while their logs hold copied
+    /// batches. The controller cannot see the logs, so the user must check that.
     fn detach(&self, old: &MirroredTopic) -> Result<Values, Rejection> {
         if old.state != TopicState::Promoted || exists(self.image, &old.mirror) {
             return invalid(format!(

@@ -141,7 +141,9 @@ fn for_kafka(Setting { name, value, source }: Setting<'_>) -> Verdict {
         "Kafka has no mirrors. Promote the topics of this mirror, then run milena mirror delete.".to_owned()
     } else if source == Source::Topic && name == mirror::keys::NAME {
         format!(
-            "Promote the topic and delete its mirror, then run kafka-configs --alter --delete-config {name} for the topic."
+            "Promote the topic and delete its mirror. Wait until retention has deleted all copied records, or a new batch \
+             can be dropped as a duplicate. Then run kafka-configs --alter --delete-config {name} for the topic. For \
+             compacted topics, see 'Return to Kafka' in the manual."
         )
     } else if ESSENTIAL_OWN_KEYS.contains(&name) && value.is_none_or(|value| !value.trim().is_empty()) {
         "Kafka does not have this feature. Stop using it, and remove the key.".to_owned()

@@ -72,6 +72,13 @@ fn features_of_milena_block_the_return() {
 }
 
 #[test]
+fn remedy_for_a_mirrored_topic_says_when_it_is_safe() {
+    let setting = Setting { name: "mirror.name", value: Some("m"), source: Topic };
+    let found = findings(Target::Kafka, |report| report.check_setting("owner", setting));
+    assert!(format!("{found:?}").contains("retention has deleted all copied records"), "{found:?}");
+}
+
+#[test]
 fn overridden_values_and_defaults_of_a_broker_are_checked() {
     let config = |name: &str, value: &str, source: Source| DescribeConfigsResourceResult {
         name: name.into(),
