@@ -19,6 +19,9 @@
 //!
 //! The first marker of a directory is written durably, so that a later start can detect a reboot ([`machine_has_rebooted`]). After a
 //! reboot, a log that was created but never written to may be missing.
+//!
+//! Apache Kafka does not update the marker. `.milena_run.closed` is a copy of it that Milena writes after `.kafka_cleanshutdown`
+//! and removes before that file. If only the copy exists, Kafka has started since, and the marker is stale.
 
 use std::path::Path;
 
@@ -26,12 +29,13 @@ use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::Uuid;
 
 use crate::dir::{CleanShutdown, META_PROPERTIES, read_optional};
-use crate::disk::{Disk, Open};
+use crate::disk::{Disk, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 
 const RUN: &str = ".milena_run";
 /// The file name of a revoked marker. It is ignored if a newer marker exists.
 const REVOKED: &str = ".milena_run.revoked";
+const CLOSED: &str = ".milena_run.closed";
 const POWER_LOSS: &str = "power-loss";
 const STOPPED: &str = "stopped";
 /// The marker is padded with spaces to this size, so that it fits in one sector and can be overwritten in place.
@@ -167,6 +171,35 @@ impl BrokerRun {
             written => written?,
         }
         sync(disk, dir)
+    }
+
+    /// Records that the run in the marker has written `.kafka_cleanshutdown`. That file must already be durable.
+    ///
+    /// # Errors
+    /// Disk errors, except a lack of space or file descriptors. The shutdown is clean even without the record.
+    pub fn record_close(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        let copy = |marker: Vec<u8>| disk.replace(&dir.join(CLOSED), &marker, true);
+        match read_contents(disk, dir).and_then(|marker| marker.map_or(Ok(()), copy)) {
+            Err(error) if error.is_full() || error.is_out_of_files() => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Durably removes the record of [`BrokerRun::record_close`], and the marker if Apache Kafka has stopped uncleanly since.
+    /// Call this before the clean shutdown marker is removed.
+    ///
+    /// # Errors
+    /// Disk errors. The call can be repeated.
+    pub fn discard_stale(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        let Some(closed) = read_optional(disk, &dir.join(CLOSED))? else { return Ok(()) };
+        // An earlier version of Milena also leaves the copy in place, but it changes the marker.
+        let is_stale = CleanShutdown::read(disk, dir)?.is_none() && read_contents(disk, dir)? == Some(closed);
+        let names: &[&str] = if is_stale { &[REVOKED, RUN, CLOSED] } else { &[CLOSED] };
+        for name in names {
+            remove_if_exists(disk, &dir.join(name))?;
+            disk.sync_dir(dir).context("sync directory", dir)?;
+        }
+        Ok(())
     }
 
     fn store(
@@ -384,6 +417,19 @@ mod tests {
         );
         CleanShutdown { broker_epoch: 7 }.write(&disk, dir).unwrap();
         assert!(!may_be_snapshot(&disk, dir).unwrap(), "a pod's volume is remounted after a clean shutdown");
+    }
+
+    #[test]
+    fn marker_is_stale_only_if_it_is_unchanged_since_the_close() {
+        for (broker_epoch, is_kept) in [(7, false), (8, true)] {
+            let (disk, dir) = (mk_disk(), Path::new(LOG_DIR));
+            disk.replace(&dir.join(REVOKED), b"", true).unwrap();
+            BrokerRun { broker_epoch: 7, registers_as: None }.write(&disk, dir).unwrap();
+            BrokerRun::record_close(&disk, dir).unwrap();
+            BrokerRun { broker_epoch, registers_as: None }.write(&disk, dir).unwrap();
+            BrokerRun::discard_stale(&disk, dir).unwrap();
+            assert_eq!(has_run_marker(&disk.crash(Survival::None), dir).unwrap(), is_kept);
+        }
     }
 
     #[test]

@@ -150,6 +150,7 @@ impl LogDir {
     }
 
     fn read_last_run(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
+        BrokerRun::discard_stale(disk, &self.path)?;
         self.created_in_last_run = created_logs::read(disk, &self.path)?;
         self.closed_all_logs = CleanShutdown::has_closed_all_logs(disk, &self.path)?;
         self.clean_shutdown = CleanShutdown::read(disk, &self.path)?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Context as _;
-use milena_storage::{CleanShutdown, StorageError, dir};
+use milena_storage::{BrokerRun, CleanShutdown, StorageError, dir};
 
 use super::checkpoints::File;
 use super::{Inner, LogDir, Partitions};
@@ -129,6 +129,7 @@ impl Inner {
         let marker = CleanShutdown { broker_epoch: run.broker_epoch };
         match marker.write_as(&*self.disk, &dir.path, closed_all_logs) {
             Err(error) if error.is_full() || error.is_out_of_files() => mark_stopped(),
+            Ok(()) if closed_all_logs => BrokerRun::record_close(&*self.disk, &dir.path),
             written => written,
         }
     }

@@ -233,3 +233,33 @@ async fn records_lost_by_a_remount_do_not_pass_for_a_compaction_gap() {
     disk.mount(dir, Some(&disk.volume(dir)));
     assert_eq!(only_partition(&super::open(&disk, &image).await).log_end_offset(), Offset(1));
 }
+
+#[tokio::test]
+async fn gap_after_a_clean_shutdown_is_a_loss_only_if_milena_ran_last() {
+    for (is_kafka, survival, end) in
+        [(true, Survival::All, 3), (true, Survival::None, 3), (false, Survival::None, 1)]
+    {
+        let (disk, image, dir) = (MemDisk::new(), crashes::mk_compacted_image(1), Path::new("/memory/data"));
+        let partitions = super::open(&disk, &image).await;
+        partitions.mark_run(run(7)).await;
+        configure(&only_partition(&partitions), |config| config.segment_bytes = 100);
+        for _ in 0..3 {
+            crashes::append(&only_partition(&partitions), 1).unwrap();
+        }
+        partitions.close(7).await.unwrap();
+        let disk = disk.crash(Survival::All);
+        if is_kafka {
+            milena_storage::CleanShutdown::remove(&disk, dir).unwrap();
+        } else {
+            super::open(&disk, &image).await;
+        }
+        // The second run leaves a gap above the recovery point, and no committed records.
+        disk.replace(&dir.join(format!("{TOPIC}-0/{:020}.log", 1)), b"", true).unwrap();
+        for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
+            disk.replace(&dir.join(name), format!("0\n1\n{TOPIC} 0 0\n").as_bytes(), true).unwrap();
+        }
+        let next = super::open(&disk.crash(survival), &image).await;
+        assert_eq!(next.last_run(), None, "Kafka {is_kafka}, {survival:?}");
+        assert_eq!(only_partition(&next).log_end_offset(), Offset(end), "Kafka {is_kafka}, {survival:?}");
+    }
+}
