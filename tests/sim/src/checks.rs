@@ -33,6 +33,14 @@ const IMAGES_MAX: usize = 256;
 
 type Key = (TopicId, PartitionIndex);
 
+/// The highest offsets that any replica of a partition has had.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Extent {
+    pub(crate) log_start: Offset,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_end: Offset,
+}
+
 /// The state that the invariant checks have observed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
@@ -40,8 +48,7 @@ pub(crate) struct Checks {
     leaders: BTreeMap<(Key, LeaderEpoch), usize>,
     /// The last leader epoch and high watermark, by node, process and partition.
     high_watermarks: BTreeMap<(usize, u64, Key), (LeaderEpoch, Offset)>,
-    /// The highest log start offset that any replica of the partition had.
-    log_starts: BTreeMap<Key, Offset>,
+    extents: BTreeMap<Key, Extent>,
     /// The replica states at the last step, by node and process.
     replicas: BTreeMap<(usize, u64), Vec<Replica>>,
     images: BTreeMap<Offset, Arc<MetadataImage>>,
@@ -56,6 +63,14 @@ pub(crate) struct Checks {
 impl Checks {
     pub(crate) fn new(storage: Model) -> Self {
         Self { storage: Some(storage), ..Self::default() }
+    }
+
+    pub(crate) fn newest_image(&self) -> Option<Arc<MetadataImage>> {
+        self.images.last_key_value().map(|(_, image)| image.clone())
+    }
+
+    pub(crate) fn extent(&self, topic: TopicId, index: PartitionIndex) -> Extent {
+        self.extents.get(&(topic, index)).copied().unwrap_or_default()
     }
 
     /// Checks the invariants after a simulation step.
@@ -165,11 +180,13 @@ impl Checks {
             let high_watermark = replica.high_watermark;
             let observed = (epoch, high_watermark);
             let before = self.high_watermarks.insert((node.id, node.process, key), observed);
-            let log_start = self.log_starts.entry(key).or_default();
-            *log_start = replica.log_start.max(*log_start);
+            let extent = self.extents.entry(key).or_default();
+            extent.log_start = extent.log_start.max(replica.log_start);
+            extent.high_watermark = extent.high_watermark.max(high_watermark);
+            extent.log_end = extent.log_end.max(replica.log_end);
             // A follower that is behind the leader's log start discards its log, and a failed call can interrupt that.
             if let Some((before_epoch, before)) = before
-                && (replica.is_leader || before > *log_start)
+                && (replica.is_leader || before > extent.log_start)
                 && before_epoch == epoch
                 && before > high_watermark
             {
@@ -288,7 +305,7 @@ pub(crate) fn at_end(nodes: &[Node], history: &History, places: &[PartitionName]
 }
 
 /// Replicas must have the same bytes.
-fn compare(holders: &[&Node], place: &PartitionName, history: &History) {
+pub(crate) fn compare(holders: &[&Node], place: &PartitionName, history: &History) {
     let log = |node: &&Node| batches_of(&node.disk, &partition_dir(&node.disk, &place.0, place.1));
     let logs: Vec<_> = holders.iter().map(log).collect();
     for (node, log) in holders.iter().zip(&logs).skip(1) {

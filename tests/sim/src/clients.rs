@@ -13,7 +13,7 @@ use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{ElectLeadersRequest, FetchRequest, InitProducerIdRequest, ProduceRequest};
-use milena_protocol::records::{BatchBuilder, NewRecord, batches};
+use milena_protocol::records::{BatchBuilder, BatchHeader, NewRecord, batches};
 use milena_protocol::{
     ErrorCode, NodeId, PartitionIndex, ProducerEpoch, ProducerId, Records, Timestamp, TopicId,
 };
@@ -148,6 +148,21 @@ impl IdempotentProducer {
             }
             sleep(Duration::from_millis(self.random.between(1, 150))).await;
         }
+    }
+
+    /// Like [`Self::run`], but the first batch has the producer id and the sequence numbers of `copied`, which another cluster
+    /// has stored. That batch is sent alone, because a broker accepts any first sequence number from an unknown producer.
+    pub(crate) async fn run_colliding(mut self, copied: Option<BatchHeader>) {
+        let (first, count) =
+            copied.map_or((0, 1), |it| (it.base_sequence.cast_unsigned(), it.count.cast_unsigned()));
+        self.producer = copied.map_or(ProducerId(0), |it| it.producer_id);
+        self.next = first + count;
+        self.waiting.push_back(Batch { first, count, is_done: false, padding: 0 });
+        self.client.history.sends(self.lane, self.next);
+        while self.send().await.is_none() {
+            sleep(RETRY_PAUSE).await;
+        }
+        self.run().await;
     }
 
     async fn init_producer_id(&mut self) -> Option<()> {

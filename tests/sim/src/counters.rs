@@ -6,11 +6,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use milena_sim_runtime::task;
+use milena_sim_runtime::{HostId, task};
 use tracing::field::{Field, Visit};
 use tracing_subscriber::layer::{Context, Layer};
 
 use crate::disk_waits;
+use crate::fencing::Registration;
 
 /// The counted log lines: the prefix of the message, and the name of its counter.
 const COUNTED_LOG_LINES: [(&str, &str); 14] = [
@@ -34,7 +35,7 @@ const COUNTED_LOG_LINES: [(&str, &str); 14] = [
 const BROKER_DEAD_MESSAGE: &str = "broker refuses connections; fencing it";
 
 thread_local! {
-    static DEAD_BROKERS: RefCell<Vec<(usize, i64)>> = const { RefCell::new(Vec::new()) };
+    static DEAD_BROKERS: RefCell<Vec<(Option<HostId>, Registration)>> = const { RefCell::new(Vec::new()) };
     static COUNTS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -48,9 +49,11 @@ pub(crate) fn counts() -> BTreeMap<&'static str, u64> {
     COUNTS.with_borrow(Clone::clone)
 }
 
-/// Returns the node id and broker epoch of each broker that was detected as dead since the last call.
-pub(crate) fn take_dead_brokers() -> Vec<(usize, i64)> {
-    DEAD_BROKERS.take()
+/// Returns the brokers that the hosts of one cluster have detected as dead since the last call.
+pub(crate) fn take_dead_brokers(is_in_cluster: impl Fn(HostId) -> bool) -> Vec<Registration> {
+    DEAD_BROKERS.with_borrow_mut(|dead| {
+        dead.extract_if(.., |(host, _)| host.is_none_or(&is_in_cluster)).map(|(_, broker)| broker).collect()
+    })
 }
 
 /// The tracing layer that counts log lines.
@@ -69,7 +72,7 @@ impl<S: tracing::Subscriber> Layer<S> for Listener {
         }
         if message.text == BROKER_DEAD_MESSAGE {
             let broker = usize::try_from(message.broker).unwrap_or(0);
-            DEAD_BROKERS.with_borrow_mut(|gone| gone.push((broker, message.broker_epoch)));
+            DEAD_BROKERS.with_borrow_mut(|gone| gone.push((task::current(), (broker, message.broker_epoch))));
         }
     }
 }

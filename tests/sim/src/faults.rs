@@ -119,6 +119,24 @@ impl Faults {
         }
     }
 
+    /// Kills a leader of `topic`, injects faults for the duration `length`, and ends them.
+    pub(crate) async fn disrupt(&mut self, topic: &str, length: Duration) {
+        let end = Instant::now() + length;
+        let leads = |node: &mut Node| {
+            let replicas = node.probe().map(|probe| probe.replicas()).unwrap_or_default();
+            !node.is_stopping && replicas.iter().any(|replica| replica.is_leader && *replica.topic == *topic)
+        };
+        let leaders: Vec<usize> = (0..self.count()).filter(|at| self.node(*at, leads)).collect();
+        if self.features.has(Feature::Kills)
+            && let Some(at) = self.random.pick(&leaders).copied()
+        {
+            self.crash(at).await;
+        }
+        self.run(length).await;
+        self.undo_until(end).await;
+        self.heal().await;
+    }
+
     fn pause(&mut self) -> Duration {
         let (low, high) = if self.is_storm {
             (5, 500)

@@ -54,6 +54,8 @@ pub(crate) enum Feature {
     ColdReads,
     /// All topics have `flush.messages=1`, and all nodes lost power at the same time.
     SyncedWrites,
+    /// A second cluster copied records, and accepted writes after a promotion or a failover.
+    Mirror,
 }
 
 impl Feature {
@@ -73,6 +75,8 @@ impl Feature {
             Self::SmallSegments | Self::Transactions | Self::Damage => 3,
             // Syncs hide the bugs that only unsynced data can show.
             Self::SyncedWrites => 1,
+            // A second cluster makes a run much slower.
+            Self::Mirror => 1,
             _ => 2,
         }
     }
@@ -121,7 +125,12 @@ impl Switches {
             return self.only.iter().copied().collect();
         }
         let is_enabled = |feature: &Feature| {
-            let is_drawn = random.below(4) < feature.seeds_of_four();
+            // The mirror takes no number from the stream that configures the first cluster.
+            let drawn = match feature {
+                Feature::Mirror => Random::new(random.clone().draw()).below(4),
+                _ => random.below(4),
+            };
+            let is_drawn = drawn < feature.seeds_of_four();
             (is_drawn || self.with.contains(feature)) && !self.without.contains(feature)
         };
         Feature::value_variants().iter().copied().filter(is_enabled).collect()

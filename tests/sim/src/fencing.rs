@@ -24,7 +24,7 @@ pub(crate) struct Fencing {
 impl Fencing {
     /// Checks that no broker declared dead since the last step still has a running process with that registration.
     pub(crate) fn step(&mut self, nodes: &[Node], history: &History) {
-        for (id, epoch) in take_dead_brokers() {
+        for (id, epoch) in take_dead_brokers(|host| nodes.iter().any(|node| node.host == host)) {
             self.declared_dead.insert((id, epoch));
             let Some(node) = nodes.iter().find(|node| node.id == id) else { continue };
             let is_ending = node.is_stopping || node.injector.had_errors() || node.has_ended();

@@ -13,7 +13,7 @@ use milena_storage::{MemDisk, Survival};
 use tokio_util::sync::CancellationToken;
 
 use crate::disk::{DATA, Damage, FaultyDisk, Injector};
-use crate::shape::{Shape, name};
+use crate::shape::Shape;
 use crate::{blocking, disk_waits};
 
 /// The result of a process that exited without being killed.
@@ -55,7 +55,7 @@ impl Node {
     pub(crate) fn new(id: usize, shape: Shape, injector: Injector) -> Self {
         Self {
             id,
-            host: milena_sim_runtime::add_host(&name(id)),
+            host: milena_sim_runtime::add_host(&shape.host_name(id)),
             disk: MemDisk::new(),
             injector,
             damage: RefCell::default(),

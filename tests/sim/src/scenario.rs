@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::{OptionFuture, join};
 use milena_client::admin::NewTopic;
 use milena_client::{Admin, Options};
 use milena_protocol::NodeId;
@@ -36,7 +37,10 @@ use crate::transactions::{self, TransactionHistory, Writer};
 use crate::voters::QuorumAdmin;
 use crate::{Flaw, consumers, share_consumers};
 
+mod mirror;
 mod stalled_leader;
+
+use mirror::Target;
 
 const TOPIC: &str = "kept";
 /// The topic for transactions.
@@ -71,28 +75,15 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
     let voters = if nodes >= 5 && random.one_in(2) { 5 } else { 3 };
     let workload = plan_workload(seed, flaw, switches, &history);
     let shape = Shape::new(nodes, voters, flaw, workload.features, &mut Random::new(seed ^ SHAPES));
-    let injector = |id: usize| {
-        Injector::new(
-            NodeId(id as i32),
-            Random::new(seed ^ DISKS ^ (id as u64) << 40),
-            workload.features,
-            workload.background.clone(),
-        )
-    };
-    let nodes: Vec<Node> = (1..=nodes).map(|id| Node::new(id, shape.clone(), injector(id))).collect();
-    let partitions_of =
-        |topic: &str| (0..PARTITIONS).map(|index| (topic.to_owned(), index)).collect::<Vec<PartitionName>>();
+    let nodes = create_nodes(&shape, seed, &workload);
     let partitions = partitions_of(TOPIC);
     let txn_partitions = if shape.has_transactions { partitions_of(LEDGER) } else { Vec::new() };
-    let nodes: Nodes = Rc::new(RefCell::new(nodes));
-    let mut checks = Checks::new(workload.model.clone());
-    let (checked_nodes, check_history, checked_partitions) =
-        (nodes.clone(), history.clone(), (partitions.clone(), txn_partitions.clone()));
-    milena_sim_runtime::on_step(move || {
-        if let Ok(nodes) = checked_nodes.try_borrow() {
-            checks.step(&nodes, &check_history, (&checked_partitions.0, &checked_partitions.1));
-        }
-    });
+    let observed = Rc::new(RefCell::new(Checks::new(workload.model.clone())));
+    let mut target =
+        workload.features.has(Feature::Mirror).then(|| Target::start(seed, &workload, &nodes, &observed));
+    let mut hooks = vec![step_hook(&nodes, &observed, &history, txn_partitions.clone())];
+    hooks.extend(target.as_ref().map(Target::step_hook));
+    milena_sim_runtime::on_step(move || hooks.iter().for_each(|hook| hook()));
     nodes.borrow_mut().iter_mut().for_each(Node::start);
     let client = Client {
         bootstrap: shape.bootstrap(),
@@ -113,21 +104,60 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
     running.extend(begin_writers(&client, &ledger, &txn_partitions));
     running.extend(workload.start(&client, &administrator, shape.nodes));
     let (shortest, longest) = if workload.topics.is_empty() { FAULTS_MS } else { STORAGE_FAULTS_MS };
-    let length = random.between(shortest, longest);
+    let length = Duration::from_millis(random.between(shortest, longest));
     let mut faults =
         Faults::new(random, nodes.clone(), history.clone(), workload.clone(), flaw == Some(Flaw::Vote));
-    faults.run(Duration::from_millis(length)).await;
-    administrator.stop.cancel();
-    faults.heal().await;
-    damage_synced_log(&nodes, &workload, &mut faults).await;
-    if end(&nodes, &client, running, &mut faults).await {
-        checks::at_end(&nodes.borrow(), &history, &partitions);
-        transactions::at_end(&nodes.borrow(), &history, &txn_partitions, &ledger);
+    let first_cluster = async {
+        faults.run(length).await;
+        administrator.stop.cancel();
+        faults.heal().await;
+        damage_synced_log(&nodes, &workload, &mut faults).await;
+        end(&nodes, &client, running, &mut faults).await.then(|| {
+            checks::at_end(&nodes.borrow(), &history, &partitions);
+            transactions::at_end(&nodes.borrow(), &history, &txn_partitions, &ledger);
+        })
+    };
+    let following = OptionFuture::from(target.as_mut().map(|target| target.follow(&client, length)));
+    let (recovered, _) = join(first_cluster, following).await;
+    if recovered.is_some() {
         verify_storage(&nodes, &client, workload, &mut faults).await;
+    }
+    if let Some(target) = target {
+        target.finish(&nodes, &client, &mut faults).await;
     }
     count("records acknowledged", history.acknowledgements());
     count("records read", history.reads());
     history
+}
+
+fn partitions_of(topic: &str) -> Vec<PartitionName> {
+    (0..PARTITIONS).map(|index| (topic.to_owned(), index)).collect()
+}
+
+fn create_nodes(shape: &Shape, seed: u64, workload: &Workload) -> Nodes {
+    let node = |id: usize| {
+        let random = Random::new(seed ^ DISKS ^ (id as u64) << 40);
+        let injector =
+            Injector::new(NodeId(id as i32), random, workload.features, workload.background.clone());
+        Node::new(id, shape.clone(), injector)
+    };
+    Rc::new(RefCell::new((1..=shape.nodes).map(node).collect()))
+}
+
+/// Returns the function that checks one cluster after each step.
+fn step_hook(
+    nodes: &Nodes,
+    checks: &Rc<RefCell<Checks>>,
+    history: &History,
+    txn_partitions: Vec<PartitionName>,
+) -> Box<dyn Fn()> {
+    let (nodes, checks, history, partitions) =
+        (nodes.clone(), checks.clone(), history.clone(), partitions_of(TOPIC));
+    Box::new(move || {
+        if let Ok(nodes) = nodes.try_borrow() {
+            checks.borrow_mut().step(&nodes, &history, (&partitions, &txn_partitions));
+        }
+    })
 }
 
 /// Selects the features and the storage topics. A run with an injected bug has no storage topics, so that it finds the bug

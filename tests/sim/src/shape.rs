@@ -13,8 +13,12 @@ use crate::Flaw;
 use crate::disk::{self, DATA};
 use crate::features::{Feature, Features};
 
-/// The id of every cluster.
+/// The id of the first cluster.
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
+/// The id of the cluster that mirrors the first one.
+const TARGET_CLUSTER_ID: &str = "dGFyZ2V0LW9mLW1pcnJvcg";
+/// The prefix of the first cluster's host names.
+const HOST_PREFIX: &str = "node";
 /// Short timeouts for consumer groups and share groups.
 const MODERN_GROUPS: [(&str, &str); 14] = [
     ("group.consumer.session.timeout.ms", "3000"),
@@ -42,6 +46,8 @@ const SECOND: u16 = 9094;
 /// The layout and options of a simulated cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Shape {
+    cluster_id: &'static str,
+    host_prefix: &'static str,
     pub(crate) nodes: usize,
     /// Nodes 1 to `voters` are the initial voters.
     pub(crate) voters: usize,
@@ -74,13 +80,9 @@ pub(crate) struct Shape {
     intervals: [(&'static str, u64); 4],
 }
 
-pub(crate) fn name(id: usize) -> String {
-    format!("node-{id}")
-}
-
-/// Returns the address of a node's controller listener.
+/// Returns the address of a controller listener in the first cluster.
 pub(crate) fn controller(id: NodeId) -> String {
-    address(usize::try_from(id.0).unwrap_or(0), CONTROLLERS)
+    format!("{HOST_PREFIX}-{}:{CONTROLLERS}", id.0)
 }
 
 impl Shape {
@@ -94,6 +96,8 @@ impl Shape {
     ) -> Self {
         let timeouts = if features.has(Feature::Stalls) { STALL_TIMEOUTS_MS.len() as u64 } else { 1 };
         let fixed = Self {
+            cluster_id: CLUSTER_ID,
+            host_prefix: HOST_PREFIX,
             nodes,
             voters,
             controllers: voters,
@@ -130,9 +134,29 @@ impl Shape {
         Self { has_modern_groups: flaw.is_none() && random.one_in(3), ..shape }
     }
 
+    /// Creates the target cluster of a mirror: three nodes, which are always the voters.
+    pub(crate) fn mirror_target(features: Features, random: &mut Random) -> Self {
+        Self {
+            cluster_id: TARGET_CLUSTER_ID,
+            host_prefix: "target",
+            voters: 3,
+            is_changing: false,
+            is_joining: false,
+            ..Self::new(3, 3, None, features, random)
+        }
+    }
+
+    pub(crate) fn host_name(&self, id: usize) -> String {
+        format!("{}-{id}", self.host_prefix)
+    }
+
+    fn address(&self, id: usize, port: u16) -> String {
+        format!("{}:{port}", self.host_name(id))
+    }
+
     /// Returns the bootstrap addresses for clients.
     pub(crate) fn bootstrap(&self) -> Vec<String> {
-        (1..=self.nodes).map(|id| address(id, CLIENTS)).collect()
+        (1..=self.nodes).map(|id| self.address(id, CLIENTS)).collect()
     }
 
     /// Returns the configuration of node `id` for its start number `process`.
@@ -141,7 +165,7 @@ impl Shape {
         let mut keys = vec![
             ("node.id", id.to_string()),
             ("inter.broker.listener.name", "PLAINTEXT".to_owned()),
-            ("cluster.id", CLUSTER_ID.to_owned()),
+            ("cluster.id", self.cluster_id.to_owned()),
             (
                 "log.dirs",
                 if self.has_second_disk { format!("{DATA},{}", disk::SECOND) } else { DATA.to_owned() },
@@ -188,12 +212,13 @@ impl Shape {
 
     /// Returns the config keys that define the voters and their addresses.
     fn quorum(&self, id: usize) -> Vec<(&'static str, String)> {
-        let voter = |id: usize| format!("{id}@{}", address(id, CONTROLLERS));
+        let voter = |id: usize| format!("{id}@{}", self.address(id, CONTROLLERS));
         let voters = (1..=self.voters).map(voter).collect::<Vec<_>>().join(",");
         if self.is_static {
             return vec![("controller.quorum.voters", voters)];
         }
-        let controllers: Vec<String> = (1..=self.controllers).map(|id| address(id, CONTROLLERS)).collect();
+        let controllers: Vec<String> =
+            (1..=self.controllers).map(|id| self.address(id, CONTROLLERS)).collect();
         let mut keys = vec![("controller.quorum.bootstrap.servers", controllers.join(","))];
         if id <= self.voters {
             keys.push(("initial.controllers", voters));
@@ -207,14 +232,14 @@ impl Shape {
     /// Returns the config keys for the node's roles and listeners.
     fn role(&self, id: usize, process: u64) -> Vec<(&'static str, String)> {
         let (mut roles, mut names) = ("broker", "CONTROLLER");
-        let mut listeners = vec![format!("PLAINTEXT://{}", address(id, CLIENTS))];
+        let mut listeners = vec![format!("PLAINTEXT://{}", self.address(id, CLIENTS))];
         if id <= self.controllers {
             roles = "broker,controller";
-            listeners.push(format!("CONTROLLER://{}", address(id, CONTROLLERS)));
+            listeners.push(format!("CONTROLLER://{}", self.address(id, CONTROLLERS)));
         }
         if id <= self.controllers && self.has_changing_endpoints && process.is_multiple_of(2) {
             names = "CONTROLLER,SECOND";
-            listeners.push(format!("SECOND://{}", address(id, SECOND)));
+            listeners.push(format!("SECOND://{}", self.address(id, SECOND)));
         }
         let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECOND:PLAINTEXT";
         vec![
@@ -234,8 +259,4 @@ fn intervals(random: &mut Random) -> [(&'static str, u64); 4] {
         ("log.flush.offset.checkpoint.interval.ms", if random.one_in(2) { 2_000 } else { 60_000 }),
         ("log.flush.start.offset.checkpoint.interval.ms", if random.one_in(3) { 2_000 } else { 60_000 }),
     ]
-}
-
-fn address(id: usize, port: u16) -> String {
-    format!("{}:{port}", name(id))
 }

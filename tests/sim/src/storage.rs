@@ -13,6 +13,7 @@ use crate::node::OneThread;
 
 mod administrator;
 mod background;
+mod copies;
 mod fetched;
 mod model;
 mod producer;
@@ -23,6 +24,8 @@ mod verify;
 
 use administrator::Administrator;
 pub(crate) use background::BackgroundWork;
+pub(crate) use copies::{CopyClient, CopyRead};
+pub(crate) use fetched::is_abort;
 pub(crate) use model::Model;
 use producer::{Mode, Producer};
 pub(crate) use topic::{TOPIC_PREFIX, Topic};

@@ -13,7 +13,7 @@ const SEARCH: &str = "400";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 54] = [
+const REACHED: [&str; 59] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -68,10 +68,15 @@ const REACHED: [&str; 54] = [
     "losses of power inside a disk call",
     "brokers checked for disk waits",
     "journal reads after a crash",
+    "mirrors promoted",
+    "mirrors failed over",
+    "mirrored records read",
+    "mirrored group offsets read",
+    "cuts between clusters",
 ];
 /// Events that about one seed in a hundred reaches, each with options that shorten its search.
 const RARE: [(&str, &[&str]); 5] = [
-    ("snapshots of disks", &["--from", "123"]),
+    ("snapshots of disks", &["--from", "123", "--without", "mirror"]),
     ("disks not mounted", &["--from", "15", "--only", "kills"]),
     ("disks that came back as they were", &["--from", "57", "--only", "kills"]),
     ("kills during a hang", &["--only", "stalls,kills"]),
@@ -90,6 +95,14 @@ fn the_same_seed_produces_the_same_run() {
     assert!(runs[0].0, "{}", runs[0].1);
     assert_eq!(runs[0], runs[1]);
     assert_ne!(runs[0].1, sim(&["one", "--seed", "2"]).1);
+}
+
+#[test]
+fn the_same_seed_produces_the_same_run_with_a_mirror() {
+    let arguments = ["one", "--seed", "1", "--only", "mirror,kills"];
+    let first = sim(&arguments);
+    assert!(first.0, "{}", first.1);
+    assert_eq!(first, sim(&arguments));
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl Administrator {
         Some(())
     }
 
-    async fn move_replica(&mut self, topic: &Topic, location: &Location) -> Option<()> {
+    pub(super) async fn move_replica(&mut self, topic: &Topic, location: &Location) -> Option<()> {
         let topics = vec![AlterReplicaLogDirTopic { name: topic.name.as_str().into(), partitions: vec![0] }];
         let dir = AlterReplicaLogDir { path: (*self.random.pick(&[DATA, SECOND])?).into(), topics };
         let broker = self.admin.broker(*self.random.pick(&location.replicas)?).await.ok()?;

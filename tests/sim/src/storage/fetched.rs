@@ -139,7 +139,7 @@ impl Fetched {
     }
 }
 
-fn is_abort(marker: &RecordBatch) -> bool {
+pub(crate) fn is_abort(marker: &RecordBatch) -> bool {
     let record = marker.records().ok().and_then(|mut records| records.next()?.ok());
     record.and_then(|record| control_record_type(&record)) == Some(ControlRecordType::Abort)
 }

@@ -68,7 +68,7 @@ pub(crate) async fn write_after_failover(client: Client, model: Model, topic: To
     }
 }
 
-async fn write(client: &Client, model: &Model, topic: &Topic) -> bool {
+pub(super) async fn write(client: &Client, model: &Model, topic: &Topic) -> bool {
     Producer::new(client, model.clone(), topic.clone(), Mode::Plain, Random::new(client.seed))
         .write_once()
         .await
