@@ -123,6 +123,16 @@ impl Log {
         Ok((from, open))
     }
 
+    /// Returns the base offset of the oldest segment from which the rest of the log has at most `bytes_max` bytes.
+    pub fn start_of_last_segments(&self, bytes_max: u64) -> Option<Offset> {
+        let (segments, mut bytes) = (self.segments.load_full(), 0);
+        let last = segments.iter().rev().take_while(|segment| {
+            bytes += u64::from(segment.end().position);
+            bytes <= bytes_max
+        });
+        last.last().map(|segment| segment.base_offset)
+    }
+
     /// Calls `visit` with the header of each batch that ends after `from`, in order.
     ///
     /// # Errors

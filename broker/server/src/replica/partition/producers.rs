@@ -10,6 +10,8 @@ use super::{Partition, now};
 /// Number of offsets to scan at the end of a log. The scan finds the batches and transaction markers that a producer snapshot
 /// omits.
 const RECALLED_OFFSETS: i64 = 100_000;
+/// The scan also covers the last segments up to this size, because a gap in a mirrored log can span many offsets.
+const RECALLED_BYTES: u64 = 1024 * 1024;
 
 pub(super) struct ReplicaProducers<'a> {
     pub(super) replica: &'a mut Replica,
@@ -109,7 +111,8 @@ pub(super) fn recent_batches(log: &Log) -> Result<Vec<BatchHeader>, StorageError
 }
 
 fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, StorageError> {
-    let (from, mut headers) = ((end + -RECALLED_OFFSETS).max(log.start_offset()), Vec::new());
+    let from = log.start_of_last_segments(RECALLED_BYTES).unwrap_or(end).min(end + -RECALLED_OFFSETS);
+    let (from, mut headers) = (from.max(log.start_offset()), Vec::new());
     let is_relevant = |header: &BatchHeader| header.has_producer_id() && header.base_offset < end;
     log.headers_from(from, |header| headers.extend(is_relevant(header).then_some(*header)))?;
     Ok(headers)
