@@ -40,6 +40,7 @@ impl Fixture {
             fixture.configure(name, keys::STATE, state);
             fixture.configure(name, keys::SOURCE_TOPIC_ID, &SOURCE_ID.to_string());
             let partition = DescribedPartition {
+                index: PartitionIndex(0),
                 state: state.into(),
                 source_end: Offset(10),
                 end: Offset(10),
