@@ -40,7 +40,6 @@ impl Fixture {
             fixture.configure(name, keys::STATE, state);
             fixture.configure(name, keys::SOURCE_TOPIC_ID, &SOURCE_ID.to_string());
             let partition = DescribedPartition {
-                index: PartitionIndex(0),
                 state: state.into(),
                 source_end: Offset(10),
                 end: Offset(10),
@@ -73,6 +72,7 @@ impl Fixture {
         let directories = vec![Uuid::from_u128(500)];
         self.replay(PartitionRecord {
             topic_id,
+            partition_id: 0,
             replicas: vec![2],
             isr: vec![2],
             leader: 2,
