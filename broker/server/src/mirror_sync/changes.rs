@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use milena_client::{ClientError, Refused};
 use milena_core::clamp;
-use milena_core::mirror::sync::acls::{AclPlan, may_restrict};
+use milena_core::mirror::sync::acls::AclPlan;
 use milena_core::mirror::sync::topics::TopicPlan;
 use milena_core::mirror::sync::{Findings, in_requests};
 use milena_protocol::ErrorCode;
@@ -82,17 +82,18 @@ async fn alter(
     Ok(())
 }
 
-/// Creates the DENY ACLs, and then each ALLOW ACL that needs none of the rejected ones. Returns the rejected DENY ACLs.
+/// Creates the DENY ACLs, and then each ALLOW ACL that needs none of the rejected ones. Returns the DENY and the ALLOW
+/// ACLs that are still missing.
 pub(super) async fn apply_acls(
     controller: &ControllerChannel,
-    plan: AclPlan,
+    mut plan: AclPlan,
     findings: &mut Findings,
-) -> Result<Vec<AclCreation>, ClientError> {
-    let AclPlan { deny, mut allow } = plan;
-    let rejected = create_acls(controller, deny, findings).await?;
-    allow.retain(|allow| !rejected.iter().any(|deny| may_restrict(deny, allow)));
-    create_acls(controller, allow, findings).await?;
-    Ok(rejected)
+) -> Result<(Vec<AclCreation>, Vec<AclCreation>), ClientError> {
+    let deny = create_acls(controller, std::mem::take(&mut plan.deny), findings).await?;
+    plan.withhold(&deny, findings);
+    let mut allow = create_acls(controller, plan.allow, findings).await?;
+    allow.extend(plan.withheld);
+    Ok((deny, allow))
 }
 
 /// Returns the rejected ACLs.

@@ -132,7 +132,10 @@ impl Rounds<'_> {
                 self.findings.fail(format!("cannot read the topic configurations of the source: {error}"))
             }
         }
-        if self.settings.acls && !has_ended(copies) {
+        if has_ended(copies) {
+            // The mirror can resume during this round, which reads no ACLs and so must create no topic.
+            snapshot.configs.clear();
+        } else if self.settings.acls {
             match source.acls().await {
                 Ok(acls) => snapshot.acls = acls,
                 Err(ClientError::Refused(it)) if it.code == ErrorCode::SecurityDisabled => {
@@ -191,7 +194,7 @@ impl Rounds<'_> {
         let (broker, findings) = (&self.mirror.broker, &mut self.findings);
         let plan =
             acls::plan(self.settings, &broker.quorum.committed(), &snapshot.topics, &snapshot.acls, findings);
-        let rejected = changes::apply_acls(&self.controller, plan, findings).await?;
+        let (missing_deny, missing_allow) = changes::apply_acls(&self.controller, plan, findings).await?;
         let mut plan = topics::plan(
             self.settings,
             &broker.quorum.committed(),
@@ -199,7 +202,8 @@ impl Rounds<'_> {
             &snapshot.configs,
             findings,
         );
-        acls::skip_unprotected(&mut plan.create, &rejected, findings);
+        acls::skip_unprotected(&mut plan.create, &missing_deny, findings);
+        acls::skip_without_acls(&mut plan.create, &missing_allow, &broker.quorum.committed(), findings);
         changes::apply_topics(&self.controller, plan, findings).await
     }
 

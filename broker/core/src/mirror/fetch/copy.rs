@@ -272,6 +272,7 @@ impl PartitionCopy {
 
     /// A copy that has reached the source's high watermark must have no open transaction below the source's last stable offset.
     /// Kafka reads the two offsets at different times, so a second response must confirm a violation.
+    /// Batches below the source's log start do not count, because a new replica of the source has never seen them.
     fn check_stable_offset(&mut self, stable: Offset) {
         let ended = self.transactions.first_between(self.source_start, stable);
         let before = std::mem::replace(&mut self.ended_at_source, ended);

@@ -17,7 +17,7 @@ pub(super) const OPEN_MAX: usize = 100_000;
 #[derive(Debug, Clone, Copy)]
 struct Transaction {
     start: Offset,
-    /// The base offset of its last known batch.
+    /// An offset in its last known batch.
     last: Offset,
     epoch: ProducerEpoch,
     has_records: bool,
@@ -38,7 +38,8 @@ impl OpenTransactions {
     pub fn new(producers: &[ProducerSnapshotEntry]) -> Self {
         let open = producers.iter().filter_map(|it| {
             let start = it.transaction_start?;
-            Some((it.producer_id, Transaction { start, last: start, epoch: it.epoch, has_records: true }))
+            let last = it.last_batch.map_or(start, |batch| batch.last_offset.max(start));
+            Some((it.producer_id, Transaction { start, last, epoch: it.epoch, has_records: true }))
         });
         Self { open: open.collect(), ..Self::default() }
     }
@@ -84,9 +85,14 @@ impl OpenTransactions {
         Ok(())
     }
 
-    /// Returns the lowest first offset of an open transaction within `from..to`.
+    /// Returns the lowest first offset of the open transactions whose first or last batch is within `from..to`.
     pub(super) fn first_between(&self, from: Offset, to: Offset) -> Option<Offset> {
-        self.open.values().map(|it| it.start).filter(|start| (from..to).contains(start)).min()
+        let range = from..to;
+        self.open
+            .values()
+            .filter(|it| range.contains(&it.start) || range.contains(&it.last))
+            .map(|it| it.start)
+            .min()
     }
 }
 

@@ -26,6 +26,25 @@ pub struct AclPlan {
     pub deny: Vec<AclCreation>,
     /// The ALLOW ACLs.
     pub allow: Vec<AclCreation>,
+    /// The ALLOW ACLs that must not be created, because a DENY ACL that may restrict them is missing.
+    pub withheld: Vec<AclCreation>,
+}
+
+impl AclPlan {
+    /// Withholds the ALLOW ACLs that one of the `missing` DENY ACLs may restrict.
+    pub fn withhold(&mut self, missing: &[AclCreation], findings: &mut Findings) {
+        for allow in std::mem::take(&mut self.allow) {
+            if let Some(deny) = missing.iter().find(|deny| may_restrict(deny, &allow)) {
+                findings.warn(format!(
+                    "an ALLOW ACL for {} on {} is skipped: this cluster lacks a DENY ACL on {}",
+                    allow.principal, allow.resource_name, deny.resource_name
+                ));
+                self.withheld.push(allow);
+            } else {
+                self.allow.push(allow);
+            }
+        }
+    }
 }
 
 /// Returns the ACLs in `resources` that the mirror copies and that this cluster lacks.
@@ -54,15 +73,20 @@ pub fn plan(
             )
         })
         .collect();
+    let mut skipped = Vec::new();
     for resource in resources {
         let (kind, pattern, name) = (resource.resource_type, resource.pattern_type, &resource.resource_name);
         let is_one_name = pattern == LITERAL && **name != *ANY;
+        let mut denials = &mut plan.deny;
         let is_included = match kind {
             TOPIC if is_one_name => match copies.get(name) {
                 Some(copy) if copy.follows() && source.get(name).is_some_and(|it| copy.is_copy_of(it)) => {
                     true
                 }
-                Some(_) => continue,
+                Some(_) => {
+                    denials = &mut skipped;
+                    false
+                }
                 None => image.topic(name).is_none() && settings.includes_topic(name),
             },
             GROUP if is_one_name => settings.includes_group(name),
@@ -82,7 +106,7 @@ pub fn plan(
                 acl.operation,
                 acl.permission_type,
             )) {
-                let list = if acl.permission_type == DENY { &mut plan.deny } else { &mut plan.allow };
+                let list = if acl.permission_type == DENY { &mut *denials } else { &mut plan.allow };
                 list.push(AclCreation {
                     resource_type: kind,
                     resource_name: name.clone(),
@@ -95,6 +119,7 @@ pub fn plan(
             }
         }
     }
+    plan.withhold(&skipped, findings);
     plan
 }
 
@@ -118,10 +143,33 @@ pub fn skip_unprotected(topics: &mut Vec<CreatableTopic>, rejected: &[AclCreatio
     });
 }
 
+/// Removes the new topics that have a `missing` ACL and none in `image`. `allow.everyone.if.no.acl.found` would expose them.
+pub fn skip_without_acls(
+    topics: &mut Vec<CreatableTopic>,
+    missing: &[AclCreation],
+    image: &MetadataImage,
+    findings: &mut Findings,
+) {
+    topics.retain(|CreatableTopic { name, .. }| {
+        let is_open = missing.iter().any(|acl| acl.resource_type == TOPIC && covers(acl, name))
+            && !image
+                .acl_records()
+                .any(|it| it.resource_type == TOPIC && is_match(it.pattern_type, &it.resource_name, name));
+        if is_open {
+            findings.warn(format!("topic {name} is skipped: this cluster has none of its ACLs"));
+        }
+        !is_open
+    });
+}
+
 fn covers(acl: &AclCreation, name: &ByteString) -> bool {
-    match acl.resource_pattern_type {
-        LITERAL => *acl.resource_name == *ANY || acl.resource_name == *name,
-        _ => name.starts_with(&*acl.resource_name),
+    is_match(acl.resource_pattern_type, &acl.resource_name, name)
+}
+
+fn is_match(pattern_type: i8, pattern: &str, name: &str) -> bool {
+    match pattern_type {
+        LITERAL => pattern == ANY || pattern == name,
+        _ => name.starts_with(pattern),
     }
 }
 

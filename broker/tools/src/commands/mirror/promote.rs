@@ -22,6 +22,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 const NOTE_INTERVAL: Duration = Duration::from_secs(15);
 /// The maximum number of problems that are printed.
 const PROBLEMS_MAX: usize = 10;
+/// The maximum number of times that a failover looks for new topics.
+const RECHECKS_MAX: usize = 5;
 
 pub(super) async fn promote(
     cluster: &Cluster,
@@ -59,9 +61,29 @@ pub(super) async fn promote(
 
 pub(super) async fn fail_over(cluster: &Cluster, name: &str, pattern: Option<&str>) -> Result<(), Failure> {
     let mirror = select(cluster, name, pattern).await?;
-    let topics = following(&mirror);
+    stop(cluster, &mirror).await?;
+    if pattern.is_some() {
+        return Ok(());
+    }
+    // A sync round that was running during the failover can have created topics.
+    let mut known = BTreeSet::from_iter(mirror.topics.iter().map(|topic| topic.name.to_string()));
+    for _ in 0..RECHECKS_MAX {
+        let mut added = describe(cluster, name).await?;
+        added.topics.retain(|topic| known.insert(topic.name.to_string()));
+        if added.topics.is_empty() {
+            return Ok(());
+        }
+        eprintln!("Topics that the mirror added during the failover: {}.", added.topics.len());
+        stop(cluster, &added).await?;
+    }
+    Err(Failure::Failed(format!("Mirror {name} still adds topics. Repeat the command.")))
+}
+
+/// Fails over the topics of `mirror`, and waits until they are writable.
+async fn stop(cluster: &Cluster, mirror: &DescribedMirror) -> Result<(), Failure> {
+    let topics = following(mirror);
     cluster.retry(|| cluster.admin.fail_over_topics(&topics)).await?;
-    wait(cluster, &mirror, None).await.map_err(|failure| {
+    wait(cluster, mirror, None).await.map_err(|failure| {
         Failure::Failed(format!(
             "{}\nThe failover continues. Repeat the command to wait for it.",
             failure.message()

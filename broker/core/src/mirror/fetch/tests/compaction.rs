@@ -52,6 +52,15 @@ fn partition_fails_only_if_the_marker_of_an_open_transaction_is_lost() {
 }
 
 #[test]
+fn transaction_that_began_below_the_source_start_is_checked_by_its_last_batch() {
+    let mut open = OpenTransactions::default();
+    open.apply(Offset::ZERO, &[data(0, 7, 0), data(5, 7, 0)]).unwrap();
+    for (start, stable, has_ended) in [(2, 9, true), (2, 2, false), (2, 5, false), (6, 9, false)] {
+        assert_eq!(open.first_between(Offset(start), Offset(stable)), has_ended.then_some(Offset::ZERO));
+    }
+}
+
+#[test]
 fn first_copy_accepts_emptied_markers_and_gaps_in_transactions() {
     let emptied = [commit(1, 0).emptied(), data(2, 7, 0).emptied(), commit(3, 0).emptied()];
     let world = copied([emptied, [data(5, 7, 1), data(7, 7, 2), commit(9, 2)]].concat());

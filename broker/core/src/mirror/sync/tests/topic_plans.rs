@@ -148,6 +148,41 @@ fn promoted_mirror_adds_no_topics_and_no_acls() {
 }
 
 #[test]
+fn allow_acl_is_withheld_if_its_deny_acl_is_not_copied() {
+    for state in ["stopped", "promoted", "following"] {
+        let mut fixture = Fixture::new(&[("a", "following"), ("b", state)]);
+        if state == "following" {
+            fixture.recreate_source("b");
+        }
+        let plan = plan_acls(&mut fixture, &[(2, "*", ALLOW), (2, "a", ALLOW), (2, "b", DENY)]);
+        assert_eq!((plan.deny.len(), plan.allow.len(), plan.withheld.len()), (0, 1, 1));
+        assert!(fixture.warns("on * is skipped: this cluster lacks a DENY ACL on b"));
+    }
+}
+
+#[test]
+fn topic_is_not_created_if_all_its_acls_are_missing() {
+    let mut fixture = Fixture::new(&[]);
+    for name in ["a", "b", "c"] {
+        fixture.add_source(name, 1);
+    }
+    fixture.replay(AccessControlEntryRecord {
+        id: Uuid::from_u128(5),
+        resource_type: 2,
+        resource_name: "b".into(),
+        pattern_type: 3,
+        principal: "User:other".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: ALLOW,
+    });
+    let missing = plan_acls(&mut fixture, &[(2, "a", ALLOW), (2, "b", ALLOW), (3, "c", ALLOW)]).allow;
+    let mut create = plan(&mut fixture, &[]).create;
+    acls::skip_without_acls(&mut create, &missing, &fixture.image, &mut fixture.findings);
+    assert_eq!(Vec::from_iter(create.iter().map(|it| &*it.name)), ["b", "c"]);
+}
+
+#[test]
 fn missing_acls_are_copied_without_widening_access() {
     let mut fixture = Fixture::new(&[("a", "following"), ("done", "promoted")]);
     fixture.add_local("taken");
