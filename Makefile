@@ -37,7 +37,7 @@ BINARIES := cargo build --locked --workspace --bins --examples
 TEST := cargo test --locked --workspace
 NEXTEST := hack/tool.sh cargo-nextest nextest run --locked --workspace
 # Tests that start Apache Kafka servers, whose JVMs are slow. Only `ci-full` runs them. A few others stay in `test`: they compare
-# ACLs and random requests with Kafka, move a Kafka 3.9 cluster in place, or are the only test of a client pitfall.
+# ACLs and random requests with Kafka, or are the only test of a client pitfall.
 WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka) - test(formatted_by_its_defaults)
 .PHONY: binaries
 binaries:
@@ -79,7 +79,7 @@ TESTS := test-unit test-sim test-broker test-cluster test-clients test-console t
 lanes = hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(1))'
 FIRST_TEST_LANE := test-unit test-sim test-cluster test-monitoring
 .PHONY: test
-test: setup kafka kafka-3.9 binaries ## the tests that every commit must pass; they need no pods
+test: setup kafka binaries ## the tests that every commit must pass; they need no pods
 	@tests/clients/install.sh
 	@hack/tool.sh cargo-nextest --version > /dev/null
 	$(call lanes,$^) '$(FIRST_TEST_LANE)' '$(filter-out $(FIRST_TEST_LANE),$(TESTS))'
@@ -102,7 +102,7 @@ test-broker: kafka binaries ## crashes and hostile bytes against a broker proces
 	$(NEXTEST) --test broker --test differential --test soak --test-threads=2 -E 'not ($(WITH_KAFKA))'
 
 .PHONY: test-cluster
-test-cluster: kafka kafka-3.9 binaries ## clusters of several processes
+test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
 	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA))'
 	$(NEXTEST) --test disks --test-threads=1
@@ -111,7 +111,7 @@ test-cluster: kafka kafka-3.9 binaries ## clusters of several processes
 .PHONY: test-kafka
 test-kafka: kafka kafka-3.9 kafka-4.1 binaries ## clusters, quorums and data directories that Milena shares with Apache Kafka servers
 	@tests/clients/install.sh
-	$(NEXTEST) --test broker --test cluster --test quorum --test-threads=2 -E '($(WITH_KAFKA)) | test(/^in_place::/)'
+	$(NEXTEST) --test broker --test cluster --test quorum --test-threads=2 -E '$(WITH_KAFKA)'
 
 .PHONY: test-disks
 test-disks: kafka binaries ## every way to lose a disk, as a table: TRIES=20 FLAVORS=kafka,milena CASES="older copy"

@@ -30,9 +30,8 @@ struct Scenario {
     turns_half_way: bool,
 }
 
-/// The name has no `apache_kafka`, so `make test` runs it.
 #[test]
-fn moves_kafka_3_9_with_static_voters() {
+fn moves_apache_kafka_3_9_with_static_voters() {
     run(&Scenario {
         release: Release::V3_9,
         level: 21,
