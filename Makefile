@@ -106,7 +106,7 @@ test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
 	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA))'
 	$(NEXTEST) --test disks --test-threads=1
-	$(NEXTEST) --test checker --test-threads=1
+	$(NEXTEST) --test checker -E 'not test(/^mirror::/)'
 
 .PHONY: test-kafka
 test-kafka: kafka kafka-3.9 kafka-4.1 binaries ## clusters, quorums and data directories that Milena shares with Apache Kafka servers
@@ -388,6 +388,7 @@ ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
 	$(MAKE) test-kafka test-ecosystem test-streams test-operator-long
 	$(MAKE) model CASES=100000 sim SEEDS=500
+	$(NEXTEST) --test checker -E 'test(/^mirror::/)'
 
 .PHONY: advisories
 advisories: ## known vulnerabilities of the dependencies; downloads the RustSec database from GitHub
