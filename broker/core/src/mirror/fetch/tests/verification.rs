@@ -1,4 +1,4 @@
-//! What is copied, and when a partition fails.
+//! Tests of the copied batches and of partition failures.
 
 use super::*;
 
