@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::BatchError;
 
+mod lz4;
 mod zstd_reader;
 
 use zstd_reader::ZstdReader;
@@ -87,10 +88,7 @@ impl Compression {
             Self::None => Box::new(block),
             Self::Gzip => Box::new(io::BufReader::new(flate2::bufread::MultiGzDecoder::new(block))),
             Self::Snappy => Box::new(SnappyReader::new(block.into_inner())),
-            Self::Lz4 => {
-                check_lz4_flags(block.get_ref()).map_err(|error| self.decompress_error(&error))?;
-                Box::new(io::BufReader::new(lz4_flex::frame::FrameDecoder::new(block)))
-            }
+            Self::Lz4 => lz4::reader(block.into_inner()).map_err(|error| self.decompress_error(&error))?,
             Self::Zstd => {
                 let reader =
                     ZstdReader::new(block.into_inner()).map_err(|error| self.decompress_error(&error))?;
@@ -140,19 +138,6 @@ impl Compression {
     pub(super) fn decompress_error(self, error: &io::Error) -> BatchError {
         BatchError::Compressed { codec: self.name(), reason: error.to_string() }
     }
-}
-
-/// Checks that an LZ4 frame has the flags that Kafka requires: version 1, independent blocks, no dictionary.
-fn check_lz4_flags(frame: &[u8]) -> io::Result<()> {
-    const FLAGS_AT: usize = 4;
-    let flags = *frame.get(FLAGS_AT).ok_or(io::ErrorKind::UnexpectedEof)?;
-    let is_readable = flags >> 6 == 1 && flags & (1 << 5) != 0 && flags & 0b11 == 0;
-    is_readable.then_some(()).ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            "frame must have version 1, independent blocks and no dictionary",
-        )
-    })
 }
 
 fn encode_xerial(block: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
