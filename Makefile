@@ -39,6 +39,10 @@ NEXTEST := hack/tool.sh cargo-nextest nextest run --locked --workspace
 # Tests that start Apache Kafka servers, whose JVMs are slow. Only `ci-full` runs them. A few others stay in `test`: they compare
 # ACLs and random requests with Kafka, or are the only test of a client pitfall.
 WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka) - test(formatted_by_its_defaults)
+# `test-slow` runs these tests, so that `ci` stays within its time limit.
+SLOW := binary(tools) & test(10_000_partitions)
+# By default glibc returns each large buffer to the kernel, which costs the model a third of its time.
+KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=1000000000 MALLOC_ARENA_MAX=1
 .PHONY: binaries
 binaries:
 	$(BINARIES)
@@ -86,15 +90,21 @@ test: setup kafka binaries ## the tests that every commit must pass; they need n
 
 .PHONY: test-unit
 test-unit: binaries ## unit tests, repository rules, public surface, golden vectors
-	$(NEXTEST) --lib --bins --test tidy --test surface --test fuzz
+	MILENA_MODEL_CASES=750 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test surface --test fuzz
 	$(NEXTEST) --exclude milena-tests --test '*'
 	$(TEST) --test golden
 	$(TEST) --doc
 	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
 
+# A search can need hundreds of seeds, so it uses the optimised build of `sim`.
+SIM_SEARCHES := rare_faults is_found
 .PHONY: test-sim
-test-sim: ## some seeds of the simulation, and injected bugs that it must find
-	cargo test --locked --manifest-path tests/sim/Cargo.toml
+test-sim: ## seeds of the simulation, until every common fault and every pair of features has occurred
+	cargo test --locked --manifest-path tests/sim/Cargo.toml -- $(addprefix --skip ,$(SIM_SEARCHES))
+
+.PHONY: test-sim-searches
+test-sim-searches: ## rare faults of the simulation, and injected bugs that it must find
+	cargo test --release --locked --manifest-path tests/sim/Cargo.toml --test simulation -- --test-threads=1 $(SIM_SEARCHES)
 
 .PHONY: test-broker
 test-broker: kafka binaries ## crashes and hostile bytes against a broker process
@@ -135,8 +145,6 @@ SIM := cargo run --quiet --release --locked --manifest-path tests/sim/Cargo.toml
 sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many
 	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1))
 
-# By default glibc returns each large buffer to the kernel, which costs the model a third of its time.
-KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=1000000000 MALLOC_ARENA_MAX=1
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
 	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
@@ -167,7 +175,11 @@ soak: kafka binaries ## a long mixed workload with kills, acknowledged records c
 .PHONY: test-clients
 test-clients: kafka binaries ## real clients of six families against a broker process
 	@tests/clients/install.sh
-	$(NEXTEST) --test clients --test tools --test-threads=2
+	$(NEXTEST) --test clients --test tools --test-threads=2 -E 'not ($(SLOW))'
+
+.PHONY: test-slow
+test-slow: binaries ## `milena migrate check` with 10,000 partitions
+	$(NEXTEST) --test tools -E '$(SLOW)'
 
 .PHONY: test-console
 test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHOTS=dir saves every page, PICTURE=file the manual's picture
@@ -213,7 +225,7 @@ test-operator-long: binaries ## every change while the operator is killed, rejec
 
 .PHONY: e2e
 e2e: setup compile kafka kubernetes quick-images ## broker and operator as pods of the real Kubernetes
-	$(TEST) --test e2e -- --test-threads=1 --nocapture
+	$(TEST) --test e2e -- --test-threads=1 --nocapture $(E2E_FILTER)
 
 .PHONY: kafka
 kafka: ## the jars of Apache Kafka: its tools and serializers are the reference
@@ -379,14 +391,16 @@ SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0
 ci ci-full: export CARGO_PROFILE_DEV_DEBUG := false
+# Only `ci-full` includes the end-to-end tests that start an Apache Kafka server.
+CI_E2E_FILTER := $(if $(filter ci-full,$(MAKECMDGOALS)),,--skip apache_kafka)
 ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	$(TEST) --test e2e --no-run
-	$(call lanes,$(PREPARED) binaries) '$(FIRST_LANE)' '$(SECOND_LANE)'
+	E2E_FILTER='$(CI_E2E_FILTER)' $(call lanes,$(PREPARED) binaries) '$(FIRST_LANE)' '$(SECOND_LANE)'
 	$(MAKE) kubernetes-check
 
 .PHONY: ci-full
 ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
-	$(MAKE) test-kafka test-ecosystem test-streams test-operator-long
+	$(MAKE) test-kafka test-ecosystem test-streams test-operator-long test-slow test-sim-searches
 	$(MAKE) model CASES=100000 sim SEEDS=500
 	$(NEXTEST) --test checker -E 'test(/^mirror::/)'
 

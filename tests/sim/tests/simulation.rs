@@ -1,6 +1,6 @@
 //! The simulation tests that run in CI. They check that a seed is deterministic, that a time-limited range of seeds has no
 //! violation, that every kind of fault and transition and every pair of features is reached, and that each injectable bug is
-//! found.
+//! found. `SIM_SEARCHES` in the Makefile selects, by name, the tests that run only in `make test-sim-searches`.
 
 use std::process::Command;
 
