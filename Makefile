@@ -104,7 +104,7 @@ test-sim: ## seeds of the simulation, until every common fault and every pair of
 
 .PHONY: test-sim-searches
 test-sim-searches: ## rare faults of the simulation, and injected bugs that it must find
-	cargo test --release --locked --manifest-path tests/sim/Cargo.toml --test simulation -- --test-threads=1 $(SIM_SEARCHES)
+	nice cargo test --release --locked --manifest-path tests/sim/Cargo.toml --test simulation -- --test-threads=1 $(SIM_SEARCHES)
 
 .PHONY: test-broker
 test-broker: kafka binaries ## crashes and hostile bytes against a broker process
@@ -140,7 +140,8 @@ checker-broken: kafka ## deliberately faulty brokers, which the checker must det
 	@tests/clients/install.sh
 	tests/checker/broken.sh $(BROKEN)
 
-SIM := cargo run --quiet --release --locked --manifest-path tests/sim/Cargo.toml --
+# `nice` gives priority to tests with deadlines, which `ci-full` runs beside the simulation and the model.
+SIM := nice cargo run --quiet --release --locked --manifest-path tests/sim/Cargo.toml --
 .PHONY: sim
 sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many
 	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1))
@@ -148,7 +149,7 @@ sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, 
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
 	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
-		cargo test --release --locked -p milena-broker --lib replica::registry::tests::model
+		nice cargo test --release --locked -p milena-broker --lib replica::registry::tests::model
 
 .PHONY: mutants
 mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"
@@ -398,10 +399,13 @@ ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	E2E_FILTER='$(CI_E2E_FILTER)' $(call lanes,$(PREPARED) binaries) '$(FIRST_LANE)' '$(SECOND_LANE)'
 	$(MAKE) kubernetes-check
 
+# One lane runs debug binaries and often waits. The other computes with release builds, which have their own Cargo lock, and
+# binds no port. The checker starts two clusters and many clients, so it runs alone.
+WAITING_LANE := test-operator-long test-slow test-ecosystem test-streams test-kafka
+COMPUTING_LANE := sim test-sim-searches model
 .PHONY: ci-full
 ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
-	$(MAKE) test-kafka test-ecosystem test-streams test-operator-long test-slow test-sim-searches
-	$(MAKE) model CASES=100000 sim SEEDS=500
+	SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' '$(COMPUTING_LANE)'
 	$(NEXTEST) --test checker -E 'test(/^mirror::/)'
 
 .PHONY: advisories
