@@ -1,4 +1,4 @@
-//! Lets the simulation inspect the brokers in its process, and inject a bug to verify that the simulation detects it.
+//! Lets the simulation format and inspect the brokers in its process, and inject a bug to verify that it detects the bug.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,8 +8,10 @@ use bytestring::ByteString;
 use milena_core::metadata::MetadataImage;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use milena_sim_runtime::{HostId, task};
+use milena_storage::Disk;
 
 use crate::broker::Broker;
+use crate::config::Config;
 pub use crate::replica::partition::skip_truncation;
 
 thread_local! {
@@ -51,6 +53,11 @@ pub struct Replica {
     pub log_start: Offset,
     /// The log end offset.
     pub log_end: Offset,
+}
+
+/// Formats the directories of a node that is not running. `levels` overrides the feature levels of a new cluster.
+pub fn format(config: &Config, disk: &Arc<dyn Disk>, levels: &[(String, i16)]) -> anyhow::Result<()> {
+    crate::quorum::format(config, disk, levels, Vec::new())
 }
 
 /// Returns the broker that runs on `host`.

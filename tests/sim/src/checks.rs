@@ -6,6 +6,7 @@
 //! | a replica's high watermark never decreases within one process and epoch, except below the log start | every step |
 //! | committed metadata at an offset is identical on all nodes, and its end never decreases within a process | every step |
 //! | in-sync replicas are replicas | every new image |
+//! | `metadata.version` keeps its initial level | every new image |
 //! | a broker that the failure detector reports as down is really down | every step |
 //! | a new partition leader has all acknowledged records | every new leader |
 //! | committed metadata logs match, byte for byte | at the end |
@@ -16,12 +17,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_broker::inspect::{BrokerProbe, Replica};
+use milena_core::metadata::features::{METADATA_VERSION, METADATA_VERSION_LEVEL};
 use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 use crate::counters::count;
 use crate::disk::{DATA, batches_of, partition_dir, values};
+use crate::features::{Feature, occur};
 use crate::fencing::Fencing;
 use crate::history::{History, PartitionName};
 use crate::node::Node;
@@ -150,6 +153,7 @@ impl Checks {
         }
         self.newest = offset;
         self.in_sync_replicas(image, history);
+        check_metadata_version(image, node.shape.metadata_version, history);
         Some(image.clone())
     }
 
@@ -245,6 +249,15 @@ fn difference(one: &MetadataImage, other: &MetadataImage) -> Vec<String> {
     };
     let (one, other) = (records(one), records(other));
     one.symmetric_difference(&other).take(4).cloned().collect()
+}
+
+fn check_metadata_version(image: &MetadataImage, expected: i16, history: &History) {
+    let Some(&level) = image.features().get(METADATA_VERSION) else { return };
+    if level != expected {
+        history.violated(format!("{METADATA_VERSION} is {level} instead of {expected}"));
+    } else if level < METADATA_VERSION_LEVEL {
+        occur(Feature::OldMetadata, "images at an old metadata version");
+    }
 }
 
 /// Reads a partition's batches from the node's disk, bypassing injected disk faults.

@@ -56,6 +56,8 @@ pub(crate) enum Feature {
     SyncedWrites,
     /// A second cluster copied records, and accepted writes after a promotion or a failover.
     Mirror,
+    /// A cluster committed metadata at a `metadata.version` below the highest one.
+    OldMetadata,
 }
 
 impl Feature {
@@ -77,6 +79,8 @@ impl Feature {
             Self::SyncedWrites => 1,
             // A second cluster makes a run much slower.
             Self::Mirror => 1,
+            // Only migrated clusters have a lower level.
+            Self::OldMetadata => 1,
             _ => 2,
         }
     }
@@ -125,9 +129,10 @@ impl Switches {
             return self.only.iter().copied().collect();
         }
         let is_enabled = |feature: &Feature| {
-            // The mirror takes no number from the stream that configures the first cluster.
+            // These two features take no number from the stream that configures the topics.
             let drawn = match feature {
                 Feature::Mirror => Random::new(random.clone().draw()).below(4),
+                Feature::OldMetadata => Random::new(!random.clone().draw()).below(4),
                 _ => random.below(4),
             };
             let is_drawn = drawn < feature.seeds_of_four();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use milena_broker::{Config, inspect};
 use milena_sim_runtime::{HostId, Random, State, task};
 use milena_storage::disk::Volume;
-use milena_storage::{MemDisk, Survival};
+use milena_storage::{Disk, MemDisk, Survival};
 use tokio_util::sync::CancellationToken;
 
 use crate::disk::{DATA, Damage, FaultyDisk, Injector};
@@ -74,6 +74,13 @@ impl Node {
         self.process += 1;
         let keys = self.shape.keys(self.id, self.process);
         let config = Config::load(None, &keys, std::iter::empty()).expect("the configuration is valid");
+        // After the loss of a disk, a node formats itself at the highest level and must adopt the level of its cluster.
+        if self.process == 1
+            && let Some(levels) = self.shape.feature_levels()
+        {
+            let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
+            inspect::format(&config, &disk, &levels).expect("the disk is empty and has no faults");
+        }
         let (stop, ended) = (CancellationToken::new(), ExitResult::default());
         (self.stop, self.ended) = (stop.clone(), ended.clone());
         (self.is_up, self.is_stopping) = (true, false);

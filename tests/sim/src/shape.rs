@@ -6,7 +6,9 @@
 //! | voters are added and removed; in some runs controllers join automatically or change their endpoints on restart | some |
 //! | static voters until `kraft.version` is upgraded, then as above | few |
 
+use milena_core::metadata::features::{METADATA_VERSION, METADATA_VERSION_LEVEL, SUPPORTED};
 use milena_protocol::NodeId;
+use milena_protocol::metadata_record::ELR_LEVEL;
 use milena_sim_runtime::Random;
 
 use crate::Flaw;
@@ -76,6 +78,8 @@ pub(crate) struct Shape {
     pub(crate) has_synced_writes: bool,
     /// The value of `log.dir.stall.timeout.ms`.
     pub(crate) stall_timeout_ms: u64,
+    /// The level of `metadata.version`. It never changes during a run.
+    pub(crate) metadata_version: i16,
     /// Intervals of background work on logs, as configuration keys with milliseconds.
     intervals: [(&'static str, u64); 4],
 }
@@ -113,6 +117,7 @@ impl Shape {
             has_modern_groups: false,
             has_synced_writes: features.has(Feature::SyncedWrites),
             stall_timeout_ms: STALL_TIMEOUTS_MS[Random::new(random.clone().draw()).below(timeouts) as usize],
+            metadata_version: metadata_version(features, &mut Random::new(!random.clone().draw())),
             intervals: intervals(&mut random.clone()),
         };
         // A lost vote is detected fastest with fixed voters and short runs.
@@ -144,6 +149,17 @@ impl Shape {
             is_joining: false,
             ..Self::new(3, 3, None, features, random)
         }
+    }
+
+    /// Returns the feature levels to format the nodes with, or `None` if the nodes format themselves. Only `metadata.version`
+    /// differs from a new cluster, because the clients use all other features.
+    pub(crate) fn feature_levels(&self) -> Option<Vec<(String, i16)>> {
+        let levels = SUPPORTED.iter().map(|feature| {
+            let level =
+                if feature.name == METADATA_VERSION { self.metadata_version } else { feature.initial };
+            (feature.name.to_owned(), level)
+        });
+        (self.metadata_version < METADATA_VERSION_LEVEL).then(|| levels.collect())
     }
 
     pub(crate) fn host_name(&self, id: usize) -> String {
@@ -248,6 +264,16 @@ impl Shape {
             ("controller.listener.names", names.to_owned()),
             ("listener.security.protocol.map", protocols.to_owned()),
         ]
+    }
+}
+
+/// Selects a level that has eligible leader replicas. Without them, the last member of an ISR is elected even after it lost
+/// power, so the injected faults could lose acknowledged records (KIP-966).
+fn metadata_version(features: Features, random: &mut Random) -> i16 {
+    if features.has(Feature::OldMetadata) {
+        ELR_LEVEL + random.below((METADATA_VERSION_LEVEL - ELR_LEVEL) as u64) as i16
+    } else {
+        METADATA_VERSION_LEVEL
     }
 }
 

@@ -13,7 +13,7 @@ const SEARCH: &str = "400";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 59] = [
+const REACHED: [&str; 60] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -73,10 +73,11 @@ const REACHED: [&str; 59] = [
     "mirrored records read",
     "mirrored group offsets read",
     "cuts between clusters",
+    "images at an old metadata version",
 ];
 /// Events that about one seed in a hundred reaches, each with options that shorten its search.
 const RARE: [(&str, &[&str]); 5] = [
-    ("snapshots of disks", &["--from", "123", "--without", "mirror"]),
+    ("snapshots of disks", &["--from", "123", "--without", "mirror,old-metadata"]),
     ("disks not mounted", &["--from", "15", "--only", "kills"]),
     ("disks that came back as they were", &["--from", "57", "--only", "kills"]),
     ("kills during a hang", &["--only", "stalls,kills"]),
