@@ -50,10 +50,10 @@ async fn check_mirrors(client: &Client, scope: &Scope) -> anyhow::Result<()> {
     while let Some(page) = pages.next_page().await {
         for mirror in page.context("cannot list the KafkaMirrors")? {
             let (desired, reached) = (&mirror.data["spec"]["state"], &mirror.data["status"]["state"]);
-            // A promoted mirror has its finalizer until its settings are deleted from the cluster.
+            // After a failover, a mirror has its finalizer until its settings are deleted from the cluster.
             let has_settings = mirror.finalizers().iter().any(|name| name == KafkaMirror::FINALIZER);
             ensure!(
-                !has_settings || (desired == "Following" && reached != "Promoting"),
+                !has_settings || reached == "Promoted" || (desired == "Following" && reached != "Promoting"),
                 "KafkaMirror {}/{} needs a running operator to reach the state {desired}. Wait until it is ready.",
                 mirror.namespace().unwrap_or_default(),
                 mirror.name_any()

@@ -1,9 +1,10 @@
 //! Tests of KafkaMirror with two brokers: credentials, promotion, failover, ownership and deletion.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use anyhow::Result;
-use milena_client::Admin;
+use milena_client::{Admin, Producer, ProducerOptions, ProducerRecord};
 use milena_tests::{Flavor, TestBroker};
 use serde_json::{Value, json};
 
@@ -71,13 +72,47 @@ async fn mirror_applies_new_passwords_and_is_promoted_before_its_topic_changes()
 
     fixture.merge(KIND, "old", state("Promoted")).await?;
     assert_eq!(fixture.await_ready(KIND, "old").await.data["status"]["state"], "Promoted");
-    await_mirrors(&admin, 0).await;
     fixture.await_ready("KafkaTopic", "orders").await;
     await_config(&admin, "orders", "mirror.state", "promoted").await;
     let error = fixture.merge(KIND, "old", state("Following")).await.unwrap_err();
     assert!(error.to_string().contains("state cannot change"), "{error}");
     assert!(fixture.events("old").await.contains(&"MirrorStateChanged".to_owned()));
     assert!(!fixture.notes("old").await.iter().chain(&operator.lines()).any(|line| line.contains("hush")));
+    fixture.delete(KIND, "old").await?;
+    await_mirrors(&admin, 0).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn promoted_mirror_reports_skipped_topics_and_late_writes_and_copies_no_more() -> Result<()> {
+    let (source, target) = (TestBroker::start()?, TestBroker::start_with(Flavor::Milena, &[])?);
+    for (broker, topic) in [(&source, "orders"), (&source, "taken"), (&target, "taken")] {
+        create(&kafka(broker), topic, 1).await?;
+    }
+    let fixture = Fixture::new("mirror-late").await?;
+    let _operator = fixture.operator(Some(&target))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    fixture.apply(KIND, "old", mirror(&source.bootstrap())).await?;
+    fixture.await_ready(KIND, "old").await;
+    fixture.merge(KIND, "old", state("Promoted")).await?;
+    assert_eq!(fixture.await_ready(KIND, "old").await.data["status"]["state"], "Promoted");
+    let warning = fixture.await_condition(KIND, "old", ("Degraded", "True", "MirrorIncomplete")).await;
+    assert!(warning.contains("taken"), "{warning}");
+    assert!(fixture.command(&["uninstall-check"])?.status.success());
+
+    let producer = Producer::new(Arc::new(kafka(&source)), ProducerOptions::default());
+    let record = ProducerRecord { topic: "orders".to_owned(), ..ProducerRecord::default() };
+    producer.send(record).await?.outcome().await?;
+    await_reason(&fixture, "RecordsNotCopied").await;
+
+    let admin = kafka(&target);
+    admin.delete_topics(&["orders".to_owned()]).await?;
+    let probe = || async {
+        let described = admin.describe_mirrors(None).await.ok()?.pop()?;
+        described.warnings.iter().any(|it| it.contains("no source topic matches")).then_some(())
+    };
+    until("the mirror has synced without topics", probe).await;
+    assert!(describe(&admin, "orders").await.is_none());
     Ok(())
 }
 

@@ -147,6 +147,12 @@ pub(crate) struct MirrorStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = INTEGER_MAX))]
     pub(crate) lag: Option<i64>,
+    /// The first warnings about skipped topics, groups and keys. They are kept after a promotion or failover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
+    /// The first partitions whose source has more records than the promoted copy. They are kept after the source is shut down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) records_not_copied: Option<String>,
     /// Identifies the spec and the versions of the Secrets that were last applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) settings_version: Option<String>,

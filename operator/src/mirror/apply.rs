@@ -1,14 +1,17 @@
 //! Executes the planned action for a mirror. Credentials go from the Secrets to the brokers, and are not kept.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt};
+use milena_client::admin::{ConfigChange, ConfigResource};
 use milena_client::{Admin, ClientError};
+use milena_core::mirror::keys;
 use milena_protocol::ErrorCode;
 
 use super::MirrorError;
-use super::plan::Action;
+use super::plan::{Action, CLOSED_PATTERN};
 use super::secret;
 use super::validate::{Rejection, ValidatedMirror};
 use crate::conditions::Health;
@@ -61,6 +64,7 @@ pub(super) async fn apply(
         Action::Promote(topics) => admin.promote_topics(&names(topics), PROMOTE_TIMEOUT).await?,
         Action::CancelPromotion(topics) => admin.cancel_promotion(&names(topics)).await?,
         Action::FailOver(topics) => admin.fail_over_topics(&names(topics)).await?,
+        Action::Close => close(admin, &mirror.name_any()).await?,
         Action::Delete => admin.delete_mirror(&mirror.name_any()).await?,
     }
     Ok(())
@@ -68,6 +72,17 @@ pub(super) async fn apply(
 
 fn names(topics: &[String]) -> Vec<&str> {
     topics.iter().map(String::as_str).collect()
+}
+
+/// Keeps the other settings, so it needs neither the source nor the Secrets.
+async fn close(admin: &Admin, name: &str) -> Result<(), ClientError> {
+    let set = |key: &str, value: &str| (keys::setting(name, key), ConfigChange::Set(value.to_owned()));
+    let values = BTreeMap::from([set("topics", CLOSED_PATTERN), set("acls", "false")]);
+    let changes = [(ConfigResource::all_brokers(), values)];
+    for result in admin.incremental_alter_configs(&changes, false).await?.into_values() {
+        result?;
+    }
+    Ok(())
 }
 
 /// Stores the settings only if a broker can connect with them, so that a wrong Secret cannot stop a working mirror.

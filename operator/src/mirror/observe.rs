@@ -29,3 +29,7 @@ pub(super) fn is_in(topic: &DescribedTopic, states: &[TopicState]) -> bool {
 pub(super) fn read_only(observed: &ObservedMirror) -> impl Iterator<Item = &DescribedTopic> {
     observed.topics.iter().filter(|topic| !is_in(topic, &[TopicState::Promoted]))
 }
+
+pub(super) fn writable(observed: &ObservedMirror) -> impl Iterator<Item = &DescribedTopic> {
+    observed.topics.iter().filter(|topic| is_in(topic, &[TopicState::Promoted]))
+}

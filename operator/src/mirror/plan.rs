@@ -6,10 +6,11 @@
 //! | Starting, Following | Promoting | The spec says Promoted, and the settings are applied. |
 //! | Promoting | Following | The spec says Following. Topics that have stopped still become writable. |
 //! | Starting, Following, Promoting | FailingOver | The spec says FailedOver. It needs neither the source nor the Secrets. |
-//! | Any | Promoted, FailedOver | The spec says so, and all topics are writable. |
+//! | Any | Promoted | The spec says so, all topics are writable, and the mirror is closed. |
+//! | Any | FailedOver | The spec says so, and all topics are writable. |
 //!
-//! Promoting is recorded before a promotion starts, so the operator cancels only promotions of its own. A final state is recorded
-//! before the mirror is deleted from the cluster. If the mirror stayed, it would restore deleted topics and ACLs from the source.
+//! Promoting is recorded before a promotion starts, so the operator cancels only promotions of its own. FailedOver is recorded
+//! before the mirror is deleted from the cluster. A promoted mirror stays as long as its resource, to detect late writes.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,9 @@ use crate::conditions::Health;
 use crate::crd::{KafkaMirror, MirrorState, MirrorTarget};
 use crate::finalizer;
 
-const COPYING: [TopicState; 2] = [TopicState::Following, TopicState::Promoting];
+/// The topic pattern of a closed mirror. It matches no valid topic name.
+pub(super) const CLOSED_PATTERN: &str = "<promoted>";
+pub(super) const COPYING: [TopicState; 2] = [TopicState::Following, TopicState::Promoting];
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Action {
@@ -30,6 +33,8 @@ pub(super) enum Action {
     Promote(Vec<String>),
     CancelPromotion(Vec<String>),
     FailOver(Vec<String>),
+    /// Selects no more topics and no ACLs. Otherwise the mirror would copy again when all its topics are deleted.
+    Close,
     /// Deletes the settings. The topics stay.
     Delete,
 }
@@ -64,12 +69,23 @@ pub(super) fn plan(
     observed: Option<&ObservedMirror>,
 ) -> Plan {
     let planned = match observed {
-        // A resource that has deleted its mirror must not change a later mirror with the same name.
-        _ if mirror.state().is_final() && !finalizer::is_set(mirror) => plan_missing(mirror, desired),
-        Some(observed) => plan_existing(mirror, desired, observed),
-        None => plan_missing(mirror, desired),
+        Some(observed) if !is_replaced(mirror, observed) => plan_existing(mirror, desired, observed),
+        _ => plan_missing(mirror, desired),
     };
     planned.unwrap_or_else(|rejection| Plan::blocked(mirror, rejection.health()))
+}
+
+/// Returns true if the resource has finished, and `observed` is a later mirror with the same name.
+fn is_replaced(mirror: &KafkaMirror, observed: &ObservedMirror) -> bool {
+    match mirror.state() {
+        MirrorState::Promoted => !is_closed(observed),
+        MirrorState::FailedOver => !finalizer::is_set(mirror),
+        _ => false,
+    }
+}
+
+fn is_closed(observed: &ObservedMirror) -> bool {
+    observed.topics_pattern.trim() == CLOSED_PATTERN
 }
 
 fn plan_missing(
@@ -98,7 +114,7 @@ fn plan_existing(
         return Err(Rejection::MirrorExists(observed.bootstrap_servers.to_string()));
     }
     let (state, remaining) = (mirror.state(), read_only(observed).count());
-    if remaining == 0 && (state.is_final() || mirror.is_terminating()) {
+    if remaining == 0 && (state == MirrorState::FailedOver || mirror.is_terminating()) {
         return Ok(Plan::new(state, Some(Action::Delete)));
     }
     let topics = |states: &[TopicState]| {
@@ -117,10 +133,18 @@ fn plan_existing(
             Plan::new(MirrorState::Following, topics(&COPYING).map(Action::CancelPromotion))
         }
         MirrorTarget::Following if mirror.is_terminating() => return Err(Rejection::TopicsFollow(remaining)),
-        // A mirror adds no topics after its last promotion, so this needs neither the source nor the Secrets.
-        MirrorTarget::Promoted if remaining == 0 && !observed.topics.is_empty() => {
+        MirrorTarget::Following if remaining == 0 && state.is_final() => {
+            return Err(Rejection::AlreadyPromoted);
+        }
+        MirrorTarget::Promoted if remaining == 0 && is_closed(observed) => {
             Plan::new(MirrorState::Promoted, None)
         }
+        // A mirror adds no topics after its last promotion, so this needs neither the source nor the Secrets.
+        MirrorTarget::Promoted if remaining == 0 && !observed.topics.is_empty() => {
+            Plan::new(MirrorState::Promoting, Some(Action::Close))
+        }
+        // A sync that was still running has created another topic.
+        _ if state == MirrorState::Promoted => Plan::new(MirrorState::Promoting, None),
         _ if !is_current => configure(mirror, desired?),
         MirrorTarget::Following if state == MirrorState::Starting && !has_synced => Plan::new(state, None),
         MirrorTarget::Following => Plan::new(MirrorState::Following, None),

@@ -3,8 +3,8 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use super::observe::{ObservedMirror, read_only};
-use super::plan::{Action, Plan};
+use super::observe::{ObservedMirror, is_in, read_only, writable};
+use super::plan::{Action, COPYING, Plan};
 use crate::conditions::Health;
 use crate::crd::{INTEGER_MAX, KafkaMirror, MirrorState, MirrorStatus};
 
@@ -12,6 +12,8 @@ use crate::crd::{INTEGER_MAX, KafkaMirror, MirrorState, MirrorStatus};
 const UPDATE_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 /// Maximum number of problems in one message.
 const LISTED_MAX: usize = 5;
+/// Maximum number of warnings in a status.
+const WARNINGS_MAX: usize = 20;
 const NO_TOPICS: &str = "the mirror has no topics: check spec.topics, and the permissions at the source";
 
 pub(super) fn health(mirror: &KafkaMirror, plan: &Plan, observed: Option<&ObservedMirror>) -> Health {
@@ -21,9 +23,7 @@ pub(super) fn health(mirror: &KafkaMirror, plan: &Plan, observed: Option<&Observ
     let starting =
         || Health::progressing("MirrorStarting", "waiting for the brokers to sync with the source");
     let observed = match observed {
-        _ if plan.state.is_final() => {
-            return Health::Ready { message: "all topics of the mirror are writable".to_owned() };
-        }
+        _ if plan.state.is_final() => return finished(recorded(mirror, plan, observed)),
         Some(observed) if !matches!(plan.action, Some(Action::Configure(_))) => observed,
         _ => return starting(),
     };
@@ -50,11 +50,59 @@ fn following(mirror: &KafkaMirror, observed: &ObservedMirror) -> Health {
         return Health::failing("SyncFailed", errors);
     }
     let message = format!("the mirror follows {}", mirror.spec.source.bootstrap_servers);
-    let warnings = observed.warnings.iter().map(ToString::to_string);
-    match list(warnings.chain(observed.topics.is_empty().then(|| NO_TOPICS.to_owned()))) {
+    let warnings = late_writes(observed).chain(observed.warnings.iter().map(ToString::to_string));
+    ready(message, warnings.chain(observed.topics.is_empty().then(|| NO_TOPICS.to_owned())))
+}
+
+/// Ignores sync errors, because the source may be shut down.
+fn finished(status: MirrorStatus) -> Health {
+    match status.records_not_copied {
+        Some(partitions) => Health::failing("RecordsNotCopied", partitions),
+        None => ready("all topics of the mirror are writable".to_owned(), status.warnings.into_iter()),
+    }
+}
+
+fn ready(message: String, warnings: impl Iterator<Item = String>) -> Health {
+    match list(warnings) {
         Some(warning) => Health::ReadyWithWarning { message, reason: "MirrorIncomplete", warning },
         None => Health::Ready { message },
     }
+}
+
+/// A promoted partition has an error only if its source has more records.
+fn late_writes(observed: &ObservedMirror) -> impl Iterator<Item = String> {
+    writable(observed).flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .filter_map(move |it| Some(format!("{}-{}: {}", topic.name, it.index, it.error.as_ref()?)))
+    })
+}
+
+/// Returns the previous status with the current reports of missing data. The brokers keep these only in memory, and stop
+/// reporting skipped topics when the copy ends.
+fn recorded(mirror: &KafkaMirror, plan: &Plan, observed: Option<&ObservedMirror>) -> MirrorStatus {
+    let mut status = mirror.status.clone().unwrap_or_default();
+    let Some(observed) = observed.filter(|_| plan.needs_finalizer) else { return status };
+    let is_copying = observed.topics.iter().any(|topic| is_in(topic, &COPYING));
+    if is_copying && observed.last_sync_ms >= 0 && observed.error.is_none() {
+        status.warnings = observed.warnings.iter().map(ToString::to_string).collect();
+        // Skipped topics must not be cut off by warnings about groups and keys.
+        status.warnings.sort_by_key(|warning| !warning.starts_with("topic "));
+    }
+    let notes = writable(observed).filter_map(|it| Some(format!("{}: {}", it.name, it.error.as_ref()?)));
+    for note in notes.take(WARNINGS_MAX) {
+        if !status.warnings.contains(&note) {
+            status.warnings.push(note);
+        }
+    }
+    status.warnings.truncate(WARNINGS_MAX);
+    if plan.state == MirrorState::Promoted
+        && let Some(partitions) = list(late_writes(observed))
+    {
+        status.records_not_copied = Some(partitions);
+    }
+    status
 }
 
 /// Describes why topics are not writable yet.
@@ -110,7 +158,7 @@ pub(super) fn update(
         conditions: health.conditions(&before.conditions, mirror.metadata.generation, now),
         state: plan.state,
         lag: None,
-        ..before.clone()
+        ..recorded(mirror, plan, observed)
     };
     if let Some(Action::Configure(desired)) = &plan.action {
         status.settings_version = Some(desired.version.clone());
@@ -133,7 +181,8 @@ pub(super) fn update(
 }
 
 fn without_progress(status: &MirrorStatus) -> MirrorStatus {
-    let mut status = MirrorStatus { topics: 0, promoted_topics: 0, lag: None, ..status.clone() };
+    let mut status =
+        MirrorStatus { topics: 0, promoted_topics: 0, lag: None, records_not_copied: None, ..status.clone() };
     status.conditions.iter_mut().for_each(|condition| condition.message.clear());
     status
 }
@@ -144,7 +193,7 @@ mod tests {
     use milena_protocol::messages::describe_mirrors::DescribedPartition;
 
     use super::*;
-    use crate::mirror::plan::tests::{observed, planned, resource};
+    use crate::mirror::plan::tests::{closed, observed, planned, resource};
 
     fn behind(lag: i64) -> ObservedMirror {
         let mut observed = observed("promoting promoted");
@@ -174,6 +223,41 @@ mod tests {
         diverged.topics[0].partitions[0].state = "failed".into();
         diverged.topics[0].partitions[0].error = Some("shorter log".into());
         assert_eq!(written(&mirror, &diverged, 1).unwrap().conditions[0].reason, "SourceDiverged");
+    }
+
+    #[test]
+    fn skipped_topics_and_late_writes_stay_in_the_status() {
+        let mut mirror = resource("Promoted", "Promoting");
+        let warnings = vec!["key b".into(), "topic a".into()];
+        mirror.status = written(&mirror, &ObservedMirror { warnings, ..observed("promoting") }, 0);
+        let mut promoted = closed("promoted");
+        promoted.topics[0].error = Some("group c".into());
+        mirror.status = written(&mirror, &promoted, 1);
+        assert_eq!(
+            mirror.status.as_ref().unwrap().conditions[2].message,
+            "topic a; key b; promoted: group c"
+        );
+        assert_eq!(written(&mirror, &promoted, 100), None);
+
+        promoted.topics[0].partitions =
+            vec![DescribedPartition { error: Some("late".into()), ..Default::default() }];
+        mirror.status = written(&mirror, &promoted, 2);
+        assert_eq!(mirror.status.as_ref().unwrap().conditions[0].reason, "RecordsNotCopied");
+        assert_eq!(written(&mirror, &closed("promoted"), 100), None);
+        let partly_promoted = written(
+            &resource("Following", "Following"),
+            &ObservedMirror { topics: promoted.topics, ..observed("") },
+            0,
+        );
+        assert!(partly_promoted.unwrap().conditions[2].message.ends_with("late"));
+    }
+
+    #[test]
+    fn unreachable_source_is_no_fault_after_the_promotion() {
+        let down = ObservedMirror { error: Some("refused".into()), last_sync_ms: -1, ..closed("promoted") };
+        let status = written(&resource("Promoted", "Promoted"), &down, 0).unwrap();
+        assert_eq!(status.conditions[0].status, "True");
+        assert_eq!(status.conditions[2].status, "False");
     }
 
     #[test]

@@ -41,6 +41,10 @@ pub(in crate::mirror) fn observed(states: &str) -> ObservedMirror {
     }
 }
 
+pub(in crate::mirror) fn closed(states: &str) -> ObservedMirror {
+    ObservedMirror { topics_pattern: CLOSED_PATTERN.into(), ..observed(states) }
+}
+
 pub(in crate::mirror) fn planned(mirror: &KafkaMirror, observed: Option<&ObservedMirror>) -> Plan {
     plan(mirror, desired(mirror), observed)
 }
@@ -70,9 +74,8 @@ fn each_state_has_one_next_step() {
         ("Promoted", "Promoting", all, "Promoting Promote(following)"),
         ("Promoted", "Promoting", Some("stopped promoted"), "Promoting"),
         ("Promoted", "Promoting", Some(""), "Promoting"),
-        ("Promoted", "Promoting", Some("promoted"), "Promoted"),
-        ("Promoted", "Promoted", Some("following promoted"), "Promoting"),
-        ("Promoted", "Promoted", Some("promoted"), "Promoted Delete"),
+        ("Promoted", "Promoting", Some("promoted"), "Promoting Close"),
+        ("Promoted", "Promoted", Some("following promoted"), "Promoted"),
         ("Promoted", "Promoted", None, "Promoted"),
         ("FailedOver", "Promoting", all, "FailingOver FailOver(following, promoting)"),
         ("FailedOver", "FailingOver", Some("stopped"), "FailingOver"),
@@ -82,6 +85,24 @@ fn each_state_has_one_next_step() {
         let plan = planned(&resource(target, state), topics.map(observed).as_ref());
         assert_eq!(summary(plan), expected, "{target} {state} {topics:?}");
     }
+}
+
+#[test]
+fn closed_mirror_stays_until_its_resource_is_deleted() {
+    for (target, topics, expected) in [
+        ("Promoted", "promoted", "Promoted"),
+        ("Promoted", "", "Promoted"),
+        ("Promoted", "following promoted", "Promoting"),
+        ("Following", "promoted", "AlreadyPromoted"),
+    ] {
+        assert_eq!(summary(planned(&resource(target, "Promoted"), Some(&closed(topics)))), expected);
+    }
+    // An operator that is scaled to zero removes its finalizers.
+    let mut mirror = resource("Promoted", "Promoted");
+    mirror.metadata.finalizers = None;
+    assert!(planned(&mirror, Some(&closed("promoted"))).needs_finalizer);
+    mirror.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+    assert_eq!(summary(planned(&mirror, Some(&closed("promoted")))), "Promoted Delete");
 }
 
 #[test]
@@ -144,6 +165,8 @@ fn complete_promotion_needs_neither_the_source_nor_the_secret() {
         for version in [Some("1"), Some("2"), None] {
             let mirror = resource("Promoted", state);
             let desired = validate(&mirror, |_| version.map(str::to_owned));
+            assert_eq!(summary(plan(&mirror, desired.clone(), Some(&unsynced))), "Promoting Close");
+            let unsynced = ObservedMirror { last_sync_ms: -1, ..closed("promoted") };
             assert_eq!(summary(plan(&mirror, desired, Some(&unsynced))), "Promoted", "{state} {version:?}");
         }
     }
