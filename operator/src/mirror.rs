@@ -26,7 +26,7 @@ use self::observe::ObservedMirror;
 use self::plan::Action;
 use self::validate::Rejection;
 use crate::conditions::{Health, find};
-use crate::crd::{KafkaMirror, MirrorState, MirrorStatus, MirrorTarget};
+use crate::crd::{KafkaMirror, MirrorStatus, MirrorTarget};
 use crate::finalizer;
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused};
@@ -78,15 +78,13 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     first_error.map_or(Ok(requeue), Err)
 }
 
-/// Returns the name and the topic pattern of each mirror of a cluster that has not created its topics yet.
+/// Returns a description and the topic pattern of each mirror of a cluster that has not created its topics yet.
 pub(crate) fn starting(operator: &Operator, key: &ClusterKey) -> Vec<(String, Pattern)> {
-    let mirrors = operator.caches.mirrors.filter(|mirror| {
-        mirror.cluster() == *key
-            && is_in_namespace_of(mirror, key)
-            && mirror.spec.state == MirrorTarget::Following
-            && mirror.state() == MirrorState::Starting
-    });
-    mirrors.iter().filter_map(|it| Some((it.name_any(), Pattern::new(it.spec.topics.trim()).ok()?))).collect()
+    let mirrors = operator.caches.mirrors.filter(|it| it.cluster() == *key && is_in_namespace_of(it, key));
+    mirrors
+        .iter()
+        .filter_map(|it| Some((status::awaited(it)?, Pattern::new(it.spec.topics.trim()).ok()?)))
+        .collect()
 }
 
 fn is_in_namespace_of(mirror: &KafkaMirror, key: &ClusterKey) -> bool {

@@ -2,11 +2,12 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt;
 
 use super::observe::{ObservedMirror, is_in, read_only, writable};
 use super::plan::{Action, COPYING, Plan};
-use crate::conditions::Health;
-use crate::crd::{INTEGER_MAX, KafkaMirror, MirrorState, MirrorStatus};
+use crate::conditions::{Health, find};
+use crate::crd::{INTEGER_MAX, KafkaMirror, MirrorState, MirrorStatus, MirrorTarget};
 
 /// Minimum time between writes that change only numbers or messages. Each write triggers a reconcile, which sees another lag.
 const UPDATE_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
@@ -144,6 +145,24 @@ fn lag(observed: &ObservedMirror) -> Option<i64> {
     partitions.try_fold(0_i64, |sum, partition| Some(sum.saturating_add(partition.lag()?).min(INTEGER_MAX)))
 }
 
+/// Returns the name and the problem of a mirror for which KafkaTopics must wait. The wait has no time limit, because the mirror
+/// could never copy a topic that a KafkaTopic has created.
+pub(super) fn awaited(mirror: &KafkaMirror) -> Option<String> {
+    if mirror.spec.state != MirrorTarget::Following
+        || mirror.state() != MirrorState::Starting
+        || mirror.is_terminating()
+    {
+        return None;
+    }
+    let status = mirror.status.clone().unwrap_or_default();
+    match find(&status.conditions, "Degraded").filter(|it| it.status == "True").map(|it| it.reason.as_str()) {
+        // The mirror has created its topics, and another part of the sync fails.
+        Some("SyncFailed" | "SourceDiverged") if status.topics > 0 => None,
+        Some(reason) => Some(format!("{} ({reason})", mirror.name_any())),
+        None => Some(mirror.name_any()),
+    }
+}
+
 /// Returns the status to write, or `None` if no write is due.
 pub(super) fn update(
     mirror: &KafkaMirror,
@@ -258,6 +277,23 @@ mod tests {
         let status = written(&resource("Promoted", "Promoted"), &down, 0).unwrap();
         assert_eq!(status.conditions[0].status, "True");
         assert_eq!(status.conditions[2].status, "False");
+    }
+
+    #[test]
+    fn topics_wait_only_for_a_mirror_that_may_still_create_them() {
+        for (topics, error, expected) in [
+            ("following", None, Some("old")),
+            ("", Some("refused"), Some("old (SyncFailed)")),
+            ("following", Some("cannot read the groups"), None),
+        ] {
+            let mut mirror = resource("Following", "Starting");
+            let unsynced =
+                ObservedMirror { error: error.map(Into::into), last_sync_ms: -1, ..observed(topics) };
+            mirror.status = written(&mirror, &unsynced, 0);
+            assert_eq!(awaited(&mirror).as_deref(), expected);
+            mirror.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+            assert_eq!(awaited(&mirror), None);
+        }
     }
 
     #[test]

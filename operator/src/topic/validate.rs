@@ -65,7 +65,9 @@ pub(crate) enum Rejection {
     ReplicationFactorChange { has: i32, wants: i32 },
     #[error("replicationFactor: {wants} needs that many brokers, but only {active} are available")]
     WaitingForBrokers { wants: i32, active: usize },
-    #[error("waiting for the first sync of KafkaMirror {0}, which may create this topic")]
+    #[error(
+        "waiting for KafkaMirror {0}, which may create this topic; to create it now, exclude it from the mirror's topics"
+    )]
     WaitingForMirror(String),
     #[error(
         "the topic is mirrored, and the spec differs from its source in {0}; the spec is applied after the promotion"
