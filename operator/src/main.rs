@@ -28,6 +28,7 @@ mod cli;
 mod cluster;
 mod conditions;
 mod crd;
+mod error;
 mod finalizer;
 mod http;
 mod kafka;

@@ -20,13 +20,13 @@ use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use milena_client::{Admin, ClientError};
 use milena_core::java_regex::Pattern;
-use thiserror::Error;
 
 use self::observe::ObservedMirror;
 use self::plan::Action;
 use self::validate::Rejection;
 use crate::conditions::{Health, find};
 use crate::crd::{KafkaMirror, MirrorStatus, MirrorTarget};
+use crate::error::ResourceError;
 use crate::finalizer;
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused};
@@ -38,29 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Requeue delay after a failure. A backoff would also delay the other mirrors of the cluster.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// An error that aborted the reconcile of a mirror. The variant's name is the metric's label.
-#[derive(Debug, Error)]
-pub(crate) enum MirrorError {
-    #[error("the cluster cannot be reached: {0}")]
-    ClusterUnreachable(#[from] ClientError),
-    #[error(transparent)]
-    Finalizer(#[from] finalizer::FinalizerError),
-    #[error(transparent)]
-    Report(#[from] ReportError),
-}
-
-impl MirrorError {
-    pub(crate) fn reason(&self) -> &'static str {
-        match self {
-            Self::ClusterUnreachable(_) => "ClusterUnreachable",
-            Self::Finalizer(_) => "FinalizerFailed",
-            Self::Report(_) => "ReportFailed",
-        }
-    }
-}
-
 /// Reconciles all mirrors that refer to the cluster `key`.
-pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, MirrorError> {
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ResourceError> {
     let mut mirrors = operator.caches.mirrors.filter(|mirror| mirror.cluster() == *key);
     // Failovers come first, because the check of another mirror's source can take seconds.
     mirrors.sort_by_key(|mirror| mirror.spec.state != MirrorTarget::FailedOver);
@@ -96,7 +75,7 @@ async fn reconcile_one(
     operator: &Operator,
     key: &ClusterKey,
     mirror: &KafkaMirror,
-) -> Result<Option<Duration>, MirrorError> {
+) -> Result<Option<Duration>, ResourceError> {
     if !is_in_namespace_of(mirror, key) {
         without_cluster(operator, mirror, &Rejection::NamespaceNotAllowed(key.clone()).health()).await?;
         return Ok(None);
@@ -130,7 +109,7 @@ async fn reconcile_one(
         }
         Err(error) => Err(error.into()),
     };
-    if let Err(MirrorError::ClusterUnreachable(source)) = &result {
+    if let Err(ResourceError::ClusterUnreachable(source)) = &result {
         admin.move_on().await;
         let health = Health::progressing("ClusterUnreachable", format!("KafkaCluster {key}: {source}"));
         report::wait(operator, mirror, &health).await?;
@@ -143,7 +122,7 @@ async fn without_cluster(
     operator: &Operator,
     mirror: &KafkaMirror,
     health: &Health,
-) -> Result<(), MirrorError> {
+) -> Result<(), ResourceError> {
     if finalizer::set(operator, mirror, false).await? && !mirror.is_terminating() {
         report::health(operator, mirror, health).await?;
     }
@@ -155,7 +134,7 @@ async fn reconcile_in_kafka(
     admin: &Admin,
     mirror: &KafkaMirror,
     observed: Option<&ObservedMirror>,
-) -> Result<Option<Duration>, MirrorError> {
+) -> Result<Option<Duration>, ResourceError> {
     let desired = validate::validate(mirror, |name| observe::secret_version(operator, mirror, name));
     let mut plan = plan::plan(mirror, desired, observed);
     if plan.needs_finalizer && !finalizer::set(operator, mirror, true).await? {

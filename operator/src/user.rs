@@ -20,10 +20,9 @@ mod validate;
 
 use futures::StreamExt;
 use k8s_openapi::jiff::Timestamp;
+use milena_client::Admin;
 use milena_client::admin::PasswordChange;
 use milena_client::security::scram::{Hash, SaltedPassword};
-use milena_client::{Admin, ClientError};
-use thiserror::Error;
 
 use self::apply::Batch;
 use self::issuer::Issuer;
@@ -34,36 +33,16 @@ use self::status::Attempt;
 use self::validate::{Credential, principal};
 use crate::conditions::Health;
 use crate::crd::{KafkaCluster, KafkaUser};
+use crate::error::ResourceError;
 use crate::finalizer;
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused, run_all, run_concurrently};
 use crate::ownership::OwnershipStore;
 use crate::queue::Requeue;
-use crate::report::{self, ReportError};
-
-/// An error that aborted the reconcile of a cluster's users. The variant's name is the metric's label.
-#[derive(Debug, Error)]
-pub(crate) enum UserError {
-    #[error("the cluster cannot be reached: {0}")]
-    ClusterUnreachable(#[from] ClientError),
-    #[error(transparent)]
-    Finalizer(#[from] finalizer::FinalizerError),
-    #[error(transparent)]
-    Report(#[from] ReportError),
-}
-
-impl UserError {
-    pub(crate) fn reason(&self) -> &'static str {
-        match self {
-            Self::ClusterUnreachable(_) => "ClusterUnreachable",
-            Self::Finalizer(_) => "FinalizerFailed",
-            Self::Report(_) => "ReportFailed",
-        }
-    }
-}
+use crate::report;
 
 /// Reconciles all users that refer to the cluster `key`.
-pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, UserError> {
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ResourceError> {
     let mut store = OwnershipStore::open(operator, key, "user").await;
     let users = operator.caches.users.filter(|user| user.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
@@ -100,11 +79,15 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         }
     };
     let requeue = requeue.map(|requeue| if store.has_failed() { Requeue::Backoff } else { requeue });
-    others.and(paused.map_err(UserError::from)).and(requeue)
+    others.and(paused.map_err(ResourceError::from)).and(requeue)
 }
 
 /// Handles a resource that has no state in the cluster. Its finalizer is removed, so that it cannot block a deletion.
-async fn without_cluster(operator: &Operator, user: &KafkaUser, health: &Health) -> Result<(), UserError> {
+async fn without_cluster(
+    operator: &Operator,
+    user: &KafkaUser,
+    health: &Health,
+) -> Result<(), ResourceError> {
     let is_terminating = user.metadata.deletion_timestamp.is_some();
     if is_paused(user) && !is_terminating {
         return Ok(report::pause(operator, user).await?);
@@ -121,7 +104,7 @@ async fn with_cluster(
     cluster: &KafkaCluster,
     store: &mut OwnershipStore,
     managed_users: Vec<ManagedUser>,
-) -> Result<Requeue, UserError> {
+) -> Result<Requeue, ResourceError> {
     let issuer = Issuer::from_cache(operator, key);
     // Certificates are issued even if no broker is ready.
     let with_certificates = run_concurrently(
@@ -145,7 +128,7 @@ async fn with_cluster(
     }
     let admin = operator.admin(key, cluster.brokers());
     let requeue = reconcile_in_kafka(operator, &admin, store, &managed_users, &issuer).await;
-    if let Err(UserError::ClusterUnreachable(source)) = &requeue {
+    if let Err(ResourceError::ClusterUnreachable(source)) = &requeue {
         admin.move_on().await;
         wait("ClusterUnreachable", format!("KafkaCluster {key}: {source}")).await?;
     }
@@ -167,7 +150,7 @@ async fn reconcile_in_kafka(
     store: &mut OwnershipStore,
     managed_users: &[ManagedUser],
     issuer: &Issuer,
-) -> Result<Requeue, UserError> {
+) -> Result<Requeue, ResourceError> {
     let observed = observe::observe(admin, managed_users).await?;
     let planned = managed_users
         .iter()
@@ -218,7 +201,7 @@ async fn reconcile_in_kafka(
 
 /// Adds the finalizer if the plan writes to Kafka. Returns `None` if the cached resource is stale; the newer version then
 /// triggers another reconcile.
-async fn add_finalizer<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, UserError> {
+async fn add_finalizer<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, ResourceError> {
     let is_prepared = work.member.is_terminating()
         || work.plan.intended.is_empty()
         || finalizer::set(operator, &*work.member.resource, true).await?;
@@ -230,7 +213,7 @@ async fn record_intent(
     operator: &Operator,
     store: &mut OwnershipStore,
     planned: &mut Vec<Work<'_>>,
-) -> Result<(), UserError> {
+) -> Result<(), ResourceError> {
     for work in planned.iter().filter(|work| work.plan.intended != work.member.written) {
         claim::set(store, work.member, &work.plan.intended);
     }
@@ -287,7 +270,7 @@ async fn finish(
     store: &OwnershipStore,
     managed_user: &ManagedUser,
     attempt: Attempt,
-) -> Result<bool, UserError> {
+) -> Result<bool, ResourceError> {
     let user = &*managed_user.resource;
     if let Some(health) = store.failure(&claim::name(user)) {
         report::health(operator, user, health).await?;

@@ -10,12 +10,12 @@ use milena_client::{Admin, ClientError};
 use milena_core::mirror::keys;
 use milena_protocol::ErrorCode;
 
-use super::MirrorError;
 use super::plan::{Action, CLOSED_PATTERN};
 use super::secret;
 use super::validate::{Rejection, ValidatedMirror};
 use crate::conditions::Health;
 use crate::crd::KafkaMirror;
+use crate::error::ResourceError;
 use crate::finalizer;
 use crate::operator::Operator;
 use crate::report::error_message;
@@ -26,11 +26,11 @@ const PROMOTE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) enum ApplyError {
     /// The action was not executed, for a reason that belongs in the status.
     Blocked(Health),
-    Aborted(MirrorError),
+    Aborted(ResourceError),
 }
 
 impl ApplyError {
-    pub(super) fn into_health(self) -> Result<Health, MirrorError> {
+    pub(super) fn into_health(self) -> Result<Health, ResourceError> {
         match self {
             Self::Blocked(health) => Ok(health),
             Self::Aborted(error) => Err(error),
