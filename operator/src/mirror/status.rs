@@ -98,7 +98,7 @@ fn recorded(mirror: &KafkaMirror, plan: &Plan, observed: Option<&ObservedMirror>
         }
     }
     status.warnings.truncate(WARNINGS_MAX);
-    if plan.state == MirrorState::Promoted
+    if (plan.state == MirrorState::Promoted || plan.action == Some(Action::Close))
         && let Some(partitions) = list(late_writes(observed))
     {
         status.records_not_copied = Some(partitions);
@@ -263,11 +263,9 @@ mod tests {
         mirror.status = written(&mirror, &promoted, 2);
         assert_eq!(mirror.status.as_ref().unwrap().conditions[0].reason, "RecordsNotCopied");
         assert_eq!(written(&mirror, &closed("promoted"), 100), None);
-        let partly_promoted = written(
-            &resource("Following", "Following"),
-            &ObservedMirror { topics: promoted.topics, ..observed("") },
-            0,
-        );
+        let open = ObservedMirror { topics: promoted.topics, ..observed("") };
+        assert!(written(&resource("Promoted", "Promoting"), &open, 0).unwrap().records_not_copied.is_some());
+        let partly_promoted = written(&resource("Following", "Following"), &open, 0);
         assert!(partly_promoted.unwrap().conditions[2].message.ends_with("late"));
     }
 
