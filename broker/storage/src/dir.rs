@@ -23,6 +23,8 @@ use std::path::Path;
 
 use milena_protocol::ids::{base64, from_base64};
 use milena_protocol::{NodeId, Offset, PartitionIndex, TopicId, Uuid};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
 
 use crate::checkpoint;
 use crate::disk::{Disk, Open, remove_if_exists};
@@ -84,6 +86,9 @@ impl fmt::Display for PartitionKey {
 }
 
 /// An exclusive lock on a log directory, which keeps other brokers out. It is released on drop.
+///
+/// Apache Kafka takes a POSIX record lock, and earlier versions of Milena use `flock`. On a local Linux file system the two kinds
+/// do not conflict, so this type holds both. A process loses its record lock when it closes any descriptor of the file.
 #[derive(Debug)]
 pub struct LogDirLock(#[expect(dead_code, reason = "the lock lives as long as the open file")] File);
 
@@ -97,11 +102,26 @@ impl LogDirLock {
         let file =
             OpenOptions::new().create(true).truncate(false).write(true).open(&path).context("open", &path)?;
         match file.try_lock() {
-            Ok(()) => Ok(Some(Self(file))),
+            Ok(()) => Ok(add_record_lock(&file).context("lock", &path)?.then_some(Self(file))),
             Err(std::fs::TryLockError::WouldBlock) => Ok(None),
             Err(std::fs::TryLockError::Error(error)) => Err(error).context("lock", &path),
         }
     }
+}
+
+/// Takes the record lock of a file that is locked with `flock`. Returns false if another process holds it.
+fn add_record_lock(file: &File) -> io::Result<bool> {
+    let try_lock = || match fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(true),
+        Err(Errno::AGAIN | Errno::ACCESS) => Ok(false),
+        Err(errno) => Err(io::Error::from(errno)),
+    };
+    if try_lock()? {
+        return Ok(true);
+    }
+    // On NFS and macOS the two kinds conflict even within one process. The record lock alone is enough there.
+    file.unlock()?;
+    try_lock()
 }
 
 /// The contents of `meta.properties`, which identifies the owner of a log directory.

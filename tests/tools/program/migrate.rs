@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use milena_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use milena_protocol::messages::streams_group_heartbeat::{Subtopology, Topology};
 use milena_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, StreamsGroupHeartbeatRequest};
+use milena_storage::LogDirLock;
 use milena_tests::{Flavor, Role, TestBroker, TestCluster, eventually, frame, legacy};
 use serde::Deserialize;
 
@@ -161,6 +162,12 @@ fn streams_groups_and_settings_of_apache_kafka_are_found() {
     found.assert_has("ignored-key", "broker 1: plugin.password");
     found.assert_has("ignored-key", "topic t: local.retention.ms");
     shell.check(&format!("migrate wait -b {bootstrap} --node 1"), 0, "Node 1 is ready.");
+}
+
+#[test]
+fn directory_of_a_running_apache_kafka_cannot_be_locked() {
+    let kafka = TestBroker::start_kafka_by_default(&[]).unwrap();
+    assert!(LogDirLock::acquire(&kafka.data()).unwrap().is_none());
 }
 
 #[test]
