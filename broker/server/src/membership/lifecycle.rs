@@ -149,7 +149,12 @@ impl Lifecycle {
         self.send(Input::CaughtUp).await;
         self.status.clone().wait_for(|status| status.epoch.is_some()).await.context(ENDED)?;
         partitions.mark_run(BrokerRun { broker_epoch: self.epoch(), registers_as: None }).await;
-        Ok(image)
+        let epoch = self.epoch();
+        if has_registration(&image, node_id, epoch) {
+            return Ok(image);
+        }
+        // A reused incarnation id also matches an image from before a run of Apache Kafka. That image lacks the newer logs.
+        Ok(quorum.committed_where(|image| has_registration(image, node_id, epoch)).await)
     }
 
     /// Reports a permanently failed log directory to the controller.
@@ -339,6 +344,11 @@ fn session_timeout(config: &Config) -> Duration {
     clamp::millis(ms)
 }
 
+/// Returns true if `image` contains the registration with `epoch`, or a later one.
+fn has_registration(image: &MetadataImage, node_id: NodeId, epoch: i64) -> bool {
+    image.broker(node_id).is_some_and(|broker| broker.epoch >= epoch)
+}
+
 /// Builds the registration request of this broker.
 pub(crate) fn registration(
     config: &Config,
@@ -377,4 +387,21 @@ fn features(image: &MetadataImage) -> Vec<Feature> {
     let is_tolerated = |name: &str, level| !is_supported(name, level) && is_acceptable(name, level);
     let tolerated = image.features().iter().filter(|(name, level)| is_tolerated(name, **level));
     built.chain(tolerated.map(|(name, level)| range(name.clone(), 0, *level))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::messages::metadata_records::RegisterBrokerRecord;
+
+    use super::*;
+
+    #[test]
+    fn earlier_registration_of_the_same_incarnation_does_not_count() {
+        let mut image = MetadataImage::default();
+        for broker_epoch in 0..3 {
+            let record = RegisterBrokerRecord { broker_id: 1, broker_epoch, ..Default::default() };
+            image.replay(Offset(broker_epoch), &record.into()).unwrap();
+            assert_eq!(has_registration(&image, NodeId(1), 1), broker_epoch > 0);
+        }
+    }
 }

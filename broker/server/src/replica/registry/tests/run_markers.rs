@@ -263,3 +263,33 @@ async fn gap_after_a_clean_shutdown_is_a_loss_only_if_milena_ran_last() {
         assert_eq!(only_partition(&next).log_end_offset(), Offset(end), "Kafka {is_kafka}, {survival:?}");
     }
 }
+
+#[tokio::test]
+async fn marker_of_a_killed_run_does_not_truncate_the_logs_of_kafka() {
+    for (is_clean, survival, has_power_loss) in [
+        (true, Survival::All, false),
+        (true, Survival::None, false),
+        (true, Survival::None, true),
+        (false, Survival::All, false),
+    ] {
+        let (disk, image, dir) = (MemDisk::new(), crashes::mk_compacted_image(1), Path::new("/memory/data"));
+        let partitions = super::open(&disk, &image).await;
+        configure(&only_partition(&partitions), |config| config.segment_bytes = 100);
+        for _ in 0..3 {
+            crashes::append(&only_partition(&partitions), 1).unwrap();
+        }
+        let disk = disk.crash(Survival::All);
+        run(7).write_as(&disk, dir, has_power_loss).unwrap();
+        // Kafka registers with epoch 9, and its cleaner leaves a gap.
+        disk.replace(&dir.join(format!("{TOPIC}-0/{:020}.log", 1)), b"", true).unwrap();
+        if is_clean {
+            disk.sync_all(dir).unwrap();
+            milena_storage::CleanShutdown { broker_epoch: 9 }.write(&disk, dir).unwrap();
+        }
+        let next = super::open(&disk.crash(survival), &image).await;
+        let case = format!("clean {is_clean}, {survival:?}, power loss {has_power_loss}");
+        assert_eq!(next.last_run() == Some(run(9)), is_clean, "{case}");
+        assert_eq!(only_partition(&next).log_end_offset(), Offset(3), "{case}");
+        assert!(!only_partition(&next).has_lost_batches(), "{case}");
+    }
+}
