@@ -124,6 +124,20 @@ async fn logs_are_spread_reported_and_found_again_with_their_offsets() {
     assert_eq!(crashed.assignments().waiting().len(), 0);
 }
 
+#[tokio::test]
+async fn stale_directory_in_the_metadata_is_corrected_and_the_log_is_kept() {
+    for stale in [IDS[1], Uuid::from_u128(3_000), milena_core::metadata::directory::MIGRATING] {
+        let disk = MemDisk::new();
+        let partitions = open(&disk, &mk_image(&[IDS[0]]), &[]).await;
+        produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+        partitions.close(7).await.unwrap();
+        let again = open(&disk, &mk_image(&[stale]), &[]).await;
+        let partition = partition_at(&again, 0).unwrap();
+        assert_eq!((partition.dir().id, partition.log_end_offset()), (IDS[0], Offset(1)), "{stale}");
+        assert_eq!(again.assignments().waiting().len(), 1, "{stale}");
+    }
+}
+
 /// Simulates a kill after each write of a run marker. No earlier write is lost.
 #[tokio::test]
 async fn a_run_is_known_whenever_its_process_is_killed() {
