@@ -11,7 +11,7 @@ mod levels;
 mod replicas;
 
 pub use keys::Setting;
-pub use levels::Levels;
+pub use levels::{KafkaRelease, Levels};
 pub use replicas::{QuorumProgress, broker_delay};
 
 /// The implementation that the nodes will run.
@@ -28,9 +28,9 @@ pub enum Target {
 pub enum Code {
     /// The cluster has not completed its migration to KRaft.
     ZooKeeper,
-    /// Milena does not support the `metadata.version`.
+    /// The target does not support the `metadata.version`.
     MetadataVersion,
-    /// Milena does not support the level of another feature.
+    /// The target does not support the level of another feature.
     Feature,
     /// Milena rejects a setting, or would work incorrectly without it.
     ConfigKey,

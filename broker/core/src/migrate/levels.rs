@@ -1,10 +1,12 @@
 //! Rules for feature levels, and for the groups and record formats that depend on a Kafka version.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use super::{Code, Report, Target};
 use crate::metadata::features::{
-    self, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_LEVEL, METADATA_VERSION_LEVEL_MIN, SHARE_VERSION,
+    self, ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION,
+    METADATA_VERSION_LEVEL, METADATA_VERSION_LEVEL_MIN, SHARE_VERSION, TRANSACTION_VERSION,
 };
 use crate::metadata::releases;
 
@@ -14,7 +16,85 @@ pub type Levels = BTreeMap<String, i16>;
 /// The position of the format version in a log entry of any format.
 const MAGIC_AT: usize = 16;
 
+/// Each Kafka release with the highest levels that it adds (`LATEST_PRODUCTION` in Kafka's source). A release can support a level
+/// that its new clusters do not enable, so this differs from [`releases::FEATURES`].
+const RELEASES: [(&str, &[(&str, i16)]); 5] = [
+    ("3.9", &[(METADATA_VERSION, 21), (KRAFT_VERSION, 1)]),
+    (
+        "4.0",
+        &[
+            (METADATA_VERSION, 25),
+            (TRANSACTION_VERSION, 2),
+            (GROUP_VERSION, 1),
+            (ELIGIBLE_LEADER_REPLICAS_VERSION, 1),
+        ],
+    ),
+    ("4.1", &[(METADATA_VERSION, 27), (SHARE_VERSION, 1)]),
+    ("4.2", &[(METADATA_VERSION, 29), ("streams.version", 1)]),
+    ("4.3", &[(METADATA_VERSION, 30)]),
+];
+
+/// A release of Apache Kafka to which a cluster can return. Parsed from `4.1` or `4.1.2`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KafkaRelease(usize);
+
+impl KafkaRelease {
+    fn name(self) -> &'static str {
+        RELEASES[self.0].0
+    }
+
+    fn oldest_with(feature: &str, level: i16) -> Option<Self> {
+        RELEASES
+            .iter()
+            .position(|(_, added)| added.iter().any(|(name, max)| *name == feature && level <= *max))
+            .map(Self)
+    }
+}
+
+impl FromStr for KafkaRelease {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let names = RELEASES.map(|(name, _)| name);
+        let without_patch =
+            text.rsplit_once('.').filter(|(_, patch)| patch.parse::<u16>().is_ok()).map(|(name, _)| name);
+        let position = names.iter().position(|name| *name == text || Some(*name) == without_patch);
+        position.map(Self).ok_or_else(|| format!("the known releases are {}", names.join(", ")))
+    }
+}
+
 impl Report {
+    /// Checks that `release` supports all levels. Without a release, the finding names the oldest one that does.
+    pub fn check_release(&mut self, levels: &Levels, release: Option<KafkaRelease>) {
+        let mut oldest = KafkaRelease(0);
+        for (name, &level) in levels {
+            let Some(needed) = KafkaRelease::oldest_with(name, level) else {
+                self.add(
+                    Code::NotChecked,
+                    describe(name, level),
+                    "Confirm that your Kafka release supports this level.",
+                );
+                continue;
+            };
+            oldest = oldest.max(needed);
+            if release.is_some_and(|release| release < needed) {
+                let code = if name == METADATA_VERSION { Code::MetadataVersion } else { Code::Feature };
+                let remedy = format!(
+                    "Use Kafka {} or later, or lower the level if kafka-features allows that.",
+                    needed.name()
+                );
+                self.add(code, describe(name, level), remedy);
+            }
+        }
+        if release.is_none() {
+            let remedy = format!(
+                "The feature levels need Kafka {} or later. Name your release with --kafka-version.",
+                oldest.name()
+            );
+            self.add(Code::NotChecked, "Kafka release", remedy);
+        }
+    }
+
     /// Checks the ApiVersions response of a broker. `has_quorum` is true if it lists DescribeQuorum.
     pub fn check_levels(&mut self, levels: &Levels, has_quorum: bool) {
         let upgrade =

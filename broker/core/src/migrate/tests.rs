@@ -123,6 +123,37 @@ fn levels_of_kafka_3_9_to_4_3_are_accepted() {
 }
 
 #[test]
+fn levels_above_the_kafka_release_block_the_return() {
+    for (release, version, feature, expected) in [
+        ("3.9", 21, "kraft.version", ""),
+        ("3.9.1", 21, "group.version", "feature group.version=1"),
+        ("4.0", 25, "eligible.leader.replicas.version", ""),
+        ("4.1", 27, "share.version", ""),
+        (
+            "4.1",
+            28,
+            "streams.version",
+            "metadata-version metadata.version=28 (4.2-IV0); feature streams.version=1",
+        ),
+        ("4.3", 30, "other.version", "not-checked other.version=1"),
+    ] {
+        let levels = Levels::from([("metadata.version".to_owned(), version), (feature.to_owned(), 1)]);
+        assert_eq!(summary(|report| report.check_release(&levels, Some(release.parse().unwrap()))), expected);
+    }
+    for text in ["", "4", "3.8", "4.10", "4.1.", "4.1.x"] {
+        assert!(text.parse::<KafkaRelease>().is_err(), "{text}");
+    }
+}
+
+#[test]
+fn check_without_a_release_names_the_oldest_possible_one() {
+    let levels: Levels =
+        crate::metadata::features::KNOWN.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect();
+    let found = findings(Target::Kafka, |report| report.check_release(&levels, None));
+    assert!(found.len() == 1 && found[0].remedy.contains("Kafka 4.3 or later"), "{found:?}");
+}
+
+#[test]
 fn groups_need_a_supported_and_enabled_protocol() {
     let levels = Levels::from([("group.version".to_owned(), 1)]);
     for (kind, expected) in [

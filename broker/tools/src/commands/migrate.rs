@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Subcommand;
-use milena_core::migrate::{Finding, Target};
+use milena_core::migrate::{Finding, KafkaRelease, Target};
 
 use super::table::{Format, Table};
 use crate::Out;
@@ -37,6 +37,9 @@ pub(super) enum Command {
         /// The broker that the nodes will run
         #[arg(long, value_parser = ["milena", "kafka"], default_value = "milena")]
         to: String,
+        /// With --to kafka: the release that must support the feature levels, such as 4.1
+        #[arg(long, value_name = "RELEASE")]
+        kafka_version: Option<KafkaRelease>,
     },
     /// Wait until a node serves clients, is in all its ISRs, and has caught up with the metadata quorum
     Wait {
@@ -60,10 +63,14 @@ pub(super) async fn run(
         properties.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
     match command {
-        Command::Check { config, to } => {
+        Command::Check { config, to, kafka_version } => {
             let cluster = Cluster::new(bootstrap, &properties, "milena")?;
             let target = if to == "kafka" { Target::Kafka } else { Target::Milena };
-            let findings = check::run(&cluster, target, config.as_deref()).await?.into_findings();
+            if kafka_version.is_some() && target != Target::Kafka {
+                return Err(Failure::Failed("--kafka-version requires --to kafka.".to_owned()));
+            }
+            let findings =
+                check::run(&cluster, target, kafka_version, config.as_deref()).await?.into_findings();
             let blockers = findings.iter().filter(|finding| finding.code.is_blocker()).count();
             let printed = print(findings, format, out);
             // A closed pipe must not hide the blockers from a script.

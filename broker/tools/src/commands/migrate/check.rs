@@ -11,7 +11,7 @@ use milena_client::{ClientError, Refused};
 use milena_core::config::effective::Source;
 use milena_core::config::topic::MIN_INSYNC_REPLICAS;
 use milena_core::metadata::ResourceType;
-use milena_core::migrate::{Code, Levels, QuorumProgress, Report, Target};
+use milena_core::migrate::{Code, KafkaRelease, Levels, QuorumProgress, Report, Target};
 use milena_protocol::messages::describe_configs::DescribeConfigsResult;
 use milena_protocol::messages::metadata::{MetadataResponse, MetadataResponseBroker, MetadataResponseTopic};
 use tokio::time::{Instant, sleep};
@@ -26,7 +26,12 @@ const TOPICS_PER_REQUEST_MAX: usize = 500;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) async fn run(cluster: &Cluster, target: Target, file: Option<&Path>) -> Result<Report, Failure> {
+pub(super) async fn run(
+    cluster: &Cluster,
+    target: Target,
+    release: Option<KafkaRelease>,
+    file: Option<&Path>,
+) -> Result<Report, Failure> {
     let first_responses = cluster.retry(async || {
         let connection = cluster.admin.connection().await?;
         Ok((
@@ -38,6 +43,9 @@ pub(super) async fn run(cluster: &Cluster, target: Target, file: Option<&Path>) 
     let (metadata, levels, has_quorum) = first_responses.await?;
     let mut report = Report::new(target);
     report.check_levels(&levels, has_quorum);
+    if target == Target::Kafka {
+        report.check_release(&levels, release);
+    }
     report.add_point_of_no_return(&levels);
     let local_node = check_file(file, metadata.cluster_id.as_deref(), &mut report)?;
     let check = Check { cluster, target, metadata, levels };
