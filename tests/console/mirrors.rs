@@ -58,10 +58,10 @@ async fn states_warnings_and_errors_are_shown_to_users_who_may_describe_the_clus
         );
     }
     wait_for_metric(&target, "lag_records", r#",topic="orders",partition="0""#, |lag| lag == 0);
-    for name in ["failed_partitions", "retrying_partitions", "sync_failing"] {
+    for name in ["failed_partitions", "retrying_partitions", "sync_failing", "promoted_topics_behind"] {
         wait_for_metric(&target, name, "", |value| value == 0);
     }
-    for name in ["sync_warnings", "last_sync_timestamp_seconds"] {
+    for name in ["sync_warnings", "skipped_topics", "last_sync_timestamp_seconds"] {
         wait_for_metric(&target, name, "", |value| value > 0);
     }
 

@@ -310,6 +310,30 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, mirror: m}
             exp_annotations: {summary: "The mirror m in c cannot copy topics, ACLs or group offsets; run milena mirror describe"}
+  - name: MilenaMirrorTopicsSkipped
+    interval: 1m
+    input_series:
+      - {series: 'milena_mirror_skipped_topics{cluster="c", instance="a", mirror="m"}', values: '0x5 2x20'}
+      - {series: 'milena_mirror_skipped_topics{cluster="c", instance="a", mirror="healthy"}', values: '0x5 0x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MilenaMirrorTopicsSkipped}
+      - eval_time: 12m
+        alertname: MilenaMirrorTopicsSkipped
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, mirror: m}
+            exp_annotations: {summary: "2 source topics of the mirror m in c have no copy; run milena mirror describe"}
+  - name: MilenaMirrorPromotedTopicsBehind
+    interval: 1m
+    input_series:
+      - {series: 'milena_mirror_promoted_topics_behind{cluster="c", instance="a", mirror="m"}', values: '0x5 2x20'}
+      - {series: 'milena_mirror_promoted_topics_behind{cluster="c", instance="a", mirror="healthy"}', values: '0x5 0x20'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MilenaMirrorPromotedTopicsBehind}
+      - eval_time: 8m
+        alertname: MilenaMirrorPromotedTopicsBehind
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, mirror: m}
+            exp_annotations: {summary: "2 promoted topics of the mirror m in c lack records that their source has; run milena mirror describe"}
   - name: MilenaOperatorFails
     interval: 1m
     input_series:

@@ -157,6 +157,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The mirror {{ $labels.mirror }} in {{ $labels.cluster }} cannot copy topics, ACLs or group offsets; run milena mirror describe"
+      - alert: MilenaMirrorTopicsSkipped
+        expr: max by (cluster, mirror) (milena_mirror_skipped_topics) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} source topics of the mirror {{ $labels.mirror }} in {{ $labels.cluster }} have no copy; run milena mirror describe"
+      - alert: MilenaMirrorPromotedTopicsBehind
+        expr: max by (cluster, mirror) (milena_mirror_promoted_topics_behind) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} promoted topics of the mirror {{ $labels.mirror }} in {{ $labels.cluster }} lack records that their source has; run milena mirror describe"
       - alert: MilenaOperatorFails
         expr: sum by (namespace, pod) (increase(milena_operator_failures_total[5m])) > 0
         for: 15m

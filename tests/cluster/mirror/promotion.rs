@@ -1,16 +1,17 @@
 //! Tests `promote` and `failover`.
 
+use anyhow::ensure;
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
 use milena_tests::{Process, TestCluster, eventually};
 
-use super::data::{append, await_committed, commit, read};
+use super::data::{append, await_committed, commit, create_topic, read};
 use super::pair::Pair;
 use super::{PARTITION, TOPIC, assert_contains};
 use crate::TIMEOUT;
-use crate::retried::{open_transaction, send};
+use crate::retried::{open_transaction, retry, send};
 
 /// Longer than the 5 s without a write that every promotion needs.
 const SHORT_TIMEOUT: &[&str] = &["--timeout", "8"];
@@ -88,6 +89,25 @@ fn failover_with_a_dead_source_keeps_records_and_group_offsets() {
     await_committed(&pair.target, 2);
     assert_eq!(append(&pair.target, PARTITION, 3..4), 3);
     pair.run("delete", &[]);
+}
+
+#[test]
+fn skipped_topic_blocks_promote_if_it_is_selected() {
+    let pair = Pair::start();
+    create_topic(&pair.source, "taken", &[]);
+    create_topic(&pair.target, "taken", &[]);
+    pair.create(&[]);
+    pair.await_copy(PARTITION);
+    retry("see the skipped topic", async || {
+        let mirrors = pair.target.admin().describe_mirrors(None).await?;
+        ensure!(mirrors.iter().any(|it| !it.skipped_topics.is_empty()), "{mirrors:?}");
+        Ok(())
+    });
+
+    assert_contains(&pair.run_failing("promote", &[]), "no copy, such as taken");
+    assert_contains(&pair.run_failing("promote", &["--topics", "orders|taken"]), "no copy, such as taken");
+    pair.assert_read_only();
+    pair.run("promote", &["--topics", TOPIC]);
 }
 
 fn new_producer(cluster: &TestCluster) -> ProducerId {

@@ -67,6 +67,8 @@ struct Tracked {
     note: Option<String>,
     /// Each source end, with the time when it was first seen.
     source_ends: BTreeMap<PartitionIndex, (Offset, Timestamp)>,
+    /// Whether the topic is promoted, and the source has records after the copied ones.
+    is_behind: bool,
 }
 
 /// The promotions and failovers of one mirror.
@@ -83,7 +85,8 @@ impl Promotion {
         let mut before = std::mem::take(&mut self.topics);
         for copy in copies.values() {
             let state = copy.mirrored.state;
-            let new = Tracked { state, since: now, note: None, source_ends: BTreeMap::new() };
+            let new =
+                Tracked { state, since: now, note: None, source_ends: BTreeMap::new(), is_behind: false };
             let mut topic = before.remove(&copy.id).unwrap_or(new);
             if topic.state != state {
                 // A note explains how the last promotion or failover ended.
@@ -108,13 +111,21 @@ impl Promotion {
         self.topics.get(&topic)?.source_ends.get(&index).map(|(end, _)| *end)
     }
 
+    /// Returns the number of promoted topics whose source has records after the copied ones.
+    pub fn topics_behind(&self) -> usize {
+        self.topics.values().filter(|topic| topic.is_behind).count()
+    }
+
     /// Records the ends that the source has just returned.
     pub fn record_ends(&mut self, now: Timestamp, copies: &Copies, ends: &SourceEnds) {
         for ((name, index), end) in ends {
             let (Some(copy), Ok(end)) = (copies.get(name), end) else { continue };
             let Some(topic) = self.topics.get_mut(&copy.id) else { continue };
+            let copied_end = copy.mirrored.ends.get(index).copied().unwrap_or(Offset::ZERO);
+            let is_behind = copy.is(TopicState::Promoted) && *end > copied_end;
+            topic.is_behind |= is_behind;
             if !(0..copy.partition_count).contains(&usize::try_from(index.0).unwrap_or(usize::MAX)) {
-                if copy.is(TopicState::Promoted) && *end > Offset::ZERO {
+                if is_behind {
                     topic.note =
                         Some(format!("the source has records in partition {index}, which was not copied"));
                 }

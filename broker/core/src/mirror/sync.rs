@@ -44,6 +44,8 @@ pub fn cluster_values(image: &MetadataImage) -> Values {
 pub struct SyncState {
     /// The problems of the last round.
     pub findings: Findings,
+    /// The last known source topics that match the pattern and have no copy.
+    pub skipped_topics: Vec<ByteString>,
     /// Why the last change of a topic's state failed.
     pub transition_error: Option<String>,
     /// The wall-clock time of the last complete round.

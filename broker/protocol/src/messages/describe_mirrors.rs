@@ -39,6 +39,8 @@ pub struct DescribedMirror {
     pub error: Option<ByteString>,
     /// The topics, groups and keys that were skipped, with the reasons.
     pub warnings: Vec<ByteString>,
+    /// The source topics that match the pattern and have no copy.
+    pub skipped_topics: Vec<ByteString>,
     /// The time of the last complete sync in milliseconds since 1970, or -1 if there was none.
     #[field(default = -1)]
     pub last_sync_ms: i64,
@@ -105,7 +107,7 @@ mod tests {
         let response = DescribeMirrorsResponse { mirrors: vec![mirror], ..Default::default() };
         let parts: [&[u8]; 6] = [
             b"\0\0\0\0\0\0\0\x02",
-            b"\x02m\x01\x01\x01\0\0\x01\xff\xff\xff\xff\xff\xff\xff\xff\x02",
+            b"\x02m\x01\x01\x01\0\0\x01\x01\xff\xff\xff\xff\xff\xff\xff\xff\x02",
             b"\x02t\x01\0\x02",
             b"\0\0\0\x03\x01\xff\xff\xff\xff\xff\xff\xff\xff",
             b"\0\0\0\0\0\0\0\x05\0\0\0\0\0\0",

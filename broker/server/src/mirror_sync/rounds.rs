@@ -204,7 +204,12 @@ impl Rounds<'_> {
         );
         acls::skip_unprotected(&mut plan.create, &missing_deny, findings);
         acls::skip_without_acls(&mut plan.create, &missing_allow, &broker.quorum.committed(), findings);
-        changes::apply_topics(&self.controller, plan, findings).await
+        let has_created = changes::apply_topics(&self.controller, plan, findings).await?;
+        if !has_created {
+            let skipped = topics::skipped(self.settings, &broker.quorum.committed(), &snapshot.topics);
+            self.mirror.state().skipped_topics = skipped;
+        }
+        Ok(has_created)
     }
 
     /// Reads the source's ends, and stops the promoting topics if all conditions hold.

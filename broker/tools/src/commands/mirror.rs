@@ -97,12 +97,19 @@ async fn describe(cluster: &Cluster, name: &str) -> Result<DescribedMirror, Fail
 
 /// Returns the names of the mirror's topics that match `pattern`, or of all its topics.
 fn matching(mirror: &DescribedMirror, pattern: Option<&str>) -> Result<Vec<String>, Failure> {
+    matching_names(mirror.topics.iter().map(|topic| &*topic.name), pattern)
+}
+
+fn matching_names<'a>(
+    all: impl Iterator<Item = &'a str>,
+    pattern: Option<&str>,
+) -> Result<Vec<String>, Failure> {
     let invalid = |error| Failure::Failed(format!("--topics is not a valid regular expression: {error}"));
     let pattern = Pattern::new(pattern.unwrap_or(".*").trim()).map_err(invalid)?;
     let mut names = Vec::new();
-    for topic in &mirror.topics {
-        if pattern.matches(&topic.name).map_err(invalid)? {
-            names.push(topic.name.to_string());
+    for name in all {
+        if pattern.matches(name).map_err(invalid)? {
+            names.push(name.to_owned());
         }
     }
     Ok(names)

@@ -32,6 +32,8 @@ pub fn report(
     if let Some(state) = state {
         mirror.error = state.error().map(Into::into);
         mirror.warnings = state.findings.warnings.iter().map(|it| it.as_str().into()).collect();
+        mirror.skipped_topics =
+            state.skipped_topics.iter().filter(|it| !copies.contains_key(*it)).cloned().collect();
         mirror.last_sync_ms = state.last_sync.map_or(-1, |at| at.0);
     }
     for (name, copy) in copies {
@@ -69,6 +71,7 @@ pub fn merge(image: &MetadataImage, name: &ByteString, reports: &Reports) -> Des
         if *node == syncing {
             notes.extend(report.topics.iter().map(|it| (it.name.clone(), it.error.clone())));
             (mirror.error, mirror.warnings) = (report.error.clone(), report.warnings.clone());
+            mirror.skipped_topics.clone_from(&report.skipped_topics);
             mirror.last_sync_ms = report.last_sync_ms;
         }
     }

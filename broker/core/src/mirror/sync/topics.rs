@@ -9,7 +9,9 @@ use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicCon
 use milena_protocol::messages::describe_configs::DescribeConfigsResult;
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 
-use super::{Findings, RECORDS_MAX, SourceTopic, SourceTopics, copies, has_ended, set, topic_change};
+use super::{
+    Copies, Findings, RECORDS_MAX, SourceTopic, SourceTopics, copies, has_ended, set, shortened, topic_change,
+};
 use crate::config::effective::{Source, Values};
 use crate::config::topic;
 use crate::metadata::MetadataImage;
@@ -44,6 +46,8 @@ const NEVER_COPIED: [&str; 8] = [
     "internal.",
     "mirror.",
 ];
+/// Maximum number of skipped topics that a mirror reports.
+const SKIPPED_MAX: usize = 10_000;
 
 /// The configurations of source topics by name.
 pub type SourceConfigs = BTreeMap<ByteString, DescribeConfigsResult>;
@@ -67,9 +71,7 @@ pub fn select(
     findings: &mut Findings,
 ) -> Vec<ByteString> {
     let (copies, mut selected) = (copies(image, &settings.name), Vec::new());
-    if has_ended(&copies) {
-        return selected;
-    }
+    let is_ended = has_ended(&copies);
     for (name, copy) in copies.iter().filter(|(_, copy)| copy.follows()) {
         match source.get(name) {
             Some(topic) if copy.is_copy_of(topic) => selected.push(name.clone()),
@@ -80,9 +82,12 @@ pub fn select(
             )),
         }
     }
-    for name in source.keys().filter(|name| !copies.contains_key(*name) && settings.includes_topic(name)) {
+    for name in without_copy(settings, &copies, source) {
         match image.topic(name) {
             Some(_) => findings.warn(format!("topic {name} is skipped: it already exists in this cluster")),
+            None if is_ended => {
+                findings.warn(format!("topic {name} is skipped: the mirror has stopped following"))
+            }
             None => selected.push(name.clone()),
         }
     }
@@ -90,6 +95,20 @@ pub fn select(
         findings.warn("no source topic matches the pattern, or the source denies DESCRIBE on all that match");
     }
     selected
+}
+
+/// Returns the topics that a round has skipped. The round must have created no topic, because `image` could still lack it.
+pub fn skipped(settings: &MirrorSettings, image: &MetadataImage, source: &SourceTopics) -> Vec<ByteString> {
+    let copies = copies(image, &settings.name);
+    without_copy(settings, &copies, source).take(SKIPPED_MAX).map(|name| shortened(name).into()).collect()
+}
+
+fn without_copy<'a>(
+    settings: &MirrorSettings,
+    copies: &Copies,
+    source: &'a SourceTopics,
+) -> impl Iterator<Item = &'a ByteString> {
+    source.keys().filter(move |name| !copies.contains_key(*name) && settings.includes_topic(name))
 }
 
 /// Plans the changes that make the local topics equal to those of the source.

@@ -36,6 +36,12 @@ const SYNC_FAILING: Family = family(
 );
 const SYNC_WARNINGS: Family =
     family("milena_mirror_sync_warnings", "Warnings about items that the last sync skipped");
+const SKIPPED: Family =
+    family("milena_mirror_skipped_topics", "Source topics that match the pattern and have no copy");
+const BEHIND: Family = family(
+    "milena_mirror_promoted_topics_behind",
+    "Promoted topics whose source has records after the copied ones",
+);
 const LAST_SYNC: Family = family(
     "milena_mirror_last_sync_timestamp_seconds",
     "Time of the last complete sync, in seconds since the Unix epoch",
@@ -49,6 +55,8 @@ struct Summary {
     retrying: i64,
     sync_failing: Option<i64>,
     sync_warnings: Option<i64>,
+    skipped: Option<i64>,
+    behind: Option<i64>,
     last_sync_seconds: Option<i64>,
 }
 
@@ -58,6 +66,8 @@ impl Summary {
         Self {
             sync_failing: Some(i64::from(sync.error().is_some())),
             sync_warnings: i64::try_from(sync.findings.warnings.len()).ok(),
+            skipped: i64::try_from(sync.skipped_topics.len()).ok(),
+            behind: i64::try_from(sync.promotion.topics_behind()).ok(),
             last_sync_seconds: sync.last_sync.map(|at| at.0 / 1000),
             ..Self::default()
         }
@@ -85,6 +95,8 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     page.gauges(RETRYING, series(|it| Some(it.retrying)))?;
     page.gauges(SYNC_FAILING, series(|it| it.sync_failing))?;
     page.gauges(SYNC_WARNINGS, series(|it| it.sync_warnings))?;
+    page.gauges(SKIPPED, series(|it| it.skipped))?;
+    page.gauges(BEHIND, series(|it| it.behind))?;
     page.gauges(LAST_SYNC, series(|it| it.last_sync_seconds))
 }
 

@@ -9,7 +9,7 @@ use milena_core::mirror::TopicState::{self, Following, Promoted, Promoting};
 use milena_protocol::messages::describe_mirrors::{DescribedMirror, DescribedTopic};
 use tokio::time::{Instant, sleep};
 
-use super::{POLL_INTERVAL, describe, matching, print_warnings};
+use super::{POLL_INTERVAL, describe, matching, matching_names, print_warnings};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::signals::Signals;
@@ -32,6 +32,7 @@ pub(super) async fn promote(
     timeout: Duration,
 ) -> Result<(), Failure> {
     let mirror = select(cluster, name, pattern).await?;
+    check_not_skipped(&mirror, pattern, "The promotion was not started")?;
     let topics = following(&mirror);
     let mut signals = Signals::new()?;
     // The request is not dropped at a signal, because it could then take effect after its cancellation.
@@ -39,10 +40,11 @@ pub(super) async fn promote(
     let started = signals.cancel_after(GRACE_PERIOD, start).await;
     let result = match started {
         Some(Ok(())) => signals.cancel(wait(cluster, &mirror, Some(timeout))).await,
-        other => other.map(|result| result.map_err(Failure::from)),
+        Some(Err(error)) => Some(Err(Failure::from(error))),
+        None => None,
     };
     match result {
-        Some(Ok(())) => return Ok(()),
+        Some(Ok(promoted)) => return check_complete(&promoted, pattern),
         Some(Err(failure)) => eprintln!("{}", failure.message()),
         None => {}
     }
@@ -57,6 +59,26 @@ pub(super) async fn promote(
     }
     signals.exit_if_received();
     Err(Failure::Reported)
+}
+
+/// Fails if a source topic that matches `pattern` has no copy.
+fn check_not_skipped(mirror: &DescribedMirror, pattern: Option<&str>, outcome: &str) -> Result<(), Failure> {
+    let skipped = matching_names(mirror.skipped_topics.iter().map(|name| &**name), pattern)?;
+    let Some(first) = skipped.first() else { return Ok(()) };
+    Err(Failure::Failed(format!(
+        "{outcome}: {} source topic(s) have no copy, such as {first}. Correct the cause that \
+         `milena mirror describe {}` shows, or select the other topics with --topics.",
+        skipped.len(),
+        mirror.name
+    )))
+}
+
+/// Fails if the mirror has skipped or added a matching topic during the promotion.
+fn check_complete(mirror: &DescribedMirror, pattern: Option<&str>) -> Result<(), Failure> {
+    check_not_skipped(mirror, pattern, "The promotion is incomplete")?;
+    let added = matching_names(following(mirror).into_iter(), pattern)?;
+    let Some(first) = added.first() else { return Ok(()) };
+    Err(Failure::Failed(format!("Topic {first} was added during the promotion. Repeat the command.")))
 }
 
 pub(super) async fn fail_over(cluster: &Cluster, name: &str, pattern: Option<&str>) -> Result<(), Failure> {
@@ -79,8 +101,8 @@ pub(super) async fn fail_over(cluster: &Cluster, name: &str, pattern: Option<&st
     Err(Failure::Failed(format!("Mirror {name} still adds topics. Repeat the command.")))
 }
 
-/// Fails over the topics of `mirror`, and waits until they are writable.
-async fn stop(cluster: &Cluster, mirror: &DescribedMirror) -> Result<(), Failure> {
+/// Fails over the topics of `mirror`, and waits until they are writable. Returns the whole mirror.
+async fn stop(cluster: &Cluster, mirror: &DescribedMirror) -> Result<DescribedMirror, Failure> {
     let topics = following(mirror);
     cluster.retry(|| cluster.admin.fail_over_topics(&topics)).await?;
     wait(cluster, mirror, None).await.map_err(|failure| {
@@ -118,18 +140,19 @@ fn following(mirror: &DescribedMirror) -> Vec<&str> {
     topics.map(|it| &*it.name).collect()
 }
 
-/// Waits until the topics of `selected` are promoted. A failover has no `timeout`.
+/// Waits until the topics of `selected` are promoted, and returns the whole mirror. A failover has no `timeout`.
 async fn wait(
     cluster: &Cluster,
     selected: &DescribedMirror,
     timeout: Option<Duration>,
-) -> Result<(), Failure> {
+) -> Result<DescribedMirror, Failure> {
     let names: BTreeSet<_> = selected.topics.iter().map(|topic| topic.name.to_string()).collect();
     let (name, started_at) = (&selected.name, Instant::now());
     let (mut noted_at, mut has_started) = (started_at, false);
     loop {
         sleep(POLL_INTERVAL).await;
-        let mut mirror = describe(cluster, name).await?;
+        let whole = describe(cluster, name).await?;
+        let mut mirror = whole.clone();
         mirror.topics.retain(|topic| names.contains::<str>(&topic.name));
         if mirror.topics.len() < names.len() {
             return Err(Failure::Failed(format!("A topic of mirror {name} was deleted during the command.")));
@@ -139,7 +162,7 @@ async fn wait(
                 eprintln!("warning: {problem}");
             }
             eprintln!("Writable topics: {}.", names.len());
-            return Ok(());
+            return Ok(whole);
         }
         mirror.topics.retain(|topic| !has_state(topic, Promoted));
         // A broker that has not applied the change yet also reports `following`.
@@ -181,4 +204,27 @@ fn problems(mirror: &DescribedMirror) -> Vec<String> {
         problems.push(format!("`milena mirror describe {}` shows more problems", mirror.name));
     }
     problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn promotion_is_incomplete_if_a_matching_topic_was_added_or_skipped() {
+        let topics = [("done", Promoted), ("added", Following)].map(|(name, state)| DescribedTopic {
+            name: name.into(),
+            state: state.as_str().into(),
+            ..Default::default()
+        });
+        let mirror = DescribedMirror {
+            topics: topics.into(),
+            skipped_topics: vec!["skipped".into()],
+            ..Default::default()
+        };
+        assert!(check_complete(&mirror, Some("done")).is_ok());
+        for pattern in [None, Some("done|added"), Some("done|skipped")] {
+            assert!(check_complete(&mirror, pattern).is_err(), "{pattern:?}");
+        }
+    }
 }

@@ -130,6 +130,7 @@ fn write_at_the_source_after_the_promotion_is_described() {
         round(&mut fixture, 0, 10 + lag);
         let partition = fixture.describe().topics.remove(0).partitions.remove(0);
         assert_eq!((partition.lag(), partition.error.is_some()), (Some(lag), lag > 0));
+        assert_eq!(fixture.state.promotion.topics_behind(), usize::from(lag > 0));
     }
 }
 

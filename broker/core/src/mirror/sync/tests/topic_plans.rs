@@ -123,6 +123,22 @@ fn topic_without_a_copy_blocks_only_the_last_promotion() {
     }
 }
 
+#[test]
+fn skipped_topics_are_described_before_and_after_the_promotion() {
+    for state in ["following", "promoted"] {
+        let mut fixture = Fixture::new(&[("a", state)]);
+        fixture.configure("", "mirror.m.topics", "[^x]*");
+        for name in ["__own", "denied", "taken", "x"] {
+            fixture.add_source(name, 1);
+        }
+        fixture.add_local("taken");
+        assert!(plan(&mut fixture, &[]).create.is_empty());
+        assert!(fixture.warns("topic denied") && fixture.warns("topic taken"));
+        fixture.state.skipped_topics = topics::skipped(&fixture.settings(), &fixture.image, &fixture.source);
+        assert_eq!(fixture.describe().skipped_topics, ["denied", "taken"].map(ByteString::from));
+    }
+}
+
 fn plan_acls(fixture: &mut Fixture, all: &[(i8, &str, i8)]) -> acls::AclPlan {
     let resources =
         Vec::from_iter(all.iter().map(|&(resource_type, name, permission_type)| DescribeAclsResource {
