@@ -11,15 +11,17 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
+use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::describe_mirrors::DescribedPartition;
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use milena_protocol::{ErrorCode, Offset, PartitionIndex, Timestamp, TopicId};
 
 use super::sync::describe::{FAILED, Progress};
-use super::sync::{Copies, Findings, SourceTopics, TopicCopy, set, shortened, topic_change};
-use super::{MirroredTopic, TopicState, keys};
+use super::sync::{self, Copies, Findings, SourceTopics, TopicCopy, set, shortened, topic_change};
+use super::{MirroredTopic, TopicState, creates_mirrored_topic, keys};
 use crate::config::effective::Values;
 use crate::controller::Rejection;
+use crate::metadata::MetadataImage;
 
 /// How long the source must have had no write.
 const IDLE_MS: i64 = 5_000;
@@ -322,4 +324,22 @@ pub fn check_stop(before: &Values, change: &[AlterableConfig]) -> Result<(), Rej
         ));
     }
     Ok(())
+}
+
+/// Lets the controller reject a new copy that was in flight while the last topic of its mirror stopped. It is valid for one
+/// request, and searches the topics of each mirror once.
+#[derive(Debug, Default)]
+pub(crate) struct EndedMirrors(BTreeMap<String, bool>);
+
+impl EndedMirrors {
+    pub(crate) fn check(&mut self, image: &MetadataImage, topic: &CreatableTopic) -> Result<(), Rejection> {
+        let name = topic.configs.iter().find(|it| it.name == keys::NAME).and_then(|it| it.value.as_deref());
+        let Some(name) = name.map(str::trim).filter(|_| creates_mirrored_topic(topic)) else { return Ok(()) };
+        if *self.0.entry(name.to_owned()).or_insert_with(|| sync::has_ended(&sync::copies(image, name))) {
+            let message =
+                format!("Mirror {name} adds no topics, because all its topics have stopped following.");
+            return Err(Rejection::new(ErrorCode::PolicyViolation, message));
+        }
+        Ok(())
+    }
 }

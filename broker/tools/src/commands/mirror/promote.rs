@@ -82,21 +82,16 @@ fn check_complete(mirror: &DescribedMirror, pattern: Option<&str>) -> Result<(),
 }
 
 pub(super) async fn fail_over(cluster: &Cluster, name: &str, pattern: Option<&str>) -> Result<(), Failure> {
-    let mirror = select(cluster, name, pattern).await?;
-    stop(cluster, &mirror).await?;
-    if pattern.is_some() {
-        return Ok(());
-    }
-    // A sync round that was running during the failover can have created topics.
-    let mut known = BTreeSet::from_iter(mirror.topics.iter().map(|topic| topic.name.to_string()));
+    let mut mirror = select(cluster, name, pattern).await?;
+    // The controller accepts new topics until the last topic has stopped, so the description after that stop is complete.
     for _ in 0..RECHECKS_MAX {
-        let mut added = describe(cluster, name).await?;
-        added.topics.retain(|topic| known.insert(topic.name.to_string()));
-        if added.topics.is_empty() {
+        mirror = stop(cluster, &mirror).await?;
+        let names = BTreeSet::from_iter(matching(&mirror, pattern)?);
+        mirror.topics.retain(|topic| names.contains::<str>(&topic.name) && !has_state(topic, Promoted));
+        if mirror.topics.is_empty() {
             return Ok(());
         }
-        eprintln!("Topics that the mirror added during the failover: {}.", added.topics.len());
-        stop(cluster, &added).await?;
+        eprintln!("Topics that the mirror added during the failover: {}.", mirror.topics.len());
     }
     Err(Failure::Failed(format!("Mirror {name} still adds topics. Repeat the command.")))
 }
