@@ -7,7 +7,7 @@ use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
 use milena_tests::{Process, TestCluster, eventually};
 
-use super::data::{append, await_committed, commit, create_topic, read};
+use super::data::{append, await_committed, commit, create_topic, only, read, topic_config};
 use super::pair::Pair;
 use super::{PARTITION, TOPIC, assert_contains};
 use crate::TIMEOUT;
@@ -108,6 +108,17 @@ fn skipped_topic_blocks_promote_if_it_is_selected() {
     assert_contains(&pair.run_failing("promote", &["--topics", "orders|taken"]), "no copy, such as taken");
     pair.assert_read_only();
     pair.run("promote", &["--topics", TOPIC]);
+}
+
+#[test]
+fn divergence_directly_before_a_failover_is_stored() {
+    let pair = Pair::following();
+    retry("delete the topic", async || only(pair.source.admin().delete_topics(&[TOPIC.to_owned()]).await?));
+    create_topic(&pair.source, TOPIC, &[]);
+    assert_eq!(pair.await_row(PARTITION, |row| row.state == "failed").lag, None);
+
+    assert_contains(&pair.run("failover", &[]), "had failed before the failover");
+    assert_contains(&topic_config(&pair.target, "mirror.failed.0").unwrap(), "recreated");
 }
 
 fn new_producer(cluster: &TestCluster) -> ProducerId {

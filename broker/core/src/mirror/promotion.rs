@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | promoting | stopped | Every promoting topic of the mirror is complete, idle at the source, and has its group offsets. |
 //! | promoting | following | The timeout of any promoting topic has passed. All of them return. |
-//! | stopped | promoted | Every leader of the topic reports a final end. |
+//! | stopped | promoted | Every leader of the topic reports a final end, and all reported divergences are stored. |
 //!
 //! All times come from a monotonic clock. They start again when another broker takes over.
 
@@ -221,6 +221,8 @@ impl Promotion {
             if let Some(waiting) = partitions.iter().find(|it| !it.is_final) {
                 let cause = waiting.error.as_deref().unwrap_or("its end is not replicated yet");
                 self.set_note(copy, Some(format!("{name}-{} has not stopped: {cause}", waiting.index)));
+            } else if !unstored_failures(copy, partitions).is_empty() {
+                self.set_note(copy, Some(format!("a failure of topic {name} is not stored yet")));
             } else if age_ms >= SOURCE_WAIT_MS || read_at.is_some_and(|at| now.ms_since(at) <= age_ms) {
                 finished.insert(name.clone(), copy.clone());
             }
@@ -296,16 +298,16 @@ fn partition_obstacle(
 
 /// Returns the changes that store the divergences which so far only the leaders know.
 pub fn new_failures(copies: &Copies, progress: &Progress) -> Vec<AlterConfigsResource> {
-    let changes = copies.iter().map(|(name, copy)| {
-        let partitions = progress.get(name).into_iter().flatten();
-        let new =
-            partitions.filter(|it| it.state == FAILED && !copy.mirrored.failures.contains_key(&it.index));
-        topic_change(
-            name,
-            new.filter_map(|it| Some(set(&keys::failed(it.index), shortened(it.error.as_ref()?)))).collect(),
-        )
-    });
+    let changes = copies
+        .iter()
+        .filter_map(|(name, copy)| Some(topic_change(name, unstored_failures(copy, progress.get(name)?))));
     changes.filter(|change| !change.configs.is_empty()).collect()
+}
+
+fn unstored_failures(copy: &TopicCopy, partitions: &[DescribedPartition]) -> Vec<AlterableConfig> {
+    let new =
+        partitions.iter().filter(|it| it.state == FAILED && !copy.mirrored.failures.contains_key(&it.index));
+    new.filter_map(|it| Some(set(&keys::failed(it.index), shortened(it.error.as_ref()?)))).collect()
 }
 
 /// The change that ends a promotion. Unlike a failover, it also deletes the timeout.

@@ -80,9 +80,11 @@ pub struct DescribedPartition {
 }
 
 impl DescribedPartition {
-    /// Returns the number of offsets by which the copy is behind its source, or `None` if either end is unknown.
+    /// Returns the number of offsets by which the copy is behind its source, or `None` if either end is unknown or the
+    /// partition has failed.
     pub fn lag(&self) -> Option<i64> {
-        (self.source_end.min(self.end) >= Offset::ZERO).then(|| (self.source_end - self.end).max(0))
+        (self.state != "failed" && self.source_end.min(self.end) >= Offset::ZERO)
+            .then(|| (self.source_end - self.end).max(0))
     }
 }
 

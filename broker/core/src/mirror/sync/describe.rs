@@ -129,7 +129,13 @@ fn promoted(copy: &TopicCopy, index: PartitionIndex, source_end: Option<Offset>)
         ..Default::default()
     };
     let DescribedPartition { source_end, end, .. } = partition;
-    if source_end > end {
+    if let Some(cause) = copy.mirrored.failures.get(&index) {
+        partition.error = Some(format!("the partition had failed before the failover: {cause}").into());
+        if source_end <= end {
+            // A lag of 0 would suggest a complete copy.
+            partition.source_end = Offset::NONE;
+        }
+    } else if source_end > end {
         let error = format!(
             "the source has records that were not copied: it ends at {source_end}, the copy stopped at {end}"
         );

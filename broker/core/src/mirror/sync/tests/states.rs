@@ -146,3 +146,21 @@ fn divergence_is_stored_once_and_outlives_its_leader() {
     let partition = fixture.describe().topics.remove(0).partitions.remove(0);
     assert_eq!((&*partition.state, partition.error.as_deref()), (FAILED, Some("shorter")));
 }
+
+#[test]
+fn failed_partition_has_no_lag_and_keeps_its_cause_in_a_failover() {
+    let mut fixture = Fixture::new(&[("a", "stopped")]);
+    let reported = fixture.partition("a");
+    (reported.state, reported.error, reported.is_final) = (FAILED.into(), Some("shorter".into()), true);
+    assert_eq!(fixture.describe().topics[0].partitions[0].lag(), None);
+    assert!(finish(&mut fixture, 1_000).is_empty());
+    fixture.configure("a", "mirror.failed.0", "shorter");
+    assert_eq!(finish(&mut fixture, 1_000), ["a mirror.end.0=10", "a mirror.state=promoted"]);
+
+    fixture.configure("a", "mirror.end.0", "10");
+    fixture.configure("a", keys::STATE, "promoted");
+    round(&mut fixture, 2_000, 8);
+    let partition = fixture.describe().topics.remove(0).partitions.remove(0);
+    assert_eq!(partition.lag(), None);
+    assert!(partition.error.unwrap().ends_with("shorter"));
+}
