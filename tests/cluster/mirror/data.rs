@@ -12,7 +12,7 @@ use super::TOPIC;
 use crate::TIMEOUT;
 use crate::retried::retry;
 
-const GROUP: &str = "billing";
+pub(super) const GROUP: &str = "billing";
 
 /// Returns the result of a request with one item.
 pub(super) fn only<K, V>(results: PerItem<K, V>) -> anyhow::Result<V> {

@@ -1,13 +1,17 @@
 //! Tests `promote` and `failover`.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use anyhow::ensure;
+use milena_client::{ConsumerOptions, GroupConsumer, GroupOptions, Reset, Subscription};
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
 use milena_tests::{Process, TestCluster, eventually};
 
-use super::data::{append, await_committed, commit, create_topic, only, read, topic_config};
+use super::data::{GROUP, append, await_committed, commit, create_topic, only, read, topic_config};
 use super::pair::Pair;
 use super::{PARTITION, TOPIC, assert_contains};
 use crate::TIMEOUT;
@@ -119,6 +123,37 @@ fn divergence_directly_before_a_failover_is_stored() {
 
     assert_contains(&pair.run("failover", &[]), "had failed before the failover");
     assert_contains(&topic_config(&pair.target, "mirror.failed.0").unwrap(), "recreated");
+}
+
+#[test]
+fn source_group_blocks_promote_until_its_member_leaves() {
+    let pair = Pair::following();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut member = runtime.block_on(async {
+        // The member must stay in the group although it does not poll during the command.
+        let limit = Duration::from_secs(900);
+        let group =
+            GroupOptions { session_timeout: limit, rebalance_timeout: limit, ..GroupOptions::new(GROUP) };
+        let options = ConsumerOptions { reset: Reset::Earliest, ..ConsumerOptions::default() };
+        let topics = Subscription::Topics(vec![TOPIC.to_owned()]);
+        GroupConsumer::new(Arc::new(pair.source.admin()), topics, (group, options))
+    });
+    let mut count = 0;
+    eventually("the three records", TIMEOUT, || {
+        count += runtime.block_on(member.poll(Duration::from_secs(1))).unwrap().len();
+        (count == 3).then_some(())
+    });
+
+    assert_contains(
+        &pair.run_failing("promote", SHORT_TIMEOUT),
+        "source group billing has members that read orders",
+    );
+    pair.await_row(PARTITION, |row| row.state == "following");
+    pair.assert_read_only();
+
+    runtime.block_on(member.close()).unwrap();
+    pair.run("promote", &[]);
+    await_committed(&pair.target, 3);
 }
 
 fn new_producer(cluster: &TestCluster) -> ProducerId {
