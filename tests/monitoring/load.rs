@@ -1,15 +1,17 @@
-//! A producer and a consumer group that run until they are stopped.
+//! A producer and a consumer group that run until they are stopped, and a mirror.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use milena_client::admin::OffsetSpec;
+use milena_client::admin::{NewTopic, OffsetSpec};
 use milena_client::{
     Admin, ClientError, ConsumerOptions, GroupConsumer, GroupOptions, Options, Producer, ProducerOptions,
     ProducerRecord, Reset, Subscription,
 };
 use milena_protocol::PartitionIndex;
+use milena_tests::TestCluster;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -52,6 +54,22 @@ impl Load {
             runtime.spawn(send_invalid_requests(admin.clone(), stopping.clone())),
         ];
         Self { runtime, admin, stopping, tasks }
+    }
+
+    /// Creates a topic in `source`, and a mirror that copies it.
+    pub(crate) fn mirror(&self, source: &TestCluster) {
+        let topic = NewTopic {
+            name: "copied".to_owned(),
+            partitions: Some(1),
+            replication_factor: Some(1),
+            configs: BTreeMap::new(),
+        };
+        let settings = BTreeMap::from([("bootstrap.servers".to_owned(), source.bootstrap())]);
+        self.runtime.block_on(async {
+            let created = source.admin().create_topics(&[topic], false).await.unwrap();
+            assert!(created.values().all(Result::is_ok));
+            self.admin.set_mirror("old", &settings).await.unwrap();
+        });
     }
 
     pub(crate) fn stop(&mut self) {

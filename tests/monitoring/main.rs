@@ -99,7 +99,7 @@ impl Prometheus {
     }
 }
 
-/// Returns the title and query of every panel, with variables that match every cluster, topic and group.
+/// Returns the title and query of every panel, with variables that match every cluster, topic, group and mirror.
 fn panels() -> Vec<(String, String)> {
     let mut panels = Vec::new();
     for file in fs::read_dir(chart("dashboards")).unwrap() {
@@ -107,7 +107,7 @@ fn panels() -> Vec<(String, String)> {
         for panel in board["panels"].as_array().unwrap() {
             for target in panel["targets"].as_array().unwrap() {
                 let query = target["expr"].as_str().unwrap().replace("$__rate_interval", "10s");
-                let query = ["$cluster", "$topic", "$group"]
+                let query = ["$cluster", "$topic", "$group", "$mirror"]
                     .iter()
                     .fold(query, |query, name| query.replace(name, ".*"));
                 assert!(!query.contains('$'), "{query}");
@@ -141,6 +141,8 @@ fn every_panel_has_data_and_the_lag_is_correct() {
     let cluster = TestCluster::start(3, &settings).unwrap();
     let prometheus = Prometheus::start(&cluster);
     let mut load = Load::start(cluster.bootstrap());
+    let source = TestCluster::start(1, &[]).unwrap();
+    load.mirror(&source);
     for (title, query) in panels() {
         eventually(&format!("{title}: {query}"), TIMEOUT, || {
             (!prometheus.query(&query).is_empty()).then_some(())
