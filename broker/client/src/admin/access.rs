@@ -32,10 +32,10 @@ pub struct AccessRule {
     pub permission: i8,
 }
 
-impl Admin {
-    /// Returns all ACLs.
-    pub async fn describe_access_rules(&self) -> Result<BTreeSet<AccessRule>, ClientError> {
-        let request = DescribeAclsRequest {
+impl AccessRule {
+    /// Returns the request that describes all ACLs.
+    pub fn describe_all_request() -> DescribeAclsRequest {
+        DescribeAclsRequest {
             resource_type_filter: ANY,
             resource_name_filter: None,
             pattern_type_filter: ANY,
@@ -43,7 +43,14 @@ impl Admin {
             host_filter: None,
             operation: ANY,
             permission_type: ANY,
-        };
+        }
+    }
+}
+
+impl Admin {
+    /// Returns all ACLs.
+    pub async fn describe_access_rules(&self) -> Result<BTreeSet<AccessRule>, ClientError> {
+        let request = AccessRule::describe_all_request();
         let response = self.connection().await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref())?;
         let acls = response.resources.into_iter().flat_map(|resource| {

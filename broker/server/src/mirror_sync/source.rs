@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use futures::FutureExt as _;
 use futures::future::join_all;
+use milena_client::admin::AccessRule;
 use milena_client::{ClientError, Connection, Options, Refused};
 use milena_core::metadata::ResourceType;
 use milena_core::mirror::promotion::SourceEnds;
@@ -16,8 +17,7 @@ use milena_protocol::messages::describe_acls::DescribeAclsResource;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
 use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::{
-    DescribeAclsRequest, DescribeConfigsRequest, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
-    MetadataResponse,
+    DescribeConfigsRequest, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest, MetadataResponse,
 };
 use milena_protocol::{NodeId, Offset, PartitionIndex};
 
@@ -31,8 +31,6 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(500);
 const TOPICS_PER_REQUEST_MAX: usize = 1_000;
 /// The timestamp with which ListOffsets returns the high watermark.
 const LATEST: i64 = -1;
-/// The value of an ACL filter that matches everything.
-const ANY: i8 = 1;
 
 /// Connections to the source cluster.
 pub(super) struct Source {
@@ -90,15 +88,7 @@ impl Source {
     }
 
     pub(super) async fn acls(&self) -> Result<Vec<DescribeAclsResource>, ClientError> {
-        let request = DescribeAclsRequest {
-            resource_type_filter: ANY,
-            resource_name_filter: None,
-            pattern_type_filter: ANY,
-            principal_filter: None,
-            host_filter: None,
-            operation: ANY,
-            permission_type: ANY,
-        };
+        let request = AccessRule::describe_all_request();
         let response = self.any.send(&request).await?;
         Refused::check(response.error_code, None)?;
         Ok(response.resources)
