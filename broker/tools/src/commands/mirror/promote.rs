@@ -67,7 +67,7 @@ fn check_not_skipped(mirror: &DescribedMirror, pattern: Option<&str>, outcome: &
     let Some(first) = skipped.first() else { return Ok(()) };
     Err(Failure::Failed(format!(
         "{outcome}: {} source topic(s) have no copy, such as {first}. Correct the cause that \
-         `milena mirror describe {}` shows, or select the other topics with --topics.",
+         `milena mirror describe {}` shows, or exclude them from the pattern of the mirror.",
         skipped.len(),
         mirror.name
     )))
