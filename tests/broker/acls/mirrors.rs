@@ -41,7 +41,10 @@ fn mirror_calls() -> Vec<Call> {
     let ([alter_configs], [alter]) = (cluster(ALTER_CONFIGS), cluster(ALTER));
     vec![
         call(&cluster(DESCRIBE), DescribeMirrorsRequest::default()),
-        call(&cluster(CLUSTER_ACTION), DescribeMirrorsRequest { names: None, local_only: true }),
+        call(
+            &cluster(CLUSTER_ACTION),
+            DescribeMirrorsRequest { names: None, local_only: true, topic_to_detach: None },
+        ),
         call(&[(TOPIC, CREATE, "copy"), alter_configs], create("following")),
         call(&[(TOPIC, CREATE, "copy")], create("promoted")),
         call(

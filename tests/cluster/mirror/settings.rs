@@ -5,6 +5,9 @@ use std::fs;
 use milena_client::admin::ConfigResource;
 use milena_protocol::messages::DescribeConfigsRequest;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
+use milena_protocol::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, eventually};
 
@@ -74,6 +77,44 @@ fn wrong_password_is_reported_and_no_password_is_shown() {
     pair.target.stop(1);
     shown.extend(pair.target.node(1).lines());
     assert_eq!(shown.iter().find(|text| text.contains(PASSWORD)), None);
+}
+
+#[test]
+fn topic_keeps_its_mirror_keys_until_every_replica_has_deleted_the_copied_records() {
+    let settings = [("log.retention.check.interval.ms", "100"), ("log.initial.task.delay.ms", "0")];
+    let mut pair = Pair::prepare(Flavor::Milena, 3, &settings).launch();
+    append(&pair.source, PARTITION, 0..3);
+    pair.create(&[]);
+    pair.await_copy(PARTITION);
+    pair.run("failover", &[]);
+    pair.run("delete", &[]);
+    let await_rejection = |pair: &Pair, cause: &str| {
+        eventually(cause, TIMEOUT, || {
+            alter(pair, "mirror.name", None).unwrap_err().contains(cause).then_some(())
+        });
+    };
+    await_rejection(&pair, "may still have copied records");
+
+    pair.target.stop(3);
+    eventually("a short retention", TIMEOUT, || alter(&pair, "retention.ms", Some("1")).ok());
+    await_rejection(&pair, "broker 3");
+    pair.target.restart(3).unwrap();
+    eventually("the deletion of mirror.name", TIMEOUT, || alter(&pair, "mirror.name", None).ok());
+}
+
+/// Sets or deletes a key of the copied topic.
+fn alter(pair: &Pair, key: &str, value: Option<&str>) -> Result<(), String> {
+    let config = AlterableConfig {
+        name: key.into(),
+        config_operation: value.is_none().into(),
+        value: value.map(Into::into),
+    };
+    let resource =
+        AlterConfigsResource { resource_type: 2, resource_name: TOPIC.into(), configs: vec![config] };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let result =
+        pair.target.node(1).send(1, &request).map_err(|error| error.to_string())?.responses.remove(0);
+    if result.error_code == 0 { Ok(()) } else { Err(format!("{result:?}")) }
 }
 
 fn await_no_mirror(pair: &Pair) {

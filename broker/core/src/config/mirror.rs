@@ -62,7 +62,7 @@ pub mod topic {
         END "mirror.end.PARTITION" Long = None, Valid::AtLeast(0), ClusterWide, Low;
         /// Why a partition has diverged from its source. Delete the key to make the leader compare them again.
         FAILED "mirror.failed.PARTITION" String = None, Valid::Any, ClusterWide, Medium;
-        /// Mirror that created the topic. Once the mirror is deleted, deleting this key removes all mirror keys of the topic.
+        /// Mirror that created the topic. Once it and the copied records are deleted, deleting this key removes all mirror keys.
         NAME "mirror.name" String = None, Valid::NonEmpty, ClusterWide, High;
         /// Time after which a promotion that is still waiting is cancelled.
         PROMOTE_TIMEOUT_MS "mirror.promote.timeout.ms" Long = Some("60000"), Valid::AtLeast(0), ClusterWide, Low;

@@ -110,7 +110,7 @@ impl MirrorChange<'_> {
     }
 
     /// Removes all mirror keys of a topic whose `mirror.name` is deleted. Replicas need the ends while their logs hold copied
-    /// batches. The controller cannot see the logs, so the user must check that.
+    /// batches. The controller cannot see the logs, so the broker that receives the request checks that.
     fn detach(&self, old: &MirroredTopic) -> Result<Values, Rejection> {
         if old.state != TopicState::Promoted || exists(self.image, &old.mirror) {
             return invalid(format!(

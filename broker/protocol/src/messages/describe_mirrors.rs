@@ -11,6 +11,9 @@ pub struct DescribeMirrorsRequest {
     pub names: Option<Vec<ByteString>>,
     /// Whether the broker reports only its own state, without asking the other brokers.
     pub local_only: bool,
+    /// If set, the broker describes nothing. It returns POLICY_VIOLATION if its replicas of this topic need the mirror keys.
+    #[field(nullable, tag = 0, default = null)]
+    pub topic_to_detach: Option<ByteString>,
 }
 
 /// Describe mirrors response, key 20000, version 0.
@@ -95,7 +98,8 @@ mod tests {
 
     #[test]
     fn request_has_a_flexible_header_and_stable_bytes() {
-        let request = DescribeMirrorsRequest { names: Some(vec!["m".into()]), local_only: true };
+        let request =
+            DescribeMirrorsRequest { names: Some(vec!["m".into()]), local_only: true, topic_to_detach: None };
         let bytes = frames::request_frame(7, None, 0, &request).into_bytes().unwrap();
         let frame = frames::parse_request(bytes.slice(4..)).unwrap();
         assert_eq!((frame.key, frame.body), (20000, Bytes::from_static(b"\x02\x02m\x01\0")));

@@ -107,6 +107,10 @@ impl Session {
         Self { identity: ClientIdentity::Forwarded, ..Self::for_principal(principal, None) }
     }
 
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.identity == ClientIdentity::Forwarded
+    }
+
     pub(crate) fn is_local(&self) -> bool {
         self.identity == ClientIdentity::Local
     }

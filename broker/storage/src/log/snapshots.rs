@@ -80,6 +80,30 @@ impl Log {
         self.snapshots().contains(&offset)
     }
 
+    /// Returns true if a replay can restore producer state from below `offset`, out of a segment or a snapshot.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn may_restore_producers_below(&self, offset: Offset) -> Result<bool, StorageError> {
+        let _writer = self.lock_to_change()?;
+        let first = self.first_base_offset();
+        if first < offset {
+            return Ok(true);
+        }
+        // An entry without a batch has no offset. It has a coordinator epoch only if its marker is not from a mirror's source.
+        let is_below = |it: &ProducerEntry| {
+            if it.last_sequence >= 0 { it.last_offset < offset } else { it.coordinator_epoch < 0 }
+        };
+        let offsets: Vec<_> = self.snapshots().range(first..).copied().collect();
+        for path in offsets.into_iter().map(|at| self.snapshot_path(at)) {
+            let entries = producers::decode(&self.disk.read(&path).context("read", &path)?);
+            if entries.iter().flatten().any(is_below) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the newest valid snapshot between the first segment's base offset and `limit`. Removes damaged snapshots.
     pub(super) fn read_snapshot(
         &self,

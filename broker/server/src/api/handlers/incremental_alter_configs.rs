@@ -11,6 +11,7 @@
 //!   Apache Kafka stores them for plugins.
 //! - TLS and SASL settings that a listener cannot load are rejected; see [`listeners`].
 //! - With `validate_only`, the broker also connects to the source of each changed mirror; see [`mirrors`].
+//! - `mirror.name` can be deleted only if no replica needs the mirror keys; see [`detach`].
 //! - Broker logger resources change only the node that receives the request; see [`loggers`].
 //! - The response is sent when the change is in this broker's metadata image and is applied to its logs.
 
@@ -29,6 +30,7 @@ use crate::api::forward::forward;
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
+pub(super) mod detach;
 pub(super) mod listeners;
 mod loggers;
 mod mirrors;
@@ -61,6 +63,7 @@ async fn alter(
     if stored.is_empty() {
         return IncrementalAlterConfigsResponse { responses, ..Default::default() };
     }
+    let attached = detach::rejections(broker, context, &stored).await;
     let mut resources = Vec::with_capacity(stored.len());
     for resource in stored {
         let set = resource.configs.iter().filter(|config| config.config_operation == SET);
@@ -72,7 +75,8 @@ async fn alter(
                 altered_values(id, before, &resource.configs).ok()
             })
         });
-        match rejection {
+        match rejection.or_else(|| attached.get(name).filter(|_| kind == ResourceType::Topic as i8).cloned())
+        {
             None => resources.push(resource),
             Some(rejection) => {
                 responses.push(response(resource.resource_type, resource.resource_name, Some(rejection)));

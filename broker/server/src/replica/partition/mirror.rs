@@ -101,6 +101,22 @@ impl Partition {
         ))
     }
 
+    /// Returns true if this replica could confuse the source's producers with local ones without the topic's mirror keys.
+    pub(crate) async fn needs_mirror_keys(self: &Arc<Self>) -> Result<bool, ErrorCode> {
+        let end = mirror_end(&self.config.load(), self.index);
+        if end == Offset::ZERO {
+            return Ok(false);
+        }
+        let queued = self.enqueue(move |partition| {
+            // A future log can still have segments that this log has deleted.
+            if partition.future_log().is_some() {
+                return Ok(true);
+            }
+            partition.read_log(|log| log.may_restore_producers_below(end))
+        });
+        queued.wait().await?
+    }
+
     /// Returns the end of the log after the queued appends.
     pub(crate) async fn mirror_tail(self: &Arc<Self>, epoch: LeaderEpoch) -> Result<MirrorTail, ErrorCode> {
         let queued = self.enqueue(move |partition| {

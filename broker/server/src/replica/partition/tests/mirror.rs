@@ -282,3 +282,23 @@ fn copied_transaction_is_not_late() {
     assert_eq!(partition.open_transaction_count(), 1);
     assert!(!partition.has_late_transaction(i64::MIN));
 }
+
+#[tokio::test]
+async fn mirror_keys_are_needed_while_a_segment_or_a_snapshot_has_a_source_producer() {
+    let large = "x".repeat(300);
+    let (leader, follower) = (mk_copy(&MemDisk::new()), mk_copy(&MemDisk::new()));
+    lead(&leader, 1, &[1, 2]);
+    copy(&leader, &[data(0, 0, &[&large])]).unwrap();
+    change(&leader, mirrored(Promoted, 1));
+    assert_eq!((produce(&leader, 0, &[&large]), produce(&leader, 1, &[&large])), (Ok(1), Ok(2)));
+    // The follower writes the snapshot at offset 1 before it learns of the promotion.
+    replicate(&leader, &follower);
+    change(&follower, mirrored(Promoted, 1));
+    lead(&follower, 2, &[1]);
+    for (start, expected) in [(0, [true, true]), (1, [false, true]), (2, [false, false])] {
+        for (partition, expected) in [&leader, &follower].into_iter().zip(expected) {
+            partition.move_start(Offset(start)).unwrap();
+            assert_eq!(partition.needs_mirror_keys().await, Ok(expected), "start {start}");
+        }
+    }
+}

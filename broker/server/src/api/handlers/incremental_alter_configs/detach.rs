@@ -1,0 +1,126 @@
+//! Rejects the deletion of `mirror.name` until every replica has confirmed that it needs no mirror keys.
+//!
+//! The deletion removes `mirror.end.PARTITION`. A replica that then restored a producer of the source could acknowledge a local
+//! batch as a duplicate. A confirmation stays valid, because a replica gets batches only from the other replicas and clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytestring::ByteString;
+use milena_core::controller::Rejection;
+use milena_core::metadata::{ConfigResource, ResourceType};
+use milena_core::mirror::keys;
+use milena_protocol::messages::describe_mirrors::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use milena_protocol::messages::incremental_alter_configs::AlterConfigsResource;
+use milena_protocol::{ErrorCode, NodeId, PartitionIndex};
+use tokio::time::timeout;
+
+use super::DELETE;
+use crate::broker::Broker;
+use crate::request::RequestContext;
+use crate::runtime::task;
+
+/// The time limit for the confirmation of one broker.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the topics that must keep `mirror.name`. It waits only if the request deletes that key.
+pub(super) async fn rejections(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    resources: &[AlterConfigsResource],
+) -> BTreeMap<ByteString, Rejection> {
+    let mut rejections = BTreeMap::new();
+    if context.session.is_forwarded() {
+        return rejections;
+    }
+    for topic in detached_topics(broker, resources) {
+        let checked = if context.listener.is_controller {
+            Err("a controller cannot check the replicas; send the request to a broker".to_owned())
+        } else {
+            // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
+            let checked = task::spawn(check_brokers(broker.clone(), topic.clone())).await;
+            checked.unwrap_or_else(|_| Err("the check was interrupted".to_owned()))
+        };
+        if let Err(cause) = checked {
+            let message = format!("Cannot delete mirror.name of topic {topic}: {cause}.");
+            rejections.insert(topic, Rejection::new(ErrorCode::PolicyViolation, message));
+        }
+    }
+    rejections
+}
+
+/// Responds to another broker's `topic_to_detach`.
+pub(crate) async fn respond(broker: &Broker, topic: &str) -> DescribeMirrorsResponse {
+    match check_replicas(broker, topic).await {
+        Ok(()) => DescribeMirrorsResponse::default(),
+        Err(cause) => DescribeMirrorsResponse {
+            error_code: ErrorCode::PolicyViolation.code(),
+            error_message: Some(cause.into()),
+            ..Default::default()
+        },
+    }
+}
+
+fn detached_topics(broker: &Broker, resources: &[AlterConfigsResource]) -> BTreeSet<ByteString> {
+    let image = broker.image();
+    let is_mirrored = |name: &ByteString| {
+        let values = image.config(&ConfigResource::new(ResourceType::Topic, name.clone()));
+        values.is_some_and(|values| values.contains_key(keys::NAME))
+    };
+    let deleting = resources.iter().filter(|resource| {
+        resource.resource_type == ResourceType::Topic as i8
+            && resource.configs.iter().any(|it| it.name == keys::NAME && it.config_operation == DELETE)
+    });
+    deleting.map(|resource| resource.resource_name.clone()).filter(is_mirrored).collect()
+}
+
+async fn check_brokers(broker: Arc<Broker>, topic: ByteString) -> Result<(), String> {
+    let replicas = replicas_by_broker(&broker, &topic)?;
+    for node in replicas.into_keys() {
+        let checked = timeout(CHECK_TIMEOUT, check_broker(&broker, node, &topic)).await;
+        checked
+            .map_err(|_| format!("broker {node} did not respond"))?
+            .map_err(|cause| format!("broker {node}: {cause}"))?;
+    }
+    Ok(())
+}
+
+async fn check_broker(broker: &Broker, node: NodeId, topic: &ByteString) -> Result<(), String> {
+    if node == broker.node_id {
+        return check_replicas(broker, topic).await;
+    }
+    let request = DescribeMirrorsRequest { topic_to_detach: Some(topic.clone()), ..Default::default() };
+    let response = broker.channel.send(node, &request).await.map_err(|error| error.to_string())?;
+    match ErrorCode::from(response.error_code) {
+        ErrorCode::None => Ok(()),
+        code => Err(response.error_message.as_deref().unwrap_or(code.name()).to_owned()),
+    }
+}
+
+async fn check_replicas(broker: &Broker, topic: &str) -> Result<(), String> {
+    let indexes = replicas_by_broker(broker, topic)?.remove(&broker.node_id).unwrap_or_default();
+    for index in indexes {
+        let unreadable = |code: ErrorCode| format!("cannot read partition {index}: {}", code.name());
+        let partition = broker.partitions.by_name(topic, index).map_err(unreadable)?;
+        if partition.is_read_only() {
+            return Err("the topic is not promoted".to_owned());
+        }
+        if partition.needs_mirror_keys().await.map_err(unreadable)? {
+            return Err(format!(
+                "partition {index} may still have copied records or their producer state, so a new batch could be dropped as \
+                 a duplicate; wait until retention has deleted its oldest segments"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn replicas_by_broker(broker: &Broker, topic: &str) -> Result<BTreeMap<NodeId, Vec<PartitionIndex>>, String> {
+    let image = broker.image();
+    let mut replicas = BTreeMap::<NodeId, Vec<PartitionIndex>>::new();
+    for (index, partition) in image.topic(topic).ok_or("the topic is unknown")?.partitions() {
+        partition.replicas.iter().for_each(|node| replicas.entry(*node).or_default().push(index));
+    }
+    Ok(replicas)
+}
