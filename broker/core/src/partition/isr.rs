@@ -186,6 +186,14 @@ impl Replica {
             && (!allows_unclean_election || self.unchecked_replica().is_none())
     }
 
+    /// Returns true if the log of every replica that a clean election can choose is known to reach `offset`.
+    pub fn have_followers_reached(&self, offset: Offset) -> bool {
+        let Some(leadership) = &self.leadership else { return false };
+        let has_reached =
+            |it: &Follower| !self.is_in_maximal_isr(leadership, it.node) || it.log_end >= offset;
+        !self.is_under_min_isr() && self.followers.iter().all(has_reached)
+    }
+
     /// Returns a replica outside the ISR that can have records of an earlier leader, because it has not fetched from this one.
     pub fn unchecked_replica(&self) -> Option<NodeId> {
         let leadership = self.leadership.as_ref().filter(|_| self.led_since != LeaderEpoch::ZERO)?;

@@ -75,6 +75,16 @@ impl Partition {
         self.lock().producers().open_count()
     }
 
+    /// Returns the high watermark, or -1 while the log of the next leader can end below it. An unused log moves its start and its
+    /// high watermark to the source's start before the followers do.
+    pub(crate) fn replicated_mirror_end(&self) -> Offset {
+        let state = self.lock();
+        let end = state.high_watermark();
+        let is_replicated =
+            end == Offset::ZERO || end > self.log().start_offset() || state.have_followers_reached(end);
+        if is_replicated { end } else { Offset::NONE }
+    }
+
     /// Returns the log end of a stopped topic, once no election can change it.
     pub(crate) fn final_mirror_end(&self) -> Option<Offset> {
         // The configuration changes under this lock, and never during an append.

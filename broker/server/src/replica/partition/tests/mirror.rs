@@ -302,3 +302,18 @@ async fn mirror_keys_are_needed_while_a_segment_or_a_snapshot_has_a_source_produ
         }
     }
 }
+
+#[test]
+fn start_of_an_unused_log_is_reported_after_the_followers_have_it() {
+    let (leader, follower, epoch) = (mk_copy(&MemDisk::new()), mk_copy(&MemDisk::new()), LeaderEpoch(1));
+    lead(&leader, epoch.0, &[1, 2]);
+    replicate(&leader, &follower);
+    assert_eq!(leader.replicated_mirror_end(), Offset::ZERO);
+    let trimmed =
+        MirroredRecords { source_start: Offset(9), skip_to: Some(Offset(9)), ..fetched(&leader, &[]) };
+    assert_eq!(leader.append_mirrored_blocking(trimmed, epoch), Ok(Offset(9)));
+    assert_eq!(leader.replicated_mirror_end(), Offset::NONE);
+    follower.truncate_as_follower(epoch, TruncationTarget::All(Offset(9))).unwrap();
+    replicate(&leader, &follower);
+    assert_eq!(leader.replicated_mirror_end(), Offset(9));
+}
