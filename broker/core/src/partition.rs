@@ -190,6 +190,16 @@ impl Replica {
         self.producers.on_high_watermark(self.high_watermark);
     }
 
+    /// Returns true if the batches at the high watermark are copies from another cluster.
+    pub fn is_below_mirror_end(&self) -> bool {
+        self.high_watermark < self.settings.mirror_end
+    }
+
+    /// Like [`Replica::reload_unreplicated_markers`], with the first offset and the marker's offset of each such transaction.
+    pub fn restore_unreplicated_markers(&mut self, transactions: Vec<(Offset, Offset)>) {
+        self.producers.restore_ending(transactions);
+    }
+
     /// Restores the high watermark from before a restart. It is capped at the log end offset, which may be lower after a crash.
     pub fn restore_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = self.high_watermark.max(offset.min(self.log_end));

@@ -7,7 +7,10 @@ use milena_protocol::records::{BatchHeader, ControlRecordType, RecordBatch, cont
 use milena_protocol::{Message as _, Offset, ProducerId};
 
 use crate::aborted::AbortedTransaction;
-use crate::producers::ProducerEntry;
+use crate::producers::{ProducerEntry, ProducerState};
+
+/// Maximum number of entries in [`EndedTransactions`]. The last entry then spans all further transactions.
+const ENDED_MAX: usize = 100_000;
 
 /// The contents of a transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,5 +108,40 @@ impl OpenTransactions {
             last_stable_offset,
         };
         marker?.is_abort.then_some(aborted)
+    }
+}
+
+/// Collects the transactions of a replay whose markers are at or after an offset.
+pub(crate) struct EndedTransactions {
+    from: Offset,
+    open: OpenTransactions,
+    /// The first offset and the marker's offset of each transaction.
+    pub(crate) found: Vec<(Offset, Offset)>,
+}
+
+impl EndedTransactions {
+    pub(crate) fn new(from: Offset) -> Self {
+        Self { from, open: OpenTransactions::default(), found: Vec::new() }
+    }
+}
+
+impl ProducerState for EndedTransactions {
+    fn snapshot(&self) -> Option<Vec<ProducerEntry>> {
+        None
+    }
+
+    fn restore(&mut self, entries: Vec<ProducerEntry>) {
+        self.open = OpenTransactions::from_snapshot(&entries);
+    }
+
+    fn apply(&mut self, header: &BatchHeader, marker: Option<Marker>) {
+        let (start, offset) = (self.open.first_offset(header.producer_id), header.base_offset);
+        self.open.apply(header, marker);
+        let has_ended = offset >= self.from && self.open.first_offset(header.producer_id).is_none();
+        let Some(start) = start.filter(|_| has_ended) else { return };
+        match self.found.get_mut(ENDED_MAX - 1) {
+            Some(last) => *last = (last.0.min(start), offset),
+            None => self.found.push((start, offset)),
+        }
     }
 }

@@ -16,7 +16,7 @@ use crate::aborted::AbortedTransaction;
 use crate::error::StorageError;
 use crate::producers::ProducerState;
 use crate::segment::Segment;
-use crate::transactions::{Marker, OpenTransactions, ends_transaction};
+use crate::transactions::{EndedTransactions, Marker, OpenTransactions, ends_transaction};
 
 type OnAbort<'a> = dyn FnMut(&Segment, AbortedTransaction) -> Result<(), StorageError> + 'a;
 
@@ -121,6 +121,23 @@ impl Log {
             open.apply(header, marker).map_or(Ok(()), |aborted| on_abort(segment, aborted))
         })?;
         Ok((from, open))
+    }
+
+    /// Returns the first offset and the marker's offset of each transaction whose marker is at or after `from`. If there is such
+    /// a marker, this reads all batch headers since the last snapshot before it.
+    ///
+    /// # Errors
+    /// Disk errors and `Corrupt`.
+    pub fn transactions_ended_from(&self, from: Offset) -> Result<Vec<(Offset, Offset)>, StorageError> {
+        let _writer = self.lock_to_change()?;
+        let mut first_marker = None;
+        self.headers_from(from, |header| {
+            first_marker = first_marker.or(ends_transaction(header).then_some(header.base_offset));
+        })?;
+        let Some(from) = first_marker else { return Ok(Vec::new()) };
+        let mut ended = EndedTransactions::new(from);
+        self.replay_range(from..self.end_offset(), &mut ended, &mut |_, _| Ok(()))?;
+        Ok(ended.found)
     }
 
     /// Returns the base offset of the oldest segment from which the rest of the log has at most `bytes_max` bytes.

@@ -32,6 +32,10 @@ impl Producers {
         open.filter_map(|(_, id)| Some((*id, self.by_id.get(id)?.epoch)))
     }
 
+    pub(crate) fn restore_ending(&mut self, transactions: Vec<(Offset, Offset)>) {
+        self.ending.extend(transactions);
+    }
+
     pub(crate) fn set_mirror_end(&mut self, end: Offset) {
         if std::mem::replace(&mut self.mirror_end, end) != end && self.is_promoted() {
             self.by_id.retain(|_, producer| producer.remove_below(end));

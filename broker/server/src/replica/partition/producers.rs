@@ -99,7 +99,15 @@ pub(super) fn repair_snapshots(
 /// Restores the producer state of a replica from its log. The state must be empty.
 pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Result<(), StorageError> {
     let snapshot_offset = log.replay(&mut ReplicaProducers::new(replica, now))?;
-    if replica.high_watermark() < snapshot_offset && replica.may_have_markers() {
+    if replica.high_watermark() >= snapshot_offset {
+        return Ok(());
+    }
+    // A coordinator repeats a lost marker, so a limited scan is enough. A failover instead aborts a transaction whose copied
+    // commit marker is lost, so consumers must not have read any of its records.
+    if replica.is_below_mirror_end() {
+        let ended = log.transactions_ended_from(replica.high_watermark())?;
+        replica.restore_unreplicated_markers(ended);
+    } else if replica.may_have_markers() {
         replica.reload_unreplicated_markers(&producer_batches_before(log, snapshot_offset)?);
     }
     Ok(())

@@ -317,3 +317,19 @@ fn start_of_an_unused_log_is_reported_after_the_followers_have_it() {
     replicate(&leader, &follower);
     assert_eq!(leader.replicated_mirror_end(), Offset(9));
 }
+
+#[test]
+fn long_transaction_with_an_unreplicated_marker_is_unstable_after_a_restart() {
+    let (disk, large, marker) = (MemDisk::new(), "x".repeat(2 << 20), 500_000);
+    let partition = mk_copy(&disk);
+    let other_producer = patched(&data(3, 0, &[&large]), 43, &8_i64.to_be_bytes());
+    copy(&partition, &[transactional(0, 0), commit(1, 0, 0), transactional(2, 0), other_producer]).unwrap();
+    copy(&partition, &[transactional(marker - 1, 0), commit(marker, 0, 0)]).unwrap();
+    partition.checkpoint().unwrap();
+    for (committed, stable) in [(1, 0), (4, 2), (marker, 2), (marker + 1, marker + 1)] {
+        let (disk, opening) = (disk.crash(Survival::All), LogOpenOptions::default());
+        let restarted =
+            open_without_leadership(&disk, mirrored(Following, 0), opening, Some(Offset(committed)));
+        assert_eq!(restarted.progress().last_stable_offset, Offset(stable));
+    }
+}
