@@ -67,3 +67,18 @@ pub(super) fn is_padding(header: &BatchHeader) -> bool {
 fn padding_at(offset: Offset) -> RecordBatch {
     BatchBuilder::new(offset).build()
 }
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::Timestamp;
+    use milena_protocol::records::NewRecord;
+
+    use super::*;
+
+    #[test]
+    fn padding_equals_a_batch_that_compaction_has_emptied() {
+        let mut batch = BatchBuilder::new(Offset(5));
+        batch.push(NewRecord { timestamp: Timestamp::NONE, ..NewRecord::default() });
+        assert_eq!(padding_at(Offset(5)).bytes(), batch.build().emptied().bytes());
+    }
+}
