@@ -64,6 +64,8 @@ struct Table {
 struct LedPartition {
     leader: Leader,
     topic: Arc<MirroredTopic>,
+    /// For a stopped partition, the divergence that its fetcher had found, until it is stored.
+    unstored_failure: Option<String>,
     /// For a stopped partition, the error of the task that aborts its transactions. Dropping the receiver ends that task.
     stop_error: Option<watch::Receiver<Option<ErrorCode>>>,
 }
@@ -149,6 +151,8 @@ impl Mirrors {
         };
         let leader = Leader { partition, epoch };
         let is_stopped = topic.state == TopicState::Stopped;
+        let needs_failure = is_stopped && !topic.failures.contains_key(&key.partition);
+        let unstored_failure = if needs_failure { table.unstored_failure(key) } else { None };
         match table.fetchers.get(&topic.mirror) {
             Some(Ok(fetcher)) if is_stopped || topic.failures.contains_key(&key.partition) => {
                 fetcher.remove(key)
@@ -176,7 +180,7 @@ impl Mirrors {
             table.led.remove(&key).filter(|old| old.leader == leader).and_then(|old| old.stop_error);
         let stop_error =
             is_stopped.then(|| running.unwrap_or_else(|| spawn_stop(leader.clone(), stop.clone())));
-        table.led.insert(key, LedPartition { leader, topic, stop_error });
+        table.led.insert(key, LedPartition { leader, topic, unstored_failure, stop_error });
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -203,6 +207,12 @@ impl Table {
         has_started
     }
 
+    fn unstored_failure(&self, key: Key) -> Option<String> {
+        let led = self.led.get(&key)?;
+        let fetcher = self.fetchers.get(&led.topic.mirror).and_then(|it| it.as_ref().ok());
+        led.unstored_failure.clone().or_else(|| Some(fetcher?.status(key).failure?.to_string()))
+    }
+
     fn release(&mut self, key: Key) {
         if let Some(led) = self.led.remove(&key)
             && let Some(Ok(fetcher)) = self.fetchers.get(&led.topic.mirror)
@@ -221,6 +231,7 @@ impl Table {
         };
         match (&led.stop_error, self.fetchers.get(&status.mirror)) {
             (Some(error), _) => {
+                status.failure = status.failure.or_else(|| led.unstored_failure.clone());
                 let error =
                     error.borrow().map(|code| format!("cannot abort open transactions: {}", code.name()));
                 status.error = error.or_else(|| led.leader.partition.mirror_end_obstacle());

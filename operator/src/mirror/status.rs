@@ -70,7 +70,7 @@ fn ready(message: String, warnings: impl Iterator<Item = String>) -> Health {
     }
 }
 
-/// A promoted partition has an error only if its source has more records.
+/// A promoted partition has an error only if its source has more records, or if it had failed before a failover.
 fn late_writes(observed: &ObservedMirror) -> impl Iterator<Item = String> {
     writable(observed).flat_map(|topic| {
         topic

@@ -19,6 +19,7 @@ use super::{
 use crate::clamp;
 use crate::config::topic;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
+use crate::mirror::promotion::EndedMirrors;
 use crate::mirror::{creates_mirrored_topic, is_mirror_key};
 
 impl Controller {
@@ -31,14 +32,15 @@ impl Controller {
         if once.map(|topic| self.requested_partitions(topic)).sum::<usize>() > RECORDS_PER_REQUEST_MAX {
             return too_many(topics);
         }
-        let mut named = BTreeSet::new();
+        let (mut named, mut ended_mirrors) = (BTreeSet::new(), EndedMirrors::default());
         // A topic that appears twice gets a single error.
         for topic in topics.iter().filter(|topic| named.insert(&topic.name)) {
             let result = if twice.contains(&topic.name) {
                 Err(Rejection::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
                 let named = check_name(&self.image, &topic.name, &by_metric_name)
-                    .and_then(|()| self.check_naming_policy(topic));
+                    .and_then(|()| self.check_naming_policy(topic))
+                    .and_then(|()| ended_mirrors.check(&self.image, topic));
                 named.and_then(|()| self.create_topic(topic))
             };
             results.push((

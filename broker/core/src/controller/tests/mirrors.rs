@@ -129,6 +129,19 @@ fn new_mirrored_topic_follows_an_existing_mirror() {
 }
 
 #[test]
+fn mirror_gets_no_topic_after_its_last_topic_has_stopped() {
+    let mut quorum = cluster("promoting");
+    quorum.create(new_topic("u", &FOLLOWING)).unwrap();
+    enter(&mut quorum, "stopped").unwrap();
+    quorum.create(new_topic("v", &FOLLOWING)).unwrap();
+    for state in ["stopped", "promoted"] {
+        let mut quorum = cluster(state);
+        assert_eq!(quorum.create(new_topic("u", &FOLLOWING)).unwrap_err().0, ErrorCode::PolicyViolation);
+        quorum.create(new_topic("ordinary", &[(NAME, "m"), PROMOTED[0]])).unwrap();
+    }
+}
+
+#[test]
 fn configuration_of_a_promoted_topic_creates_an_ordinary_topic() {
     let mut quorum = Quorum::new();
     quorum.create(new_topic("t", &[(NAME, "m"), PROMOTED[0], PROMOTED[1], ("retention.ms", "5")])).unwrap();
