@@ -23,7 +23,7 @@ impl Admin {
         names: Option<&[&str]>,
     ) -> Result<Vec<DescribedMirror>, ClientError> {
         let names = names.map(|names| names.iter().copied().map(text).collect());
-        let request = DescribeMirrorsRequest { names, local_only: false };
+        let request = DescribeMirrorsRequest { names, local_only: false, topic_to_detach: None };
         let response = self.connection().await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref())?;
         Ok(response.mirrors)

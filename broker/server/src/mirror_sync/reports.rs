@@ -46,7 +46,7 @@ fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
         state: ByteString::from_static(state),
         source_end: source_end.unwrap_or(Offset::NONE),
         // The end is read first, so that the count includes each transaction that is still open at that end.
-        end: final_end.unwrap_or_else(|| partition.high_watermark()),
+        end: final_end.unwrap_or_else(|| partition.replicated_mirror_end()),
         open_transactions: i32::try_from(partition.open_transaction_count()).unwrap_or(i32::MAX),
         is_final: final_end.is_some(),
         error: failure.or(error).map(Into::into),
@@ -77,7 +77,7 @@ async fn report_of(
     if node == broker.node_id {
         return Ok(local(broker, names));
     }
-    let request = DescribeMirrorsRequest { names: Some(names.to_vec()), local_only: true };
+    let request = DescribeMirrorsRequest { names: Some(names.to_vec()), local_only: true, topic_to_detach: None };
     let response = timeout(REPORT_TIMEOUT, broker.channel.send(node, &request)).await;
     let response = response.map_err(|_| "the request timed out")?.map_err(|error| error.to_string())?;
     Refused::check(response.error_code, response.error_message.as_ref())

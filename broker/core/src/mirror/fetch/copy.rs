@@ -14,6 +14,7 @@
 //! | verifying, copying, behind | OFFSET_OUT_OF_RANGE | listing, which requests the source's log start |
 //! | listing | a start above the end of a copy that is not empty | failed |
 //! | listing | another start above the fetch offset | verifying, from that start |
+//! | verifying, copying | the batch at that start begins above the end of the copy, unless that is 0 | failed |
 //! | listing | any other start, so the source is shorter | waiting, or failed if that is confirmed |
 //! | any but failed | another topic id | no leader, or failed if that is confirmed |
 //! | any but failed | an error | waiting |
@@ -247,6 +248,10 @@ impl PartitionCopy {
         if self.stage == Stage::Verifying {
             self.verify(batches.first());
         }
+        let skips = batches.first().map_or(high_watermark == offset, |it| it.header().base_offset > end);
+        if skips && end > Offset::ZERO && self.first_offset > end {
+            self.stage = Stage::Failed(Divergence::Overtaken { start: self.first_offset, end });
+        }
         if self.stage == Stage::Copying {
             batches.retain(|batch| batch.header().next_offset() > end);
             match batches.first().map(|batch| (batch.header().base_offset, batch.header().next_offset())) {
@@ -328,6 +333,11 @@ impl PartitionCopy {
                 } else {
                     self.retry(now, source_error(ErrorCode::OffsetOutOfRange));
                 }
+            }
+            // The source can start inside the batch that begins at the end of an empty copy.
+            Ok(start) if start > offset.max(end) && self.tail.last.is_none() && !self.tail.is_padded => {
+                self.first_offset = start;
+                self.verify_again();
             }
             Ok(start) if start > end => self.stage = Stage::Failed(Divergence::Overtaken { start, end }),
             Ok(start) if start > offset => {
