@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
-use milena_tests::eventually;
+use milena_tests::{Flavor, eventually, java, paths};
 
 use super::data::{append, create_topic, only, read, topic_config, trim};
 use super::pair::Pair;
@@ -51,6 +52,41 @@ fn source_that_deleted_uncopied_records_fails() {
         trim(&pair.source, TOPIC, 6);
         pair.target.restart(1).unwrap();
     });
+}
+
+#[test]
+fn compaction_during_an_outage_fails_the_copy_only_after_the_delete_retention() {
+    let mut pair = Pair::prepare(Flavor::Milena, 1, &[("log.cleaner.backoff.ms", "200")]).launch();
+    let compact = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0.01")];
+    let (expired, topics) = (("expired", 0), ["expired", HEALTHY.0]);
+    let overwrite = |pair: &Pair, topic: &str| {
+        let mut command = Command::new(paths::binary("milena"));
+        command.args(["kafka-console-producer", "--topic", topic, "--reader-property", "parse.key=true"]);
+        command.arg("--bootstrap-server").arg(pair.source.bootstrap());
+        java::run(command, "key\tvalue\n").unwrap();
+    };
+    for topic in topics {
+        create_topic(&pair.source, topic, &compact);
+        overwrite(&pair, topic);
+    }
+    pair.create(&[]);
+    pair.await_copy(expired);
+    pair.await_copy(HEALTHY);
+    let before = read(&pair.target, expired);
+
+    pair.target.stop(1);
+    for topic in topics {
+        (0..3).for_each(|_| overwrite(&pair, topic));
+        eventually("the compaction", TIMEOUT, || (read(&pair.source, (topic, 0)).len() <= 2).then_some(()));
+    }
+    let segment = pair.target.node(1).dir().join("data/expired-0/00000000000000000000.log");
+    fs::File::open(segment).unwrap().set_modified(SystemTime::now() - Duration::from_secs(100_000)).unwrap();
+    pair.target.restart(1).unwrap();
+
+    let row = pair.await_row(expired, |row| row.state == "failed");
+    assert_contains(&row.error.unwrap(), "delete.retention.ms");
+    assert_eq!(read(&pair.target, expired), before);
+    pair.await_row(HEALTHY, |row| row.state == "following" && row.end == Some(4));
 }
 
 /// Checks that `diverge` fails the partition with `cause`, and that later writes and a restart do not change the copy.

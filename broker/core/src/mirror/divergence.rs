@@ -31,6 +31,12 @@ pub enum Divergence {
     /// The outcome of the transaction that starts at this offset is unknown.
     #[error("the source removed the marker of the transaction at offset {0} before it was copied")]
     MarkerRemoved(Offset),
+    /// Offsets after this end of the copy have no records, and may have had tombstones or markers.
+    #[error(
+        "the source compacted records after offset {0}, and the copy was not up to date within delete.retention.ms, so it may \
+         lack tombstones or transaction markers"
+    )]
+    Expired(Offset),
     /// The copy would have more open transactions than this limit.
     #[error("the source has more than {0} open transactions in this partition")]
     TooManyTransactions(usize),

@@ -5,8 +5,8 @@
 //! monotonic clock that starts at zero.
 //!
 //! `routes` finds the source's leaders, `link` exchanges requests with one of them, `copy` is the state machine of one partition,
-//! `batches` checks fetched bytes, `transactions` detects lost markers, and `budget` limits the rate, the memory and the lag of
-//! followers.
+//! `batches` checks fetched bytes, `transactions` detects lost markers, `horizon` limits the lag behind compaction, and `budget`
+//! limits the rate, the memory and the lag of followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +23,7 @@ use crate::fetcher::Key;
 mod batches;
 mod budget;
 mod copy;
+mod horizon;
 mod link;
 mod routes;
 mod transactions;
@@ -118,6 +119,8 @@ pub struct Tail {
     pub last: Option<BatchHeader>,
     /// True if the log ends with padding, at an offset where a replica of the source had no records.
     pub is_padded: bool,
+    /// The time since the last append when the log was read. `None` if the log has no batches.
+    pub idle_ms: Option<i64>,
 }
 
 /// The result of a [`Command`].
@@ -180,6 +183,13 @@ impl MirrorFetcher {
         self.copies.insert(key, PartitionCopy::new(assignment.dir, self.last_ticket));
         self.routes.add(assignment);
         self.delayed.insert((Timestamp(0), key));
+    }
+
+    /// Sets the source's `delete.retention.ms` for an added partition. `None` means that its topic is not compacted.
+    pub fn set_delete_retention(&mut self, key: Key, retention_ms: Option<i64>) {
+        if let Some(copy) = self.copies.get_mut(&key) {
+            copy.horizon.set_retention(retention_ms);
+        }
     }
 
     /// Stops copying a partition. Responses that are in flight are ignored for it.

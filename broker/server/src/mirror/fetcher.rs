@@ -72,13 +72,14 @@ impl FetcherTask {
             && own.rate_bytes == settings.rate_bytes
     }
 
-    /// Starts to copy a partition, unless it is already copied to the same replica in the same epoch.
+    /// Starts to copy a partition, unless it is already copied to the same replica in the same epoch. Applies its topic keys.
     pub(super) fn add(&self, assignment: Assignment, leader: &Leader) {
-        let mut state = self.shared.state();
-        if state.leaders.insert(assignment.key, leader.clone()).as_ref() != Some(leader) {
+        let (mut state, key) = (self.shared.state(), assignment.key);
+        if state.leaders.insert(key, leader.clone()).as_ref() != Some(leader) {
             state.fetcher.add(assignment);
             self.shared.assigned.notify_one();
         }
+        state.fetcher.set_delete_retention(key, leader.partition.delete_retention_ms());
     }
 
     pub(super) fn remove(&self, key: Key) {

@@ -43,6 +43,8 @@ pub(super) struct Link {
     pub(super) resume_at: Timestamp,
     pub(super) is_in_flight: bool,
     sent_at: Timestamp,
+    /// When the last fetch was sent whose response had all changed partitions. A throttled response has none.
+    confirmed_at: Timestamp,
     session: Session,
     /// The partitions of the ListOffsets request in flight.
     listed: Vec<Key>,
@@ -116,7 +118,7 @@ impl Link {
                 gone.push(key);
                 continue;
             };
-            copy.is_new = false;
+            (copy.is_new, copy.requested_at) = (false, now);
             let params = FetchPartition {
                 partition: key.partition.0,
                 current_leader_epoch: route.epoch.0,
@@ -196,6 +198,10 @@ impl MirrorFetcher {
             self.on_disconnected(now, node, (!is_session_error(code)).then(|| source_error(code)));
             return;
         }
+        let sent_at = link.sent_at;
+        if throttle_ms == 0 {
+            link.confirmed_at = sent_at;
+        }
         self.budget.on_received(now, bytes);
         let number = self.last_response.number + 1;
         self.last_response = ResponseBuffer { number, bytes };
@@ -208,7 +214,17 @@ impl MirrorFetcher {
                         copy.last_served = number;
                     }
                     copy.on_fetched(now, data);
+                    copy.confirm_source_end(sent_at);
                 });
+            }
+        }
+    }
+
+    /// Confirms the source's ends of idle partitions, which the responses in a fetch session omit. Visits all copies.
+    pub(super) fn confirm_idle_copies(&mut self) {
+        for copy in self.copies.values_mut() {
+            if let Some(link) = copy.leader().and_then(|node| self.links.get(&node)) {
+                copy.confirm_source_end(link.confirmed_at);
             }
         }
     }

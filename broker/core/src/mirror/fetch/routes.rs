@@ -108,6 +108,7 @@ impl Routes {
 
 impl MirrorFetcher {
     pub(super) fn on_metadata(&mut self, now: Timestamp, response: Result<MetadataResponse, String>) {
+        self.confirm_idle_copies();
         self.routes.is_in_flight = false;
         self.routes.error = response.as_ref().err().cloned();
         for topic in response.iter().flat_map(|response| &response.topics) {

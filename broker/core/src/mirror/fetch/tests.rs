@@ -12,6 +12,7 @@ use crate::mirror::divergence::records_match;
 use crate::mirror::divergence::tests::{batch, without};
 
 mod compaction;
+mod expiry;
 mod limits;
 mod verification;
 
@@ -53,6 +54,8 @@ struct Pair {
     high_watermark: Option<i64>,
     last_stable_offset: i64,
     is_padded: bool,
+    idle_ms: i64,
+    delete_retention_ms: Option<i64>,
     fetch_error: Option<ErrorCode>,
     append_error: Option<ErrorCode>,
     /// Replaces the records of each response.
@@ -91,9 +94,10 @@ impl Pair {
                 let (mut open, last) =
                     (OpenTransactions::default(), copy.batches.last().map(|it| *it.header()));
                 open.apply(Offset::ZERO, &copy.batches).unwrap();
+                let idle_ms = last.is_some().then_some(self.idle_ms);
                 Event::Tail(
                     ticket,
-                    Ok((Tail { end: Offset(copy.end), last, is_padded: self.is_padded }, open)),
+                    Ok((Tail { end: Offset(copy.end), last, is_padded: self.is_padded, idle_ms }, open)),
                 )
             }
             Work::Compare(batch) => {
@@ -162,6 +166,7 @@ impl World {
             source_id: Some(TopicId(SOURCE_ID)),
             dir: index,
         });
+        self.fetcher.set_delete_retention(key(index), self.pairs[index].delete_retention_ms);
     }
 
     fn status(&self, index: usize) -> CopyStatus {

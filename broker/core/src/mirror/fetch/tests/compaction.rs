@@ -6,13 +6,13 @@ use milena_protocol::{ProducerEpoch, ProducerId};
 use super::*;
 use crate::mirror::fetch::transactions::OPEN_MAX;
 
-fn data(offset: i64, producer: i64, epoch: i16) -> RecordBatch {
+pub(super) fn data(offset: i64, producer: i64, epoch: i16) -> RecordBatch {
     let mut batch = BatchBuilder::new(Offset(offset)).producer(ProducerId(producer), ProducerEpoch(epoch), 0);
     batch.push(NewRecord::default());
     batch.transactional().build()
 }
 
-fn commit(offset: i64, epoch: i16) -> RecordBatch {
+pub(super) fn commit(offset: i64, epoch: i16) -> RecordBatch {
     let batch =
         BatchBuilder::control(ControlRecordType::Commit, Timestamp(0), &[0; 6]).base_offset(Offset(offset));
     batch.producer(ProducerId(7), ProducerEpoch(epoch), -1).transactional().build()
