@@ -247,6 +247,11 @@ impl Segment {
         self.file.read_at(buffer, position).context("read", &self.path)
     }
 
+    /// Returns the file's modification time, or `None` on a disk without a clock.
+    pub(crate) fn try_modified(&self) -> Result<Option<Timestamp>, StorageError> {
+        self.file.modified().context("read the modification time of", &self.path)
+    }
+
     /// Returns the file's modification time, if it is available.
     pub(crate) fn modified(&self) -> Option<Timestamp> {
         self.file.modified().ok().flatten()

@@ -77,7 +77,8 @@ async fn report_of(
     if node == broker.node_id {
         return Ok(local(broker, names));
     }
-    let request = DescribeMirrorsRequest { names: Some(names.to_vec()), local_only: true, topic_to_detach: None };
+    let request =
+        DescribeMirrorsRequest { names: Some(names.to_vec()), local_only: true, topic_to_detach: None };
     let response = timeout(REPORT_TIMEOUT, broker.channel.send(node, &request)).await;
     let response = response.map_err(|_| "the request timed out")?.map_err(|error| error.to_string())?;
     Refused::check(response.error_code, response.error_message.as_ref())

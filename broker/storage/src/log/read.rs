@@ -157,6 +157,16 @@ impl Log {
         self.first_not_older(timestamp, self.start_offset(), end_offset)
     }
 
+    /// Returns the modification time of the last segment that has batches. Compaction does not change that time.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn last_modified(&self) -> Result<Option<Timestamp>, StorageError> {
+        self.check_open()?;
+        let segments = self.segments.load_full();
+        segments.iter().rfind(|it| it.end().position > 0).map_or(Ok(None), |it| it.try_modified())
+    }
+
     fn first_not_older(
         &self,
         timestamp: Timestamp,

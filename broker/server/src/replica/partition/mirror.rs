@@ -137,6 +137,21 @@ impl Partition {
         queued.wait().await?
     }
 
+    /// Returns `delete.retention.ms` if the topic is compacted.
+    pub(crate) fn delete_retention_ms(&self) -> Option<i64> {
+        let config = self.config.load();
+        config.cleanup_compact.then_some(config.delete_retention_ms)
+    }
+
+    /// Returns the time since the last append. `None` if the log has no batches, or the disk has no clock.
+    pub(crate) async fn idle_ms(self: &Arc<Self>) -> Result<Option<i64>, ErrorCode> {
+        let queued = self.enqueue(|partition| {
+            let _writes = partition.lock_writes();
+            partition.read_log(Log::last_modified)
+        });
+        Ok(queued.wait().await??.map(|at| now().ms_since(at)))
+    }
+
     /// Queues an append at once. The future returns the new log end. After an error, the log may have some of the batches.
     ///
     /// Fails with POLICY_VIOLATION unless the topic is following or promoting, with OFFSET_OUT_OF_RANGE if the log does not end
