@@ -181,9 +181,16 @@ impl Segment {
         self.file.set_len(bytes.into()).context("grow", &self.path)
     }
 
-    /// Truncates the file to the end that is visible to readers.
+    /// Truncates the file to the end that is visible to readers. Keeps the modification time, which a mirror uses as the time
+    /// of the last append.
     pub(crate) fn truncate_to_end(&self) -> Result<(), StorageError> {
-        self.file.set_len(self.end().position.into()).context("truncate", &self.path)
+        let modified = self.modified();
+        self.file.set_len(self.end().position.into()).context("truncate", &self.path)?;
+        if let Some(at) = modified {
+            // Only the owner of a file may set its time, and the log must work for other users too.
+            self.set_modified(at).ok();
+        }
+        Ok(())
     }
 
     /// Truncates any bytes that a failed append left, because the file size of an inactive segment is used as its end.

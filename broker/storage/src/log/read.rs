@@ -157,7 +157,7 @@ impl Log {
         self.first_not_older(timestamp, self.start_offset(), end_offset)
     }
 
-    /// Returns the modification time of the last segment that has batches. Compaction does not change that time.
+    /// Returns the modification time of the last segment that has batches. Compaction and truncation keep that time.
     ///
     /// # Errors
     /// Disk errors.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::{
-    AssignedBatch, Call, Disk, Log, LogOpenOptions, MemDisk, Open, ReadLimits, StorageError, Survival,
+    AssignedBatch, Call, Disk, FsDisk, Log, LogOpenOptions, MemDisk, Open, ReadLimits, StorageError, Survival,
 };
 
 use crate::support::{
@@ -41,6 +41,19 @@ fn every_removed_byte_is_in_a_side_file() {
     assert!(before.ends_with(&contents(&disk, ".truncated")));
     assert_eq!(contents(&disk, ".truncated").len() as u64, repair.bytes);
     assert_eq!(files(&disk, ".index").len(), 2);
+}
+
+#[test]
+fn recovery_and_truncation_keep_the_time_of_the_last_append() {
+    let (dir, written_at) = (tempfile::tempdir().unwrap(), Timestamp(77_000));
+    let file = FsDisk.open(&dir.path().join("00000000000000000000.log"), Open::Create).unwrap();
+    let bytes = contents(&mk_disk(3), ".log");
+    file.write_all_at(&[&bytes[..bytes.len() - 1]], 0).unwrap();
+    file.set_modified(written_at).unwrap();
+    let log = Log::open(Arc::new(FsDisk), dir.path(), mk_config(), LogOpenOptions::default()).unwrap();
+    assert_eq!((log.end_offset(), log.last_modified().unwrap()), (Offset(2), Some(written_at)));
+    assert!(log.truncate_to(Offset(1)).unwrap());
+    assert_eq!(log.last_modified().unwrap(), Some(written_at));
 }
 
 #[test]
