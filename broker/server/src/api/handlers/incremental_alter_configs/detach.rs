@@ -109,7 +109,7 @@ async fn check_replicas(broker: &Broker, topic: &str) -> Result<(), String> {
         if partition.needs_mirror_keys().await.map_err(unreadable)? {
             return Err(format!(
                 "partition {index} may still have copied records or their producer state, so a new batch could be dropped as \
-                 a duplicate; wait until retention has deleted its oldest segments"
+                 a duplicate; wait until retention has deleted its oldest segments, and write one record first if it is empty"
             ));
         }
     }
