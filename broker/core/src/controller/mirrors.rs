@@ -166,6 +166,7 @@ impl MirrorChange<'_> {
             MirrorSettings::parse(name, &self.after).or_else(|error| invalid(error.0))?;
             self.check_password_repeated(name)?;
         }
+        new.difference(&old).try_for_each(|name| check_name_unused(self.image, name))?;
         old.difference(&new).try_for_each(|name| check_deletable(self.image, name))
     }
 
@@ -197,6 +198,18 @@ fn check_topic_values<'a>(
         key.parse(value).or_else(|error| invalid(error.0))?;
     }
     Ok(())
+}
+
+/// The promoted topics of a deleted mirror keep its name. A new mirror with that name would count as ended and copy nothing.
+fn check_name_unused(image: &MetadataImage, name: &str) -> Result<(), Rejection> {
+    let copies = mirror::sync::copies(image, name);
+    match copies.first_key_value() {
+        // Topics that are not promoted need their mirror again, if a controller of Apache Kafka has deleted it.
+        Some((topic, _)) if copies.values().all(|copy| copy.is(TopicState::Promoted)) => {
+            invalid(format!("Topic {topic} still belongs to a deleted mirror {name}. Choose another name."))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_deletable(image: &MetadataImage, mirror: &str) -> Result<(), Rejection> {

@@ -164,6 +164,17 @@ fn mirror_is_deleted_after_the_promotion_and_before_its_topic_keys() {
 }
 
 #[test]
+fn name_of_a_deleted_mirror_is_reserved_while_a_topic_has_it() {
+    let mut quorum = cluster("promoted");
+    set(&mut quorum, Broker, "", &[(SERVERS, "a:1")]).unwrap();
+    quorum.alter(Broker, "", &[(SERVERS, DELETE, None)]).unwrap();
+    assert_invalid(set(&mut quorum, Broker, "", &[(SERVERS, "a:1")]), "Topic t still belongs");
+    set(&mut quorum, Broker, "", &[("mirror.n.bootstrap.servers", "a:1")]).unwrap();
+    quorum.alter(Topic, "t", &[(NAME, DELETE, None)]).unwrap();
+    assert_eq!(set(&mut quorum, Broker, "", &[(SERVERS, "a:1")]), Ok(1));
+}
+
+#[test]
 fn mirrors_are_cluster_wide_valid_and_limited() {
     let mut quorum = Quorum::new();
     assert_invalid(set(&mut quorum, Broker, "1", &[(SERVERS, "a:1")]), "--entity-default");

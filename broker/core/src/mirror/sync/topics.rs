@@ -85,9 +85,9 @@ pub fn select(
     for name in without_copy(settings, &copies, source) {
         match image.topic(name) {
             Some(_) => findings.warn(format!("topic {name} is skipped: it already exists in this cluster")),
-            None if is_ended => {
-                findings.warn(format!("topic {name} is skipped: the mirror has stopped following"))
-            }
+            None if is_ended => findings.warn(format!(
+                "topic {name} is skipped: the mirror has stopped following; create another mirror"
+            )),
             None => selected.push(name.clone()),
         }
     }
