@@ -138,11 +138,16 @@ impl MetadataLog {
         Ok((loader, VoterHistory { base, recorded }))
     }
 
-    /// Replays the records that `loader` does not have yet, up to `end`.
-    pub(super) fn replay(&self, loader: &mut MetadataLoader, end: Offset) -> anyhow::Result<()> {
+    /// Replays the records that `loader` does not have yet, up to `end`. A lowered feature level makes a snapshot due.
+    pub(super) fn replay(&mut self, loader: &mut MetadataLoader, end: Offset) -> anyhow::Result<()> {
         while let Some(bytes) = self.read_committed(loader.current().next_offset(), end)? {
             for batch in batches(bytes) {
+                let before = loader.current().features().clone();
                 replay_batch(loader, &batch.context("the metadata log is damaged")?)?;
+                let after = loader.current().features();
+                if before.iter().any(|(name, old)| after.get(name).is_none_or(|new| new < old)) {
+                    self.snapshots.make_due();
+                }
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 //!
 //! - A snapshot is due after `metadata.log.max.record.bytes.between.snapshots` bytes of new records. If there are any new
 //!   records, it is also due `metadata.log.max.snapshot.interval.ms` after the previous snapshot.
+//! - A snapshot is due at once after a feature level was lowered. An older Kafka release stops if it replays the higher level.
 //! - The oldest snapshot is deleted while log and snapshots together exceed `metadata.max.retention.bytes`, or while it is older
 //!   than `metadata.max.retention.ms`. The log start then advances to the next snapshot. The latest snapshot is never deleted.
 //! - Log segments are deleted before the snapshot files, so the latest snapshot and the log after it survive any crash. Snapshots
@@ -138,6 +139,11 @@ impl Snapshots {
     /// Adds `bytes` to the size of the log that no snapshot covers.
     pub(super) fn add_uncovered_bytes(&mut self, bytes: usize) {
         self.uncovered_bytes += bytes as u64;
+    }
+
+    /// Makes the next snapshot due now.
+    pub(super) fn make_due(&mut self) {
+        self.uncovered_bytes = self.limits.bytes_between;
     }
 
     /// Returns when the next snapshot is due, or `None` if there are no new records.

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use milena_core::controller::UpdateFeatures;
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::metadata_records::{
     FeatureLevelRecord, RegisterBrokerRecord, ZkMigrationStateRecord,
 };
+use milena_protocol::messages::update_features::FeatureUpdateKey;
 
 use super::snapshots::{files, path, snapshot_of_all};
 use super::*;
@@ -51,6 +53,25 @@ async fn bootstrap_file_above_the_level_of_the_cluster_is_removed() {
         assert_eq!(quorum.image().metadata_version(), 21);
         quorum.stop().await;
         assert_eq!(disk.read(Path::new("/memory/data/bootstrap.checkpoint")).is_ok(), level == 21);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lowered_level_is_followed_by_a_snapshot() {
+    const SAFE_DOWNGRADE: i8 = 2;
+    for (feature, max_version_level) in [("group.version", 0), ("metadata.version", 21)] {
+        let disk = Arc::new(MemDisk::new());
+        formatted(&disk, &[("metadata.version", 22), ("group.version", 1)]);
+        let quorum = start(&config(&["metadata.max.idle.interval.ms=0"]), &disk).await;
+        let update = FeatureUpdateKey {
+            feature: feature.into(),
+            max_version_level,
+            upgrade_type: SAFE_DOWNGRADE,
+            ..Default::default()
+        };
+        quorum.submit(UpdateFeatures { updates: vec![update], validate_only: false }).await.unwrap().unwrap();
+        snapshot_of_all(&quorum, &disk).await;
+        quorum.stop().await;
     }
 }
 
