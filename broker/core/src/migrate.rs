@@ -14,6 +14,9 @@ pub use keys::Setting;
 pub use levels::{KafkaRelease, Levels};
 pub use replicas::{QuorumProgress, broker_delay};
 
+/// The client software name for which Milena's ApiVersions response also has the finalized levels that it does not implement.
+pub const CHECK_SOFTWARE_NAME: &str = "milena-migrate";
+
 /// The implementation that the nodes will run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {

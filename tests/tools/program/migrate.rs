@@ -145,6 +145,16 @@ fn return_needs_a_kafka_release_with_the_levels_of_the_cluster() {
 }
 
 #[test]
+fn return_to_apache_kafka_needs_the_levels_that_milena_hides_from_clients() {
+    let (shell, mut broker) = (Shell::new(), TestBroker::start_kafka_by_default(&[]).unwrap());
+    broker.stop();
+    broker.restart_as(Flavor::Milena).unwrap();
+    let found = Findings::of(&shell, &format!("{} --to kafka --kafka-version 4.1", broker.bootstrap()));
+    found.assert_has("feature", "streams.version=1");
+    found.assert_has("point-of-no-return", "streams.version=1");
+}
+
+#[test]
 fn streams_groups_and_settings_of_apache_kafka_are_found() {
     let (shell, kafka) =
         (Shell::new(), TestBroker::start_kafka_by_default(&[("plugin.password", "hunter2")]).unwrap());

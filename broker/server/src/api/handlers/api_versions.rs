@@ -7,7 +7,7 @@
 //!   features (KAFKA-18659).
 //! - A cluster that ran Apache Kafka can have a finalized feature level that Milena does not implement. That level stays in the
 //!   metadata, but the response omits it so that clients do not rely on it. For example, transactional producers choose their
-//!   protocol by `transaction.version`.
+//!   protocol by `transaction.version`. Only `milena migrate check` gets all levels, because Kafka must support them.
 //! - Versions below 4 omit features whose minimum level is 0, because older clients cannot read them (KAFKA-17492).
 //! - DescribeMirrors is listed only for Milena's own client, so that other clients see only the APIs of Apache Kafka.
 
@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_core::metadata::features::{KRAFT_VERSION, SUPPORTED, is_supported};
+use milena_core::migrate::CHECK_SOFTWARE_NAME;
 use milena_protocol::messages::DescribeMirrorsRequest;
 use milena_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -42,6 +43,7 @@ pub(crate) async fn handle(
     }
     let image = broker.image_at(&context.listener);
     let features = image.features();
+    let is_migration_check = request.client_software_name == CHECK_SOFTWARE_NAME;
     ApiVersionsResponse {
         api_keys: dispatch::advertised()
             .into_iter()
@@ -69,7 +71,7 @@ pub(crate) async fn handle(
             .iter()
             .map(|(name, level)| (name.clone(), *level))
             .chain([(ByteString::from_static(KRAFT_VERSION), broker.quorum.leader().borrow().kraft_version)])
-            .filter(|(name, level)| *level > 0 && is_supported(name, *level))
+            .filter(|(name, level)| *level > 0 && (is_migration_check || is_supported(name, *level)))
             .map(|(name, level)| FinalizedFeatureKey {
                 name,
                 max_version_level: level,

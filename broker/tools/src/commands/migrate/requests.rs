@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use milena_client::admin::BrokerDescription;
 use milena_client::{Admin, ClientError, Connection, Refused};
 use milena_core::metadata::ResourceType;
-use milena_core::migrate::Levels;
+use milena_core::migrate::{CHECK_SOFTWARE_NAME, Levels};
 use milena_protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use milena_protocol::messages::describe_quorum::{
     RequestPartitionData, RequestTopicData, ResponsePartitionData,
@@ -13,8 +13,8 @@ use milena_protocol::messages::describe_quorum::{
 use milena_protocol::messages::list_groups::ListedGroup;
 use milena_protocol::messages::metadata::MetadataResponseBroker;
 use milena_protocol::messages::{
-    DescribeConfigsRequest, DescribeLogDirsRequest, DescribeQuorumRequest, ListGroupsRequest,
-    MetadataRequest, MetadataResponse,
+    ApiVersionsRequest, DescribeConfigsRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
+    ListGroupsRequest, MetadataRequest, MetadataResponse,
 };
 use milena_protocol::{ErrorCode, Message as _, NodeId, Request as _};
 
@@ -58,7 +58,8 @@ pub(super) async fn hidden_topics(
 }
 
 pub(super) async fn levels(connection: &Connection) -> Result<Levels, ClientError> {
-    let response = connection.send(&api_versions()).await?;
+    let request = ApiVersionsRequest { client_software_name: CHECK_SOFTWARE_NAME.into(), ..api_versions() };
+    let response = connection.send(&request).await?;
     Refused::check(response.error_code, None)?;
     let enabled = response.finalized_features.into_iter().filter(|feature| feature.max_version_level > 0);
     Ok(enabled.map(|feature| (feature.name.to_string(), feature.max_version_level)).collect())
