@@ -9,6 +9,7 @@
 mod apply;
 mod observe;
 mod plan;
+mod reserved;
 mod secret;
 mod status;
 mod validate;
@@ -19,10 +20,10 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use milena_client::{Admin, ClientError};
-use milena_core::java_regex::Pattern;
 
 use self::observe::ObservedMirror;
 use self::plan::Action;
+pub(crate) use self::reserved::reserved_topics;
 use self::validate::Rejection;
 use crate::conditions::{Health, find};
 use crate::crd::{KafkaMirror, MirrorStatus, MirrorTarget};
@@ -55,15 +56,6 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         operator.mirror_sessions.close(key);
     }
     first_error.map_or(Ok(requeue), Err)
-}
-
-/// Returns a description and the topic pattern of each mirror of a cluster that has not created its topics yet.
-pub(crate) fn starting(operator: &Operator, key: &ClusterKey) -> Vec<(String, Pattern)> {
-    let mirrors = operator.caches.mirrors.filter(|it| it.cluster() == *key && is_in_namespace_of(it, key));
-    mirrors
-        .iter()
-        .filter_map(|it| Some((status::awaited(it)?, Pattern::new(it.spec.topics.trim()).ok()?)))
-        .collect()
 }
 
 fn is_in_namespace_of(mirror: &KafkaMirror, key: &ClusterKey) -> bool {

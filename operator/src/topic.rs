@@ -18,7 +18,6 @@ use std::time::Duration;
 use futures::StreamExt;
 use k8s_openapi::jiff::Timestamp;
 use milena_client::{Admin, ClientError};
-use milena_core::java_regex::Pattern;
 use thiserror::Error;
 
 use self::apply::Batch;
@@ -82,8 +81,6 @@ struct Reconciler<'a> {
     unreferenced: Vec<String>,
     /// False if some KafkaTopics cannot be listed or decoded.
     is_complete: bool,
-    /// The mirrors that have not created their topics yet, with their topic patterns.
-    mirrors: Vec<(String, Pattern)>,
     /// The first failed write for a single resource. It is returned after all other resources are reconciled.
     error: Option<TopicError>,
 }
@@ -123,8 +120,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     paused.retain(|topic| topic.metadata.deletion_timestamp.is_none());
     let paused = run_all(paused.iter().map(|topic| report::pause(operator, &**topic)).collect()).await;
     let error = others.and(paused.map_err(TopicError::from)).err();
-    let mirrors = mirror::starting(operator, key);
-    let mut reconciler = Reconciler { operator, store, owners, unreferenced, is_complete, mirrors, error };
+    let mut reconciler = Reconciler { operator, store, owners, unreferenced, is_complete, error };
     let requeue = match cluster {
         Some(cluster) if !reconciler.owners.is_empty() => reconciler.run(key, &cluster).await?,
         // Keep the connection: the cluster reconciler also uses it for clusters with several nodes.
@@ -186,7 +182,7 @@ impl Reconciler<'_> {
             return Ok(Requeue::Never);
         }
         let admin = operator.admin(key, cluster.brokers());
-        match self.reconcile_in_kafka(&admin, cluster.is_single()).await {
+        match self.reconcile_in_kafka(&admin, key, cluster.is_single()).await {
             Ok(requeue) => Ok(requeue),
             Err(source) => {
                 admin.move_on().await;
@@ -198,7 +194,12 @@ impl Reconciler<'_> {
     }
 
     /// Runs the part of the reconcile that uses the Kafka API.
-    async fn reconcile_in_kafka(&mut self, admin: &Admin, single: bool) -> Result<Requeue, ClientError> {
+    async fn reconcile_in_kafka(
+        &mut self,
+        admin: &Admin,
+        key: &ClusterKey,
+        single: bool,
+    ) -> Result<Requeue, ClientError> {
         let operator = self.operator;
         let mut names = self.unreferenced.clone();
         names.extend(self.owners.iter().map(|owner| owner.name.clone()));
@@ -206,7 +207,7 @@ impl Reconciler<'_> {
             self.owners.iter().filter(|owner| owner.has_config()).map(|owner| owner.name.clone()).collect();
         let (mut topics, mut reassignments) = observe_topics(admin, &names, &configured, single).await?;
         self.check_claims(&topics);
-        self.wait_for_mirrors(&topics);
+        self.wait_for_mirrors(admin, key, &topics).await;
         self.prepare_owners(&topics).await;
         let (mut batch, mut rejections) = plan_all(&self.owners, &topics, &reassignments);
         let new = batch.take_new_topics();
@@ -264,14 +265,17 @@ impl Reconciler<'_> {
         }
     }
 
-    /// Delays the creation of topics that a new mirror selects, because the mirror would skip them.
-    fn wait_for_mirrors(&mut self, topics: &observe::Topics) {
-        for (mirror, pattern) in &self.mirrors {
-            for owner in &mut self.owners {
-                let is_missing = matches!(topics.get(&owner.name), Some(Ok(None)));
-                if is_missing && owner.desired.is_ok() && pattern.matches(&owner.name).unwrap_or(true) {
-                    owner.desired = Err(Rejection::WaitingForMirror(mirror.clone()));
-                }
+    /// Delays the creation of topics that a mirror may still create.
+    async fn wait_for_mirrors(&mut self, admin: &Admin, key: &ClusterKey, topics: &observe::Topics) {
+        let missing: Vec<_> = topics
+            .iter()
+            .filter(|(_, topic)| matches!(topic, Ok(None)))
+            .map(|(name, _)| name.clone())
+            .collect();
+        let mut reserved = mirror::reserved_topics(self.operator, admin, key, &missing).await;
+        for owner in self.owners.iter_mut().filter(|owner| owner.desired.is_ok()) {
+            if let Some(mirror) = reserved.remove(&owner.name) {
+                owner.desired = Err(Rejection::WaitingForMirror(mirror));
             }
         }
     }

@@ -117,6 +117,33 @@ async fn promoted_mirror_reports_skipped_topics_and_late_writes_and_copies_no_mo
 }
 
 #[tokio::test]
+async fn topic_waits_until_a_wider_pattern_is_applied() -> Result<()> {
+    let (source, target) = (TestBroker::start()?, TestBroker::start_with(Flavor::Milena, &[])?);
+    for topic in ["orders", "later"] {
+        create(&kafka(&source), topic, 1).await?;
+    }
+    let fixture = Fixture::new("mirror-wider").await?;
+    let _operator = fixture.operator(Some(&target))?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let mut narrow = mirror(&source.bootstrap());
+    narrow["spec"]["topics"] = json!("orders");
+    fixture.apply(KIND, "old", narrow).await?;
+    fixture.await_ready(KIND, "old").await;
+
+    fixture.merge(KIND, "old", json!({"spec": {"topics": ".*", "source": {"secretName": "login"}}})).await?;
+    await_reason(&fixture, "SecretMissing").await;
+    for name in ["later", "local"] {
+        let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
+        fixture.apply("KafkaTopic", name, topic).await?;
+        fixture.await_condition("KafkaTopic", name, ("Ready", "False", "WaitingForMirror")).await;
+    }
+    fixture.apply("Secret", "login", json!({"stringData": {"security.protocol": "PLAINTEXT"}})).await?;
+    fixture.await_ready("KafkaTopic", "local").await;
+    await_config(&kafka(&target), "later", "mirror.state", "following").await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn deletion_waits_for_a_failover_that_needs_no_source_and_no_secret() -> Result<()> {
     let (mut source, target) = (TestBroker::start()?, TestBroker::start_with(Flavor::Milena, &[])?);
     create(&kafka(&source), "orders", 1).await?;

@@ -84,6 +84,11 @@ fn is_replaced(mirror: &KafkaMirror, observed: &ObservedMirror) -> bool {
     }
 }
 
+/// Returns true if all topics have stopped following. The brokers then add no topics.
+pub(super) fn has_ended(observed: &ObservedMirror) -> bool {
+    !observed.topics.is_empty() && !observed.topics.iter().any(|topic| is_in(topic, &COPYING))
+}
+
 fn is_closed(observed: &ObservedMirror) -> bool {
     observed.topics_pattern.trim() == CLOSED_PATTERN
 }

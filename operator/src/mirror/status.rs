@@ -2,12 +2,11 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use kube::ResourceExt;
 
 use super::observe::{ObservedMirror, is_in, read_only, writable};
-use super::plan::{Action, COPYING, Plan};
-use crate::conditions::{Health, find};
-use crate::crd::{INTEGER_MAX, KafkaMirror, MirrorState, MirrorStatus, MirrorTarget};
+use super::plan::{Action, COPYING, Plan, has_ended};
+use crate::conditions::Health;
+use crate::crd::{INTEGER_MAX, KafkaMirror, MirrorState, MirrorStatus};
 
 /// Minimum time between writes that change only numbers or messages. Each write triggers a reconcile, which sees another lag.
 const UPDATE_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
@@ -16,6 +15,7 @@ const LISTED_MAX: usize = 5;
 /// Maximum number of warnings in a status.
 const WARNINGS_MAX: usize = 20;
 const NO_TOPICS: &str = "the mirror has no topics: check spec.topics, and the permissions at the source";
+const ENDED: &str = "the mirror copies nothing, because all its topics are promoted or failed over";
 
 pub(super) fn health(mirror: &KafkaMirror, plan: &Plan, observed: Option<&ObservedMirror>) -> Health {
     if let Some(problem) = &plan.problem {
@@ -51,8 +51,22 @@ fn following(mirror: &KafkaMirror, observed: &ObservedMirror) -> Health {
         return Health::failing("SyncFailed", errors);
     }
     let message = format!("the mirror follows {}", mirror.spec.source.bootstrap_servers);
-    let warnings = late_writes(observed).chain(observed.warnings.iter().map(ToString::to_string));
+    let ended = has_ended(observed).then(|| ENDED.to_owned());
+    let warnings = ended.into_iter().chain(late_writes(observed)).chain(sync_warnings(observed));
     ready(message, warnings.chain(observed.topics.is_empty().then(|| NO_TOPICS.to_owned())))
+}
+
+/// Returns the warnings with skipped topics first. The brokers limit their warnings, and drop them when a sync fails.
+fn sync_warnings(observed: &ObservedMirror) -> Vec<String> {
+    let mut warnings: Vec<_> = observed.warnings.iter().map(ToString::to_string).collect();
+    for name in observed.skipped_topics.iter().take(WARNINGS_MAX) {
+        let subject = format!("topic {name} ");
+        if !warnings.iter().any(|warning| warning.starts_with(&subject)) {
+            warnings.push(format!("{subject}has no copy"));
+        }
+    }
+    warnings.sort_by_key(|warning| !warning.starts_with("topic "));
+    warnings
 }
 
 /// Ignores sync errors, because the source may be shut down.
@@ -87,9 +101,14 @@ fn recorded(mirror: &KafkaMirror, plan: &Plan, observed: Option<&ObservedMirror>
     let Some(observed) = observed.filter(|_| plan.needs_finalizer) else { return status };
     let is_copying = observed.topics.iter().any(|topic| is_in(topic, &COPYING));
     if is_copying && observed.last_sync_ms >= 0 && observed.error.is_none() {
-        status.warnings = observed.warnings.iter().map(ToString::to_string).collect();
-        // Skipped topics must not be cut off by warnings about groups and keys.
-        status.warnings.sort_by_key(|warning| !warning.starts_with("topic "));
+        status.warnings = sync_warnings(observed);
+    }
+    // The next reconcile deletes the mirror, and with it the report of incomplete partitions.
+    if plan.state == MirrorState::FailedOver
+        && status.state != MirrorState::FailedOver
+        && let Some(partitions) = list(late_writes(observed))
+    {
+        status.warnings.insert(0, partitions);
     }
     let notes = writable(observed).filter_map(|it| Some(format!("{}: {}", it.name, it.error.as_ref()?)));
     for note in notes.take(WARNINGS_MAX) {
@@ -145,24 +164,6 @@ fn lag(observed: &ObservedMirror) -> Option<i64> {
     partitions.try_fold(0_i64, |sum, partition| Some(sum.saturating_add(partition.lag()?).min(INTEGER_MAX)))
 }
 
-/// Returns the name and the problem of a mirror for which KafkaTopics must wait. The wait has no time limit, because the mirror
-/// could never copy a topic that a KafkaTopic has created.
-pub(super) fn awaited(mirror: &KafkaMirror) -> Option<String> {
-    if mirror.spec.state != MirrorTarget::Following
-        || mirror.state() != MirrorState::Starting
-        || mirror.is_terminating()
-    {
-        return None;
-    }
-    let status = mirror.status.clone().unwrap_or_default();
-    match find(&status.conditions, "Degraded").filter(|it| it.status == "True").map(|it| it.reason.as_str()) {
-        // The mirror has created its topics, and another part of the sync fails.
-        Some("SyncFailed" | "SourceDiverged") if status.topics > 0 => None,
-        Some(reason) => Some(format!("{} ({reason})", mirror.name_any())),
-        None => Some(mirror.name_any()),
-    }
-}
-
 /// Returns the status to write, or `None` if no write is due.
 pub(super) fn update(
     mirror: &KafkaMirror,
@@ -200,8 +201,9 @@ pub(super) fn update(
 }
 
 fn without_progress(status: &MirrorStatus) -> MirrorStatus {
+    let records_not_copied = status.records_not_copied.is_some().then(String::new);
     let mut status =
-        MirrorStatus { topics: 0, promoted_topics: 0, lag: None, records_not_copied: None, ..status.clone() };
+        MirrorStatus { topics: 0, promoted_topics: 0, lag: None, records_not_copied, ..status.clone() };
     status.conditions.iter_mut().for_each(|condition| condition.message.clear());
     status
 }
@@ -278,20 +280,28 @@ mod tests {
     }
 
     #[test]
-    fn topics_wait_only_for_a_mirror_that_may_still_create_them() {
-        for (topics, error, expected) in [
-            ("following", None, Some("old")),
-            ("", Some("refused"), Some("old (SyncFailed)")),
-            ("following", Some("cannot read the groups"), None),
-        ] {
-            let mut mirror = resource("Following", "Starting");
-            let unsynced =
-                ObservedMirror { error: error.map(Into::into), last_sync_ms: -1, ..observed(topics) };
-            mirror.status = written(&mirror, &unsynced, 0);
-            assert_eq!(awaited(&mirror).as_deref(), expected);
-            mirror.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
-            assert_eq!(awaited(&mirror), None);
-        }
+    fn skipped_topic_is_listed_without_a_warning_from_the_brokers() {
+        let skipping = ObservedMirror {
+            warnings: vec!["key c".into(), "topic a exists".into()],
+            skipped_topics: vec!["a".into(), "b".into()],
+            ..observed("following")
+        };
+        let status = written(&resource("Following", "Following"), &skipping, 0).unwrap();
+        assert_eq!(status.warnings, ["topic a exists", "topic b has no copy", "key c"]);
+    }
+
+    #[test]
+    fn missing_records_are_written_before_the_brokers_lose_them() {
+        let mut incomplete = observed("promoted");
+        incomplete.topics[0].partitions =
+            vec![DescribedPartition { error: Some("missing".into()), ..Default::default() }];
+        let mut mirror = resource("Promoted", "Promoting");
+        mirror.status = written(&mirror, &observed("stopped"), 0);
+        assert!(written(&mirror, &incomplete, 1).unwrap().records_not_copied.is_some());
+
+        let status = written(&resource("FailedOver", "FailingOver"), &incomplete, 0).unwrap();
+        assert_eq!(status.conditions[0].status, "True");
+        assert_eq!(status.warnings, ["promoted-0: missing"]);
     }
 
     #[test]
@@ -301,8 +311,10 @@ mod tests {
     }
 
     #[test]
-    fn mirror_without_topics_has_a_warning() {
-        let status = written(&resource("Following", "Following"), &observed(""), 0).unwrap();
-        assert_eq!(status.conditions[2].reason, "MirrorIncomplete");
+    fn mirror_that_copies_nothing_has_a_warning() {
+        for topics in ["", "promoted"] {
+            let status = written(&resource("Following", "Following"), &observed(topics), 0).unwrap();
+            assert_eq!(status.conditions[2].reason, "MirrorIncomplete");
+        }
     }
 }
