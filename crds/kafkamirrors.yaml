@@ -201,6 +201,11 @@ spec:
                 maximum: 2147483647
                 minimum: -2147483648
                 type: integer
+              recordsNotCopied:
+                description: >-
+                  The first partitions whose source has more records than the promoted copy. They
+                  are kept after the source is shut down.
+                type: string
               settingsVersion:
                 description: Identifies the spec and the versions of the Secrets that were last applied.
                 type: string
@@ -222,6 +227,13 @@ spec:
                 maximum: 2147483647
                 minimum: -2147483648
                 type: integer
+              warnings:
+                description: >-
+                  The first warnings about skipped topics, groups and keys. They are kept after a
+                  promotion or failover.
+                items:
+                  type: string
+                type: array
             type: object
         required:
         - spec
