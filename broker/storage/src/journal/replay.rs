@@ -48,6 +48,10 @@ fn restore_segment(disk: &dyn Disk, dir: &Path, entries: &[Entry<'_>]) -> Result
     let path = segment_path(dir, token.base_offset, "log");
     // Retention deletes a segment without revoking its token.
     let Some(file) = open_optional(disk, &path)? else { return Ok(()) };
+    // A mirror measures an outage from the modification time. If the file has lost batches, that time can be older than their
+    // append, and retention would delete records without timestamps too early.
+    let is_intact = entries.iter().all(|entry| contains(&*file, entry).unwrap_or(false));
+    let appended_at = file.modified().ok().flatten().filter(|_| is_intact);
     for entry in entries {
         // The file has lost synced bytes, so recovery ends the log before this entry.
         if u64::from(entry.position) > file.len().context("get the size of", &path)? {
@@ -59,6 +63,10 @@ fn restore_segment(disk: &dyn Disk, dir: &Path, entries: &[Entry<'_>]) -> Result
             Err(error) if error.is_full() && contains(&*file, entry).context("read", &path)? => {}
             written => written?,
         }
+    }
+    if let Some(at) = appended_at {
+        // Only the owner of a file may set its time.
+        file.set_modified(at).ok();
     }
     file.sync().context("sync", &path)
 }

@@ -6,7 +6,7 @@ use rustix::io::Errno;
 
 use super::*;
 use crate::disk::crash_everywhere;
-use crate::{AssignedBatch, Call, LogConfig, LogOpenOptions, MemDisk, Survival};
+use crate::{AssignedBatch, Call, FsDisk, LogConfig, LogOpenOptions, MemDisk, Survival};
 
 const DIR: &str = "/data";
 const FILE: &str = "/data/.milena_journal";
@@ -71,6 +71,29 @@ fn one_write_and_one_sync_commit_all_logs() {
     assert_eq!(journal.commit(&logs).unwrap(), [true, true]);
     assert_eq!((disk.changes() - before, logs[1].durable_end()), (2, Offset(5)));
     assert_eq!(after_power_loss(&disk), [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn replay_keeps_the_modification_time_of_an_intact_segment() {
+    for (stored, is_kept) in [("batch", true), ("bat", false)] {
+        let (dir, written_at) = (tempfile::tempdir().unwrap(), Timestamp(77_000));
+        let (log_dir, mut journal) = (dir.path().join(NAMES[0]), Vec::new());
+        let token = Token { base_offset: Offset(0), id: Uuid::from_u128(1) };
+        Entry { log_name: NAMES[0], token, position: 0, batches: b"batch" }.encode(&mut journal);
+        journal.resize(SIZE_BYTES, 0);
+        let write = |path: &Path, bytes: &[u8]| {
+            let file = FsDisk.open(path, Open::Create).unwrap();
+            file.write_all_at(&[bytes], 0).unwrap();
+            file
+        };
+        FsDisk.create_dir_all(&log_dir).unwrap();
+        write(&dir.path().join(JOURNAL_FILE), &journal);
+        write(&token.path(&log_dir), &[]);
+        let segment = write(&log_dir.join("00000000000000000000.log"), stored.as_bytes());
+        segment.set_modified(written_at).unwrap();
+        Journal::replay(&FsDisk, dir.path()).unwrap();
+        assert_eq!(segment.modified().unwrap() == Some(written_at), is_kept);
+    }
 }
 
 #[test]
