@@ -42,6 +42,8 @@ pub fn cluster_values(image: &MetadataImage) -> Values {
 /// The sync broker's knowledge of one mirror.
 #[derive(Debug, Default)]
 pub struct SyncState {
+    /// The topic pattern that the rounds use. It is empty if the settings are invalid.
+    pub topics_pattern: ByteString,
     /// The problems of the last round.
     pub findings: Findings,
     /// The last known source topics that match the pattern and have no copy.

@@ -60,6 +60,7 @@ struct Snapshot {
 }
 
 pub(super) async fn run(mirror: &Mirror, settings: &MirrorSettings) {
+    mirror.state().topics_pattern = settings.topics_pattern().into();
     let mut rounds = Rounds {
         mirror,
         settings,

@@ -30,6 +30,7 @@ pub fn report(
 ) -> DescribedMirror {
     let mut mirror = DescribedMirror { name: name.clone(), ..Default::default() };
     if let Some(state) = state {
+        mirror.topics_pattern = state.topics_pattern.clone();
         mirror.error = state.error().map(Into::into);
         mirror.warnings = state.findings.warnings.iter().map(|it| it.as_str().into()).collect();
         mirror.skipped_topics =
@@ -73,6 +74,7 @@ pub fn merge(image: &MetadataImage, name: &ByteString, reports: &Reports) -> Des
             (mirror.error, mirror.warnings) = (report.error.clone(), report.warnings.clone());
             mirror.skipped_topics.clone_from(&report.skipped_topics);
             mirror.last_sync_ms = report.last_sync_ms;
+            mirror.topics_pattern = report.topics_pattern.clone();
         }
     }
     if let Some(Err(error)) = reports.get(&syncing) {
@@ -109,6 +111,10 @@ pub fn merge(image: &MetadataImage, name: &ByteString, reports: &Reports) -> Des
 fn add_settings(mirror: &mut DescribedMirror, image: &MetadataImage) {
     match MirrorSettings::parse(&mirror.name, &cluster_values(image)) {
         Ok(settings) => {
+            // The sync broker restarts its task some time after a change. Until then, it reports on the previous pattern.
+            if mirror.topics_pattern != settings.topics_pattern() {
+                mirror.last_sync_ms = -1;
+            }
             mirror.bootstrap_servers = settings.bootstrap_servers.join(",").into();
             mirror.topics_pattern = settings.topics_pattern().into();
             mirror.groups_pattern = settings.groups_pattern().into();

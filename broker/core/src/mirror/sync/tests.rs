@@ -154,6 +154,16 @@ fn requests_and_warnings_are_limited() {
 }
 
 #[test]
+fn sync_with_a_previous_pattern_is_not_reported() {
+    let mut fixture = Fixture::new(&[("a", "following")]);
+    fixture.state.last_sync = Some(Timestamp(7));
+    fixture.state.topics_pattern = "previous".into();
+    assert_eq!(fixture.describe().last_sync_ms, -1);
+    fixture.state.topics_pattern = fixture.settings().topics_pattern().into();
+    assert_eq!(fixture.describe().last_sync_ms, 7);
+}
+
+#[test]
 fn description_takes_progress_only_from_the_leader() {
     let mut fixture = Fixture::new(&[("a", "following")]);
     fixture.state.findings.fail("denied");
