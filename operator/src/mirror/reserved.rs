@@ -1,8 +1,10 @@
 //! Selects the topics that a KafkaTopic must not create, because a mirror cannot copy a topic that already exists.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use kube::ResourceExt;
+use kube::api::ListParams;
+use kube::{Api, ResourceExt};
 use milena_client::Admin;
 use milena_core::java_regex::Pattern;
 
@@ -20,9 +22,11 @@ pub(crate) async fn reserved_topics(
     key: &ClusterKey,
     missing: &[String],
 ) -> BTreeMap<String, String> {
-    let mirrors = operator.caches.mirrors.filter(|it| it.cluster() == *key && is_in_namespace_of(it, key));
+    if missing.is_empty() {
+        return BTreeMap::new();
+    }
     let mut reserved = BTreeMap::new();
-    for mirror in mirrors {
+    for mirror in current_mirrors(operator, key).await {
         let (name, mut topics) = (mirror.name_any(), selected(&mirror, missing));
         // Without a description, all selected topics wait. The mirror's reconciler reports the error.
         if !topics.is_empty()
@@ -33,6 +37,17 @@ pub(crate) async fn reserved_topics(
         reserved.extend(topics.into_iter().map(|topic| (topic, name.clone())));
     }
     reserved
+}
+
+/// Reads from the API server, because the watch of KafkaTopics can be ahead of the watch of KafkaMirrors.
+async fn current_mirrors(operator: &Operator, key: &ClusterKey) -> Vec<Arc<KafkaMirror>> {
+    let is_in_cluster = |it: &KafkaMirror| it.cluster() == *key && is_in_namespace_of(it, key);
+    let api: Api<KafkaMirror> = Api::namespaced(operator.client.clone(), &key.namespace);
+    match api.list(&ListParams::default()).await {
+        Ok(listed) => listed.items.into_iter().filter(is_in_cluster).map(Arc::new).collect(),
+        // A missing CRD or a mirror that cannot be decoded must not block all KafkaTopics.
+        Err(_) => operator.caches.mirrors.filter(is_in_cluster),
+    }
 }
 
 /// Returns the topics that the spec asks to copy.
