@@ -13,7 +13,7 @@ use crate::retried::retry;
 
 /// The name of the mirror.
 pub(super) const NAME: &str = "old";
-const SETTINGS: &[(&str, &str)] = &[
+pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("auto.create.topics.enable", "false"),
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),

@@ -1,18 +1,19 @@
 //! Tests `promote` and `failover`.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
 use milena_client::{ConsumerOptions, GroupConsumer, GroupOptions, Reset, Subscription};
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use milena_protocol::messages::{InitProducerIdRequest, ProduceRequest};
+use milena_protocol::messages::{ElectLeadersRequest, InitProducerIdRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
-use milena_tests::{Process, TestCluster, eventually};
+use milena_tests::{Flavor, Process, Role, TestCluster, eventually, java, paths};
 
 use super::data::{GROUP, append, await_committed, commit, create_topic, only, read, topic_config};
-use super::pair::Pair;
+use super::pair::{Pair, SETTINGS};
 use super::{PARTITION, TOPIC, assert_contains};
 use crate::TIMEOUT;
 use crate::retried::{open_transaction, retry, send};
@@ -35,6 +36,50 @@ fn local_producer_with_the_id_of_a_source_producer_loses_no_record() {
     assert_eq!(produce_first_batch(&pair.target, second), 3);
     assert_eq!(produce_first_batch(&pair.target, first), 2, "a local retry is a duplicate");
     assert_eq!(read(&pair.target, PARTITION).len(), 4);
+}
+
+#[test]
+fn replica_that_missed_a_failover_leads_without_the_records_above_the_end() {
+    let nodes = [Role::Broker, Role::Broker, Role::Controller].map(|role| (role, Flavor::Milena));
+    let settings = [SETTINGS, &[("default.replication.factor", "2"), ("min.insync.replicas", "2")]].concat();
+    let target = TestCluster::prepare(&nodes, &settings).unwrap();
+    let mut pair = Pair { target, ..Pair::prepare(Flavor::Milena, 1, &[]) }.launch();
+    let producer = new_producer(&pair.target);
+    append(&pair.source, PARTITION, 0..3);
+    pair.create(&[]);
+    pair.await_copy(PARTITION);
+
+    // Only node 1 copies these records, so they are not committed.
+    pair.target.stop(2);
+    assert_eq!(produce_first_batch(&pair.source, producer), 3);
+    append(&pair.source, PARTITION, 4..6);
+    eventually("the uncommitted records", TIMEOUT, || {
+        let [source, copy] = [&pair.source, &pair.target].map(|cluster| {
+            cluster.node(1).dir().join("data/orders-0/00000000000000000000.log").metadata().unwrap().len()
+        });
+        (copy >= source).then_some(())
+    });
+    pair.source.kill(1);
+    pair.target.stop(1);
+    pair.target.launch(2).unwrap();
+    let expected = read(&pair.target, PARTITION);
+    let mut lower = Command::new(paths::binary("milena"));
+    lower.args(["topic", "config", TOPIC, "min.insync.replicas=1", "-b", &pair.target.node(2).bootstrap()]);
+    java::run(lower, "").unwrap();
+    pair.run("failover", &[]);
+
+    pair.target.stop(2);
+    pair.target.launch(1).unwrap();
+    let unclean = ElectLeadersRequest { election_type: 1, topic_partitions: None, timeout_ms: 10_000 };
+    eventually("an unclean election", TIMEOUT, || {
+        pair.target.node(1).send(2, &unclean).ok()?;
+        pair.target.leader(PARTITION).filter(|node| node.id() == 1).map(drop)
+    });
+    assert_eq!(read(&pair.target, PARTITION), expected);
+    assert_eq!(produce_first_batch(&pair.target, producer), 3);
+    pair.target.stop(1);
+    pair.target.launch(1).unwrap();
+    assert_eq!(read(&pair.target, PARTITION).len(), 4, "the local record stays");
 }
 
 #[test]

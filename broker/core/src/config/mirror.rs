@@ -60,6 +60,8 @@ pub mod topic {
     keys! {
         /// Offset at which the copied records of a partition end. It is set by the promotion and cannot change.
         END "mirror.end.PARTITION" Long = None, Valid::AtLeast(0), ClusterWide, Low;
+        /// Leader epoch of a partition at the promotion. The controller sets it if a replica was out of sync.
+        EPOCH "mirror.epoch.PARTITION" Int = None, Valid::AtLeast(0), ClusterWide, Low;
         /// Why a partition has diverged from its source. Delete the key to make the leader compare them again.
         FAILED "mirror.failed.PARTITION" String = None, Valid::Any, ClusterWide, Medium;
         /// Mirror that created the topic. Once it and the copied records are deleted, deleting this key removes all mirror keys.

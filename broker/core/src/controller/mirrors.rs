@@ -27,7 +27,10 @@ pub(super) fn check_new_topic(image: &MetadataImage, topic: &CreatableTopic) -> 
         .collect();
     check_topic_values(&values, values.keys())?;
     let is_initial = |it: &MirroredTopic| {
-        it.state == TopicState::Following && it.ends.is_empty() && it.failures.is_empty()
+        it.state == TopicState::Following
+            && it.ends.is_empty()
+            && it.epochs.is_empty()
+            && it.failures.is_empty()
     };
     let Some(mirrored) = MirroredTopic::parse(&values).filter(is_initial) else {
         return invalid(
@@ -92,13 +95,31 @@ impl MirrorChange<'_> {
             _ if self.touched.is_empty() => {}
             ResourceType::Topic => match MirroredTopic::parse(self.before) {
                 None => self.check_none_set("a topic that a mirror has created")?,
-                Some(old) if self.after.contains_key(keys::NAME) => self.check_topic(&old)?,
+                Some(old) if self.after.contains_key(keys::NAME) => {
+                    self.check_topic(&old)?;
+                    return Ok(self.with_epochs(&old));
+                }
                 Some(old) => return self.detach(&old),
             },
             ResourceType::Broker if self.resource.name.is_empty() => self.check_mirrors()?,
             _ => self.check_none_set("a topic or on all brokers (--entity-default)")?,
         }
         Ok(self.after)
+    }
+
+    /// Adds the leader epochs to a promotion. A replica outside the ISR can have copied batches above the end, and needs the epoch
+    /// to distinguish them from local batches.
+    fn with_epochs(mut self, old: &MirroredTopic) -> Values {
+        let state = self.after.get(keys::STATE).and_then(|state| TopicState::parse(state));
+        if old.state == TopicState::Stopped
+            && state == Some(TopicState::Promoted)
+            && let Some(topic) = self.image.topic(&self.resource.name)
+        {
+            for (index, partition) in topic.partitions().filter(|(_, it)| it.isr.len() < it.replicas.len()) {
+                self.after.insert(keys::epoch(index).into(), partition.leader_epoch.0.to_string().into());
+            }
+        }
+        self.after
     }
 
     fn set_keys(&self) -> impl Iterator<Item = &ByteString> {
@@ -144,6 +165,9 @@ impl MirrorChange<'_> {
             return invalid(format!(
                 "The promotion of topic {topic} needs one end for each of its {count} partition(s)."
             ));
+        }
+        if new.epochs != old.epochs {
+            return invalid("Only the controller can change mirror.epoch.PARTITION.");
         }
         if !is_promotion && new.ends != old.ends {
             return invalid(format!("Only the promotion of topic {topic} can change mirror.end.PARTITION."));

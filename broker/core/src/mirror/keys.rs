@@ -16,11 +16,17 @@ pub const PROMOTE_TIMEOUT_MS: &str = "mirror.promote.timeout.ms";
 
 const PREFIX: &str = "mirror.";
 pub(super) const END_PREFIX: &str = "mirror.end.";
+pub(super) const EPOCH_PREFIX: &str = "mirror.epoch.";
 pub(super) const FAILED_PREFIX: &str = "mirror.failed.";
 
 /// Returns the topic key with the offset at which the copied records of a partition end.
 pub fn end(index: PartitionIndex) -> String {
     format!("{END_PREFIX}{index}")
+}
+
+/// Returns the topic key with the leader epoch of a partition at the promotion.
+pub fn epoch(index: PartitionIndex) -> String {
+    format!("{EPOCH_PREFIX}{index}")
 }
 
 /// Returns the topic key with the reason why a partition has diverged from its source.
@@ -62,6 +68,7 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
         SOURCE_TOPIC_ID => Some(&topic::SOURCE_TOPIC_ID),
         PROMOTE_TIMEOUT_MS => Some(&topic::PROMOTE_TIMEOUT_MS),
         _ if partition(name, END_PREFIX).is_some() => Some(&topic::END),
+        _ if partition(name, EPOCH_PREFIX).is_some() => Some(&topic::EPOCH),
         _ if partition(name, FAILED_PREFIX).is_some() => Some(&topic::FAILED),
         _ => None,
     }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use bytestring::ByteString;
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::{Offset, PartitionIndex, TopicId, ids};
+use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, ids};
 
 use super::keys;
 use crate::config::effective::Values;
@@ -71,6 +71,8 @@ pub struct MirroredTopic {
     pub source_id: Option<TopicId>,
     /// The offset after the copied records, for each partition that existed at the promotion. Empty before the promotion.
     pub ends: BTreeMap<PartitionIndex, Offset>,
+    /// The leader epoch at the promotion, for each partition that had a replica out of sync. No local batch has a lower epoch.
+    pub epochs: BTreeMap<PartitionIndex, LeaderEpoch>,
     /// The partitions that have diverged from the source, with the reasons.
     pub failures: BTreeMap<PartitionIndex, ByteString>,
     /// How long the topic may stay in the state `Promoting`.
@@ -90,6 +92,9 @@ impl MirroredTopic {
             source_id: text(keys::SOURCE_TOPIC_ID).and_then(ids::from_base64).map(TopicId),
             ends: by_partition(keys::END_PREFIX)
                 .filter_map(|(index, end)| Some((index, Offset(end.trim().parse().ok()?))))
+                .collect(),
+            epochs: by_partition(keys::EPOCH_PREFIX)
+                .filter_map(|(index, epoch)| Some((index, LeaderEpoch(epoch.trim().parse().ok()?))))
                 .collect(),
             failures: by_partition(keys::FAILED_PREFIX)
                 .map(|(index, cause)| (index, cause.clone()))

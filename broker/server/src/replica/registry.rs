@@ -334,6 +334,9 @@ impl Inner {
             partition.configure(self.topic_config(image, &partition.topic));
         }
         if assigned.leader == self.node_id {
+            if !self.truncate_before_leading(partition) {
+                return;
+            }
             let (replicas, isr) = (assigned.replicas.clone(), assigned.isr.clone());
             let leadership = Leadership { epoch, partition_epoch, replicas, isr };
             partition.lead(leadership, &|node| live_replica(image, assigned, node));

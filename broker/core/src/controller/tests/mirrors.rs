@@ -65,6 +65,7 @@ fn topic_config_contains_the_mirror_keys() {
         state: TopicState::Promoted,
         source_id: Some(TopicId(Uuid::from_u128(7))),
         ends: [(PartitionIndex(0), Offset(5)), (PartitionIndex(1), Offset(0))].into(),
+        epochs: [].into(),
         failures: [(PartitionIndex(1), "shorter".into())].into(),
         promote_timeout_ms: 9,
     };
@@ -95,6 +96,7 @@ fn ends_are_set_once_and_for_all_partitions() {
         assert_invalid(set(&mut quorum, Topic, "t", &[(end, "6")]), "Only the promotion");
     }
     assert_invalid(quorum.alter(Topic, "t", &[("mirror.end.0", DELETE, None)]), "Only the promotion");
+    assert_invalid(set(&mut quorum, Topic, "t", &[("mirror.epoch.0", "9")]), "Only the controller");
     assert_eq!(set(&mut quorum, Topic, "t", &[("retention.ms", "5")]), Ok(1));
 }
 

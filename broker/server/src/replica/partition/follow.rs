@@ -229,7 +229,7 @@ impl Partition {
         done.map_err(|failure| step_error(failure, self.position()))?.unwrap_or(Err(StepError::Failed))
     }
 
-    fn truncate(&self, log: &Log, target: TruncationTarget) -> Result<(), StorageError> {
+    pub(super) fn truncate(&self, log: &Log, target: TruncationTarget) -> Result<(), StorageError> {
         let (from, offset) = (log.end_offset(), self.truncation_offset(target, self.high_watermark()));
         let end =
             if target == TruncationTarget::All(offset) { offset } else { log.end_after_truncation(offset)? };

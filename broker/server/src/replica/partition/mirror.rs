@@ -8,6 +8,7 @@
 //!
 //! A promoted leader may lack mirrored records, after an unclean election or a loss of data. It then aborts the source's open
 //! transactions and pads the log to the mirror end before it serves, so that local batches are never below that end.
+//! A replica that missed a failover may instead have mirrored records above that end. It truncates them before it leads.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use milena_storage::{Log, ReadLimits, StorageError};
 
 use super::append::WriteOptions;
 use super::follow::{groups, placed};
-use super::{Partition, now};
+use super::{Partition, TruncationTarget, now};
 
 mod padding;
 
@@ -195,6 +196,37 @@ impl Partition {
     pub(crate) fn stop_mirroring_blocking(self: &Arc<Self>, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         let abort = || self.write_padded(self.abort_markers(), None, epoch);
         self.change_as_leader(epoch, &[TopicState::Stopped], abort).map(drop)
+    }
+
+    /// Returns the mirror end if the log has batches above it that were copied before the promotion and are not committed.
+    pub(crate) fn exceeded_mirror_end(&self) -> Option<Offset> {
+        let mirror = self.mirror()?;
+        let (epoch, end) = (*mirror.epochs.get(&self.index)?, *mirror.ends.get(&self.index)?);
+        (self.log_end_offset() > end && self.high_watermark() <= end && self.log().last_epoch()? < epoch)
+            .then_some(end)
+    }
+
+    /// Resigns, and truncates the log to [`Partition::exceeded_mirror_end`]. `lower` first lowers the checkpoints to the new log end.
+    /// After a failure, it closes the replica and returns false. Blocks.
+    pub(crate) fn truncate_to_mirror_end(&self, lower: impl FnOnce(Offset) -> bool) -> bool {
+        self.resign(self.progress().leader_epoch);
+        // A fetcher may have truncated the log before the resignation.
+        let Some(end) = self.exceeded_mirror_end() else { return true };
+        tracing::warn!(
+            topic = %self.topic, partition = self.index.0, mirror_end = end.0,
+            "replica has missed a failover; truncating the copied records above the mirror end"
+        );
+        let truncate = || {
+            let _writes = self.lock_writes();
+            self.change_log(|log| self.truncate(log, TruncationTarget::At(end)))
+        };
+        let is_truncated = self.read_log(|log| log.end_after_truncation(end)).is_ok_and(lower)
+            && matches!(self.with_dir_lock(truncate), Ok(Some(())));
+        if !is_truncated {
+            let _writes = self.lock_writes();
+            self.close_for(&format!("cannot truncate the log to the mirror end {end}"));
+        }
+        is_truncated
     }
 
     /// Completes the log of a promoted leader up to the mirror end, or closes the replica. The caller holds the `writes` lock.

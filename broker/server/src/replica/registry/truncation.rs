@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_core::fetcher::{Position, StepError};
 use milena_protocol::LeaderEpoch;
 
-use super::{Partitions, lock};
+use super::{Inner, Partitions, lock};
 use crate::replica::partition::{Partition, TruncationTarget};
 
 /// A truncation that the leader of `leader_epoch` requires.
@@ -14,6 +14,23 @@ pub(crate) struct Truncation {
     pub(crate) partition: Arc<Partition>,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) target: TruncationTarget,
+}
+
+impl Inner {
+    /// Removes copied batches above the mirror end, whose producer ids could make local batches look like duplicates. Returns false
+    /// if the replica was closed instead. Blocks.
+    pub(super) fn truncate_before_leading(&self, partition: &Partition) -> bool {
+        if partition.exceeded_mirror_end().is_none() {
+            return true;
+        }
+        let dir = partition.dir();
+        let _truncations = lock(&dir.truncations);
+        partition.truncate_to_mirror_end(|end| {
+            dir.checkpoints().lower(&partition.key, end);
+            partition.mark_changed();
+            dir.write_lowered(&*self.disk, &partition.key).is_ok()
+        })
+    }
 }
 
 impl Partitions {

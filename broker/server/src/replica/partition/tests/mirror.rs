@@ -21,6 +21,7 @@ fn mirrored(state: TopicState, end: i64) -> impl Fn(&mut TopicConfig) {
             state,
             source_id: None,
             ends: BTreeMap::from([(PartitionIndex(0), Offset(end))]),
+            epochs: BTreeMap::new(),
             failures: BTreeMap::new(),
             promote_timeout_ms: 60_000,
         }));
