@@ -48,6 +48,7 @@ fn replica_that_missed_a_failover_leads_without_the_records_above_the_end() {
     append(&pair.source, PARTITION, 0..3);
     pair.create(&[]);
     pair.await_copy(PARTITION);
+    let expected = read(&pair.target, PARTITION);
 
     // Only node 1 copies these records, so they are not committed.
     pair.target.stop(2);
@@ -62,7 +63,9 @@ fn replica_that_missed_a_failover_leads_without_the_records_above_the_end() {
     pair.source.kill(1);
     pair.target.stop(1);
     pair.target.launch(2).unwrap();
-    let expected = read(&pair.target, PARTITION);
+    eventually("node 2 as the leader", TIMEOUT, || {
+        pair.target.leader(PARTITION).filter(|node| node.id() == 2)
+    });
     let mut lower = Command::new(paths::binary("milena"));
     lower.args(["topic", "config", TOPIC, "min.insync.replicas=1", "-b", &pair.target.node(2).bootstrap()]);
     java::run(lower, "").unwrap();

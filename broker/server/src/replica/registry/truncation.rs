@@ -1,4 +1,4 @@
-//! Truncation of follower logs. The checkpoints are lowered first, so that a crash cannot leave a checkpointed offset above the
+//! Truncation of logs. The checkpoints are lowered first, so that a crash cannot leave a checkpointed offset above the
 //! log end.
 
 use std::sync::Arc;

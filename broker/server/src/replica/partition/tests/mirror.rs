@@ -277,6 +277,24 @@ fn promoted_leader_with_a_short_log_aborts_and_skips_to_the_end() {
 }
 
 #[test]
+fn only_uncommitted_batches_from_before_the_promotion_are_truncated() {
+    for (replicas, promotion_epoch, is_lowered, end) in
+        [(&[1, 2][..], 2, true, 1), (&[1, 2], 1, true, 2), (&[1], 2, true, 2), (&[1, 2], 2, false, 2)]
+    {
+        let partition = mk_copy(&MemDisk::new());
+        lead(&partition, 1, replicas);
+        copy(&partition, &[data(0, 0, &["a"]), data(1, 1, &["b"])]).unwrap();
+        change(&partition, |config| {
+            mirrored(Promoted, 1)(config);
+            let mirror = Arc::make_mut(config.mirror.as_mut().unwrap());
+            mirror.epochs.insert(PartitionIndex(0), LeaderEpoch(promotion_epoch));
+        });
+        assert_eq!(partition.truncate_to_mirror_end(|_| is_lowered), is_lowered);
+        assert_eq!((partition.log_end_offset(), partition.progress().has_failed), (Offset(end), !is_lowered));
+    }
+}
+
+#[test]
 fn copied_transaction_is_not_late() {
     let partition = mk_copy(&MemDisk::new());
     copy(&partition, &[transactional(0, 5)]).unwrap();
