@@ -15,8 +15,12 @@ pub(crate) fn snapshot(node: &Node) -> Option<PathBuf> {
     files.filter(is_snapshot).max()
 }
 
+/// Runs the shell on a copy, because it rejects a snapshot in the directory of a running node.
 fn shell(snapshot: &Path, command: &[&str]) -> String {
-    let snapshot = snapshot.to_string_lossy();
+    let dir = tempfile::tempdir().unwrap();
+    let copy = dir.path().join(snapshot.file_name().unwrap());
+    std::fs::copy(snapshot, &copy).unwrap();
+    let snapshot = copy.to_string_lossy();
     let arguments = [&["--snapshot", &snapshot], command].concat();
     java::tool("org.apache.kafka.shell.MetadataShell", &arguments).unwrap()
 }
