@@ -203,7 +203,10 @@ async fn a_pod_gets_the_zone_of_its_node() -> Result<()> {
         (labels.get(label).map(String::as_str) == Some("zone-7")).then_some(())
     })
     .await;
-    let patches = fixture.requests()?.into_iter().filter(|it| it.resource == "pods" && it.verb == "patch");
-    assert!(patches.count() > 0, "the operator labelled it");
+    // The API server writes its audit log after a change is visible.
+    until("the operator's patch is in the audit log", || async {
+        fixture.requests().ok()?.into_iter().find(|it| it.resource == "pods" && it.verb == "patch")
+    })
+    .await;
     Ok(())
 }
