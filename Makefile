@@ -387,7 +387,7 @@ bench-start: ## start-up time and idle memory of the broker
 # `kubernetes-check` compares the whole machine, so it runs alone.
 # Incremental compilation and debug information only slow down a build that happens once. Panics still name their line.
 PREPARED := setup compile kubernetes quick-images
-FIRST_LANE := e2e demo kubernetes-down test-cluster test-monitoring
+FIRST_LANE := e2e demo kubernetes-down test-cluster test-monitoring test-operator
 SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0
