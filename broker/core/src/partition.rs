@@ -334,14 +334,16 @@ impl Replica {
 
     /// Returns the verification guard for the first batch of a transaction. `sequence` is the first sequence of that batch. The
     /// caller asks the coordinator to confirm the transaction, and then passes the guard to the append. The guard proves that the
-    /// transaction did not end in between. Returns `None` if the transaction is already open.
+    /// transaction did not end in between. Returns `None` if the transaction is already open. `bumps_epoch` is true for a request
+    /// of transaction version 2.
     pub fn guard(
         &mut self,
         producer: (ProducerId, ProducerEpoch),
         sequence: i32,
+        bumps_epoch: bool,
         now: Timestamp,
     ) -> Result<Option<u64>, ErrorCode> {
-        self.producers.guard(producer, sequence, now)
+        self.producers.guard(producer, sequence, bumps_epoch, now)
     }
 
     /// Records the coordinator epoch of a marker that was appended.

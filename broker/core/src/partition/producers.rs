@@ -139,6 +139,8 @@ struct Guard {
     /// The lowest first sequence of the batches that requested this guard. The batch with this sequence must be appended before
     /// any later batch, even if its verification response was lost.
     lowest_sequence: i32,
+    /// True if the request uses transaction version 2, in which every marker has a higher epoch than its transaction.
+    bumps_epoch: bool,
     since: Timestamp,
 }
 
@@ -222,6 +224,7 @@ impl Producers {
         &mut self,
         producer: (ProducerId, ProducerEpoch),
         sequence: i32,
+        bumps_epoch: bool,
         now: Timestamp,
     ) -> Result<Option<u64>, ErrorCode> {
         if self.is_old(producer) {
@@ -235,7 +238,7 @@ impl Producers {
             return Ok(Some(guard.number));
         }
         self.last_guard += 1;
-        let guard = Guard { number: self.last_guard, lowest_sequence: sequence, since: now };
+        let guard = Guard { number: self.last_guard, lowest_sequence: sequence, bumps_epoch, since: now };
         if self.guards.len() < GUARDS_MAX {
             self.guards.insert(producer, guard);
         }
@@ -306,8 +309,10 @@ impl Producers {
         }
         self.remove_source_state(header.producer_id);
         // If the marker bumped the epoch, keep the guards of the new epoch. They belong to the next transaction, whose
-        // verification may already have started.
-        let last = header.producer_epoch.0.saturating_sub(marker.has_own_epoch.into());
+        // verification may already have started. WriteTxnMarkers v1 has no transaction version, so the guard's request decides too.
+        let guard = self.guards.get(&(header.producer_id, header.producer_epoch));
+        let is_bumped = marker.has_own_epoch || guard.is_some_and(|guard| guard.bumps_epoch);
+        let last = header.producer_epoch.0.saturating_sub(is_bumped.into());
         self.end_guards(header.producer_id, ProducerEpoch(last));
     }
 

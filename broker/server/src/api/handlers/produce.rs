@@ -233,8 +233,9 @@ impl<'a> Target<'a> {
         let mut terms = self.terms;
         let header = verification::transactional(data).filter(|_| !terms.transaction.is_unchecked);
         let reject = |code| partition.check_writable().err().unwrap_or(Rejection::new(code, ""));
-        let guard =
-            header.map_or(Ok(None), |header| verification::guard(partition, &header)).map_err(reject)?;
+        let guard = header
+            .map_or(Ok(None), |header| verification::guard(partition, &header, self.context.version))
+            .map_err(reject)?;
         if guard.is_some() {
             let verification_result = self.verifications.get(&(partition.topic.clone(), partition.index.0));
             let unverified = || Err(reject(ErrorCode::InvalidTxnState));

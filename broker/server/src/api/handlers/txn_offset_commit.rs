@@ -90,14 +90,14 @@ async fn guard(
         broker.partitions.by_name(OFFSETS_TOPIC, partition).map_err(|_| ErrorCode::NotCoordinator)?;
     let producer =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
+    let adds = context.version >= ADDS_VERSION;
     // No verification is needed if the transaction is already open in this partition.
-    let guard = match hosted.guard((producer.id, producer.epoch), -1) {
+    let guard = match hosted.guard((producer.id, producer.epoch), -1, adds) {
         Ok(Some(guard)) => guard,
         Ok(None) => return Ok(0),
         Err(ErrorCode::NotLeaderOrFollower) => return Err(ErrorCode::NotCoordinator),
         Err(code) => return Err(code),
     };
-    let adds = context.version >= ADDS_VERSION;
     if !adds && !broker.live.current().boolean(&keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE) {
         return Ok(guard);
     }

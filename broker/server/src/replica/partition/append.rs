@@ -147,10 +147,11 @@ impl Partition {
         &self,
         producer: (ProducerId, ProducerEpoch),
         sequence: i32,
+        bumps_epoch: bool,
     ) -> Result<Option<u64>, ErrorCode> {
         self.check_leader(LeaderEpoch::NONE)?;
         self.check_writable().map_err(|rejection| rejection.code)?;
-        self.lock().guard(producer, sequence, now())
+        self.lock().guard(producer, sequence, bumps_epoch, now())
     }
 
     /// Appends a marker that ends a transaction in this partition. Blocks.

@@ -18,6 +18,7 @@ use crate::metrics::StorageMetrics;
 
 mod disk;
 mod group_commit;
+mod guards;
 mod mirror;
 mod reads;
 mod replication;
@@ -412,25 +413,6 @@ fn transaction_whose_marker_is_not_committed_stays_unstable_after_a_stop() {
         let reopened = open_without_leadership(&disk, |_| {}, opening, Some(Offset(committed)));
         assert_eq!(reopened.progress().last_stable_offset, Offset(stable));
     }
-}
-
-#[test]
-fn fenced_producer_does_not_displace_the_guard_of_its_successor() {
-    let partition = mk_partition(&MemDisk::new(), |_| {});
-    let (id, fenced, successor) = (ProducerId(7), ProducerEpoch(0), ProducerEpoch(1));
-    let guard = partition.guard((id, successor), 0).unwrap();
-    let stale = partition.guard((id, fenced), 0).unwrap();
-    let produce = |epoch, guard| {
-        let mut batch = BatchBuilder::default().producer(id, epoch, 0).transactional();
-        batch.push(NewRecord { timestamp: now(), ..NewRecord::default() });
-        let transaction = TransactionCheck { guard, is_unchecked: false, ..UNCHECKED };
-        let produced =
-            partition.produce(batch.build().into_bytes(), ProduceOptions { transaction, ..ACKS_ALL });
-        produced.map(drop).map_err(|rejection| rejection.code)
-    };
-    assert_eq!(produce(successor, stale), Err(ErrorCode::InvalidTxnState));
-    assert_eq!(produce(successor, guard), Ok(()));
-    assert_eq!(produce(fenced, stale), Err(ErrorCode::InvalidProducerEpoch));
 }
 
 #[test]

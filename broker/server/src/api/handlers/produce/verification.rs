@@ -40,7 +40,7 @@ pub(super) async fn verify_rejected(
             let (Some(partition), Some(header)) = (&topic_attempt.partition, transactional(data)) else {
                 continue;
             };
-            let Ok(Some(guard)) = guard(partition, &header) else { continue };
+            let Ok(Some(guard)) = guard(partition, &header, context.version) else { continue };
             producer = Some(Producer { id: header.producer_id, epoch: header.producer_epoch });
             guards.insert((partition.topic.clone(), partition.index.0), guard);
         }
@@ -59,8 +59,16 @@ pub(super) async fn verify_rejected(
 }
 
 /// Returns the verification guard that the batch needs if it is the first batch of a transaction.
-pub(super) fn guard(partition: &Partition, header: &BatchHeader) -> Result<Option<u64>, ErrorCode> {
-    partition.guard((header.producer_id, header.producer_epoch), header.base_sequence)
+pub(super) fn guard(
+    partition: &Partition,
+    header: &BatchHeader,
+    version: i16,
+) -> Result<Option<u64>, ErrorCode> {
+    partition.guard(
+        (header.producer_id, header.producer_epoch),
+        header.base_sequence,
+        version >= ADDS_VERSION,
+    )
 }
 
 /// Returns the header of the first batch if the batch is transactional.
