@@ -19,11 +19,12 @@ const GENERATED: &str = "broker/protocol/src/messages";
 const BANNED_FILE_STEMS: [&str; 5] = ["common", "util", "utils", "helpers", "manager"];
 
 /// The workspace crates that each crate may depend on.
-const MAY_IMPORT: [(&str, &[&str]); 12] = [
+const MAY_IMPORT: [(&str, &[&str]); 13] = [
     ("broker/protocol/derive", &[]),
     ("broker/protocol", &["milena-protocol-derive"]),
     ("broker/core", &["milena-protocol"]),
     ("broker/storage", &["milena-protocol"]),
+    ("broker/bucket", &[]),
     ("broker/sim-runtime", &[]),
     ("broker/client", &["milena-protocol", "milena-sim-runtime"]),
     ("broker/console", &["milena-protocol", "milena-core", "milena-client"]),
@@ -33,12 +34,13 @@ const MAY_IMPORT: [(&str, &[&str]); 12] = [
             "milena-protocol",
             "milena-core",
             "milena-storage",
+            "milena-bucket",
             "milena-client",
             "milena-console",
             "milena-sim-runtime",
         ],
     ),
-    ("broker/tools", &["milena-protocol", "milena-core", "milena-client", "milena-broker"]),
+    ("broker/tools", &["milena-protocol", "milena-core", "milena-bucket", "milena-client", "milena-broker"]),
     ("operator", &["milena-protocol", "milena-core", "milena-client"]),
     ("bench", &["milena-protocol", "milena-client", "milena-storage", "milena-tests"]),
     ("tests", &["milena-protocol", "milena-core", "milena-storage", "milena-client"]),

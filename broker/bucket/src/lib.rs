@@ -1,1 +1,110 @@
-//! Access to object storage.
+//! Object storage for the broker and its tools: the [`Bucket`] trait and its implementations.
+//!
+//! [`open`] supports S3, Google Cloud Storage, Azure Blob Storage and directories, with the feature `object-store`.
+//! [`MemoryBucket`] serves tests and the simulation.
+
+use std::fmt::Debug;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+mod memory;
+mod settings;
+#[cfg(feature = "object-store")]
+mod store;
+
+pub use memory::{Faults, MemoryBucket};
+pub use settings::{BucketSettings, Location, Provider};
+
+/// The largest object that [`Bucket::get`] reads without a range.
+pub const WHOLE_OBJECT_BYTES_MAX: u64 = 64 << 20;
+
+/// The cause of a failed call.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BucketError {
+    /// The object does not exist. Only [`Bucket::get`] and [`Bucket::copy`] return this.
+    #[error("the object does not exist")]
+    NotFound,
+    /// The credentials are invalid or lack a permission.
+    #[error("access to the bucket is denied: {0}")]
+    Denied(String),
+    /// The bucket has no space or quota left.
+    #[error("the bucket is full: {0}")]
+    Full(String),
+    /// Any other failure, including a timeout and a bucket that does not exist.
+    #[error("the bucket is unreachable: {0}")]
+    Unreachable(String),
+    /// An object does not have the expected size or contents.
+    #[error("an object is damaged: {0}")]
+    Damaged(String),
+}
+
+/// The result of a call. The call starts when this future is first polled.
+pub type Reply<T> = BoxFuture<'static, Result<T, BucketError>>;
+
+/// An entry of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Object {
+    /// The key without the listed prefix.
+    pub name: String,
+    /// The size of the object.
+    pub size_bytes: u64,
+}
+
+/// The objects below one URL. Keys are relative to that URL. A prefix is empty or ends in `/`.
+///
+/// No call is retried. A write that failed, or whose [`Reply`] was dropped, may still take effect later.
+pub trait Bucket: Debug + Send + Sync {
+    /// Stores the concatenated `parts`, atomically and durably. Replaces an existing object.
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> Reply<()>;
+
+    /// Reads a range of an object, or all of it. The result is [`BucketError::Damaged`] if the range is empty or ends after the
+    /// object, or if a whole object exceeds [`WHOLE_OBJECT_BYTES_MAX`].
+    fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes>;
+
+    /// Lists the objects at any depth below `prefix` whose names are greater than `after`, in any order. A result of `count_max`
+    /// objects may be incomplete, and need not hold the lowest names.
+    fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>>;
+
+    /// Lists the path segments that extend `prefix` to a longer prefix, without `/` and in any order. A directory can report a
+    /// segment that has no objects.
+    fn list_prefixes(&self, prefix: &str) -> Reply<Vec<String>>;
+
+    /// Copies an object without downloading it. Replaces an existing object.
+    fn copy(&self, from: &str, to: &str) -> Reply<()>;
+
+    /// Deletes an object. Succeeds if it does not exist.
+    fn delete(&self, key: &str) -> Reply<()>;
+}
+
+/// Opens a bucket with the credentials of this process. May read key and CA files, but does not access the bucket.
+///
+/// # Errors
+/// Fails for invalid settings, for incomplete credentials, and without the feature `object-store`.
+pub fn open(settings: &BucketSettings) -> anyhow::Result<Arc<dyn Bucket>> {
+    #[cfg(feature = "object-store")]
+    {
+        Ok(Arc::new(store::Store::open(settings, &|name| std::env::var(name).ok())?))
+    }
+    #[cfg(not(feature = "object-store"))]
+    {
+        Err(anyhow::anyhow!("cannot open {}: this build has no object storage", settings.url))
+    }
+}
+
+/// Returns the bytes that [`Bucket::get`] reads from an object of `size_bytes`.
+fn range_to_read(key: &str, range: Option<Range<u64>>, size_bytes: u64) -> Result<Range<u64>, BucketError> {
+    match range {
+        Some(range) if !range.is_empty() && range.end <= size_bytes => Ok(range),
+        Some(range) => {
+            Err(BucketError::Damaged(format!("{key} has {size_bytes} bytes and no range {range:?}")))
+        }
+        None if size_bytes <= WHOLE_OBJECT_BYTES_MAX => Ok(0..size_bytes),
+        None => Err(BucketError::Damaged(format!("{key} is too large: {size_bytes} bytes"))),
+    }
+}
+
+#[cfg(test)]
+mod tests;

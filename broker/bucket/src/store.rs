@@ -1,0 +1,228 @@
+//! The [`Bucket`] that uses the `object_store` crate.
+//!
+//! Calls run on a separate runtime, so that TLS, signatures and a slow file system do not delay the caller's threads.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, future};
+use object_store::path::Path;
+use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt as _, PutPayload};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use crate::{Bucket, BucketError, BucketSettings, Object, Provider, Reply, range_to_read};
+
+mod client;
+mod credentials;
+mod directory;
+mod errors;
+
+use errors::{classify, classify_or_not_found, other};
+
+const THREADS: usize = 2;
+/// The limit for one request, and for one page of a listing.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit for all pages of a listing.
+const LIST_TIMEOUT: Duration = Duration::from_secs(600);
+/// Limits the threads and buffers that a stalled file system can hold. Further calls wait.
+const DIRECTORY_CALLS_MAX: usize = 16;
+
+pub(crate) struct Store {
+    client: Arc<dyn ObjectStore>,
+    /// The path of the URL. It is empty or ends in `/`.
+    prefix: String,
+    is_directory: bool,
+    directory_calls: Arc<Semaphore>,
+    threads: Arc<Threads>,
+}
+
+/// A runtime that can be dropped in an async task. It does not wait for running calls.
+struct Threads {
+    handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The client's `Debug` output can contain credentials.
+        write!(f, "{} {}", self.client, self.prefix)
+    }
+}
+
+impl Store {
+    pub(crate) fn open(
+        settings: &BucketSettings,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> anyhow::Result<Self> {
+        let location = settings.location()?;
+        let options = credentials::select(location.provider, settings.uses_instance, variable)?;
+        let client = client::build(settings, &location, options)?;
+        let runtime =
+            Builder::new_multi_thread().worker_threads(THREADS).thread_name("bucket").enable_all().build()?;
+        Ok(Self {
+            client,
+            prefix: location.prefix,
+            is_directory: location.provider == Provider::Directory,
+            directory_calls: Arc::new(Semaphore::new(DIRECTORY_CALLS_MAX)),
+            threads: Arc::new(Threads { handle: runtime.handle().clone(), runtime: Some(runtime) }),
+        })
+    }
+
+    /// Returns the path of a key or a prefix. Rejects `..`, so the path is always below the URL.
+    fn path(&self, key: &str) -> Result<Path, BucketError> {
+        Path::parse(format!("{}{key}", self.prefix)).map_err(other)
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<T, BucketError>> + Send + 'static,
+    ) -> Reply<T> {
+        let permits = self.is_directory.then(|| self.directory_calls.clone());
+        let limited: Reply<T> = Box::pin(async move {
+            let Some(permits) = permits else { return call.await };
+            let permit = permits.acquire_owned().await.map_err(other)?;
+            // A file system call cannot be cancelled, so a separate task keeps the permit after a timeout.
+            let task = tokio::spawn(async move {
+                let _permit = permit;
+                call.await
+            });
+            task.await.map_err(other)?
+        });
+        let threads = self.threads.clone();
+        Box::pin(async move {
+            // The set aborts the task when the reply is dropped.
+            let mut tasks = JoinSet::new();
+            tasks.spawn_on(async move { tokio::time::timeout(timeout, limited).await }, &threads.handle);
+            let result = tasks.join_next().await.expect("the set has one task").map_err(other)?;
+            result.map_err(|_| other(format!("no response within {timeout:?}")))?
+        })
+    }
+
+    fn run_blocking<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        key: &str,
+        call: impl FnOnce(&std::path::Path) -> std::io::Result<T> + Send + 'static,
+    ) -> Reply<T> {
+        let path = self.path(key);
+        self.run(timeout, async move {
+            let path = format!("/{}", path?);
+            let task = tokio::task::spawn_blocking(move || {
+                call(std::path::Path::new(&path))
+                    .map_err(|error| errors::of_kind(error.kind(), format!("{path}: {error}")))
+            });
+            task.await.map_err(other)?
+        })
+    }
+}
+
+impl Bucket for Store {
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> Reply<()> {
+        let (client, path) = (self.client.clone(), self.path(key));
+        self.run(REQUEST_TIMEOUT, async move {
+            client.put(&path?, PutPayload::from_iter(parts)).await.map(drop).map_err(classify)
+        })
+    }
+
+    fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes> {
+        let (client, path) = (self.client.clone(), self.path(key));
+        self.run(REQUEST_TIMEOUT, async move {
+            let path = path?;
+            // HTTP cannot express an empty range. `range_to_read` rejects it before the body is read.
+            let options = GetOptions::new().with_range(range.clone().filter(|range| !range.is_empty()));
+            let response = client.get_opts(&path, options).await.map_err(classify_or_not_found)?;
+            let range = range_to_read(path.as_ref(), range, response.meta.size)?;
+            read_body(response, (range.end - range.start) as usize).await
+        })
+    }
+
+    fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>> {
+        let after = after.unwrap_or_default().to_owned();
+        if self.is_directory {
+            return self
+                .run_blocking(LIST_TIMEOUT, prefix, move |path| directory::list(path, &after, count_max));
+        }
+        let (client, path) = (self.client.clone(), self.path(prefix));
+        let (offset, prefix) = (self.path(&format!("{prefix}{after}")), format!("{}{prefix}", self.prefix));
+        self.run(LIST_TIMEOUT, async move {
+            let entries = if after.is_empty() {
+                client.list(Some(&path?))
+            } else {
+                client.list_with_offset(Some(&path?), &offset?)
+            };
+            let objects = entries.try_filter_map(move |entry| {
+                let key: &str = entry.location.as_ref();
+                let name = key.strip_prefix(prefix.as_str()).filter(|name| *name > after.as_str());
+                future::ok(name.map(|name| Object { name: name.to_owned(), size_bytes: entry.size }))
+            });
+            let objects = objects.take(count_max).boxed();
+            objects.try_collect::<Vec<Object>>().await.map_err(classify)
+        })
+    }
+
+    fn list_prefixes(&self, prefix: &str) -> Reply<Vec<String>> {
+        if self.is_directory {
+            return self.run_blocking(LIST_TIMEOUT, prefix, directory::list_prefixes);
+        }
+        let (client, path) = (self.client.clone(), self.path(prefix));
+        self.run(LIST_TIMEOUT, async move {
+            let listing = client.list_with_delimiter(Some(&path?)).await.map_err(classify)?;
+            Ok(listing.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+        })
+    }
+
+    fn copy(&self, from: &str, to: &str) -> Reply<()> {
+        let (client, from, to) = (self.client.clone(), self.path(from), self.path(to));
+        self.run(
+            REQUEST_TIMEOUT,
+            async move { client.copy(&from?, &to?).await.map_err(classify_or_not_found) },
+        )
+    }
+
+    fn delete(&self, key: &str) -> Reply<()> {
+        if self.is_directory {
+            let parents = key.trim_end_matches('/').matches('/').count();
+            return self.run_blocking(REQUEST_TIMEOUT, key, move |path| directory::delete(path, parents));
+        }
+        let (client, path) = (self.client.clone(), self.path(key));
+        self.run(REQUEST_TIMEOUT, async move {
+            match client.delete(&path?).await.map_err(classify_or_not_found) {
+                Err(BucketError::NotFound) => Ok(()),
+                result => result,
+            }
+        })
+    }
+}
+
+/// Reads exactly `size_bytes`. The library would buffer an HTTP body of any length.
+async fn read_body(response: GetResult, size_bytes: usize) -> Result<Bytes, BucketError> {
+    if matches!(response.payload, GetResultPayload::File(..)) {
+        return response.bytes().await.map_err(classify);
+    }
+    let (mut parts, mut body) = (response.into_stream(), Vec::<u8>::new());
+    while body.len() <= size_bytes {
+        let Some(part) = parts.try_next().await.map_err(classify)? else { break };
+        body.extend_from_slice(&part);
+    }
+    if body.len() != size_bytes {
+        return Err(other(format!("the response has {} bytes instead of {size_bytes}", body.len())));
+    }
+    Ok(body.into_boxed_slice().into())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,61 @@
+//! Builds the `object_store` client of a provider.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::{ClientOptions, ObjectStore, RetryConfig};
+
+use super::REQUEST_TIMEOUT;
+use crate::{BucketSettings, Location, Provider};
+
+/// Servers close idle connections, and a request that is sent at that moment fails. The client therefore closes them early.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// `options` are the library's configuration keys and their values. `settings` override them.
+pub(super) fn build(
+    settings: &BucketSettings,
+    location: &Location,
+    mut options: Vec<(String, String)>,
+) -> anyhow::Result<Arc<dyn ObjectStore>> {
+    let endpoint = settings.endpoint.as_deref().map(|endpoint| endpoint.trim_end_matches('/'));
+    let endpoint_key = if location.provider == Provider::Google { "base_url" } else { "endpoint" };
+    options.extend(endpoint.map(|endpoint| (endpoint_key.to_owned(), endpoint.to_owned())));
+    let http = ClientOptions::new()
+        .with_timeout(REQUEST_TIMEOUT)
+        .with_pool_idle_timeout(IDLE_TIMEOUT)
+        .with_allow_http(endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")));
+    let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
+    let bucket = location.bucket.as_str();
+    match location.provider {
+        Provider::S3 => {
+            options.extend(settings.region.clone().map(|region| ("region".to_owned(), region)));
+            // Each call deletes one object, and some compatible servers lack the bulk request.
+            let mut builder = AmazonS3Builder::new().with_bucket_name(bucket).with_disable_bulk_delete(true);
+            for (key, value) in options {
+                builder = builder.with_config(key.parse()?, value);
+            }
+            Ok(Arc::new(builder.with_client_options(http).with_retry(retry).build()?))
+        }
+        Provider::Google => {
+            let mut builder =
+                GoogleCloudStorageBuilder::new().with_bucket_name(bucket).with_disable_bulk_delete(true);
+            for (key, value) in options {
+                builder = builder.with_config(key.parse()?, value);
+            }
+            Ok(Arc::new(builder.with_client_options(http).with_retry(retry).build()?))
+        }
+        Provider::Azure => {
+            let mut builder = MicrosoftAzureBuilder::new().with_container_name(bucket);
+            for (key, value) in options {
+                builder = builder.with_config(key.parse()?, value);
+            }
+            Ok(Arc::new(builder.with_client_options(http).with_retry(retry).build()?))
+        }
+        // `new_with_prefix` would access the directory, which may be missing or stalled.
+        Provider::Directory => Ok(Arc::new(LocalFileSystem::new().with_fsync(true))),
+    }
+}

@@ -1,0 +1,71 @@
+//! Listings and deletion for `file://` URLs. All functions block.
+//!
+//! The listing of `object_store` omits a file whose `stat` fails, so an I/O error would look like a missing object.
+
+use std::path::Path;
+use std::{fs, io};
+
+use crate::Object;
+
+pub(super) fn list(root: &Path, after: &str, count_max: usize) -> io::Result<Vec<Object>> {
+    let (mut objects, mut prefixes) = (Vec::new(), vec![String::new()]);
+    while let Some(prefix) = prefixes.pop() {
+        for entry in entries(&root.join(&prefix))? {
+            if objects.len() == count_max {
+                return Ok(objects);
+            }
+            let (name, metadata) = entry?;
+            let name = format!("{prefix}{name}");
+            if metadata.is_dir() {
+                prefixes.push(name + "/");
+            } else if metadata.is_file() && name.as_str() > after {
+                objects.push(Object { name, size_bytes: metadata.len() });
+            }
+        }
+    }
+    Ok(objects)
+}
+
+pub(super) fn list_prefixes(root: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in entries(root)? {
+        let (name, metadata) = entry?;
+        names.extend(metadata.is_dir().then_some(name));
+    }
+    Ok(names)
+}
+
+/// Deletes a file, and up to `parents` directories above it that are then empty.
+pub(super) fn delete(file: &Path, parents: usize) -> io::Result<()> {
+    if_exists(fs::remove_file(file))?;
+    for parent in file.ancestors().skip(1).take(parents) {
+        // The usual cause is another object in the directory. An empty directory that remains is harmless.
+        if fs::remove_dir(parent).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Yields the names and metadata in `directory`. A missing directory is a prefix without objects.
+fn entries(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<(String, fs::Metadata)>> + use<>> {
+    let entries = if_exists(fs::read_dir(directory))?.into_iter().flatten();
+    Ok(entries.filter_map(|entry| entry.and_then(|entry| describe(&entry)).transpose()))
+}
+
+fn describe(entry: &fs::DirEntry) -> io::Result<Option<(String, fs::Metadata)>> {
+    match entry.file_name().into_string() {
+        // The library names an unfinished upload `<key>#<number>`. Only root can read the `lost+found` of a mount point.
+        Ok(name) if !name.contains('#') && name != "lost+found" => {
+            Ok(if_exists(fs::metadata(entry.path()))?.map(|metadata| (name, metadata)))
+        }
+        _ => Ok(None),
+    }
+}
+
+fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

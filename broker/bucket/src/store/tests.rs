@@ -1,0 +1,120 @@
+//! Tests with a temporary directory, and with an S3 mock on loopback.
+
+use std::fs;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::WHOLE_OBJECT_BYTES_MAX;
+
+fn open_directory(path: &std::path::Path) -> Store {
+    let settings = BucketSettings { url: format!("file://{}", path.display()), ..BucketSettings::default() };
+    Store::open(&settings, &|_| None).unwrap()
+}
+
+/// A client and the socket that receives its requests.
+struct Mock {
+    store: Store,
+    listener: TcpListener,
+}
+
+impl Mock {
+    async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
+        let settings = BucketSettings { url: "s3://b/p".into(), endpoint, ..BucketSettings::default() };
+        let store =
+            Store::open(&settings, &|name| name.contains("ACCESS_KEY").then(|| "key".to_owned())).unwrap();
+        Self { store, listener }
+    }
+
+    /// Responds to the one request of `call`. `head` is the status and any further header lines.
+    async fn respond<T>(&self, mut call: Reply<T>, head: &str, body: &str) -> Result<T, BucketError> {
+        let mut socket = tokio::select! {
+            accepted = self.listener.accept() => accepted.unwrap().0,
+            result = &mut call => panic!("no request: {:?}", result.err()),
+        };
+        let mut request = Vec::new();
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(socket.read_u8().await.unwrap());
+        }
+        let response =
+            format!("HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        socket.write_all(response.as_bytes()).await.unwrap();
+        call.await
+    }
+}
+
+#[tokio::test]
+async fn directory_keeps_the_contract() {
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path().join("new bucket");
+    let store = open_directory(&root);
+    assert!(!root.exists());
+    crate::tests::check_contract(&store).await;
+    assert!(root.exists());
+    store.put("../outside", Vec::new()).await.unwrap_err();
+    fs::File::create(root.join("large")).unwrap().set_len(WHOLE_OBJECT_BYTES_MAX + 1).unwrap();
+    assert!(matches!(store.get("large", None).await, Err(BucketError::Damaged(_))));
+}
+
+#[tokio::test]
+async fn listing_skips_unfinished_uploads_and_fails_for_an_unreadable_entry() {
+    let root = tempfile::tempdir().unwrap();
+    let store = open_directory(root.path());
+    fs::write(root.path().join("a#1"), "").unwrap();
+    assert_eq!(store.list("", None, 9).await, Ok(Vec::new()));
+    std::os::unix::fs::symlink("loop", root.path().join("loop")).unwrap();
+    store.list("", None, 9).await.unwrap_err();
+    store.list_prefixes("").await.unwrap_err();
+}
+
+#[tokio::test]
+async fn stalled_directory_call_times_out_and_keeps_its_permit() {
+    let root = tempfile::tempdir().unwrap();
+    let store = open_directory(root.path());
+    let result: Result<(), _> = store.run(Duration::from_millis(1), future::pending()).await;
+    assert!(matches!(result, Err(BucketError::Unreachable(_))));
+    assert_eq!(store.directory_calls.available_permits(), DIRECTORY_CALLS_MAX - 1);
+}
+
+#[tokio::test]
+async fn s3_errors_are_classified_without_their_details() {
+    let mock = Mock::start().await;
+    for (status, code, expected) in [
+        ("404", "NoSuchKey", "NotFound"),
+        ("404", "NoSuchBucket", "Unreachable"),
+        ("403", "AccessDenied", "Denied"),
+        ("400", "ExpiredToken", "Denied"),
+        ("403", "QuotaExceeded", "Full"),
+        ("507", "StorageFull", "Full"),
+        ("416", "InvalidRange", "Damaged"),
+        ("503", "SlowDown", "Unreachable"),
+    ] {
+        let body = format!("<Error><Code>{code}</Code><Token-0>secret</Token-0></Error>");
+        let error =
+            mock.respond(mock.store.get("a", None), &format!("{status} Error"), &body).await.unwrap_err();
+        let error = format!("{error:?}");
+        assert!(error.starts_with(expected) && !error.contains("secret"), "{code}: {error}");
+    }
+    let listing = mock.respond(mock.store.list("", None, 9), "404 Not Found", "").await;
+    assert!(matches!(listing, Err(BucketError::Unreachable(_))));
+    assert_eq!(mock.respond(mock.store.delete("a"), "404 Not Found", "").await, Ok(()));
+}
+
+#[tokio::test]
+async fn s3_names_are_relative_and_bodies_have_the_requested_length() {
+    let mock = Mock::start().await;
+    let listing = "<ListBucketResult><Contents><Key>p/a/2</Key><Size>5</Size>\
+        <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>\
+        <CommonPrefixes><Prefix>p/a/b/</Prefix></CommonPrefixes></ListBucketResult>";
+    let objects = mock.respond(mock.store.list("a/", Some("1"), 9), "200 OK", listing).await;
+    assert_eq!(objects.unwrap(), [Object { name: "2".into(), size_bytes: 5 }]);
+    assert_eq!(mock.respond(mock.store.list_prefixes("a/"), "200 OK", listing).await.unwrap(), ["b"]);
+    let head = "206 Partial Content\r\ncontent-range: bytes 1-2/5";
+    assert_eq!(mock.respond(mock.store.get("a/2", Some(1..3)), head, "12").await.unwrap(), "12");
+    for body in ["1", "123"] {
+        mock.respond(mock.store.get("a/2", Some(1..3)), head, body).await.unwrap_err();
+    }
+}
