@@ -9,17 +9,19 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 25] = [
+const ORDER: [&str; 27] = [
     "runtime",
     "logging",
     "metrics",
     "disk_io",
     "security",
+    "bucket",
     "config",
     "request",
     "quorum",
     "rpc",
     "replica",
+    "remote",
     "membership",
     "replication",
     "mirror",

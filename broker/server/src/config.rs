@@ -34,6 +34,7 @@ mod initial_users;
 mod limits;
 mod listeners;
 mod migrate;
+mod object_storage;
 mod providers;
 mod roles;
 mod secrets;
@@ -98,6 +99,9 @@ pub struct Config {
     pub(crate) has_default_console: bool,
     /// Keys and certificates. Empty until [`Config::load_security`] has read them.
     pub(crate) security: Security,
+    /// Replaces the bucket of `object.storage.url`.
+    #[cfg(feature = "simulation")]
+    bucket: Option<Arc<dyn crate::bucket::Bucket>>,
 }
 
 impl Config {
@@ -129,6 +133,7 @@ impl Config {
     /// Fails with one message for each rejected setting.
     fn from_merged(source_config: source::MergedSettings) -> Result<Self, Vec<String>> {
         let (mut properties, mut errors) = (source_config.properties, source_config.errors);
+        errors.extend(object_storage::error(&properties));
         let voters = voters::parse(&properties);
         let log_dirs = directories::parse_log_dirs(&properties);
         let topic_names = source_config.topic_names.parse();
@@ -165,6 +170,8 @@ impl Config {
             is_local: source_config.is_local,
             has_default_console: source_config.has_default_console,
             security: Security::default(),
+            #[cfg(feature = "simulation")]
+            bucket: None,
         };
         // The startup ends before `load_security`, so the errors of that step are added here.
         if !errors.is_empty() && !source_config.lacks_security_value {

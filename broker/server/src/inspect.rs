@@ -51,6 +51,8 @@ pub struct Replica {
     pub last_stable_offset: Offset,
     /// The log start offset.
     pub log_start: Offset,
+    /// The first offset on this replica's disk. Earlier records of the log are in the bucket.
+    pub local_start: Offset,
     /// The log end offset.
     pub log_end: Offset,
 }
@@ -98,6 +100,7 @@ impl BrokerProbe {
                 high_watermark: progress.high_watermark,
                 last_stable_offset: progress.last_stable_offset,
                 log_start: partition.log_start_offset(),
+                local_start: partition.local_start_offset(),
                 log_end: progress.log_end,
             }
         };

@@ -16,6 +16,7 @@
 
 mod api;
 mod broker;
+pub mod bucket;
 mod command;
 mod config;
 mod coordinator;
@@ -31,6 +32,7 @@ mod mirror;
 mod mirror_sync;
 mod network;
 mod quorum;
+mod remote;
 mod replica;
 mod replication;
 mod request;

@@ -397,6 +397,7 @@ fn controller_advertises_its_static_voter_address() {
 }
 
 mod kafka;
+mod object_storage;
 mod providers;
 mod sasl;
 mod sources;

@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
 use crate::broker::Broker;
-use crate::metrics::{Family, Metrics, Page, family};
+use crate::metrics::{Family, Metrics, ObjectStorageMetrics, Page, family};
 use crate::runtime::task;
 
 mod certificates;
@@ -112,6 +112,8 @@ impl Collector for Scrape {
         self.groups.write(&mut page)?;
         shares::write(self.broker.as_deref(), &mut page)?;
         mirrors::write(self.broker.as_deref(), &mut page)?;
+        let remote = self.broker.as_deref().and_then(|broker| broker.remote.as_deref());
+        ObjectStorageMetrics::write(remote.map(|remote| &*remote.metrics), &mut page)?;
         state::write(self.broker.as_deref(), &mut page)?;
         self.metrics.process.write(&mut page)
     }

@@ -24,7 +24,12 @@ const DIFFERENCES: &[Difference] = &[
         reason: "other authorizers and Java classes are not supported, and users must not assume that they are active",
     },
     Difference {
-        keys: &["remote.log.storage.system.enable", "unstable.api.versions.enable"],
+        keys: &["remote.log.storage.system.enable"],
+        kafka_accepts: true,
+        reason: "tiered storage needs object.storage.url",
+    },
+    Difference {
+        keys: &["unstable.api.versions.enable"],
         kafka_accepts: true,
         reason: "the feature is not implemented yet, and ignoring the key would be worse",
     },
