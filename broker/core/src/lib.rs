@@ -19,5 +19,6 @@ pub mod placement;
 pub mod principal;
 pub mod quota;
 pub mod raft;
+pub mod remote;
 pub mod share;
 pub mod transaction;

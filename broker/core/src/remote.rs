@@ -1,0 +1,18 @@
+//! The decisions of tiered storage: the keys of objects, which chunks a replica may use, and which chunks can be deleted.
+//!
+//! A *chunk* is an immutable object with committed batches of one partition and one leader epoch. Its key has all the facts
+//! that these decisions need, so their only inputs are a listing of the bucket and the replica's leader epochs.
+
+mod catalog;
+mod keys;
+
+pub use catalog::{Catalog, History, Limits, Span};
+pub use keys::{Chunk, TIMELINE_KEY, Timeline};
+
+/// The size of the batches at which a chunk ends.
+pub const CHUNK_BYTES: usize = 16 << 20;
+/// The number of chunks of one partition at which its uploads stop.
+pub const CHUNKS_MAX: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests;
