@@ -133,7 +133,10 @@ fn entry_for(random: &mut Random, kind: i8, validate_only: bool) -> Entry {
     match kind {
         TOPIC if any => any_entry(random, topic::KEYS),
         GROUP if any => any_entry(random, group::KEYS),
-        BROKER if any && validate_only => any_entry(random, &broker::keys().collect::<Vec<_>>()),
+        BROKER if any && validate_only => {
+            let kafka_keys = broker::keys().filter(|key| !broker::tier::is_own_key(key.name));
+            any_entry(random, &kafka_keys.collect::<Vec<_>>())
+        }
         BROKER => entry(random, BROKER_ENTRIES, ODD_BROKER_KEYS),
         CLIENT_METRICS => entry(random, CLIENT_METRICS_ENTRIES, &["no.such.key"]),
         GROUP => entry(random, GROUP_ENTRIES, &["no.such.key"]),

@@ -41,7 +41,8 @@ fn every_key_is_described_as_kafka_describes_it() {
         Update::PerBroker => "per-broker",
         Update::ClusterWide => "cluster-wide",
     };
-    let broker_keys = broker::keys().map(|key| ("broker", key, update(key)));
+    let kafka_keys = broker::keys().filter(|key| !broker::tier::is_own_key(key.name));
+    let broker_keys = kafka_keys.map(|key| ("broker", key, update(key)));
     let others = [("topic", topic::KEYS), ("group", group::KEYS), ("client-metrics", client_metrics::KEYS)];
     let others = others.iter().flat_map(|(kind, keys)| keys.iter().map(|key| (*kind, *key, "resource")));
     let mut ours: Vec<[String; 5]> = Vec::new();
@@ -108,8 +109,8 @@ const EXEMPT_KEYS: &[&str] = &[
     "compression.zstd.level",
     "internal.segment.bytes",
     "message.timestamp.type",
-    "remote.storage.enable",
     // Read by the controller, which resolves the topic value and its defaults together.
+    "remote.log.delete.on.disable",
     "unclean.leader.election.enable",
 ];
 

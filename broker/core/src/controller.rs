@@ -9,7 +9,7 @@
 //! | CreateTopics | TopicRecord, ConfigRecord of each value, PartitionRecord of each partition |
 //! | DeleteTopics | RemoveTopicRecord |
 //! | CreatePartitions | PartitionRecord |
-//! | IncrementalAlterConfigs | ConfigRecord |
+//! | IncrementalAlterConfigs, RecordTimeline | ConfigRecord |
 //! | AlterConfigs | ConfigRecord, also to delete the values that the request omits |
 //! | UpdateFeatures | FeatureLevelRecord |
 //! | AllocateProducerIds | ProducerIdsRecord |
@@ -66,6 +66,7 @@ mod registration;
 mod request;
 mod sessions;
 mod settings;
+mod tier;
 mod tokens;
 mod topic_names;
 mod topics;
@@ -78,8 +79,8 @@ pub use request::{
     AllocateProducerIds, AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, BrokerRegistration,
     Client, ControllerReply, ControllerRequest, CreateAcls, CreatePartitions, CreateToken, CreateTopics,
     CreatedTopic, CredentialRemoval, DeleteAcls, DeleteTopics, DeletedTopic, DirectoryResults, ElectLeaders,
-    ExpireToken, ForClient, Heartbeat, IncrementalAlterConfigs, ProcessGone, Rejection, RenewToken,
-    TopicIdResults, TopicReference, TopicResults, UnregisterBroker, UpdateFeatures,
+    ExpireToken, ForClient, Heartbeat, IncrementalAlterConfigs, ProcessGone, RecordTimeline, Rejection,
+    RenewToken, TopicIdResults, TopicReference, TopicResults, UnregisterBroker, UpdateFeatures,
 };
 pub use settings::Settings;
 pub use topic_names::TopicNames;
@@ -270,6 +271,7 @@ impl Controller {
             ControllerRequest::CreateToken(request) => self.create_token(now, request),
             ControllerRequest::RenewToken(request) => self.renew_token(now, &request),
             ControllerRequest::ExpireToken(request) => self.expire_token(now, &request),
+            ControllerRequest::RecordTimeline(RecordTimeline { proposed }) => self.record_timeline(proposed),
         }
     }
 }

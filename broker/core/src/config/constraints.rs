@@ -8,7 +8,7 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use super::broker::{self, coordinators as groups, log, quorum, security, server};
+use super::broker::{self, coordinators as groups, log, quorum, security, server, tier};
 use super::{ConfigError, Key, Properties};
 use crate::quota::per_ip;
 
@@ -40,7 +40,7 @@ static BELOW: [[&Key; 2]; 3] = [
 ];
 
 /// Constraints that are not a comparison of two numbers.
-const OTHERS: [fn(&Properties) -> Option<Conflict>; 12] = [
+const OTHERS: [fn(&Properties) -> Option<Conflict>; 13] = [
     retention,
     cleaner_memory,
     queued_requests,
@@ -53,6 +53,7 @@ const OTHERS: [fn(&Properties) -> Option<Conflict>; 12] = [
     advertised,
     ports,
     protocols,
+    tiered_storage,
 ];
 
 /// Returns an error for the first constraint that `properties` violates.
@@ -256,6 +257,16 @@ fn protocols(properties: &Properties) -> Option<Conflict> {
     let reason =
         format!("listeners has {unknown}, and no security protocol is defined for it in {}", map.name);
     Some(conflict_for(properties, &[wrong, other, &server::LISTENERS], &reason))
+}
+
+/// Checks that tiered storage has a bucket. As in Apache Kafka, startup checks the local retention only if tiered storage is on.
+fn tiered_storage(properties: &Properties) -> Option<Conflict> {
+    let (enable, url) = (&tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE, &tier::OBJECT_STORAGE_URL);
+    match properties.text(url) {
+        _ if !properties.boolean(enable) => None,
+        None => Some(conflict_for(properties, &[enable, url], "Tiered storage needs object.storage.url")),
+        Some(_) => local_retention(properties),
+    }
 }
 
 /// Checks that the local retention of tiered partitions does not exceed the total retention.

@@ -36,7 +36,8 @@ pub fn for_broker_key(key: &Key) -> Effect {
     let defaults = topic::KEYS.iter().filter(|topic| topic::synonyms(topic).iter().any(|s| s.key == key));
     match () {
         () if among(SUPPORTED) || is_group_default_or_bound(key) => Effect::Supported,
-        () if among(UNNEEDED) => Effect::Unneeded,
+        // The other keys of tiered storage configure Kafka's plug-ins, thread pools and index cache.
+        () if among(UNNEEDED) || key.name.starts_with("remote.log.") => Effect::Unneeded,
         () if MECHANISM_PREFIXES.iter().any(|start| key.name.starts_with(start))
             && !key.name.ends_with("class") =>
         {
@@ -66,21 +67,11 @@ pub fn for_group_key(key: &Key) -> Effect {
 /// Returns the effect of setting a topic key.
 pub fn for_topic_key(key: &Key) -> Effect {
     match key.name {
-        "remote.storage.enable" => Effect::Rejected,
         // The lz4 codec has only one compression level.
         "compression.lz4.level" => Effect::Unneeded,
-        name if UNIMPLEMENTED_TOPIC_KEYS.contains(&name) => Effect::Unimplemented,
         _ => Effect::Supported,
     }
 }
-
-/// Topic keys of tiered storage, which is not implemented.
-const UNIMPLEMENTED_TOPIC_KEYS: &[&str] = &[
-    "local.retention.bytes",
-    "local.retention.ms",
-    "remote.log.copy.disable",
-    "remote.log.delete.on.disable",
-];
 
 /// Supported broker keys. A broker key that provides the default of a topic key is not listed: it has the status of the topic
 /// key.
@@ -125,6 +116,7 @@ const SUPPORTED: &[&str] = &[
     "delete.topic.enable",
     "early.start.listeners",
     "fetch.max.bytes",
+    "follower.fetch.last.tiered.offset.enable",
     "group.consumer.assignors",
     "group.consumer.max.size",
     "group.consumer.migration.policy",
@@ -174,6 +166,11 @@ const SUPPORTED: &[&str] = &[
     "num.recovery.threads.per.data.dir",
     "num.replica.alter.log.dirs.threads",
     "num.replica.fetchers",
+    "object.storage.cache.bytes",
+    "object.storage.credentials",
+    "object.storage.endpoint",
+    "object.storage.region",
+    "object.storage.url",
     "offset.metadata.max.bytes",
     "offsets.commit.timeout.ms",
     "offsets.retention.check.interval.ms",
@@ -187,6 +184,18 @@ const SUPPORTED: &[&str] = &[
     "producer.id.expiration.ms",
     "quota.window.num",
     "quota.window.size.seconds",
+    "remote.fetch.max.wait.ms",
+    "remote.list.offsets.request.timeout.ms",
+    "remote.log.manager.copy.max.bytes.per.second",
+    "remote.log.manager.copy.quota.window.num",
+    "remote.log.manager.copy.quota.window.size.seconds",
+    "remote.log.manager.fetch.max.bytes.per.second",
+    "remote.log.manager.fetch.quota.window.num",
+    "remote.log.manager.fetch.quota.window.size.seconds",
+    "remote.log.manager.task.interval.ms",
+    "remote.log.manager.task.retry.backoff.max.ms",
+    "remote.log.manager.task.retry.backoff.ms",
+    "remote.log.storage.system.enable",
     "replica.fetch.backoff.ms",
     "replica.fetch.max.bytes",
     "replica.fetch.min.bytes",
@@ -317,6 +326,5 @@ const REJECTED: &[&str] = &[
     "alter.config.policy.class.name",
     "client.quota.callback.class",
     "create.topic.policy.class.name",
-    "remote.log.storage.system.enable",
     "unstable.api.versions.enable",
 ];

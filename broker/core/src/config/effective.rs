@@ -232,6 +232,10 @@ pub struct TopicConfig {
     pub follower_replication_throttled_replicas: ThrottledReplicas,
     pub index_interval_bytes: i32,
     pub leader_replication_throttled_replicas: ThrottledReplicas,
+    /// Equals `retention_bytes` if the key is -2.
+    pub local_retention_bytes: i64,
+    /// Equals `retention_ms` if the key is -2.
+    pub local_retention_ms: i64,
     pub max_compaction_lag_ms: i64,
     pub max_message_bytes: i32,
     pub message_timestamp_after_max_ms: i64,
@@ -244,6 +248,9 @@ pub struct TopicConfig {
     /// The `mirror.*` keys. `None` if the topic is not mirrored.
     pub mirror: Option<Arc<MirroredTopic>>,
     pub preallocate: bool,
+    pub remote_log_copy_disable: bool,
+    /// Independent of the broker's keys, because a replica discards its remote records if this is false.
+    pub remote_storage_enable: bool,
     pub retention_bytes: i64,
     pub retention_ms: i64,
     pub segment_bytes: i32,
@@ -260,6 +267,11 @@ impl TopicConfig {
         let long = |key| layers.integer(key);
         let int = |key| i32::try_from(long(key)).unwrap_or(i32::MAX);
         let flag = |key| layers.boolean(key);
+        let (retention_bytes, retention_ms) = (long(&topic::RETENTION_BYTES), long(&topic::RETENTION_MS));
+        let local = |key, total: i64| match long(key) {
+            -2 => total,
+            own => own,
+        };
         let replicas = |key| match text(key) {
             Value::List(entries) => ThrottledReplicas::from_entries(&entries),
             _ => ThrottledReplicas::NoReplicas,
@@ -278,6 +290,8 @@ impl TopicConfig {
             ),
             index_interval_bytes: int(&topic::INDEX_INTERVAL_BYTES),
             leader_replication_throttled_replicas: replicas(&topic::LEADER_REPLICATION_THROTTLED_REPLICAS),
+            local_retention_bytes: local(&topic::LOCAL_RETENTION_BYTES, retention_bytes),
+            local_retention_ms: local(&topic::LOCAL_RETENTION_MS, retention_ms),
             max_compaction_lag_ms: long(&topic::MAX_COMPACTION_LAG_MS),
             max_message_bytes: int(&topic::MAX_MESSAGE_BYTES),
             message_timestamp_after_max_ms: long(&topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
@@ -288,8 +302,10 @@ impl TopicConfig {
             min_insync_replicas: int(&topic::MIN_INSYNC_REPLICAS),
             mirror: layers.own.and_then(MirroredTopic::parse).map(Arc::new),
             preallocate: flag(&topic::PREALLOCATE),
-            retention_bytes: long(&topic::RETENTION_BYTES),
-            retention_ms: long(&topic::RETENTION_MS),
+            remote_log_copy_disable: flag(&topic::REMOTE_LOG_COPY_DISABLE),
+            remote_storage_enable: flag(&topic::REMOTE_STORAGE_ENABLE),
+            retention_bytes,
+            retention_ms,
             segment_bytes: segment_bytes(layers),
             segment_index_bytes: int(&topic::SEGMENT_INDEX_BYTES),
             segment_jitter_ms: long(&topic::SEGMENT_JITTER_MS),

@@ -49,7 +49,11 @@ pub fn markdown() -> String {
                       `listener.name.external.ssl.keystore.location`. [TLS and authentication](operations/tls-and-authentication.md) has examples.",
             broker::security::KEYS,
         ),
-        ("Broker: tiered storage", "Not implemented yet.", broker::tier::KEYS),
+        (
+            "Broker: tiered storage",
+            "Apache Kafka does not have the `object.storage.*` keys. See [Tiered storage](operations/tiered-storage.md).",
+            broker::tier::KEYS,
+        ),
     ];
     for (title, about, keys) in areas {
         table(&mut page, title, about, keys, update, effect::for_broker_key);

@@ -17,7 +17,8 @@ fn every_default_is_valid_and_every_name_is_declared_once() {
     let mut names: Vec<_> = broker::keys().map(|key| key.name).collect();
     names.sort_unstable();
     names.dedup();
-    assert_eq!((names.len(), broker::keys().count()), (360, 360));
+    assert_eq!((names.len(), broker::keys().count()), (365, 365));
+    assert_eq!(names.iter().filter(|name| broker::tier::is_own_key(name)).count(), 5);
     assert_eq!((topic::KEYS.len(), group::KEYS.len(), client_metrics::KEYS.len()), (34, 17, 3));
 }
 
@@ -249,6 +250,23 @@ fn conflicting_values_are_rejected_with_both_keys() {
     properties.set("log.retention.hours", "0").unwrap();
     properties.set("log.retention.ms", "5").unwrap();
     assert_eq!(constraints::check(&properties), Ok(()), "log.retention.ms takes precedence");
+}
+
+#[test]
+fn tiered_storage_needs_a_url_and_a_local_retention_within_the_total() {
+    let mut properties = Properties::default();
+    let mut check_with = |name: &str, value: &str| {
+        properties.set(name, value).unwrap();
+        constraints::check(&properties).map_err(|error| error.0)
+    };
+    assert_eq!(check_with("log.local.retention.ms", "-1"), Ok(()));
+    assert!(
+        check_with("remote.log.storage.system.enable", "true").unwrap_err().contains("object.storage.url")
+    );
+    assert!(
+        check_with("object.storage.url", "file:///objects").unwrap_err().contains("log.local.retention.ms")
+    );
+    assert_eq!(check_with("log.local.retention.ms", "5"), Ok(()));
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn same_unit(topic_key: &str) -> Option<&'static Key> {
     broker::key(name)
 }
 
-/// Validates the complete set of values to be set on a topic.
+/// Validates the complete set of values to be set on a topic. The controller also checks the rules of tiered storage.
 pub fn validate<'a>(values: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> Result<(), ConfigError> {
     if let Some((name, _)) = values.clone().find(|(name, _)| key(name).is_none()) {
         return Err(ConfigError(format!("Unknown topic config name: {name}")));
@@ -92,18 +92,6 @@ pub fn validate<'a>(values: impl Iterator<Item = (&'a str, &'a str)> + Clone) ->
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
         );
         return Err(ConfigError(message));
-    }
-    remote_storage(values)
-}
-
-/// Rejects `remote.storage.enable=true`, because tiered storage is not implemented.
-fn remote_storage<'a>(mut values: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(), ConfigError> {
-    let is_enabled = values
-        .any(|(name, value)| name == REMOTE_STORAGE_ENABLE.name && value.trim().eq_ignore_ascii_case("true"));
-    if is_enabled {
-        let message =
-            "Invalid value true for configuration remote.storage.enable: tiered storage is not built yet";
-        return Err(ConfigError(message.to_owned()));
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ use crate::config::{Key, Type, Update, broker, client_metrics, group, list, topi
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{ConfigResource, ResourceType, topic_name};
 use crate::mirror::is_mirror_key;
+use crate::remote::TIMELINE_KEY;
 
 /// An IncrementalAlterConfigs operation, in the order of its wire codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +58,7 @@ impl Controller {
         self.clear_eligible(decide(resources, validate_only, id, |requested| self.alter(requested)))
     }
 
-    /// Replaces all values of a resource, except for its mirror keys.
+    /// Replaces all values of a resource, except for its mirror keys and the timeline.
     pub(super) fn replace_configs(
         &mut self,
         resources: &[alter_configs::AlterConfigsResource],
@@ -85,7 +86,8 @@ impl Controller {
         check_values(replaced.iter().filter(|config| config.value.is_none()).map(|config| &config.name))?;
         let stored = self.image.config(&resource).cloned().unwrap_or_default();
         kept.into_iter().try_for_each(|config| mirrors::check_unchanged(&stored, config))?;
-        let before = mirrors::without_mirror_keys(&stored);
+        let mut before = mirrors::without_mirror_keys(&stored);
+        before.remove(TIMELINE_KEY);
         let value = |config: &Replacement| Some((config.name.clone(), config.value.clone()?));
         let after: Values = replaced.into_iter().filter_map(value).collect();
         check_sizes(after.values())?;
@@ -158,13 +160,18 @@ impl Controller {
             ResourceType::Topic => {
                 let name = topic_name::validate(&resource.name);
                 name.map_err(|error| Rejection::new(ErrorCode::InvalidTopicException, error.to_string()))?;
-                topic::validate(checked).map_err(invalid(ErrorCode::InvalidConfig))
+                topic::validate(checked).map_err(invalid(ErrorCode::InvalidConfig))?;
+                self.check_tier(resource, values)
             }
             ResourceType::Group => {
                 group::validate(checked, &self.settings.properties).map_err(invalid(ErrorCode::InvalidConfig))
             }
             ResourceType::ClientMetrics => {
                 client_metrics::validate(checked).map_err(|(code, error)| Rejection::new(code, error.0))
+            }
+            ResourceType::Broker if touched.contains(&ByteString::from_static(TIMELINE_KEY)) => {
+                let message = format!("Cannot update these configs dynamically: [{TIMELINE_KEY}]");
+                Err(Rejection::new(ErrorCode::InvalidRequest, message))
             }
             ResourceType::Broker => {
                 let set = values.iter().filter(|(name, _)| touched.contains(name));

@@ -25,6 +25,7 @@ use super::Controller;
 use super::acls::AclFilter;
 use crate::machine::{TypedRequest, typed_requests};
 use crate::metadata::{PartitionImage, QuotaEntity};
+use crate::remote::Timeline;
 
 /// An error code with an optional human-readable message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,6 +94,9 @@ requests! {
     /// Replaces all configuration values of a resource.
     AlterConfigs { resources: Vec<alter_configs::AlterConfigsResource>, validate_only: bool }
         -> ConfigsAltered(Vec<(i8, ByteString, Result<(), Rejection>)>);
+    /// Stores the cluster's timeline. The first proposal stays. The request always writes a record, so its response proves that
+    /// this controller was still active after the request was sent.
+    RecordTimeline { proposed: Timeline } -> TimelineRecorded(());
     /// Changes finalized feature levels.
     UpdateFeatures { updates: Vec<FeatureUpdateKey>, validate_only: bool } -> Done(Result<(), Rejection>);
     /// Allocates a block of producer ids to a broker.
@@ -225,6 +229,7 @@ pub enum ControllerRequest {
     CreateToken(CreateToken),
     RenewToken(RenewToken),
     ExpireToken(ExpireToken),
+    RecordTimeline(RecordTimeline),
 }
 
 /// A SCRAM credential to remove.
@@ -308,6 +313,7 @@ pub enum ControllerReply {
     TokenCreated(Result<DelegationTokenRecord, Rejection>),
     /// The new expiry time of the token.
     TokenChanged(Result<i64, Rejection>),
+    TimelineRecorded(()),
     Done(Result<(), Rejection>),
     /// No controller is available to handle the request.
     Rejected(Rejection),

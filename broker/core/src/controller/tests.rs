@@ -31,6 +31,7 @@ mod oracle;
 mod partitions;
 mod property;
 mod stalls;
+mod tier;
 mod tokens;
 
 struct Quorum(Controller);

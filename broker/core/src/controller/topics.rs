@@ -17,6 +17,7 @@ use super::{
     TopicReference,
 };
 use crate::clamp;
+use crate::config::effective::Values;
 use crate::config::topic;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 use crate::mirror::promotion::EndedMirrors;
@@ -79,6 +80,9 @@ impl Controller {
         topic: &CreatableTopic,
     ) -> Result<(CreatedTopic, Vec<MetadataRecord>), Rejection> {
         let configs = check_configs(&self.image, topic)?;
+        let values: Values =
+            topic.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect();
+        self.check_tier(&ConfigResource::new(ResourceType::Topic, topic.name.clone()), &values)?;
         let replicas = self.replicas_of(topic)?;
         // Internal topics serve all clients, so creating them does not count against the mutation quota of any client.
         if !topic_name::is_internal(&topic.name) {

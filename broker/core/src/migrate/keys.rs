@@ -3,11 +3,13 @@
 use milena_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 
 use super::{Code, Report, Target};
+use crate::config::broker::tier;
 use crate::config::effect::{self, Effect};
 use crate::config::effective::Source;
 use crate::config::unsupported::{self, LEGACY_AUTHORIZERS, STANDARD_AUTHORIZER};
 use crate::config::{Key, Update, broker, list, stall_timeout, topic};
 use crate::mirror;
+use crate::remote::TIMELINE_KEY;
 
 /// Keys of Milena that clients depend on.
 const ESSENTIAL_OWN_KEYS: [&str; 3] = ["advertised.listeners.file", "tls.optional.listeners", "topic.names"];
@@ -27,6 +29,10 @@ const AUTHORIZER_KEY: &str = "authorizer.class.name";
 /// Kafka 4 lowered the default of this key from unlimited to one hour.
 const FUTURE_TIMESTAMPS_KEY: &str = "log.message.timestamp.after.max.ms";
 const NO_EFFECT: &str = "This key has no effect in Milena. Make sure that you do not depend on it.";
+const TIERED_BY_KAFKA: &str =
+    "Milena cannot read Kafka's tiered storage. Use a mirror to keep the remote records.";
+const TIERED_BY_MILENA: &str = "Kafka cannot read Milena's tiered storage. Copy the remote records that you need, \
+    then turn tiered storage off.";
 
 /// A key that is set.
 #[derive(Clone, Copy)]
@@ -46,6 +52,9 @@ impl Report {
     /// Checks one key of `owner`, which is a broker, a topic or a file.
     pub fn check_setting(&mut self, owner: &str, setting: Setting<'_>) {
         let verdict = match self.target {
+            _ if setting.name == TIMELINE_KEY => None,
+            Target::Kafka if enables_tier(setting) => Some((Code::MilenaOnly, TIERED_BY_MILENA.to_owned())),
+            Target::Milena if enables_tier(setting) => Some((Code::ConfigKey, TIERED_BY_KAFKA.to_owned())),
             Target::Kafka => for_kafka(setting),
             Target::Milena if setting.source == Source::Topic => for_topic(setting),
             Target::Milena => for_broker(setting),
@@ -134,6 +143,11 @@ fn broker_key(name: &str) -> Option<&'static Key> {
     broker::key(name).or_else(|| broker::listener_key(name).map(|(_, _, key)| key))
 }
 
+fn enables_tier(Setting { name, value, .. }: Setting<'_>) -> bool {
+    [topic::REMOTE_STORAGE_ENABLE.name, tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name].contains(&name)
+        && value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
 fn for_kafka(Setting { name, value, source }: Setting<'_>) -> Verdict {
     let is_mirror = source == Source::DynamicDefaultBroker
         && mirror::keys::split(name).is_some_and(|(_, setting)| setting == "bootstrap.servers");
@@ -151,8 +165,7 @@ fn for_kafka(Setting { name, value, source }: Setting<'_>) -> Verdict {
     {
         format!("Kafka cannot use this class in KRaft mode. Use {STANDARD_AUTHORIZER}.")
     } else {
-        return OPTIONAL_OWN_KEYS
-            .contains(&name)
+        return (OPTIONAL_OWN_KEYS.contains(&name) || tier::is_own_key(name))
             .then(|| (Code::IgnoredKey, "This key has no effect in Kafka.".to_owned()));
     };
     Some((Code::MilenaOnly, remedy))
@@ -163,15 +176,9 @@ fn for_topic(Setting { name, value, .. }: Setting<'_>) -> Verdict {
         return (!mirror::is_mirror_key(name)).then(|| (Code::IgnoredKey, unknown_key_remedy(name)));
     };
     let value = value.filter(|value| !unsupported::is_default(key, value))?;
-    match (key.parse(value), effect::for_topic_key(key)) {
-        (Err(error), _) => Some((Code::ConfigKey, format!("Milena would use the default instead. {error}"))),
-        (_, Effect::Rejected) => Some((
-            Code::ConfigKey,
-            "Milena cannot read tiered storage. Use a mirror to keep the remote records.".to_owned(),
-        )),
-        (_, Effect::Unimplemented) => Some((Code::IgnoredKey, NO_EFFECT.to_owned())),
-        _ => None,
-    }
+    key.parse(value)
+        .err()
+        .map(|error| (Code::ConfigKey, format!("Milena would use the default instead. {error}")))
 }
 
 fn for_broker(setting: Setting<'_>) -> Verdict {

@@ -48,6 +48,7 @@ fn keys_that_milena_rejects_or_ignores_are_reported_without_secrets() {
         (DynamicDefaultBroker, "metric.reporters=a.B", "ignored-key"),
         (DynamicDefaultBroker, "log.message.downconversion.enable=false", "ignored-key"),
         (DynamicDefaultBroker, "mirror.m.bootstrap.servers=a:1", ""),
+        (DynamicDefaultBroker, "object.storage.timeline=1-a", ""),
         (Topic, "retention.ms=1", ""),
         (Topic, "message.format.version=2.8", "ignored-key"),
         (Topic, "segment.bytes=1000", "config-key"),
@@ -66,6 +67,10 @@ fn features_of_milena_block_the_return() {
         (StaticBroker, "create.users=alice:hunter2", "ignored-key"),
         (DynamicDefaultBroker, "mirror.m.bootstrap.servers=a:1", "milena-only"),
         (Topic, "mirror.name=m", "milena-only"),
+        (Topic, "remote.storage.enable=true", "milena-only"),
+        (Topic, "remote.storage.enable=false", ""),
+        (StaticBroker, "remote.log.storage.system.enable=true", "milena-only"),
+        (StaticBroker, "object.storage.url=file:///objects", "ignored-key"),
     ] {
         assert_setting(Target::Kafka, source, line, expected);
     }

@@ -52,7 +52,7 @@ fn invalid_specs_are_rejected_with_a_specific_reason() {
             "InvalidConfig",
             "config: Unknown broker config name: no.such.key",
         ),
-        ("brokers: 1, config: {remote.log.storage.system.enable: true}", "InvalidConfig", "is not built yet"),
+        ("brokers: 1, config: {remote.log.storage.system.enable: true}", "InvalidConfig", "storage.url"),
         ("brokers: 1, config: {create.topic.policy.class.name: a.B}", "InvalidConfig", "is not built yet"),
         ("brokers: 1, config: {log.dir.stall.timeout.ms: 5}", "InvalidConfig", "must be a number from 100"),
         ("brokers: 1, config: {log.txnindex.rebuild: once}", "InvalidConfig", "must be true or false"),

@@ -1,12 +1,28 @@
 //! Keys of tiered storage.
 //!
-//! Source: `KafkaConfig` of Apache Kafka 4.3.1 for names, types, defaults and bounds.
+//! Source: `KafkaConfig` of Apache Kafka 4.3.1 for names, types, defaults and bounds. Milena's own keys are marked `internal`, so
+//! DescribeConfigs lists them only if they are set.
 
 use super::super::{Valid, table::keys};
+
+/// Returns true if `name` is a key of object storage, which Apache Kafka does not have.
+pub fn is_own_key(name: &str) -> bool {
+    name.starts_with("object.storage.")
+}
 
 keys! {
     /// Whether an empty replica starts from the last tiered offset.
     FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE "follower.fetch.last.tiered.offset.enable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
+    /// Memory for data that is read from the bucket.
+    OBJECT_STORAGE_CACHE_BYTES "object.storage.cache.bytes" Long = Some("134217728"), Valid::AtLeast(1), ReadOnly, Medium internal;
+    /// Source of the bucket's credentials: the provider's environment variables, or the metadata server of the instance.
+    OBJECT_STORAGE_CREDENTIALS "object.storage.credentials" String = Some("environment"), Valid::OneOf(&["environment", "instance"]), ReadOnly, Medium internal;
+    /// HTTP or HTTPS URL of a server that replaces the provider's. Requests to it have the bucket's name in the path.
+    OBJECT_STORAGE_ENDPOINT "object.storage.endpoint" String = None, Valid::NonEmpty, ReadOnly, Medium internal;
+    /// Region of the bucket; the provider's default if not set.
+    OBJECT_STORAGE_REGION "object.storage.region" String = None, Valid::NonEmpty, ReadOnly, Medium internal;
+    /// Location of the cluster's objects, the same on all nodes: `s3://bucket/prefix`, `gs://...`, `az://...` or `file:///path`.
+    OBJECT_STORAGE_URL "object.storage.url" String = None, Valid::NonEmpty, ReadOnly, High internal;
     /// Longest wait of a fetch for tiered data.
     REMOTE_FETCH_MAX_WAIT_MS "remote.fetch.max.wait.ms" Int = Some("500"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Longest wait of a ListOffsets request for tiered data.
@@ -63,6 +79,6 @@ keys! {
     REMOTE_LOG_STORAGE_MANAGER_CLASS_PATH "remote.log.storage.manager.class.path" String = None, Valid::Any, ReadOnly, Medium;
     /// Prefix of the keys passed to the remote storage manager.
     REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX "remote.log.storage.manager.impl.prefix" String = Some("rsm.config."), Valid::NonEmpty, ReadOnly, Medium;
-    /// Whether tiered storage is on.
+    /// Whether topics can be tiered. It needs `object.storage.url`. Set both on all brokers and controllers.
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE "remote.log.storage.system.enable" Boolean = Some("false"), Valid::Any, ReadOnly, Medium;
 }
