@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 total_s=${1:?seconds}
-only=${2:-requests messages batches metadata groups files config security}
+only=${2:-requests messages batches metadata groups files objects config security}
 work=${MILENA_FUZZ_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/milena/fuzz}
 host=$(rustc -vV | sed -n 's/^host: //p')
 # The flags of cargo-fuzz without a sanitizer: the code under test is safe Rust, and the targets count their allocations.

@@ -9,6 +9,7 @@ mod files;
 mod groups;
 mod messages;
 mod metadata;
+mod objects;
 mod requests;
 mod security;
 
@@ -26,6 +27,7 @@ pub(crate) const TARGETS: &[Target] = &[
     Target { name: "metadata", run: metadata::run, seeds: metadata::seeds },
     Target { name: "groups", run: groups::run, seeds: groups::seeds },
     Target { name: "files", run: files::run, seeds: files::seeds },
+    Target { name: "objects", run: objects::run, seeds: objects::seeds },
     Target { name: "config", run: config::run, seeds: config::seeds },
     Target { name: "security", run: security::run, seeds: security::seeds },
 ];

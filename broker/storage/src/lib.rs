@@ -11,6 +11,7 @@
 pub mod dir;
 pub mod disk;
 pub mod log;
+pub mod pack;
 
 mod aborted;
 mod checkpoint;

@@ -73,7 +73,7 @@ impl ProducerState for Vec<ProducerEntry> {
     fn apply(&mut self, _: &BatchHeader, _: Option<Marker>) {}
 }
 
-fn crc_of(bytes: &[u8]) -> u32 {
+pub(crate) fn crc_of(bytes: &[u8]) -> u32 {
     (checksum(CrcAlgorithm::Crc32Iscsi, bytes) & u64::from(u32::MAX)) as u32
 }
 

@@ -1,0 +1,38 @@
+//! The format of the objects in a bucket: record batches, followed by a footer that describes them.
+//!
+//! `footer` frames the sections of every kind of object, and `field` encodes the values in them. Each kind has its own file.
+//! `docs/development/object-format.md` has all layouts. This module does no I/O.
+//!
+//! Invariant: the bytes of an object never cause a panic, or an allocation for a length that has not been verified.
+
+mod block;
+mod chunk;
+mod field;
+mod footer;
+mod start;
+
+pub use block::{BLOCK_BYTES, Block};
+pub use chunk::{ChunkFooter, ChunkInfo};
+pub use footer::{FOOTER_BYTES_MAX, TRAILER_BYTES, footer_bytes};
+pub use start::{decode_start, encode_start};
+
+/// Why an object cannot be read or built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum PackError {
+    /// The bytes break a rule of the format.
+    #[error("{0}")]
+    Damaged(&'static str),
+    /// The trailer has a format version that this release cannot read.
+    #[error("object format version {0} is not supported")]
+    UnknownVersion(u16),
+    /// The footer exceeds [`FOOTER_BYTES_MAX`].
+    #[error("the footer is larger than {FOOTER_BYTES_MAX} bytes")]
+    TooLarge,
+}
+
+fn require(is_valid: bool, damage: &'static str) -> Result<(), PackError> {
+    if is_valid { Ok(()) } else { Err(PackError::Damaged(damage)) }
+}
+
+#[cfg(test)]
+mod tests;
