@@ -1,0 +1,148 @@
+//! Builds the chunks that a leader uploads, from its local log. It never calls the bucket.
+//!
+//! A chunk is due when the stable records reach `CHUNK_BYTES`, the end of their segment or the end of their leader epoch.
+//!
+//! Invariants: a chunk has one leader epoch, so its key shows how far it agrees with a replica's log. It ends at or below the last
+//! stable offset, so its list of aborted transactions is final.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use milena_core::remote::{CHUNK_BYTES, Chunk};
+use milena_protocol::records::batches;
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
+use milena_storage::log::ProducersAt;
+use milena_storage::pack::{ChunkFooter, ChunkInfo};
+use milena_storage::{EpochStart, Log, ReadLimits, StorageError};
+
+use super::{Partition, now};
+
+/// A chunk that is ready for its upload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct BuiltChunk {
+    pub(crate) chunk: Chunk,
+    /// The object: the batches, then the footer with its trailer.
+    pub(crate) parts: Vec<Bytes>,
+    /// The producer state at the chunk's end.
+    pub(crate) producers: ProducersAt,
+}
+
+impl Partition {
+    /// Builds the chunk that begins at `from`. Returns `None` if it is not due, or if its records were deleted or moved meanwhile.
+    /// Fails unless this replica leads in `epoch`. Blocks.
+    ///
+    /// `seed` is the `producers` of the previous chunk that was built in `epoch`. It avoids a replay of the whole segment.
+    pub(crate) fn build_chunk(
+        &self,
+        from: Offset,
+        epoch: LeaderEpoch,
+        seed: Option<&ProducersAt>,
+    ) -> Result<Option<BuiltChunk>, ErrorCode> {
+        self.check_upload(epoch)?;
+        let log = self.log.load_full();
+        let Some(limit) = self.upload_limit(&log).filter(|limit| from < *limit) else { return Ok(None) };
+        let built = self.read_chunk(&log, from, limit, seed);
+        // The reads share no lock, so their results agree only if the log still has these records. A leader does not truncate.
+        self.check_upload(epoch)?;
+        if !Arc::ptr_eq(&log, &self.log()) || from < log.local_start_offset() {
+            return Ok(None);
+        }
+        built.map_err(|error| self.handle(&log, &error).into())
+    }
+
+    fn check_upload(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+        self.check_leader(epoch)?;
+        self.dir.load().health.check_read()?;
+        if self.progress().has_failed { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
+    }
+
+    /// Returns the offset below which records may be uploaded.
+    fn upload_limit(&self, log: &Log) -> Option<Offset> {
+        let progress = self.progress();
+        if progress.high_watermark < progress.epoch_start? || !log.is_start_confirmed() {
+            return None;
+        }
+        if !self.is_read_only() {
+            return Some(progress.last_stable_offset);
+        }
+        // A mirror compares its last batch with the source. No replica can offload that batch while it is in no chunk.
+        let last = log.segments().into_iter().rfind(|segment| segment.size_bytes > 0)?;
+        Some(progress.last_stable_offset.min(last.base_offset))
+    }
+
+    fn read_chunk(
+        &self,
+        log: &Log,
+        base: Offset,
+        limit: Offset,
+        seed: Option<&ProducersAt>,
+    ) -> Result<Option<BuiltChunk>, StorageError> {
+        // Read the epochs first. They are trimmed only after the log start has risen, so they reach `log_start`.
+        let all = log.epochs();
+        let log_start = log.start_offset();
+        // Offsets before the first epoch belong to it.
+        let index = all.partition_point(|start| start.start_offset <= base).saturating_sub(1);
+        let epoch_end = all.get(index + 1).map(|next| next.start_offset);
+        let Some((bytes, end)) = read_if_due(log, base, limit, epoch_end)? else { return Ok(None) };
+        let epoch = all.get(index).ok_or_else(|| invalid(log, base, "the log has no leader epoch"))?.epoch;
+        let epochs =
+            all[..=index].iter().map(|it| EpochStart { start_offset: it.start_offset.min(base), ..*it });
+        let producers = self.producers_at(log, end, seed)?;
+        let info = ChunkInfo {
+            topic_id: self.topic_id,
+            partition: self.index,
+            base,
+            end,
+            log_start,
+            epochs: epochs.collect(),
+            producers: producers.entries.clone(),
+            aborted: log.aborted_transactions(base, end)?,
+        };
+        let footer = ChunkFooter::build(info, &bytes).map_err(|error| invalid(log, base, error))?;
+        let tail = footer.encode().map_err(|error| invalid(log, base, error))?;
+        let (max_timestamp, size_bytes) = (footer.max_timestamp(), (bytes.len() + tail.len()) as u64);
+        let chunk = Chunk { base, end, epoch, max_timestamp, written: now(), size_bytes };
+        Ok(Some(BuiltChunk { chunk, parts: vec![bytes, tail], producers }))
+    }
+}
+
+/// Returns the batches and the end of the chunk at `base`. Copies no batch unless the chunk is due below `limit`.
+fn read_if_due(
+    log: &Log,
+    base: Offset,
+    limit: Offset,
+    epoch_end: Option<Offset>,
+) -> Result<Option<(Bytes, Offset)>, StorageError> {
+    let segments = log.segments();
+    let (begun, later) = segments.split_at(segments.partition_point(|segment| segment.base_offset <= base));
+    let segment_end = later.first().map(|next| next.base_offset);
+    let boundary = segment_end.into_iter().chain(epoch_end).min().filter(|end| *end <= limit);
+    if boundary.is_none() && begun.last().is_none_or(|segment| segment.size_bytes < CHUNK_BYTES as u64) {
+        return Ok(None);
+    }
+    let end_offset = boundary.unwrap_or(limit);
+    let slice = |bytes_max| log.read(base, ReadLimits { end_offset, bytes_max, at_least_one: true });
+    let available = slice(u32::MAX as usize)?;
+    let (records, boundary) = match boundary {
+        None if available.len() < CHUNK_BYTES => return Ok(None),
+        _ if available.len() > CHUNK_BYTES => (slice(CHUNK_BYTES)?, None),
+        _ => (available, boundary),
+    };
+    let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
+    let bytes = records.into_bytes().map_err(failed)?;
+    let mut end = base;
+    for batch in batches(bytes.clone()) {
+        let header = *batch.map_err(|error| invalid(log, base, error))?.header();
+        end = header.next_offset();
+        if header.leader_epoch.0 < 0 || end > end_offset {
+            return Err(invalid(log, base, "a batch has an invalid leader epoch or offset"));
+        }
+    }
+    Ok(Some((bytes, boundary.unwrap_or(end))))
+}
+
+fn invalid(log: &Log, base: Offset, reason: impl Display) -> StorageError {
+    let reason = format!("cannot build the chunk at offset {base}: {reason}");
+    StorageError::Corrupt { path: log.dir().into(), position: 0, reason }
+}
