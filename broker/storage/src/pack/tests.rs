@@ -1,4 +1,4 @@
-//! Tests of the object format. The golden files were assembled from the documented layouts without this crate. They must not change.
+//! Tests of the object format. The golden files were assembled from the documented layouts without this crate. Do not edit them.
 
 use bytes::Bytes;
 use milena_protocol::records::{BatchBuilder, NewRecord};

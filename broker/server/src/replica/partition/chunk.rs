@@ -2,7 +2,7 @@
 //!
 //! A chunk is due when the stable records reach `CHUNK_BYTES`, the end of their segment or the end of their leader epoch.
 //!
-//! Invariants: a chunk has one leader epoch, so its key shows how far it agrees with a replica's log. It ends at or below the last
+//! Invariants: a chunk has one leader epoch, so its key shows how far it agrees with a log. It ends at or below the last
 //! stable offset, so its list of aborted transactions is final.
 
 use std::fmt::Display;
@@ -29,7 +29,7 @@ pub(crate) struct BuiltChunk {
 }
 
 impl Partition {
-    /// Builds the chunk that begins at `from`. Returns `None` if it is not due, or if its records were deleted or moved meanwhile.
+    /// Builds the chunk that begins at `from`. Returns `None` if it is not due, or its records were deleted or moved meanwhile.
     /// Fails unless this replica leads in `epoch`. Blocks.
     ///
     /// `seed` is the `producers` of the previous chunk that was built in `epoch`. It avoids a replay of the whole segment.
