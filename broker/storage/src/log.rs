@@ -46,6 +46,7 @@ mod open;
 mod pending_deletes;
 mod read;
 mod recover;
+mod remote;
 mod replay;
 mod retain;
 mod roll;
@@ -57,6 +58,8 @@ mod truncate;
 pub use clean::{CleanRules, CleanedSegment, CleanerThrottle, Cleaning, LastBatch, SegmentGroup};
 pub use epochs::EpochStart;
 pub use read::{ReadLimits, TimestampedOffset};
+pub use remote::Resume;
+pub use replay::ProducersAt;
 pub use retain::Retention;
 pub use summary::{SegmentSummary, SegmentTimes};
 
@@ -77,6 +80,8 @@ pub struct LogConfig {
     pub preallocate: bool,
     /// `file.delete.delay.ms`: how long the files of deleted segments remain as `.deleted`. Zero removes them immediately.
     pub file_delete_delay_ms: i64,
+    /// `remote.storage.enable`: whether the records below the first segment may be in object storage.
+    pub is_tiered: bool,
 }
 
 impl Default for LogConfig {
@@ -89,6 +94,7 @@ impl Default for LogConfig {
             segment_jitter_ms: 0,
             preallocate: false,
             file_delete_delay_ms: 0,
+            is_tiered: false,
         }
     }
 }
@@ -101,6 +107,7 @@ pub struct LogOpenOptions {
     /// The last [`Log::recovery_point`] before the crash. `None` means that nothing is known to be durable.
     pub recovery_point: Option<Offset>,
     /// The log start offset: records below it were deleted. If the log has no segment yet, its first segment starts here.
+    /// The start in the `.milena_remote` file of a tiered log takes precedence.
     pub start_offset: Option<Offset>,
     /// The current time, for `segment.ms`.
     pub now: Timestamp,
@@ -168,6 +175,7 @@ pub struct Log {
     /// Sorted by base offset and never empty. The last one is the active segment.
     segments: ArcSwap<Vec<Arc<Segment>>>,
     start_offset: AtomicI64,
+    remote: remote::RemoteState,
     /// The records below this offset are durable.
     durable_end: AtomicI64,
     /// The records, indexes and epochs below this offset are durable.
@@ -245,7 +253,7 @@ impl Log {
         self.repair.as_ref()
     }
 
-    /// The first offset that can be read.
+    /// The first offset that was not deleted. See also [`Log::local_start_offset`].
     pub fn start_offset(&self) -> Offset {
         Offset(self.start_offset.load(Ordering::Acquire))
     }
@@ -290,7 +298,11 @@ impl Log {
 
     /// Changes the configuration for future appends.
     pub fn set_config(&self, config: LogConfig) {
-        self.lock().config = config;
+        let mut writer = self.lock();
+        if writer.config.is_tiered != config.is_tiered {
+            self.remote.set_file_due(true);
+        }
+        writer.config = config;
     }
 
     /// Whether the log is closed after a failure.

@@ -76,7 +76,7 @@ impl Log {
         let mut epochs = self.epochs.load().to_vec();
         batches.iter().for_each(|assigned| add(&mut epochs, assigned.leader_epoch, assigned.base_offset));
         writer.has_stale_epochs = true;
-        save(&*self.disk, &self.dir, &epochs, false)?;
+        save(&*self.disk, &self.dir, &epochs, self.remote.may_lack_file())?;
         Ok(Some(epochs))
     }
 
@@ -98,25 +98,19 @@ impl Log {
     /// is written later, because the disk may be full now. The delay is safe, because the old lines in the file are still
     /// correct.
     pub(super) fn trim_epochs(&self, writer: &mut Writer, start: Offset) {
-        let mut epochs = self.epochs.load().to_vec();
-        let ended = epochs.partition_point(|entry| entry.start_offset <= start).saturating_sub(1);
-        epochs.drain(..ended);
-        if let Some(first) = epochs.first_mut() {
-            first.start_offset = first.start_offset.max(start);
-        }
-        self.set_epochs(writer, epochs);
+        self.set_epochs(writer, trimmed(&self.epochs.load(), start));
     }
 
     pub(super) fn write_stale_epochs(&self, writer: &mut Writer) -> Result<(), StorageError> {
         if writer.has_stale_epochs {
-            save(&*self.disk, &self.dir, &self.epochs.load(), false)?;
+            save(&*self.disk, &self.dir, &self.epochs.load(), self.remote.may_lack_file())?;
             self.epochs_changed.fetch_add(1, Ordering::AcqRel);
             writer.has_stale_epochs = false;
         }
         Ok(())
     }
 
-    fn set_epochs(&self, writer: &mut Writer, epochs: Vec<EpochStart>) {
+    pub(super) fn set_epochs(&self, writer: &mut Writer, epochs: Vec<EpochStart>) {
         if **self.epochs.load() != epochs {
             self.publish_epochs(epochs);
             writer.has_stale_epochs = true;
@@ -168,8 +162,22 @@ fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
     epochs[..epochs.partition_point(|start| start.start_offset <= offset)].last().map(|start| start.epoch)
 }
 
+/// Returns the epochs of a log that starts at `start`.
+pub(super) fn trimmed(epochs: &[EpochStart], start: Offset) -> Vec<EpochStart> {
+    let ended = epochs.partition_point(|entry| entry.start_offset <= start).saturating_sub(1);
+    let mut epochs = epochs[ended..].to_vec();
+    if let Some(first) = epochs.first_mut() {
+        first.start_offset = first.start_offset.max(start);
+    }
+    epochs
+}
+
+pub(super) fn ascend(epochs: &[EpochStart]) -> bool {
+    epochs.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset <= b.start_offset)
+}
+
 /// Adds `epoch` if it is newer than the last one.
-fn add(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, start_offset: Offset) {
+pub(super) fn add(epochs: &mut Vec<EpochStart>, epoch: LeaderEpoch, start_offset: Offset) {
     if epochs.last().map_or(LeaderEpoch::NONE, |last| last.epoch) < epoch {
         epochs.push(EpochStart { epoch, start_offset });
     }
@@ -186,9 +194,7 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<EpochStart>
         })
     };
     let epochs: Option<Vec<EpochStart>> = lines.iter().map(parse).collect();
-    let ascends =
-        |pair: &[EpochStart]| pair[0].epoch < pair[1].epoch && pair[0].start_offset <= pair[1].start_offset;
-    Ok(epochs.filter(|epochs| epochs.windows(2).all(ascends)))
+    Ok(epochs.filter(|epochs| ascend(epochs)))
 }
 
 /// Writes the checkpoint file. It must be durable before the recovery point passes an epoch's start offset. Until then, recovery

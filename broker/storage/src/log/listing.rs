@@ -8,6 +8,7 @@ use milena_protocol::Offset;
 use super::clean::swap;
 use super::loss::{LOSS_MARKER, PREALLOCATION_MARKER};
 use super::open::REBUILD_MARKER;
+use super::remote::REMOTE_FILE;
 use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::journal::Token;
@@ -23,6 +24,7 @@ pub(super) struct Listing {
     pub(super) has_rebuild_marker: bool,
     pub(super) has_loss_marker: bool,
     pub(super) has_preallocation_marker: bool,
+    pub(super) has_remote_file: bool,
 }
 
 impl Listing {
@@ -68,6 +70,7 @@ impl Listing {
             has_rebuild_marker: entries.iter().any(|entry| entry.name == REBUILD_MARKER),
             has_loss_marker: entries.iter().any(|entry| entry.name == LOSS_MARKER),
             has_preallocation_marker: entries.iter().any(|entry| entry.name == PREALLOCATION_MARKER),
+            has_remote_file: entries.iter().any(|entry| entry.name == REMOTE_FILE),
         })
     }
 }

@@ -15,6 +15,7 @@ use super::epochs::RecoveredEpochs;
 use super::listing::Listing;
 use super::loss::create_marker;
 use super::recover::Recovery;
+use super::remote::StoredStart;
 use super::replay::index_of;
 use super::{EpochStart, Log, LogConfig, LogOpenOptions, Writer, epochs};
 use crate::aborted;
@@ -25,6 +26,15 @@ use crate::segment::ListedSegment;
 
 /// An empty file that exists while the aborted index is being rebuilt.
 pub(super) const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
+
+/// The segments, offsets and leader epochs of a log after recovery.
+struct Recovered<'a> {
+    recovery: Recovery<'a>,
+    start_offset: Offset,
+    end: Offset,
+    epochs: Vec<EpochStart>,
+    has_stale_epochs: bool,
+}
 
 pub(super) fn open(
     disk: Arc<dyn Disk>,
@@ -40,23 +50,11 @@ pub(super) fn open(
         // aborted index has lost entries, and recovery recreates those missing files.
         create_marker(&*disk, dir, REBUILD_MARKER)?;
     }
-    let stored_epochs = epochs::load(&*disk, dir)?;
-    let epochs = trusted_epochs(stored_epochs.as_deref().unwrap_or_default(), &listing, &options);
-    let mut recovery = Recovery::new(&*disk, dir, config, options, epochs);
-    recovery.load(&listing)?;
-    let (start_offset, end) = recovery.range();
-    // A crash can undo an increase of the log start offset, although the epochs below the new start offset were already removed
-    // from the checkpoint file. The first records then have no stored epoch, so read the epochs from the batches.
-    let covers_start = recovery.epochs.starts.first().is_some_and(|first| first.start_offset <= start_offset);
-    if stored_epochs.is_none() || start_offset < end && !covers_start {
-        recovery.collect_epochs()?;
-    }
+    let stored_start = StoredStart::read(&*disk, dir, &listing, config.is_tiered)?;
+    let Recovered { recovery, start_offset, end, epochs, has_stale_epochs } =
+        recover(&*disk, dir, config, options, &listing, &stored_start)?;
     let has_lost_batches = AtomicBool::new(listing.has_loss_marker || recovery.has_lost_batches);
-    let Recovery { epochs, segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
-    let epochs: Vec<_> = epochs.starts.into_iter().filter(|start| start.start_offset < end).collect();
-    let stored_epochs = stored_epochs.unwrap_or_default();
-    let has_stale_epochs = stored_epochs != epochs;
-    correct_stored_epochs(&*disk, dir, &stored_epochs, &epochs, end)?;
+    let Recovery { segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
     let recovery_point =
         if options.clean { end } else { options.recovery_point.unwrap_or(Offset(0)).min(end) };
     let unsynced = &segments[index_of(&segments, recovery_point)..];
@@ -70,6 +68,7 @@ pub(super) fn open(
         has_aborted: AtomicBool::new(segments.iter().any(|segment| segment.aborted.len() > 0)),
         segments: ArcSwap::from_pointee(segments),
         start_offset: AtomicI64::new(start_offset.0),
+        remote: Default::default(),
         durable_end: AtomicI64::new(recovery_point.0),
         recovery_point: AtomicI64::new(recovery_point.0),
         truncations: AtomicU64::new(0),
@@ -99,12 +98,45 @@ pub(super) fn open(
     };
     log.trim_epochs(&mut log.lock(), start_offset);
     log.remove_snapshots(end + 1..)?;
+    log.open_remote(&stored_start, listing.has_remote_file)?;
     if rebuilds {
         rebuild_aborted_index(&log)?;
     } else if checks_aborts {
         log.repair_aborted_index(recovery_point)?;
     }
     Ok(log)
+}
+
+fn recover<'a>(
+    disk: &'a dyn Disk,
+    dir: &'a Path,
+    config: LogConfig,
+    mut options: LogOpenOptions,
+    listing: &Listing,
+    stored_start: &StoredStart,
+) -> Result<Recovered<'a>, StorageError> {
+    let loaded = epochs::load(disk, dir)?;
+    let stored_epochs = loaded.as_deref().unwrap_or_default();
+    options.start_offset = stored_start.offset(options.start_offset, stored_epochs, listing);
+    let mut recovery =
+        Recovery::new(disk, dir, config, options, trusted_epochs(stored_epochs, listing, &options));
+    recovery.load(listing)?;
+    let (local_start, end) = recovery.range();
+    // A crash can undo an increase of the log start offset, although the epochs below the new start offset were already removed
+    // from the checkpoint file. The first records then have no stored epoch, so read the epochs from the batches.
+    let covers_start = recovery.epochs.starts.first().is_some_and(|first| first.start_offset <= local_start);
+    if loaded.is_none() || local_start < end && !covers_start {
+        recovery.collect_epochs()?;
+    }
+    let mut epochs = stored_start.complete_epochs(std::mem::take(&mut recovery.epochs.starts), local_start);
+    epochs.retain(|start| start.start_offset < end);
+    correct_stored_epochs(disk, dir, stored_epochs, &epochs, end)?;
+    let start_offset = match (stored_start, options.start_offset) {
+        (StoredStart::Local, _) | (_, None) => local_start,
+        (_, Some(start)) => start.min(local_start),
+    };
+    let has_stale_epochs = epochs != stored_epochs;
+    Ok(Recovered { recovery, start_offset, end, epochs, has_stale_epochs })
 }
 
 /// Returns the stored epochs that recovery starts from.

@@ -40,21 +40,21 @@ impl Log {
     }
 
     /// Removes the `.deleted` files whose `file.delete.delay.ms` has passed. The delay of a file starts at the first call of this
-    /// function after the file was renamed.
+    /// function after the file was renamed. Then updates `.milena_remote` if that file is out of date.
     ///
     /// # Errors
     /// Disk errors. The remaining files are removed by the next call, or by recovery if the log is closed.
     pub fn sweep(&self, now: Timestamp) -> Result<(), StorageError> {
-        if self.lock_pending_deletes().is_empty() {
+        if !self.has_pending_deletes() {
             return Ok(());
         }
         let delay_ms = self.lock_to_change()?.config.file_delete_delay_ms;
         self.remove_after(delay_ms, now)
     }
 
-    /// Returns true if deleted files wait for [`Log::sweep`].
+    /// Returns true if deleted files or an update of `.milena_remote` wait for [`Log::sweep`].
     pub fn has_pending_deletes(&self) -> bool {
-        !self.lock_pending_deletes().is_empty()
+        !self.lock_pending_deletes().is_empty() || self.remote.is_file_due()
     }
 
     /// Like [`Log::sweep`], but ignores the delay. Used when the disk is full.
@@ -77,7 +77,7 @@ impl Log {
             }
             due.pop();
         }
-        Ok(())
+        self.store_start_if_due()
     }
 
     /// Removes the files immediately if `file.delete.delay.ms` is zero. The caller must not hold the writer lock.

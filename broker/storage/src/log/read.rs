@@ -50,7 +50,7 @@ impl Log {
     /// empty if `from` is the log end or no batch is within the limits.
     ///
     /// # Errors
-    /// `OutOfRange` if `from` is below the log start or after the log end. Also disk errors.
+    /// `OutOfRange` if `from` is below the local start or after the log end. Also disk errors.
     pub fn read(&self, from: Offset, limits: ReadLimits) -> Result<Records, StorageError> {
         let segments = self.segments.load_full();
         self.locate(&segments, from, limits)?
@@ -125,7 +125,8 @@ impl Log {
     ) -> Result<Option<Span<'a>>, StorageError> {
         self.check_open()?;
         let end = segments.last().map_or(Offset(0), |segment| segment.end().offset);
-        if from < self.start_offset() || from > end {
+        let first_base = segments.first().map_or(Offset(0), |segment| segment.base_offset);
+        if from < self.start_offset().max(first_base) || from > end {
             return Err(self.out_of_range(from));
         }
         if from >= limits.end_offset.min(end) {
@@ -145,7 +146,7 @@ impl Log {
         Ok(None)
     }
 
-    /// Returns the first record between the log start and `end_offset` whose timestamp is at least `timestamp`.
+    /// Returns the first record between the local start and `end_offset` whose timestamp is at least `timestamp`.
     ///
     /// # Errors
     /// Disk errors and `Corrupt`.
@@ -155,6 +156,22 @@ impl Log {
         end_offset: Offset,
     ) -> Result<Option<TimestampedOffset>, StorageError> {
         self.first_not_older(timestamp, self.start_offset(), end_offset)
+    }
+
+    /// Returns the size of the local batches that end after `offset`.
+    ///
+    /// # Errors
+    /// Disk errors and `Corrupt`.
+    pub fn bytes_from(&self, offset: Offset) -> Result<u64, StorageError> {
+        self.check_open()?;
+        let segments = self.segments.load_full();
+        let Some((first, later)) = segments[index_of(&segments, offset)..].split_first() else {
+            return Ok(0);
+        };
+        let end = first.end();
+        let found = first.find(offset.max(first.base_offset), end)?;
+        let later_bytes: u64 = later.iter().map(|segment| u64::from(segment.end().position)).sum();
+        Ok(found.map_or(0, |(position, _)| u64::from(end.position - position)) + later_bytes)
     }
 
     /// Returns the modification time of the last segment that has batches. Compaction and truncation keep that time.

@@ -100,7 +100,7 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Returns the log start offset and the log end offset.
+    /// Returns the local start offset and the log end offset.
     pub(super) fn range(&self) -> (Offset, Offset) {
         let end = self.segments.last().map_or(Offset(0), |segment| segment.end().offset);
         let first = self.segments.first().map_or(Offset(0), |segment| segment.base_offset);

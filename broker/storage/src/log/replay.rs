@@ -14,11 +14,20 @@ use milena_protocol::records::BatchHeader;
 use super::{Log, Writer};
 use crate::aborted::AbortedTransaction;
 use crate::error::StorageError;
-use crate::producers::ProducerState;
+use crate::producers::{ProducerEntry, ProducerState};
 use crate::segment::Segment;
 use crate::transactions::{EndedTransactions, Marker, OpenTransactions, ends_transaction};
 
 type OnAbort<'a> = dyn FnMut(&Segment, AbortedTransaction) -> Result<(), StorageError> + 'a;
+
+/// The producer state of a log at a batch boundary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProducersAt {
+    /// The state includes the batches below this offset.
+    pub offset: Offset,
+    /// The producers, with their open transactions.
+    pub entries: Vec<ProducerEntry>,
+}
 
 impl Log {
     /// Restores the producer state into `producers`, which must be empty. Call this after the log was opened or truncated.
@@ -40,6 +49,39 @@ impl Log {
         let (from, open) = self.replay_range(end..end, producers, &mut |_, _| Ok(()))?;
         writer.transactions = Some(open);
         Ok(from)
+    }
+
+    /// Returns the producer state at `offset`, which must be a batch boundary. `scratch` must be empty. Appends wait only while
+    /// the snapshot is read.
+    ///
+    /// `seed` is an earlier result, with no truncation since. The replay begins there if that is later than the snapshot. At
+    /// equal offsets it uses the snapshot, which has no expired producers.
+    ///
+    /// # Errors
+    /// `OutOfRange` if `offset` is outside the segments, or if they were truncated or deleted during the call. Also disk errors
+    /// and `Corrupt`. The log stays open.
+    pub fn producers_at(
+        &self,
+        offset: Offset,
+        seed: Option<&ProducersAt>,
+        scratch: &mut dyn ProducerState,
+    ) -> Result<ProducersAt, StorageError> {
+        let writer = self.lock_to_change()?;
+        let (first, truncations) = (self.first_base_offset(), self.truncations.load(Ordering::Acquire));
+        if !(first..=self.end_offset()).contains(&offset) {
+            return Err(self.out_of_range(offset));
+        }
+        let snapshot = self.read_snapshot(offset)?;
+        drop(writer);
+        let seed_min = snapshot.as_ref().map_or(first, |(at, _)| *at + 1);
+        let seed = seed.filter(|seed| (seed_min..=offset).contains(&seed.offset));
+        let (from, entries) =
+            seed.map(|seed| (seed.offset, seed.entries.clone())).or(snapshot).unwrap_or((first, Vec::new()));
+        let replayed = self.replay_after(entries, from..offset, scratch, &mut |_, _| Ok(()));
+        if self.first_base_offset() > from || self.truncations.load(Ordering::Acquire) != truncations {
+            return Err(self.out_of_range(from));
+        }
+        replayed.map(|_| ProducersAt { offset, entries: scratch.snapshot().unwrap_or_default() })
     }
 
     /// Returns the base offsets of the segments whose producer snapshots were not synced, in order. After opening the log, pass
@@ -111,16 +153,27 @@ impl Log {
     ) -> Result<(Offset, OpenTransactions), StorageError> {
         let (from, entries) =
             self.read_snapshot(offsets.start)?.unwrap_or((self.first_base_offset(), Vec::new()));
+        Ok((from, self.replay_after(entries, from..offsets.end, producers, on_abort)?))
+    }
+
+    /// Restores `entries`, the state at `offsets.start`, and applies the batches in `offsets`.
+    fn replay_after(
+        &self,
+        entries: Vec<ProducerEntry>,
+        offsets: Range<Offset>,
+        producers: &mut dyn ProducerState,
+        on_abort: &mut OnAbort<'_>,
+    ) -> Result<OpenTransactions, StorageError> {
         let mut open = OpenTransactions::from_snapshot(&entries);
         producers.restore(entries);
-        self.each_header(from..offsets.end, |segment, position, header| {
+        self.each_header(offsets, |segment, position, header| {
             let batch =
                 ends_transaction(header).then(|| segment.read_checked_batch(position, header)).transpose()?;
             let marker = batch.as_ref().and_then(Marker::from_batch);
             producers.apply(header, marker);
             open.apply(header, marker).map_or(Ok(()), |aborted| on_abort(segment, aborted))
         })?;
-        Ok((from, open))
+        Ok(open)
     }
 
     /// Returns the first offset and the marker's offset of each transaction whose marker is at or after `from`. If there is such
@@ -165,7 +218,7 @@ impl Log {
         })
     }
 
-    /// `offsets.end` must be the log end offset or the base offset of a segment.
+    /// `offsets.end` must be a batch boundary.
     fn each_header(
         &self,
         offsets: Range<Offset>,
@@ -177,7 +230,8 @@ impl Log {
         {
             let end = segment.end();
             let Some((position, _)) = segment.find(from.max(segment.base_offset), end)? else { continue };
-            for found in segment.walk(position, end.position).with_large_reads() {
+            let to = segment.find(offsets.end, end)?.map_or(end.position, |(to, _)| to);
+            for found in segment.walk(position, to).with_large_reads() {
                 let (position, header) = found?;
                 visit(segment, position, &header)?;
             }

@@ -54,7 +54,7 @@ impl Log {
     }
 
     /// Deletes the oldest inactive segments that have expired, except those that extend past `high_watermark`. Returns the number
-    /// of deleted segments.
+    /// of deleted segments. If it deletes a segment, it also discards the remote part.
     ///
     /// # Errors
     /// Disk errors. The log is closed if a segment's files cannot be renamed or removed.
@@ -67,10 +67,29 @@ impl Log {
         let removed = {
             let mut writer = self.lock_to_change()?;
             let count = self.close_unless_transient(|| self.count_expired(now, retention, high_watermark))?;
-            self.unlist_first(&mut writer, count.min(self.segment_count() - 1))
+            let count = count.min(self.segment_count() - 1);
+            let start =
+                if count == 0 { self.start_offset() } else { self.segments.load()[count].base_offset };
+            self.unlist_first(&mut writer, count, start)?
         };
         // Removing large files is slow, so do it without holding the writer lock.
         self.remove(&removed).map(|()| removed.len())
+    }
+
+    /// Returns the end of the oldest inactive segments below `limit` that have expired, or the local start if there are none.
+    ///
+    /// # Errors
+    /// Disk errors. A permanent error closes the log.
+    pub fn expired_end(
+        &self,
+        now: Timestamp,
+        retention: Retention,
+        limit: Offset,
+    ) -> Result<Offset, StorageError> {
+        let _writer = self.lock_to_change()?;
+        let count = self.close_unless_transient(|| self.count_expired(now, retention, limit))?;
+        let segments = self.segments.load();
+        Ok(segments[count.min(segments.len() - 1)].base_offset.max(self.start_offset()))
     }
 
     /// Returns how many of the oldest segments have expired. As in Kafka, the log start offset and the size limit are applied
@@ -122,25 +141,33 @@ impl Log {
             if offset > self.end_offset() {
                 return Err(self.out_of_range(offset));
             }
-            self.start_offset.fetch_max(offset.0, Ordering::AcqRel);
-            self.unlist_first(&mut writer, index_of(&self.segments.load(), offset.min(kept_from)))
+            self.unlist_first(&mut writer, index_of(&self.segments.load(), offset.min(kept_from)), offset)?
         };
         self.remove(&removed)
     }
 
-    /// Removes the first `count` segments from the segment list. The caller deletes their files.
-    fn unlist_first(&self, writer: &mut Writer, count: usize) -> Vec<Arc<Segment>> {
+    /// Removes the first `count` segments from the segment list, and raises the log start to `start`. The caller deletes the
+    /// files.
+    pub(super) fn unlist_first(
+        &self,
+        writer: &mut Writer,
+        count: usize,
+        start: Offset,
+    ) -> Result<Vec<Arc<Segment>>, StorageError> {
         let segments = self.segments.load_full();
         let (removed, remaining) = segments.split_at(count);
-        self.start_offset.fetch_max(remaining[0].base_offset.0, Ordering::AcqRel);
+        if count > 0 || start > self.start_offset() {
+            self.store_start(writer, start.max(self.start_offset()), remaining[0].base_offset)?;
+        }
+        self.start_offset.fetch_max(start.0, Ordering::AcqRel);
         if !removed.is_empty() {
             self.segments.store(Arc::new(remaining.to_vec()));
         }
         self.trim_epochs(writer, self.start_offset());
-        removed.to_vec()
+        Ok(removed.to_vec())
     }
 
-    fn remove(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
+    pub(super) fn remove(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
         if segments.is_empty() {
             return Ok(());
         }

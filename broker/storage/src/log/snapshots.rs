@@ -8,7 +8,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use milena_protocol::Offset;
 
-use super::Log;
+use super::{Log, ProducersAt};
 use crate::disk::{Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::producers::{self, ProducerEntry, ProducerState};
@@ -60,6 +60,13 @@ impl Log {
             .into_iter()
             .filter(|at| *at < end && Some(*at) != kept)
             .try_for_each(|at| self.remove_snapshots(at..=at))
+    }
+
+    /// Durably writes a snapshot from another replica. The caller closes the log if this fails.
+    pub(super) fn install_snapshot(&self, state: &ProducersAt) -> Result<(), StorageError> {
+        self.disk.replace(&self.snapshot_path(state.offset), &producers::encode(&state.entries), true)?;
+        self.snapshots().insert(state.offset);
+        Ok(())
     }
 
     /// Returns whether a replay from the first segment restores all producers. This requires that the segment starts at offset 0

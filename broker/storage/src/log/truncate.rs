@@ -26,11 +26,14 @@ impl Log {
         let segments = self.segments.load_full();
         match segments.iter().rfind(|segment| segment.base_offset < offset) {
             Some(last) => self.close_unless_transient(|| Ok(last.end_before(offset)?.offset)),
+            None if offset < self.first_base_offset() => Ok(offset.min(self.start_offset())),
             None => Ok(offset),
         }
     }
 
     /// Removes the batch that contains `offset` and all later batches. Returns whether any batch was removed.
+    ///
+    /// An offset in the remote part empties the log at its start, because the producer state at that offset is unknown.
     ///
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
@@ -39,7 +42,7 @@ impl Log {
             return Ok(false);
         }
         if offset < self.first_base_offset() {
-            return self.truncate_fully(offset).map(|()| true);
+            return self.truncate_fully(offset.min(self.start_offset())).map(|()| true);
         }
         let _syncs = self.lock_syncs();
         let mut writer = self.lock_to_change()?;
@@ -52,6 +55,7 @@ impl Log {
         assert!(last.base_offset <= offset, "the last kept segment must not begin after the new end");
         self.close_unless_transient(|| self.leave_journal())?;
         self.or_close(|| {
+            let lowers_start = end.offset < self.start_offset();
             self.begin_truncation(&mut writer, end.offset);
             self.remove_snapshots(end.offset + 1..)?;
             self.segments.store(Arc::new(retained.to_vec()));
@@ -59,6 +63,9 @@ impl Log {
             last.truncate(end)?;
             writer.indexer = Some(Indexer::at_end(last, end.position)?.0);
             self.truncate_epochs(&mut writer, end.offset)?;
+            if lowers_start {
+                self.store_current_start(&writer)?;
+            }
             Ok(true)
         })
     }
@@ -73,19 +80,36 @@ impl Log {
         }
         let _syncs = self.lock_syncs();
         let mut writer = self.lock_to_change()?;
+        self.empty_at(&mut writer, offset)
+    }
+
+    /// Implements [`Log::truncate_fully`]. The caller must hold the sync lock.
+    pub(super) fn empty_at(&self, writer: &mut Writer, offset: Offset) -> Result<(), StorageError> {
         self.close_unless_transient(|| self.leave_journal())?;
         self.or_close(|| {
-            self.sync_topic_id_once(&mut writer)?;
-            self.begin_truncation(&mut writer, offset);
+            self.sync_topic_id_once(writer)?;
+            self.begin_truncation(writer, offset);
             self.remove_snapshots(..)?;
-            self.truncate_epochs(&mut writer, Offset(i64::MIN))?;
+            self.truncate_epochs(writer, Offset(i64::MIN))?;
             self.remove_from_end(&self.segments.load_full())?;
-            let segment = Segment::create(&*self.disk, &self.dir, offset, None)?;
-            self.segments.store(Arc::new(vec![Arc::new(segment)]));
+            // Store the start while no segment exists. Otherwise a crash could leave a remote part between the two starts.
+            self.store_start(writer, offset, offset)?;
+            self.create_only_segment(writer, offset)?;
             self.start_offset.store(offset.0, Ordering::Release);
-            writer.indexer = Some(Indexer::default());
             Ok(())
         })
+    }
+
+    /// Creates an empty segment, after the files of all other segments were removed.
+    pub(super) fn create_only_segment(
+        &self,
+        writer: &mut Writer,
+        offset: Offset,
+    ) -> Result<(), StorageError> {
+        let segment = Segment::create(&*self.disk, &self.dir, offset, None)?;
+        self.segments.store(Arc::new(vec![Arc::new(segment)]));
+        writer.indexer = Some(Indexer::default());
+        Ok(())
     }
 
     fn begin_truncation(&self, writer: &mut Writer, end: Offset) {
@@ -97,7 +121,7 @@ impl Log {
         }
     }
 
-    fn remove_from_end(&self, removed: &[Arc<Segment>]) -> Result<(), StorageError> {
+    pub(super) fn remove_from_end(&self, removed: &[Arc<Segment>]) -> Result<(), StorageError> {
         for segment in removed.iter().rev() {
             segment.remove(&*self.disk)?;
             self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;

@@ -8,6 +8,7 @@ mod compaction;
 mod crashes;
 mod losses;
 mod recovery;
+mod remote;
 mod retention;
 mod starts;
 mod support;

@@ -1,0 +1,232 @@
+//! The remote part of a tiered log: the offsets from the log start to the first segment. Their records are only in object
+//! storage, which the log never calls. The log keeps their start and their leader epochs in `.milena_remote`.
+//!
+//! After a restart the log start may be too low, but never too high, because the objects below it are deleted.
+//!
+//! | event | the file |
+//! |---|---|
+//! | the log start or the first segment's base offset rises | is replaced and synced first |
+//! | a truncation or a recovery lowers the log start | is replaced and synced before the next append |
+//! | the disk has no space for it | is removed, so that segments can still be deleted; [`Log::sweep`] writes it later |
+//! | the log opens with a remote part and no valid file | is not written until [`Log::confirm_start`] |
+//! | the log is not tiered and has no remote part | is removed |
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use milena_protocol::Offset;
+
+use super::append::OFFSET_MAX;
+use super::replay::index_of;
+use super::{EpochStart, Log, ProducersAt, Writer, epochs};
+use crate::dir::EPOCHS_FILE;
+use crate::disk::{Open, remove_if_exists};
+use crate::error::{Context as _, StorageError};
+
+mod file;
+
+pub(super) use file::StoredStart;
+
+pub(super) const REMOTE_FILE: &str = ".milena_remote";
+
+/// The state with which a replica continues after records that it has not copied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resume {
+    /// The start of the remote part.
+    pub log_start: Offset,
+    /// The leader epochs of the remote part, ascending. Later epochs are ignored.
+    pub epochs: Vec<EpochStart>,
+    /// The producer state at the end of the remote part. The log continues at its offset.
+    pub producers: ProducersAt,
+}
+
+/// The flags change only under the writer lock.
+#[derive(Debug, Default)]
+pub(super) struct RemoteState {
+    /// True if the file may exist.
+    has_file: AtomicBool,
+    /// True if the next sweep must write or remove the file.
+    is_file_due: AtomicBool,
+    /// True if the start of the remote part is only a lower bound.
+    is_unconfirmed: AtomicBool,
+}
+
+impl RemoteState {
+    pub(super) fn is_file_due(&self) -> bool {
+        self.is_file_due.load(Ordering::Acquire)
+    }
+
+    /// Returns true if only `leader-epoch-checkpoint` may have the remote epochs, so that each write of it must be synced.
+    pub(super) fn may_lack_file(&self) -> bool {
+        self.is_file_due() || self.is_unconfirmed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_file_due(&self, is_due: bool) {
+        self.is_file_due.store(is_due, Ordering::Release);
+    }
+}
+
+impl Log {
+    /// Returns the first offset that [`Log::read`] accepts. It is above the log start if the log has a remote part.
+    pub fn local_start_offset(&self) -> Offset {
+        self.first_base_offset().max(self.start_offset())
+    }
+
+    /// Returns false if the log has a remote part whose start was lost. The log start is then only a lower bound.
+    pub fn is_start_confirmed(&self) -> bool {
+        !self.remote.is_unconfirmed.load(Ordering::Acquire)
+    }
+
+    /// Raises an unconfirmed log start to `start`, or at most to the local start. Returns whether the start is now confirmed,
+    /// which requires the leader epochs of the whole remote part.
+    ///
+    /// # Errors
+    /// Disk errors. If the log stays open, the call can be repeated.
+    pub fn confirm_start(&self, start: Offset) -> Result<bool, StorageError> {
+        let mut writer = self.lock_to_change()?;
+        if self.is_start_confirmed() {
+            return Ok(true);
+        }
+        self.unlist_first(&mut writer, 0, start.min(self.local_start_offset()))?;
+        if !self.is_start_confirmed() && self.epoch_of(self.start_offset()).is_some() {
+            self.remote.is_unconfirmed.store(false, Ordering::Release);
+            self.store_current_start(&writer)?;
+        }
+        Ok(self.is_start_confirmed())
+    }
+
+    /// Deletes the inactive segments that end at or below `end`, and returns their number. The log start and the epochs stay, so
+    /// the records must be in object storage. A log with an unconfirmed start deletes nothing.
+    ///
+    /// # Errors
+    /// The same as [`Log::delete_old`].
+    pub fn offload(&self, end: Offset) -> Result<usize, StorageError> {
+        let removed = {
+            let mut writer = self.lock_to_change()?;
+            let count = if self.is_start_confirmed() { index_of(&self.segments.load(), end) } else { 0 };
+            self.unlist_first(&mut writer, count, self.start_offset())?
+        };
+        self.remove(&removed).map(|()| removed.len())
+    }
+
+    /// Replaces the log with one that has only a remote part. The owner first lowers its checkpoints to `resume.log_start`, and
+    /// calls [`Log::replay`] afterwards. A crash leaves a prefix of the old log, an empty log at the new start, or the result.
+    ///
+    /// # Errors
+    /// `OutOfRange` if the offsets or the epochs do not ascend. Disk errors, after which the log is unchanged or closed.
+    pub fn resume(&self, resume: &Resume) -> Result<(), StorageError> {
+        let (start, end) = (resume.log_start, resume.producers.offset);
+        if start < Offset::ZERO || !(start..OFFSET_MAX).contains(&end) || !epochs::ascend(&resume.epochs) {
+            return Err(self.out_of_range(end));
+        }
+        let mut remote_epochs = epochs::trimmed(&resume.epochs, start);
+        remote_epochs.retain(|epoch| epoch.start_offset < end);
+        let _syncs = self.lock_syncs();
+        let mut writer = self.lock_to_change()?;
+        self.empty_at(&mut writer, start)?;
+        self.or_close(|| {
+            // Recovery ignores the snapshot and the file's epochs until the segment at `end` exists.
+            self.install_snapshot(&resume.producers)?;
+            epochs::save(&*self.disk, &self.dir, &[], true)?;
+            self.write_remote_file(&file::encode(start, &remote_epochs))?;
+            self.remove_from_end(&self.segments.load_full())?;
+            self.set_epochs(&mut writer, remote_epochs);
+            self.create_only_segment(&mut writer, end)?;
+            self.write_stale_epochs(&mut writer)?;
+            self.sync_names()
+        })
+    }
+
+    /// Completes an open: corrects the file if it differs from the recovered log.
+    pub(super) fn open_remote(&self, stored: &StoredStart, has_file: bool) -> Result<(), StorageError> {
+        let (writer, start) = (self.lock(), self.start_offset());
+        let has_remote_part = start < self.first_base_offset();
+        self.remote.has_file.store(has_file, Ordering::Release);
+        let is_current = match stored {
+            StoredStart::Local => true,
+            StoredStart::File { start: stored, .. } => {
+                *stored == start && (has_remote_part || writer.config.is_tiered)
+            }
+            StoredStart::Unknown => {
+                self.remote.is_unconfirmed.store(has_remote_part, Ordering::Release);
+                !has_file && start == Offset::ZERO
+            }
+        };
+        if is_current { Ok(()) } else { self.store_current_start(&writer) }
+    }
+
+    /// Updates the file after a full disk or a change of the configuration. The caller must not hold the writer lock.
+    pub(super) fn store_start_if_due(&self) -> Result<(), StorageError> {
+        if !self.remote.is_file_due() {
+            return Ok(());
+        }
+        let writer = self.lock_to_change()?;
+        if self.is_retired() { Ok(()) } else { self.store_current_start(&writer) }
+    }
+
+    pub(super) fn store_current_start(&self, writer: &Writer) -> Result<(), StorageError> {
+        self.store_start(writer, self.start_offset(), self.first_base_offset())
+    }
+
+    /// Updates the file for a log that starts at `start` and has its first segment at `first_base`. If the log stays open after
+    /// an error, the file is unchanged or missing.
+    pub(super) fn store_start(
+        &self,
+        writer: &Writer,
+        start: Offset,
+        first_base: Offset,
+    ) -> Result<(), StorageError> {
+        let has_remote_part = start < first_base;
+        if has_remote_part && !self.is_start_confirmed() {
+            self.remote.set_file_due(false);
+            return Ok(());
+        }
+        self.remote.set_file_due(true);
+        self.close_unless_transient(|| {
+            if !has_remote_part && !writer.config.is_tiered {
+                return self.remove_remote_file().map(|()| self.remote.set_file_due(false));
+            }
+            let contents = file::encode(start, &epochs::trimmed(&self.epochs.load(), start));
+            match self.write_remote_file(&contents) {
+                Err(error) if error.is_full() => self.remove_outdated_remote_file(&contents),
+                written => written,
+            }
+        })?;
+        self.remote.is_unconfirmed.store(false, Ordering::Release);
+        Ok(())
+    }
+
+    fn write_remote_file(&self, contents: &[u8]) -> Result<(), StorageError> {
+        self.remote.has_file.store(true, Ordering::Release);
+        let written = self.disk.replace(&self.dir.join(REMOTE_FILE), contents, true);
+        if matches!(written, Err(StorageError::Io { action: "sync", .. })) {
+            // The file already has the new start, so the change cannot be undone.
+            return self.or_close(|| written);
+        }
+        written.map(|()| self.remote.set_file_due(false))
+    }
+
+    /// Removes the file unless it has `contents`. This needs no free space.
+    fn remove_outdated_remote_file(&self, contents: &[u8]) -> Result<(), StorageError> {
+        if self.disk.read(&self.dir.join(REMOTE_FILE)).is_ok_and(|stored| stored == contents) {
+            self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
+            self.remote.set_file_due(false);
+            return Ok(());
+        }
+        // The checkpoint becomes the only local record of the remote epochs.
+        let path = self.dir.join(EPOCHS_FILE);
+        match self.disk.open(&path, Open::Existing).context("open", &path) {
+            Err(error) if error.is_missing() => {}
+            checkpoint => checkpoint?.sync().context("sync", &path)?,
+        }
+        self.remove_remote_file()
+    }
+
+    fn remove_remote_file(&self) -> Result<(), StorageError> {
+        if self.remote.has_file.load(Ordering::Acquire) {
+            remove_if_exists(&*self.disk, &self.dir.join(REMOTE_FILE))?;
+            self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
+            self.remote.has_file.store(false, Ordering::Release);
+        }
+        Ok(())
+    }
+}
