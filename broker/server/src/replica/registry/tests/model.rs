@@ -95,6 +95,13 @@ fn mirrored_replica_agrees_with_the_model_whichever_disk_call_fails() {
     check_every_failure(steps::mirrored_case(3..8, false));
 }
 
+#[test]
+fn tiered_replica_agrees_with_the_model() {
+    check(6, steps::tiered_case(1..30), |case| {
+        Run::new(case.topic).all(&case.steps);
+    });
+}
+
 fn check_every_failure(strategy: impl Strategy<Value = Case>) {
     check(CASES_PER_EXHAUSTIVE_CASE, strategy, |case| {
         for index in 0..case.steps.len() {

@@ -8,6 +8,7 @@ use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, Recor
 use milena_protocol::{LeaderEpoch, Message as _, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use super::steps::{Kind, NewBatch, PRODUCERS, Topic};
+use crate::replica::partition::BuiltChunk;
 
 /// The timestamp of records that are older than `retention.ms`.
 pub(super) const OLD: Timestamp = Timestamp(1_000);
@@ -58,6 +59,8 @@ pub(super) struct Expected {
     pub(super) next_value: u32,
     /// The batches below this offset are from the source of a mirror.
     pub(super) mirror_end: i64,
+    /// The objects of a tiered topic.
+    pub(super) chunks: Vec<BuiltChunk>,
 }
 
 impl Batch {

@@ -129,6 +129,10 @@ impl Node {
         for (name, value) in configs(self.topic) {
             self.configure(name, &value);
         }
+        if let Some(bytes) = self.topic.local_retention_bytes {
+            self.configure("remote.storage.enable", "true");
+            self.configure("local.retention.bytes", &bytes.to_string());
+        }
         if self.topic.mirror_gap.is_some() {
             self.configure("mirror.name", "old");
             self.configure("mirror.state", "following");

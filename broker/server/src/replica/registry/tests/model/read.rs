@@ -11,7 +11,7 @@ use crate::replica::partition::{Isolation, Partition, ReadRequest};
 /// About two batches, so that reads begin and end inside segments.
 const READ_BYTES: usize = 200;
 
-/// The result of reading the log from its start.
+/// The result of reading the log from its local start.
 #[derive(Debug)]
 pub(super) struct Consumed {
     isolation: Isolation,
@@ -26,7 +26,7 @@ pub(super) struct Consumed {
 
 /// Reads the log in the same way as Kafka's consumer.
 pub(super) fn consume(partition: &Partition, isolation: Isolation) -> Result<Consumed, ErrorCode> {
-    let (start, end) = (partition.log_start_offset().0, partition.latest(isolation).0.offset.0);
+    let (start, end) = (partition.local_start_offset().0, partition.latest(isolation).0.offset.0);
     let mut consumed = Consumed { isolation, start, end, records: BTreeMap::new(), first_young: None };
     let mut next = start;
     while next < end {
@@ -39,6 +39,9 @@ pub(super) fn consume(partition: &Partition, isolation: Isolation) -> Result<Con
             isolation,
             leader_only: false,
         })?;
+        if read.is_remote {
+            return Err(ErrorCode::OffsetMovedToTieredStorage);
+        }
         let (mut aborted, mut aborting) = (read.aborted.into_iter().peekable(), BTreeSet::new());
         let from = next;
         for batch in batches(read.records.into_bytes().unwrap()).map(Result::unwrap) {

@@ -20,6 +20,7 @@ const DELETED: Topic = Topic {
     removes_files_at_once: true,
     commits_appends: false,
     mirror_gap: None,
+    local_retention_bytes: None,
 };
 const ONE_SEGMENT: Topic = Topic { segment_bytes: 10_000, ..DELETED };
 /// A compacted topic whose segment size lets the cleaner merge the small segments that it produces.
@@ -344,4 +345,24 @@ fn committed_records_survive_a_power_loss_whichever_call_of_the_journal_fails() 
     let topic = Topic { commits_appends: true, ..ONE_SEGMENT };
     let case = case(topic, [produce(&[Kind::Plain; 16]), restart(Stop::PowerLoss(0))]);
     (0..2).for_each(|index| fail_every_call(&case, index));
+}
+
+#[test]
+fn full_disk_at_any_call_keeps_the_remote_part() {
+    let produce = Produce(batches(&[IN_TRANSACTION, Kind::Idempotent(0), ABORT, Kind::Plain], false));
+    let operations = [
+        produce,
+        Operation::Upload,
+        Operation::Offload,
+        DeleteRecords(3),
+        Move,
+        Move,
+        KILL,
+        Operation::Collect,
+    ];
+    let steps = operations.map(|operation| Step { operation, disturbance: None }).to_vec();
+    let case = Case { topic: Topic { local_retention_bytes: Some(0), ..DELETED }, steps };
+    for index in 2..6 {
+        at_every_call(&case, index, |call| Disturbance::Fail { call, errno: Errno::NOSPC });
+    }
 }

@@ -19,6 +19,7 @@ use crate::replica::partition::{Isolation, Partition};
 
 mod mirror;
 mod operations;
+mod tier;
 
 /// Maximum number of rounds of the periodic tasks before a replica on a healthy disk must serve again.
 const ROUNDS_MAX: usize = 40;
@@ -127,7 +128,7 @@ impl Run {
                 self.run_concurrently(operation, call, *other)
             }
         }
-        let has_restarted = matches!(operation, Operation::Restart { .. })
+        let has_restarted = matches!(operation, Operation::Restart { .. } | Operation::LoseCheckpoint { .. })
             || matches!(disturbance, Some(Disturbance::Crash { .. }));
         assert!(
             has_restarted || self.has_failed.get() || self.is_open(),
@@ -139,6 +140,7 @@ impl Run {
         }
         self.await_replica();
         self.compare();
+        self.end_shortened_epoch();
     }
 
     fn failing(&self, operation: &Operation, calls: std::ops::Range<u32>, errno: Errno) {
@@ -165,6 +167,7 @@ impl Run {
         let is_background = |operation: &Operation| {
             use Operation::{Commit, Compact, DeleteRecords, Flush, Maintain, Move, Retention};
             matches!(operation, Commit | Compact | DeleteRecords(_) | Flush | Maintain | Move | Retention)
+                || matches!(operation, Operation::Upload | Operation::Offload)
         };
         if !(matches!(operation, Operation::Read) || is_background(operation) && !is_background(&other)) {
             return self.operate(operation);
@@ -291,7 +294,13 @@ impl Run {
         let expected_end = expected.end();
         expected.end_at(end, self.end_min.take().unwrap_or(expected_end)..=expected_end);
         self.has_failed.set(false);
-        self.was_full.set(false);
+        let (tier, is_tiered) = (partition.tier_state(), self.topic.local_retention_bytes.is_some());
+        let local_start = tier.remote.end.0;
+        assert!(is_tiered || local_start == start, "a log that is not tiered has a remote part");
+        if self.was_full.take() && is_tiered {
+            // A full disk removes `.milena_remote`, so a restart can lower the log start to the checkpoint.
+            self.retained_start.set(0);
+        }
         let reported = std::mem::take(&mut self.node.borrow_mut().reported);
         let is_reported = reported.contains(&INCOMPLETE);
         assert!(
@@ -306,15 +315,19 @@ impl Run {
         let (high_watermark, stable_end) = (progress.high_watermark.0, progress.last_stable_offset.0);
         assert!((start..=end).contains(&high_watermark), "high watermark {high_watermark} of {start}..{end}");
         assert!(!progress.is_leader || high_watermark == end, "the only replica in sync commits everything");
-        // The replica may no longer track a transaction whose records are all deleted or compacted.
-        let stable_ends = [0, start].map(|from| expected.stable_end(from, high_watermark).max(start));
+        // The replica may no longer track a transaction whose records are all deleted, compacted or remote.
+        let stable_ends = [0, local_start].map(|from| expected.stable_end(from, high_watermark).max(start));
         let stable_ends = stable_ends[0]..=stable_ends[1].max(expected.cleaned_end.min(high_watermark));
         assert!(stable_ends.contains(&stable_end), "last stable offset {stable_end}, not in {stable_ends:?}");
         consume(&partition, Isolation::Committed).unwrap().compare(&expected, high_watermark);
         let consumed = consume(&partition, Isolation::LogEnd).unwrap();
         consumed.compare(&expected, high_watermark);
         consumed.compare_search_by_time(&partition);
-        compare_epochs(&partition, &expected, start.max(expected.cleaned_end));
+        let epochs_from = if tier.is_confirmed { start } else { local_start };
+        compare_epochs(&partition, &expected, epochs_from.max(expected.cleaned_end));
+        if is_tiered {
+            tier::compare_remote_part(&expected, local_start);
+        }
     }
 }
 
@@ -322,6 +335,7 @@ fn leader_for(operation: &Operation) -> Option<NodeId> {
     match operation {
         Operation::Produce(_)
         | Operation::Retry(_)
+        | Operation::Upload
         | Operation::DeleteRecords(_)
         | Operation::Promote { .. } => Some(THIS),
         Operation::Fetch { .. } | Operation::Truncate(_) => Some(OTHER),

@@ -34,6 +34,8 @@ pub(super) struct Topic {
     pub(super) commits_appends: bool,
     /// `Some` for a mirrored topic: the size of the gap before some of the source's batches.
     pub(super) mirror_gap: Option<i64>,
+    /// `Some` for a tiered topic.
+    pub(super) local_retention_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -66,6 +68,16 @@ pub(super) enum Operation {
     DeleteRecords(i64),
     Retention,
     Compact,
+    /// The replica leads and uploads the chunks that are due.
+    Upload,
+    /// Local retention.
+    Offload,
+    /// Deletes the expired and the replaced chunks.
+    Collect,
+    /// A kill, after which the checkpoint of the log start offsets is missing.
+    LoseCheckpoint {
+        loses_remote_file: bool,
+    },
     /// Syncs the log.
     Flush,
     /// Makes the log durable as `flush.messages` does: through the journal, if possible.
@@ -163,6 +175,26 @@ pub(super) fn mirrored_case(length: Range<usize>, is_disturbed: bool) -> impl St
     })
 }
 
+pub(super) fn tiered_case(length: Range<usize>) -> impl Strategy<Value = Case> {
+    let tier = prop_oneof![
+        4 => Just(Operation::Upload),
+        4 => Just(Operation::Offload),
+        1 => Just(Operation::Collect),
+        1 => any::<bool>().prop_map(|loses_remote_file| Operation::LoseCheckpoint { loses_remote_file }),
+    ];
+    let step = (prop_oneof![3 => operation(), 2 => tier], proptest::option::weighted(0.25, disturbance()))
+        .prop_map(|(operation, disturbance)| Step { operation, disturbance });
+    let offload_during_read = (0..10_u32).prop_map(|call| Step {
+        operation: Operation::Read,
+        disturbance: Some(Disturbance::Concurrent { call, operation: Box::new(Operation::Offload) }),
+    });
+    let steps = vec(prop_oneof![20 => step, 1 => offload_during_read], length);
+    (topic(), prop_oneof![Just(0_u64), Just(200_u64)], steps).prop_map(|(topic, bytes, steps)| Case {
+        topic: Topic { compact: false, delete: true, local_retention_bytes: Some(bytes), ..topic },
+        steps,
+    })
+}
+
 fn topic() -> impl Strategy<Value = Topic> {
     let policy = prop_oneof![Just((false, true)), Just((true, false)), Just((true, true))];
     let segment_bytes = prop_oneof![Just(250), Just(130), Just(700), Just(2_000)];
@@ -177,6 +209,7 @@ fn topic() -> impl Strategy<Value = Topic> {
             removes_files_at_once: removes,
             commits_appends: commits,
             mirror_gap: None,
+            local_retention_bytes: None,
         },
     )
 }

@@ -44,6 +44,10 @@ impl Run {
                 self.allow_cleaning();
                 partitions.compact_dirtiest(1, &Default::default());
             }
+            Operation::Upload => self.upload(),
+            Operation::Offload => self.offload(),
+            Operation::Collect => self.collect(),
+            Operation::LoseCheckpoint { loses_remote_file } => self.lose_checkpoint(*loses_remote_file),
             Operation::Flush => {
                 let end = partition.log_end_offset().0;
                 if self.succeeded(partition.flush()).is_some() {
@@ -121,7 +125,7 @@ impl Run {
 
     /// Returns true if the replica may have no state for a producer's batches below `end`.
     fn may_have_forgotten(&self, kind: Kind, end: i64) -> bool {
-        let (expected, start) = (self.expected.borrow(), self.partition().log_start_offset().0);
+        let (expected, start) = (self.expected.borrow(), self.partition().local_start_offset().0);
         let mut remaining =
             expected.local_batches().iter().filter(|batch| batch.end() > start && batch.base < end);
         // As in Kafka, the cleaner keeps only the last batch of a producer, which a truncation can then remove.
@@ -165,7 +169,7 @@ impl Run {
     fn truncate(&self, count: usize) {
         let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
         let mut expected = self.expected.borrow_mut();
-        let floor = expected.cleaned_end.max(expected.start_max);
+        let floor = expected.cleaned_end.max(expected.start_max).max(partition.local_start_offset().0);
         let ends = expected.batches.iter().rev().map(|batch| batch.end()).chain([0]).take(count + 1);
         let Some(end) = ends.filter(|end| *end >= floor).last() else { return };
         let (leader_epoch, target) = (partition.progress().leader_epoch, TruncationTarget::At(Offset(end)));
@@ -194,7 +198,7 @@ impl Run {
     }
 
     /// Returns the log start offset that Kafka's retention would produce now. Kafka applies the size limit first, then the age
-    /// limit.
+    /// limit. A remote part is discarded only together with a segment that exceeds the size limit.
     pub(super) fn allow_retention(&self) -> i64 {
         if !self.topic.delete {
             return 0;
@@ -209,6 +213,10 @@ impl Run {
             segments.iter().skip(1).map(|it| it.base).chain([partition.log_end_offset().0]).collect();
         let committed = ends.partition_point(|end| *end <= partition.high_watermark().0);
         let mut left: u64 = segments.iter().map(size).sum();
+        let has_remote_part = partition.log_start_offset() < partition.local_start_offset();
+        if has_remote_part && left == 0 {
+            return 0;
+        }
         let by_size = segments[..committed].iter().take_while(|segment| {
             left -= size(segment);
             self.topic.retention_bytes.is_some_and(|bytes| left >= bytes)
@@ -218,7 +226,7 @@ impl Run {
         let by_size = by_size.count().max(below_start.min(committed));
         let by_age = segments[by_size..committed].iter().take_while(|segment| {
             let newest = segment.batches.iter().map(|batch| batch.header().max_timestamp).max();
-            self.topic.has_retention_ms && newest == Some(OLD)
+            self.topic.has_retention_ms && !has_remote_part && newest == Some(OLD)
         });
         let start = (by_size + by_age.count()).checked_sub(1).map_or(0, |last| ends[last]);
         let mut expected = self.expected.borrow_mut();
@@ -237,9 +245,10 @@ impl Run {
     fn read(&self) {
         let partition = self.partition();
         for isolation in [Isolation::Committed, Isolation::Uncommitted] {
-            let start = partition.log_start_offset();
+            let start = partition.local_start_offset();
             match consume(&partition, isolation) {
                 Err(ErrorCode::OffsetOutOfRange) if partition.log_start_offset() > start => {}
+                Err(ErrorCode::OffsetMovedToTieredStorage) if partition.local_start_offset() > start => {}
                 consumed => {
                     let Some(consumed) = self.succeeded(consumed) else { return };
                     consumed.compare(&self.expected.borrow(), partition.high_watermark().0);
