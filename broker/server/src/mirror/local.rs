@@ -59,7 +59,7 @@ impl Leader {
     async fn tail(self, reads: Arc<Semaphore>) -> Result<(Tail, OpenTransactions), ErrorCode> {
         let _permit = reads.acquire().await;
         let MirrorTail { end, last_batch } = self.partition.mirror_tail(self.epoch).await?;
-        let is_padded = last_batch.is_none() && self.partition.log_start_offset() < end;
+        let is_padded = last_batch.is_none() && self.partition.local_start_offset() < end;
         let idle_ms = self.partition.idle_ms().await?;
         let tail = Tail { end, last: last_batch.map(|batch| *batch.header()), is_padded, idle_ms };
         Ok((tail, OpenTransactions::new(&self.partition.producers())))

@@ -29,6 +29,7 @@ use crate::replica::registry::LogDir;
 
 mod activity;
 mod append;
+mod chunk;
 mod compact;
 mod failure;
 mod flush;
@@ -44,10 +45,12 @@ mod queue;
 mod read;
 mod replicas;
 mod retention;
+mod tier;
 mod watchers;
 
 pub(crate) use activity::Work;
 pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
+pub(crate) use chunk::BuiltChunk;
 pub(crate) use compact::{CompactionStats, TableLimits};
 pub(crate) use failure::Failure;
 pub(crate) use flusher::Flusher;
@@ -301,6 +304,7 @@ fn log_config(config: &TopicConfig) -> LogConfig {
         segment_jitter_ms: config.segment_jitter_ms,
         preallocate: config.preallocate,
         file_delete_delay_ms: config.file_delete_delay_ms,
+        is_tiered: config.remote_storage_enable,
     }
 }
 

@@ -2,12 +2,12 @@
 //! follower.
 //!
 //! They apply only to out-of-sync replicas of the partitions listed in a topic's `*.replication.throttled.replicas`. The rate
-//! limit is read from the current configuration on every check.
+//! limit is read from the current configuration on every check. Moves and tiered storage have throttles of the same type.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use milena_core::config::Key;
-use milena_core::config::broker::{server, throttles};
+use milena_core::config::broker::{server, throttles, tier};
 use milena_core::quota::{ByteRate, Windows};
 
 use crate::config::LiveProperties;
@@ -29,10 +29,11 @@ pub(crate) struct Throttle {
 
 impl Throttles {
     pub(crate) fn new(live: &LiveProperties) -> Self {
-        let properties = live.current();
-        let count = usize::try_from(properties.int(&server::REPLICATION_QUOTA_WINDOW_NUM)).unwrap_or(1);
-        let seconds = i64::from(properties.int(&server::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS));
-        let windows = Windows { count, length_ms: seconds * 1_000 };
+        let windows = windows(
+            live,
+            &server::REPLICATION_QUOTA_WINDOW_NUM,
+            &server::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
+        );
         let throttle = |limit| Arc::new(Throttle::new(live, limit, windows));
         Self {
             leader: throttle(&throttles::LEADER_REPLICATION_THROTTLED_RATE),
@@ -48,12 +49,32 @@ impl Throttle {
 
     /// Creates the throttle for moves between log directories (KIP-113).
     pub(crate) fn for_moves(live: &LiveProperties) -> Self {
-        let properties = live.current();
-        let count = properties.int(&server::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM);
-        let seconds = properties.int(&server::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS);
-        let windows =
-            Windows { count: usize::try_from(count).unwrap_or(1), length_ms: i64::from(seconds) * 1_000 };
+        let windows = windows(
+            live,
+            &server::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM,
+            &server::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
+        );
         Self::new(live, &throttles::REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND, windows)
+    }
+
+    /// Creates the throttle for uploads to the bucket (KIP-956).
+    pub(crate) fn for_uploads(live: &LiveProperties) -> Self {
+        let windows = windows(
+            live,
+            &tier::REMOTE_LOG_MANAGER_COPY_QUOTA_WINDOW_NUM,
+            &tier::REMOTE_LOG_MANAGER_COPY_QUOTA_WINDOW_SIZE_SECONDS,
+        );
+        Self::new(live, &tier::REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND, windows)
+    }
+
+    /// Creates the throttle for reads from the bucket (KIP-956).
+    pub(crate) fn for_remote_reads(live: &LiveProperties) -> Self {
+        let windows = windows(
+            live,
+            &tier::REMOTE_LOG_MANAGER_FETCH_QUOTA_WINDOW_NUM,
+            &tier::REMOTE_LOG_MANAGER_FETCH_QUOTA_WINDOW_SIZE_SECONDS,
+        );
+        Self::new(live, &tier::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND, windows)
     }
 
     /// Records bytes transferred for a throttled partition.
@@ -68,4 +89,10 @@ impl Throttle {
         let limit = self.live.current().long(self.limit).max(0).unsigned_abs();
         self.rate.lock().unwrap_or_else(PoisonError::into_inner).is_above(now(), limit)
     }
+}
+
+fn windows(live: &LiveProperties, count: &'static Key, seconds: &'static Key) -> Windows {
+    let properties = live.current();
+    let count = usize::try_from(properties.int(count)).unwrap_or(1);
+    Windows { count, length_ms: i64::from(properties.int(seconds)) * 1_000 }
 }

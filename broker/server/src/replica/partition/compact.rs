@@ -107,13 +107,14 @@ impl Partition {
             lag_ms_min: config.min_compaction_lag_ms,
             lag_ms_max: config.max_compaction_lag_ms,
         };
+        let start_offset = self.local_start_offset();
         let facts = LogFacts {
             segments: &self
                 .segment_facts(&policy)
                 .map_err(|error| self.cleaning_failed(&self.log(), &error))?,
-            start_offset: self.log().start_offset(),
+            start_offset,
             end_offset: self.log().end_offset(),
-            stable_offset: self.progress().last_stable_offset,
+            stable_offset: self.progress().last_stable_offset.max(start_offset),
             cleaned_to: Some(self.cleaned_to()).filter(|offset| offset.0 >= 0),
         };
         Ok(plan_cleaning(&facts, &policy, now))

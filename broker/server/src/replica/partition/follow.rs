@@ -10,18 +10,20 @@ use milena_core::fetcher::truncation::{self, EpochEnd};
 use milena_core::fetcher::{FetchedRecords, Position, StepError};
 use milena_protocol::records::{BatchError, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records};
+use milena_storage::log::Resume;
 use milena_storage::{AssignedBatch, Log, StorageError};
 use tokio::sync::oneshot;
 
 use super::append::WriteOptions;
 use super::flusher::Waiter;
+use super::tier::remote_part;
 use super::{Failure, Partition, now, producers};
 
 /// Maximum number of offsets in a group of batches. One segment can span such a group and a gap of the same size before it.
 pub(super) const GROUP_OFFSETS_MAX: i64 = (1 << 30) - 1;
 
 /// The target of a log truncation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TruncationTarget {
     /// Truncate to the divergence offset, computed from this response of the leader.
     Diverged(EpochEnd),
@@ -31,6 +33,8 @@ pub(crate) enum TruncationTarget {
     All(Offset),
     /// Truncate to the high watermark if the log has no leader epochs.
     ToHighWatermarkIfNoEpochs,
+    /// Delete all local records, and continue at the end of a chunk in the bucket.
+    Resume(Arc<Resume>),
 }
 
 impl Partition {
@@ -195,7 +199,7 @@ impl Partition {
         Failure::Undone
     }
 
-    /// Resolves `target` to an offset. Also returns the log end offset after the truncation. The caller must lower the
+    /// Resolves `target` to an offset. Also returns the lowest log end offset during the truncation. The caller must lower the
     /// checkpoints to that log end offset before it calls [`Partition::truncate_as_follower`].
     pub(crate) fn plan_truncation(
         &self,
@@ -203,9 +207,11 @@ impl Partition {
         target: TruncationTarget,
     ) -> Result<(TruncationTarget, Offset), StepError> {
         let _writes = self.lock_writes();
-        self.lock().check_follower(epoch).map_err(|_| self.rejected())?;
-        let offset = self.truncation_offset(target, self.high_watermark());
-        if let TruncationTarget::All(_) = target {
+        if !self.may_truncate(epoch, &target) {
+            return Err(self.rejected());
+        }
+        let offset = self.truncation_offset(&target, self.high_watermark());
+        if let TruncationTarget::All(_) | TruncationTarget::Resume(_) = target {
             return Ok((target, offset));
         }
         let end = self.change_log(|log| log.end_after_truncation(offset));
@@ -220,7 +226,7 @@ impl Partition {
     ) -> Result<Position, StepError> {
         let done = self.with_dir_lock(|| {
             let _writes = self.lock_writes();
-            if self.lock().check_follower(epoch).is_err() {
+            if !self.may_truncate(epoch, &target) {
                 return Ok(Err(self.rejected()));
             }
             self.change_log(|log| self.truncate(log, target))
@@ -229,13 +235,25 @@ impl Partition {
         done.map_err(|failure| step_error(failure, self.position()))?.unwrap_or(Err(StepError::Failed))
     }
 
+    /// The caller holds the `writes` lock.
+    fn may_truncate(&self, epoch: LeaderEpoch, target: &TruncationTarget) -> bool {
+        let is_follower = self.lock().check_follower(epoch).is_ok();
+        let TruncationTarget::Resume(resume) = target else { return is_follower };
+        // A late resume would remove records that were reported to the leader. If the local image does not show the topic as
+        // tiered yet, retention would discard the new remote part.
+        is_follower
+            && self.log_end_offset() < resume.producers.offset
+            && self.config.load().remote_storage_enable
+    }
+
     pub(super) fn truncate(&self, log: &Log, target: TruncationTarget) -> Result<(), StorageError> {
-        let (from, offset) = (log.end_offset(), self.truncation_offset(target, self.high_watermark()));
-        let end =
-            if target == TruncationTarget::All(offset) { offset } else { log.end_after_truncation(offset)? };
-        let truncated = match target {
-            TruncationTarget::All(_) => log.truncate_fully(offset).map(|()| true),
-            _ => log.truncate_to(offset),
+        let (from, offset) = (log.end_offset(), self.truncation_offset(&target, self.high_watermark()));
+        let remote = || Some(remote_part(log)).filter(|part| !part.is_empty());
+        let remote_before = remote();
+        let (end, truncated) = match target {
+            TruncationTarget::All(_) => (offset, log.truncate_fully(offset).map(|()| true)),
+            TruncationTarget::Resume(resume) => (offset, log.resume(&resume).map(|()| true)),
+            _ => (log.end_after_truncation(offset)?, log.truncate_to(offset)),
         };
         if !matches!(truncated, Ok(true)) && !log.is_closed() {
             return truncated.map(drop);
@@ -243,15 +261,16 @@ impl Partition {
         // Restoring the producers reads the log, so it works on a copy of the state.
         let mut state = self.lock().clone();
         // Update the state even if the log is closed, so that its next recovery does not report these records as lost.
-        state.truncated(end);
+        state.truncated(if truncated.is_ok() { log.end_offset() } else { end });
         self.compaction.on_truncate(end);
         let restored = truncated.and_then(|_| {
-            // Raise the high watermark to the log start offset, because the leader deletes only committed records.
-            state.update_high_watermark(log.start_offset());
-            self.truncate_future();
+            // Raise the high watermark to the local start offset, because only committed records are deleted or uploaded.
+            state.update_high_watermark(log.local_start_offset());
+            self.truncate_future(remote() != remote_before);
             producers::restore(log, &mut state, now()).inspect_err(|_| log.abandon())
         });
-        let (epoch, high_watermark) = (state.leader_epoch().0, state.high_watermark().0);
+        let (epoch, to, high_watermark) =
+            (state.leader_epoch().0, state.log_end().0, state.high_watermark().0);
         let mut current = self.lock();
         *current = state;
         if current.held_from().is_some() {
@@ -259,20 +278,24 @@ impl Partition {
             current.release(log.durable_end(), now());
         }
         self.publish(&current);
-        tracing::info!(topic = %self.topic, partition = self.index.0, epoch, from = from.0, to = end.0, high_watermark, "truncated log to follow the leader");
+        tracing::info!(
+            topic = %self.topic, partition = self.index.0, epoch, from = from.0, to, high_watermark,
+            "truncated log to follow the leader"
+        );
         restored
     }
 
-    fn truncation_offset(&self, target: TruncationTarget, high_watermark: Offset) -> Offset {
+    fn truncation_offset(&self, target: &TruncationTarget, high_watermark: Offset) -> Offset {
         let log_end = self.log().end_offset();
         match target {
             TruncationTarget::Diverged(leader) => {
                 let (epoch, end_offset) = self.log().end_of_epoch(leader.epoch);
-                truncation::target(leader, EpochEnd { epoch, end_offset }, log_end, high_watermark)
+                truncation::target(*leader, EpochEnd { epoch, end_offset }, log_end, high_watermark)
             }
-            TruncationTarget::At(offset) | TruncationTarget::All(offset) => offset,
+            TruncationTarget::At(offset) | TruncationTarget::All(offset) => *offset,
+            TruncationTarget::Resume(resume) => resume.log_start,
             TruncationTarget::ToHighWatermarkIfNoEpochs if self.log().last_epoch().is_none() => {
-                high_watermark.max(self.log().start_offset())
+                high_watermark.max(self.local_start_offset())
             }
             TruncationTarget::ToHighWatermarkIfNoEpochs => log_end,
         }

@@ -31,6 +31,8 @@ use super::follow::{groups, placed};
 use super::{DeferredProducers, Partition, ReplicaProducers, log_config, now, producers, replica_rules};
 use crate::replica::registry::LogDir;
 
+mod restart;
+
 /// Maximum number of bytes that one step copies.
 const STEP_BYTES: usize = 1 << 20;
 
@@ -54,7 +56,7 @@ pub(crate) enum Step {
     Copied(usize),
     /// This many bytes were copied, and the copy has reached the log end offset from the start of the step.
     CaughtUp(usize),
-    /// There is no copy, or copying waits for a compaction of the log.
+    /// There is no copy, or copying waits for a compaction of the log or the confirmation of its start.
     Idle,
 }
 
@@ -173,15 +175,14 @@ impl Partition {
     pub(crate) fn copy_some(&self) -> Result<Step, StorageError> {
         let Some(future) = self.future() else { return Ok(Step::Idle) };
         let mut state = future.lock();
-        if future.is_discarded() || self.is_being_cleaned() {
+        if future.is_discarded() || self.is_being_cleaned() || !self.log().is_start_confirmed() {
             return Ok(Step::Idle);
         }
         state.set_settings(replica_rules(&self.config.load(), self.index, self.lag_ms_max), now());
         let log = self.log();
         let (end, segment_bytes) = (log.end_offset(), self.segment_bytes());
-        if future.must_restart(&log) {
-            future.log.truncate_fully(log.start_offset())?;
-            future.restore_producers(&mut state)?;
+        if future.must_restart(&log) && !self.restart_copy(&future, &mut state, &log)? {
+            return Ok(Step::Copied(0));
         }
         let copied = match future.copy_step(&mut state, &log, segment_bytes) {
             // The next records were deleted from the log in the meantime.
@@ -195,21 +196,22 @@ impl Partition {
     }
 
     /// Truncates the copy to match the log. The caller has truncated the log and still holds its lock.
-    pub(super) fn truncate_future(&self) {
+    pub(super) fn truncate_future(&self, has_remote_changed: bool) {
         match self.future() {
             Some(future) if future.dir.health.check_read().is_err() => future.discard(),
-            Some(future) => self.dir().io.track(|| self.truncate_copy(&future)),
+            Some(future) => self.dir().io.track(|| self.truncate_copy(&future, has_remote_changed)),
             None => {}
         }
     }
 
-    fn truncate_copy(&self, future: &LogCopy) {
+    fn truncate_copy(&self, future: &LogCopy, has_remote_changed: bool) {
         let mut state = future.lock();
         if future.is_discarded() {
             return;
         }
         let (start, end) = (self.log().start_offset(), self.log().end_offset());
-        let truncated = if future.log.start_offset() > end || future.log.end_offset() < start {
+        let is_disjoint = future.log.local_start_offset() > end || future.log.end_offset() < start;
+        let truncated = if has_remote_changed || is_disjoint {
             future.log.truncate_fully(start)
         } else {
             future.log.truncate_to(end).map(drop)
@@ -241,6 +243,7 @@ impl Partition {
         if *is_retired
             || future.is_discarded()
             || self.close_cause().is_some()
+            || !former.is_start_confirmed()
             || future.must_restart(&former)
         {
             return Ok(None);
@@ -334,9 +337,9 @@ impl LogCopy {
         self.is_discarded.load(Ordering::Acquire)
     }
 
-    /// Returns true if the copy ends below the start of `log` and must therefore restart from there.
+    /// Returns true if the copy ends below the local start of `log` and must therefore restart from there.
     fn must_restart(&self, log: &Log) -> bool {
-        self.log.end_offset() < log.start_offset()
+        self.log.end_offset() < log.local_start_offset()
     }
 
     fn restore_producers(&self, state: &mut Replica) -> Result<(), StorageError> {

@@ -79,7 +79,8 @@ impl Partition {
         };
         producers::repair_snapshots(&log, new_replica, now)?;
         let mut replica = new_replica();
-        replica.restore_high_watermark(params.high_watermark.unwrap_or_default().max(log.start_offset()));
+        replica
+            .restore_high_watermark(params.high_watermark.unwrap_or_default().max(log.local_start_offset()));
         producers::restore(&log, &mut replica, now)?;
         let progress = Progress {
             high_watermark: replica.high_watermark(),

@@ -3,9 +3,10 @@
 use milena_core::partition::{BatchMetadata, Marker, ProducerSnapshotEntry, Replica};
 use milena_protocol::records::BatchHeader;
 use milena_protocol::{Offset, ProducerId, Timestamp};
+use milena_storage::log::ProducersAt;
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
 
-use super::{Partition, now};
+use super::{Partition, now, replica_rules};
 
 /// Number of offsets to scan at the end of a log. The scan finds the batches and transaction markers that a producer snapshot
 /// omits.
@@ -79,6 +80,21 @@ impl ProducerState for DeferredProducers<'_> {
     }
 }
 
+impl Partition {
+    /// See [`Log::producers_at`]. Blocks.
+    pub(super) fn producers_at(
+        &self,
+        log: &Log,
+        offset: Offset,
+        seed: Option<&ProducersAt>,
+    ) -> Result<ProducersAt, StorageError> {
+        let settings = replica_rules(&self.config.load(), self.index, self.lag_ms_max);
+        let mut scratch = Replica::new(self.node_id, offset, settings);
+        scratch.restore_high_watermark(offset);
+        log.producers_at(offset, seed, &mut ReplicaProducers::new(&mut scratch, now()))
+    }
+}
+
 /// Rewrites the snapshots that a power loss destroyed. `new_replica` returns a replica without producers.
 pub(super) fn repair_snapshots(
     log: &Log,
@@ -120,7 +136,7 @@ pub(super) fn recent_batches(log: &Log) -> Result<Vec<BatchHeader>, StorageError
 
 fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, StorageError> {
     let from = log.start_of_last_segments(RECALLED_BYTES).unwrap_or(end).min(end + -RECALLED_OFFSETS);
-    let (from, mut headers) = (from.max(log.start_offset()), Vec::new());
+    let (from, mut headers) = (from.max(log.local_start_offset()), Vec::new());
     let is_relevant = |header: &BatchHeader| header.has_producer_id() && header.base_offset < end;
     log.headers_from(from, |header| headers.extend(is_relevant(header).then_some(*header)))?;
     Ok(headers)

@@ -10,6 +10,7 @@ use milena_storage::{Log, ReadLimits, StorageError, TimestampedOffset};
 use milena_core::partition::check_leader;
 
 use super::Partition;
+use super::tier::remote_part;
 
 /// The parameters of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +63,8 @@ pub(crate) struct Read {
     pub(crate) preferred: Option<NodeId>,
     /// True if the read stopped at the end of a segment. Another read returns the records of the next segment.
     pub(crate) ends_early: bool,
+    /// True if only the bucket has the requested records. `records` is then empty, and `remote` completes the read.
+    pub(crate) is_remote: bool,
 }
 
 /// The result of a ListOffsets lookup: a record, or the start or end of the log.
@@ -147,6 +150,7 @@ impl Partition {
             diverged: self.divergence(request)?,
             preferred: None,
             ends_early: false,
+            is_remote: false,
         })
     }
 
@@ -212,6 +216,11 @@ impl Partition {
         self.end_of_log(self.log().start_offset())
     }
 
+    /// Returns the local start offset and its epoch.
+    pub(crate) fn earliest_local(&self) -> ListedOffset {
+        self.end_of_log(self.local_start_offset())
+    }
+
     /// Returns the latest offset for an isolation level. A new leader does not know which records of earlier epochs are committed
     /// until its high watermark reaches the start of its epoch. Until then, readers that are limited to committed records get
     /// `OFFSET_NOT_AVAILABLE`.
@@ -248,9 +257,18 @@ fn with_records(read: Read, log: &Log, request: &ReadRequest) -> Result<Read, St
         bytes_max: request.bytes_max,
         at_least_one: request.at_least_one,
     };
-    let (records, aborted) = match request.isolation {
-        Isolation::Committed => log.read_committed(request.offset, limits)?,
-        Isolation::LogEnd | Isolation::Uncommitted => (log.read(request.offset, limits)?, Vec::new()),
+    let found = match request.isolation {
+        Isolation::Committed => log.read_committed(request.offset, limits),
+        Isolation::LogEnd | Isolation::Uncommitted => {
+            log.read(request.offset, limits).map(|it| (it, Vec::new()))
+        }
+    };
+    let (records, aborted) = match found {
+        // The last stable offset of a new replica can be in the remote part.
+        Err(StorageError::OutOfRange { .. }) if remote_part(log).contains(&request.offset) => {
+            return Ok(Read { is_remote: request.offset < limits.end_offset, ..read });
+        }
+        found => found?,
     };
     let aborted = aborted.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
     let ends_early = !records.is_empty() && request.offset < log.active_base_offset();

@@ -1,28 +1,29 @@
 //! Deletes records at the start of a partition (retention and DeleteRecords) and removes the files of deleted segments.
 
-use milena_protocol::{ErrorCode, Offset};
+use milena_protocol::{ErrorCode, Offset, Timestamp};
 use milena_storage::Retention;
 
+use super::tier::remote_part;
 use super::{DeferredProducers, Failure, Partition, now};
 
 impl Partition {
     /// Deletes the segments that the topic's retention no longer keeps, and returns their number.
     pub(crate) fn clean(&self) -> Result<usize, Failure> {
-        let (config, now) = (self.config.load(), now());
-        if !config.cleanup_delete {
+        if !self.config.load().cleanup_delete && remote_part(&self.log()).is_empty() {
             return Ok(0);
         }
-        let retention = Retention {
-            age_ms_max: (config.retention_ms >= 0).then_some(config.retention_ms),
-            bytes_max: u64::try_from(config.retention_bytes).ok(),
-        };
         let deleted = self.with_dir_lock(|| {
-            let rolled = {
-                let _writes = self.lock_writes();
-                let high_watermark = self.high_watermark();
-                let producers = DeferredProducers::new(self);
-                self.change_log(|log| log.roll_if_expired(now, retention, high_watermark, &producers))
-            };
+            self.discard_remote_unless_tiered()?;
+            let (config, now) = (self.config.load(), now());
+            if !config.cleanup_delete {
+                return Ok(0);
+            }
+            let mut retention = retention_of(config.retention_ms, config.retention_bytes);
+            if !remote_part(&self.log()).is_empty() {
+                // Deleting a segment also discards the remote part, whose timestamps can be later than the segment's.
+                retention.age_ms_max = None;
+            }
+            let rolled = self.roll_if_expired(now, retention, self.high_watermark());
             let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());
             let deleted =
                 self.change_log(|log| log.delete_old(now, retention, self.high_watermark().min(kept_from)));
@@ -32,9 +33,23 @@ impl Partition {
         Ok(deleted.unwrap_or(0))
     }
 
+    /// Rolls if the log ends at or below `limit` and `retention` releases all of it. The caller holds the directory lock.
+    pub(super) fn roll_if_expired(
+        &self,
+        now: Timestamp,
+        retention: Retention,
+        limit: Offset,
+    ) -> Result<(), Failure> {
+        let _writes = self.lock_writes();
+        self.change_log(|log| log.roll_if_expired(now, retention, limit, &DeferredProducers::new(self)))
+    }
+
     /// Runs `flush` to sync the producer snapshots, which keep the producer state of deleted batches. Returns the offset below
     /// which segments may be deleted, and the result of the flush.
-    fn prepare_deletion(&self, flush: impl FnOnce() -> Result<(), Failure>) -> (Offset, Result<(), Failure>) {
+    pub(super) fn prepare_deletion(
+        &self,
+        flush: impl FnOnce() -> Result<(), Failure>,
+    ) -> (Offset, Result<(), Failure>) {
         // Read this offset before the flush. If a segment rolls concurrently, the flush does not sync the new producer snapshot.
         let active = self.log().active_base_offset();
         let flushed = flush();
@@ -70,24 +85,31 @@ impl Partition {
 
     /// Moves the log start offset up to `offset`, deletes the segments below, and returns the log start offset.
     pub(crate) fn move_start(&self, offset: Offset) -> Result<Offset, ErrorCode> {
-        let moved = self.with_dir_lock(|| {
-            // Check the offset again. If the log was truncated after `plan_new_start`, the records below `offset` may now be
-            // uncommitted.
-            if offset > self.high_watermark() {
-                return Err(ErrorCode::OffsetOutOfRange);
-            }
-            // The start offset moves even if the flush fails. Retention then deletes the segments below it.
-            let (kept_from, _) = self.prepare_deletion(|| {
-                let unsynced = self.recovery_point() + 1..=offset;
-                let needs_flush = !unsynced.is_empty()
-                    && self.log().segments().iter().any(|it| unsynced.contains(&it.base_offset));
-                if needs_flush { self.flush() } else { Ok(()) }
-            });
-            let moved = self.change_log(|log| log.advance_start_keeping(offset, kept_from));
-            self.publish(&self.lock());
-            Ok(moved?)
-        });
-        moved?.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        self.with_dir_lock(|| self.raise_start(offset))?.ok_or(ErrorCode::NotLeaderOrFollower)?;
         Ok(self.log().start_offset())
     }
+
+    /// Like [`Partition::move_start`], for a caller that holds the directory lock.
+    pub(super) fn raise_start(&self, offset: Offset) -> Result<(), ErrorCode> {
+        // Check the offset again. If the log was truncated after `plan_new_start`, the records below `offset` may now be
+        // uncommitted.
+        if offset > self.high_watermark() {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        // The start offset moves even if the flush fails. Retention then deletes the segments below it.
+        let (kept_from, _) = self.prepare_deletion(|| {
+            let unsynced = self.recovery_point() + 1..=offset;
+            let needs_flush = !unsynced.is_empty()
+                && self.log().segments().iter().any(|it| unsynced.contains(&it.base_offset));
+            if needs_flush { self.flush() } else { Ok(()) }
+        });
+        let moved = self.change_log(|log| log.advance_start_keeping(offset, kept_from));
+        self.publish(&self.lock());
+        Ok(moved?)
+    }
+}
+
+/// Converts the values of two retention keys. A negative value means no limit.
+pub(super) fn retention_of(ms: i64, bytes: i64) -> Retention {
+    Retention { age_ms_max: (ms >= 0).then_some(ms), bytes_max: u64::try_from(bytes).ok() }
 }

@@ -22,6 +22,7 @@ mod guards;
 mod mirror;
 mod reads;
 mod replication;
+mod tier;
 
 /// Transaction options that skip the verification with the coordinator.
 pub(crate) const UNCHECKED: TransactionCheck =

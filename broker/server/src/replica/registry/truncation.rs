@@ -41,7 +41,7 @@ impl Partitions {
         // The lock prevents a checkpoint from storing the old offsets again before the logs are truncated.
         let _truncations = lock(&dir.truncations);
         let plan = |Truncation { partition, leader_epoch, target }: &Truncation| {
-            let (target, end) = partition.plan_truncation(*leader_epoch, *target)?;
+            let (target, end) = partition.plan_truncation(*leader_epoch, target.clone())?;
             let mut checkpoints = dir.checkpoints();
             // The lines no longer belong to a partition that was deleted, moved or closed.
             if partition.progress().has_failed || !self.0.hosted.load().has_in(&dir, partition) {

@@ -1,0 +1,171 @@
+//! Tests of a partition with a remote part. No test needs the chunks.
+
+use milena_core::fetcher::StepError;
+use milena_storage::log::Resume;
+
+use super::*;
+
+const EPOCH: LeaderEpoch = LeaderEpoch(0);
+
+/// A segment holds one batch, and local retention keeps two.
+fn tiered(config: &mut TopicConfig) {
+    (config.remote_storage_enable, config.segment_bytes, config.local_retention_bytes) = (true, 100, 100);
+}
+
+fn change(partition: &Partition, edit: impl Fn(&mut TopicConfig)) {
+    let mut config = TopicConfig::clone(&partition.config.load());
+    edit(&mut config);
+    partition.configure(Arc::new(config));
+}
+
+/// Returns a leader with five records, of which three are remote.
+fn mk_offloaded(disk: &MemDisk) -> Arc<Partition> {
+    let partition = mk_partition(disk, tiered);
+    for sequence in 0..5 {
+        produce(&partition, sequence, &["x"]).unwrap();
+    }
+    assert_eq!(partition.plan_offload(), Ok(Some(Offset(3))));
+    assert_eq!(partition.offload(Offset(3), EPOCH), Ok(3));
+    partition
+}
+
+/// Returns the log start, the local start and the log end.
+fn offsets(partition: &Partition) -> [i64; 3] {
+    [partition.log_start_offset().0, partition.local_start_offset().0, partition.log_end_offset().0]
+}
+
+fn mk_request(offset: i64, isolation: Isolation) -> ReadRequest {
+    ReadRequest {
+        offset: Offset(offset),
+        current_leader_epoch: LeaderEpoch::NONE,
+        last_fetched_epoch: LeaderEpoch::NONE,
+        bytes_max: 1 << 20,
+        at_least_one: true,
+        isolation,
+        leader_only: false,
+    }
+}
+
+fn mk_resume(leader: &Partition) -> TruncationTarget {
+    let log = leader.log();
+    let producers = leader.producers_at(&log, log.end_offset(), None).unwrap();
+    TruncationTarget::Resume(Arc::new(Resume {
+        log_start: log.start_offset(),
+        epochs: log.epochs().to_vec(),
+        producers,
+    }))
+}
+
+#[test]
+fn reads_between_the_two_starts_are_remote() {
+    let partition = mk_offloaded(&MemDisk::new());
+    partition.expire(Offset(1), EPOCH).unwrap();
+    let is_remote = |offset| partition.read(&mk_request(offset, Isolation::Committed)).map(|it| it.is_remote);
+    assert_eq!(
+        [0, 1, 2, 3].map(is_remote),
+        [Err(ErrorCode::OffsetOutOfRange), Ok(true), Ok(true), Ok(false)]
+    );
+    assert_eq!((partition.earliest().offset, partition.earliest_local().offset), (Offset(1), Offset(3)));
+}
+
+#[test]
+fn high_watermark_is_at_least_the_local_start_after_a_crash() {
+    let disk = MemDisk::new();
+    let _crashed = mk_offloaded(&disk);
+    let again = open_without_leadership(&disk.crash(Survival::All), tiered, LogOpenOptions::default(), None);
+    assert_eq!((offsets(&again), again.high_watermark()), ([0, 3, 5], Offset(3)));
+}
+
+#[test]
+fn offload_checks_the_epoch_the_keys_and_the_committed_offset() {
+    let partition = mk_offloaded(&MemDisk::new());
+    lead(&partition, 1, &[1, 2]);
+    for sequence in 5..8 {
+        produce(&partition, sequence, &["x"]).unwrap();
+    }
+    assert_eq!(partition.offload(Offset(7), EPOCH), Err(ErrorCode::FencedLeaderEpoch));
+    change(&partition, |config| config.remote_log_copy_disable = true);
+    assert_eq!((partition.plan_offload(), partition.offload(Offset(7), LeaderEpoch(1))), (Ok(None), Ok(0)));
+    change(&partition, |config| config.remote_log_copy_disable = false);
+    partition.offload(Offset(7), LeaderEpoch(1)).unwrap();
+    assert_eq!(offsets(&partition), [0, 5, 8]);
+}
+
+#[test]
+fn old_segments_do_not_discard_the_remote_part_but_excess_bytes_do() {
+    let partition = mk_offloaded(&MemDisk::new());
+    for _ in 0..2 {
+        let mut batch = BatchBuilder::default();
+        batch.push(NewRecord { timestamp: Timestamp(1), ..NewRecord::default() });
+        partition.produce(batch.build().into_bytes(), ACKS_ALL).unwrap();
+    }
+    partition.offload(Offset(5), EPOCH).unwrap();
+    assert_eq!((partition.clean(), offsets(&partition)), (Ok(0), [0, 5, 7]));
+    change(&partition, |config| config.retention_bytes = 1);
+    assert_eq!((partition.clean(), offsets(&partition)), (Ok(1), [6, 6, 7]));
+    assert_eq!(partition.plan_offload(), Ok(Some(Offset(7))), "the old active segment rolls");
+}
+
+#[test]
+fn topic_that_is_no_longer_tiered_starts_at_its_local_records() {
+    let partitions = [mk_offloaded(&MemDisk::new()), mk_offloaded(&MemDisk::new())];
+    for partition in &partitions {
+        change(partition, |config| (config.remote_storage_enable, config.cleanup_delete) = (false, false));
+    }
+    assert_eq!((partitions[0].clean(), partitions[1].plan_offload()), (Ok(0), Ok(None)));
+    assert_eq!(partitions.map(|it| offsets(&it)), [[3, 3, 5]; 2]);
+}
+
+#[test]
+fn collection_waits_for_the_start_of_every_replica() {
+    let partition = mk_offloaded(&MemDisk::new());
+    partition.expire(Offset(2), EPOCH).unwrap();
+    assert_eq!(partition.collection_floor(), Some(Offset(2)));
+    lead(&partition, 1, &[1, 2]);
+    assert_eq!(partition.collection_floor(), None);
+    let follower = FollowerId { node: NodeId(2), broker_epoch: -1 };
+    partition.read_for_follower(&mk_request(5, Isolation::LogEnd), follower, Offset(1)).unwrap();
+    partition.update_live_brokers(&|_| None);
+    assert_eq!(partition.collection_floor(), Some(Offset(1)));
+    partition.follow(LeaderEpoch(2), 2);
+    assert_eq!(partition.collection_floor(), None);
+}
+
+#[test]
+fn tiered_follower_resumes_once_with_the_epochs_and_producers_of_the_leader() {
+    let (leader, follower, epoch) =
+        (mk_offloaded(&MemDisk::new()), mk_partition(&MemDisk::new(), |_| {}), LeaderEpoch(1));
+    leader.produce(transactional_batch(8, None).into_bytes(), ACKS_ALL).unwrap();
+    follower.follow(epoch, 1);
+    let resume = || follower.truncate_as_follower(epoch, mk_resume(&leader));
+    assert!(matches!(resume(), Err(StepError::Rejected(_))));
+    change(&follower, tiered);
+    assert_eq!(follower.plan_truncation(epoch, mk_resume(&leader)).unwrap().1, Offset(0));
+    let position = Position { log_end: Offset(6), last_epoch: EPOCH };
+    assert_eq!([resume(), resume()], [Ok(position), Err(StepError::Rejected(position))]);
+    assert_eq!((offsets(&follower), follower.history()), ([0, 6, 6], leader.history()));
+
+    let read = follower.read(&mk_request(5, Isolation::Committed)).unwrap();
+    assert_eq!((read.last_stable_offset, read.is_remote), (Offset(5), false));
+    lead(&follower, 2, &[1]);
+    assert_eq!(produce(&follower, 4, &["x"]), Ok(4), "the batch is a duplicate");
+}
+
+#[test]
+fn move_keeps_the_remote_part_unless_a_truncation_reaches_it() {
+    for (end, expected) in [(5, [0, 3, 5]), (4, [0, 3, 4]), (2, [0, 0, 0])] {
+        let disk = MemDisk::new();
+        let partition = mk_offloaded(&disk);
+        let disk: Arc<dyn Disk> = Arc::new(disk);
+        let target = Arc::new(LogDir::new(Path::new("/other"), Uuid::max(), StorageMetrics::default()));
+        disk.create_dir_all(&target.path).unwrap();
+        partition.begin_move(partition.open_copy(&disk, &target, Path::new("/other/copy")).unwrap());
+        while let Step::Copied(_) = partition.copy_some().unwrap() {}
+        partition.follow(LeaderEpoch(1), 1);
+        partition.truncate_as_follower(LeaderEpoch(1), TruncationTarget::At(Offset(end))).unwrap();
+        let history = partition.history();
+        assert!(partition.promote(&disk, "former").unwrap().is_some());
+        assert_eq!((offsets(&partition), partition.history()), (expected, history));
+        assert!(partition.tier_state().is_confirmed);
+    }
+}
