@@ -12,6 +12,8 @@
 //! | fetching | a diverging epoch (KIP-595) | [`truncation`] (to an empty log if the logs share no records), then fetching |
 //! | fetching | OFFSET_OUT_OF_RANGE | resetting, which requests the leader's log start and end offsets |
 //! | resetting | [`Fetcher::on_leader_offsets`] | truncate or restart with an empty log, then fetching |
+//! | fetching | OFFSET_MOVED_TO_TIERED_STORAGE (KIP-405) | moved, which requests the leader's tiered offsets |
+//! | moved | [`Fetcher::pause_if_moved`] | paused |
 //! | fetching, resetting | FENCED_LEADER_EPOCH for the current epoch | failed |
 //! | fetching, resetting | another error, or a corrupt batch | retry after a backoff that starts at [`DELAY_MS_MIN`] and doubles |
 //! | any | [`Fetcher::pause`] | paused |
@@ -93,6 +95,7 @@ pub trait Logs {
 enum FetchState {
     Fetching,
     Resetting,
+    Moved,
     Paused,
     Failed,
 }
@@ -139,7 +142,7 @@ pub struct Fetcher {
     changed: BTreeSet<Key>,
     /// The ends of the backoffs.
     delayed: BTreeSet<(Timestamp, Key)>,
-    /// Contains every partition that is resetting.
+    /// Contains every partition that is resetting or moved.
     resetting: BTreeSet<Key>,
     /// Where and when the scan for moved log start offsets stopped.
     scan_from: Option<Key>,
@@ -322,6 +325,10 @@ impl Fetcher {
                 followed.state = FetchState::Resetting;
                 self.resetting.insert(key);
             }
+            ErrorCode::OffsetMovedToTieredStorage => {
+                followed.state = FetchState::Moved;
+                self.resetting.insert(key);
+            }
             // The leader has a newer epoch. Wait for a metadata update to deliver it.
             ErrorCode::FencedLeaderEpoch => followed.state = FetchState::Failed,
             _ => {
@@ -366,8 +373,28 @@ impl Fetcher {
 
     /// Returns the partitions that need the leader's log start and end offsets, each with its topic name and leader epoch.
     pub fn resetting(&self, now: Timestamp) -> Vec<(Key, ByteString, LeaderEpoch)> {
+        self.awaiting_offsets(FetchState::Resetting, now)
+    }
+
+    /// Like [`Fetcher::resetting`], for the partitions whose next records the leader has only in tiered storage.
+    pub fn moved(&self, now: Timestamp) -> Vec<(Key, ByteString, LeaderEpoch)> {
+        self.awaiting_offsets(FetchState::Moved, now)
+    }
+
+    /// Pauses a partition from [`Fetcher::moved`]. Returns false if it was removed or followed again in the meantime.
+    pub fn pause_if_moved(&mut self, key: Key, leader_epoch: LeaderEpoch) -> bool {
+        let followed = self.partitions.get(&key);
+        let is_moved =
+            followed.is_some_and(|it| it.leader_epoch == leader_epoch && it.state == FetchState::Moved);
+        if is_moved {
+            self.pause(key, leader_epoch);
+        }
+        is_moved
+    }
+
+    fn awaiting_offsets(&self, state: FetchState, now: Timestamp) -> Vec<(Key, ByteString, LeaderEpoch)> {
         let resetting = self.resetting.iter().filter_map(|key| self.partitions.get_key_value(key));
-        let due = resetting.filter(|(_, followed)| followed.is_due(FetchState::Resetting, now));
+        let due = resetting.filter(|(_, followed)| followed.is_due(state, now));
         due.map(|(key, followed)| (*key, followed.topic.clone(), followed.leader_epoch)).collect()
     }
 

@@ -77,7 +77,7 @@ impl Fetcher {
     /// Returns when the partition was last served and its fetch parameters, or `None` if it must not be fetched now.
     fn params(&mut self, now: Timestamp, key: Key, logs: &dyn Logs) -> Option<(u64, FetchPartition)> {
         let followed = self.partitions.get(&key);
-        if followed.is_none_or(|followed| followed.state != FetchState::Resetting) {
+        if followed.is_none_or(|it| !matches!(it.state, FetchState::Resetting | FetchState::Moved)) {
             self.resetting.remove(&key);
         }
         let followed = followed.filter(|followed| followed.is_due(FetchState::Fetching, now))?;

@@ -300,6 +300,23 @@ fn log_out_of_range_follows_the_leaders_ends() {
 }
 
 #[test]
+fn moved_partition_is_not_fetched_until_it_has_a_new_position() {
+    let mut fetcher = mk_fetcher(1);
+    next(&mut fetcher);
+    assert!(!fetcher.pause_if_moved(key(0), EPOCH));
+    fetcher.on_response(NOW, mk_response(0, vec![mk_error(0, ErrorCode::OffsetMovedToTieredStorage)]));
+    assert_eq!(next(&mut fetcher), None);
+    assert_eq!(fetcher.moved(NOW), [(key(0), "truck_gps".into(), EPOCH)]);
+    assert!(fetcher.resetting(NOW).is_empty());
+    assert!(!fetcher.pause_if_moved(key(0), LeaderEpoch(4)));
+    assert!(fetcher.pause_if_moved(key(0), EPOCH));
+    assert!(fetcher.moved(NOW).is_empty());
+    assert_eq!(next(&mut fetcher), None);
+    fetcher.on_position(NOW, key(0), EPOCH, Ok(at(70, 5)));
+    assert_eq!(shape(next(&mut fetcher).unwrap()).2, [(0, 70)]);
+}
+
+#[test]
 fn throttled_partition_waits_unless_it_is_in_sync() {
     let mut fetcher = mk_fetcher(2);
     let logs = FakeLogs::default();

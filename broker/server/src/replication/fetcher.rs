@@ -19,6 +19,7 @@ use tracing::Instrument as _;
 use crate::config::Config;
 use crate::membership::lifecycle::Lifecycle;
 use crate::quorum::QuorumHandle;
+use crate::remote::Remote;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttle;
@@ -38,6 +39,7 @@ pub(crate) struct FetcherContext {
     pub(crate) partitions: Partitions,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) leader_liveness: Arc<LeaderLiveness>,
+    pub(crate) remote: Option<Arc<Remote>>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -51,6 +53,7 @@ struct Shared {
     links: Links,
     partitions: Partitions,
     throttle: Arc<Throttle>,
+    remote: Option<Arc<Remote>>,
     stop: CancellationToken,
     /// The latest image. The lock is held while the image is applied.
     image: Mutex<Arc<MetadataImage>>,
@@ -73,8 +76,15 @@ struct FetcherId {
 impl Followers {
     /// Creates an empty set of fetchers.
     pub(crate) fn new(config: &Config, context: FetcherContext) -> Self {
-        let FetcherContext { quorum, lifecycle, partitions, throttle, leader_liveness: liveness, stop } =
-            context;
+        let FetcherContext {
+            quorum,
+            lifecycle,
+            partitions,
+            throttle,
+            leader_liveness: liveness,
+            remote,
+            stop,
+        } = context;
         let properties = &config.properties;
         let settings = FetcherSettings {
             node_id: config.node_id,
@@ -90,6 +100,7 @@ impl Followers {
             links: Links::new(config, quorum, lifecycle, liveness),
             partitions,
             throttle,
+            remote,
             stop,
             image: Mutex::default(),
             table: Mutex::default(),
@@ -184,7 +195,9 @@ impl Followers {
         let (shared, run) = (self.0.clone(), fetching);
         let span = tracing::info_span!(parent: None, "fetcher", leader = leader.0, number = id.number);
         task::spawn_essential("fetcher", async move {
-            run.run(&shared.links, &shared.partitions, &shared.stop).instrument(span).await
+            run.run(&shared.links, &shared.partitions, shared.remote.clone(), &shared.stop)
+                .instrument(span)
+                .await
         });
     }
 

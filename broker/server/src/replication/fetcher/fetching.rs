@@ -21,10 +21,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::link::{Link, Links};
+use crate::remote::Remote;
 use crate::replica::partition::{Partition, TruncationTarget, now};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
 
+mod resume;
 mod steps;
 
 /// The initial backoff after a connection failure.
@@ -37,6 +39,8 @@ pub(super) struct FetcherTask {
     state: Arc<Mutex<State>>,
     /// Notified when partitions are added or the last partition is removed.
     changed: Notify,
+    lookup_queued: Notify,
+    lookup_ended: Notify,
 }
 
 struct State {
@@ -44,6 +48,8 @@ struct State {
     targets: Targets,
     /// The truncations that have not started. Their partitions are paused.
     truncations: BTreeMap<Key, Truncation>,
+    /// The lookups in the bucket. Their partitions are paused too.
+    lookups: resume::Lookups,
     /// The number of all stalls and of current stalls, before the last request.
     stalls: (u64, u64),
     is_over: bool,
@@ -75,10 +81,18 @@ impl FetcherTask {
             fetcher: Fetcher::new(settings),
             targets,
             truncations: BTreeMap::new(),
+            lookups: resume::Lookups::default(),
             stalls: (0, 0),
             is_over: false,
         };
-        Self { leader, settings, state: Arc::new(Mutex::new(state)), changed: Notify::new() }
+        Self {
+            leader,
+            settings,
+            state: Arc::new(Mutex::new(state)),
+            changed: Notify::new(),
+            lookup_queued: Notify::new(),
+            lookup_ended: Notify::new(),
+        }
     }
 
     /// Returns true if the task has stopped or is about to stop. Partitions added after that are not fetched.
@@ -99,6 +113,7 @@ impl FetcherTask {
             state.fetcher.unfollow(key);
         }
         state.truncations.remove(&key);
+        state.lookups.remove(key);
         let position = partition.position();
         match position {
             Some(position) => state.fetcher.follow(key, partition.topic.clone(), epoch, position),
@@ -107,7 +122,7 @@ impl FetcherTask {
         }
         state.targets.partitions.insert(key, partition.clone());
         // Uncommitted records without a leader epoch cannot be compared with the leader's.
-        let committed = partition.high_watermark().max(partition.log_start_offset());
+        let committed = partition.high_watermark().max(partition.local_start_offset());
         if position.is_some_and(|it| it.last_epoch == LeaderEpoch::NONE && it.log_end > committed) {
             let target = TruncationTarget::ToHighWatermarkIfNoEpochs;
             state.queue_truncation(key, Truncation { partition, leader_epoch: epoch, target });
@@ -121,6 +136,7 @@ impl FetcherTask {
         state.fetcher.unfollow(key);
         state.targets.partitions.remove(&key);
         state.truncations.remove(&key);
+        state.lookups.remove(key);
         state.is_over |= state.fetcher.is_empty();
         if state.is_over {
             self.changed.notify_one();
@@ -129,7 +145,22 @@ impl FetcherTask {
     }
 
     /// Runs until no partition is left or `stop` is cancelled.
-    pub(super) async fn run(&self, links: &Links, partitions: &Partitions, stop: &CancellationToken) {
+    pub(super) async fn run(
+        &self,
+        links: &Links,
+        partitions: &Partitions,
+        remote: Option<Arc<Remote>>,
+        stop: &CancellationToken,
+    ) {
+        let find = move |partition, leader| resume::find_in(remote.clone(), partition, leader);
+        tokio::select! {
+            biased;
+            () = self.connect_and_fetch(links, partitions, stop) => {}
+            () = self.run_lookups(find) => {}
+        }
+    }
+
+    async fn connect_and_fetch(&self, links: &Links, partitions: &Partitions, stop: &CancellationToken) {
         let mut pause = PAUSE_MIN;
         let pause_max = clamp::millis(self.settings.backoff_ms);
         while !self.is_over() {
@@ -164,6 +195,7 @@ impl FetcherTask {
         let opened = Instant::now();
         while !self.is_over() {
             self.reset(link).await?;
+            self.queue_lookups(link).await?;
             self.truncate(partitions).await;
             self.state().check_stalls(partitions);
             let Some(request) = self.next_request(links.broker_epoch()) else {
@@ -194,7 +226,11 @@ impl FetcherTask {
         let deadline = self.state().fetcher.next_deadline(now);
         let left = deadline.map_or(self.settings.backoff_ms, |at| at.ms_since(now));
         let left = Duration::from_millis(u64::try_from(left).unwrap_or(1));
-        tokio::time::timeout(left, self.changed.notified()).await.ok();
+        tokio::select! {
+            biased;
+            _ = tokio::time::timeout(left, self.changed.notified()) => {}
+            () = self.lookup_ended.notified() => {}
+        }
     }
 
     /// Completes when partitions are added while the fetch is waiting for records at the leader, but not before `earliest`.
@@ -218,6 +254,18 @@ impl FetcherTask {
         let step = |(key, epoch, ends)| self.state().fetcher.on_leader_offsets(now(), key, epoch, ends);
         let steps = ends.into_iter().filter_map(step).collect();
         self.do_steps(steps).await;
+        Ok(())
+    }
+
+    /// Requests the leader's offsets for partitions whose fetch offset has moved to the bucket.
+    async fn queue_lookups(&self, link: &Link) -> Result<(), ClientError> {
+        let requested = self.state().fetcher.moved(now());
+        if !requested.is_empty() {
+            let tiers = link.tiers(&requested).await?;
+            for ((key, _, epoch), leader) in requested.into_iter().zip(tiers) {
+                self.on_leader_tier(key, epoch, leader);
+            }
+        }
         Ok(())
     }
 

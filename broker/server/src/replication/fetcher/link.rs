@@ -21,11 +21,15 @@ use crate::config::Config;
 use crate::config::dialer;
 use crate::membership::lifecycle::Lifecycle;
 use crate::quorum::QuorumHandle;
+use crate::remote::LeaderTier;
 use crate::replication::leader_liveness::LeaderLiveness;
 use crate::runtime::net;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const EARLIEST_LOCAL: i64 = -4;
+/// Needs ListOffsets version 9 (KIP-1005), which every leader with chunks supports.
+const LATEST_TIERED: i64 = -5;
 /// The first Fetch version that identifies topics by id (KIP-516). Every broker of a KRaft cluster supports it.
 const FETCH_VERSION_MIN: i16 = 13;
 /// Timeout for name resolution, connecting and the ApiVersions exchange together.
@@ -54,6 +58,8 @@ pub(super) struct Link {
 pub(super) type OffsetsQuery = (Key, ByteString, LeaderEpoch);
 /// A partition with the leader's log start and end offsets.
 pub(super) type Ends = (Key, LeaderEpoch, Result<Range<Offset>, ErrorCode>);
+/// The results of a ListOffsets request, by topic name and partition.
+type Listed<T> = HashMap<(ByteString, PartitionIndex), Result<T, ErrorCode>>;
 
 impl Links {
     pub(super) fn new(
@@ -121,14 +127,30 @@ impl Link {
     pub(super) async fn ends(&self, requested: Vec<OffsetsQuery>) -> Result<Vec<Ends>, ClientError> {
         let latest = offsets(self.connection.send(&self.list_offsets(&requested, LATEST)).await?);
         let earliest = offsets(self.connection.send(&self.list_offsets(&requested, EARLIEST)).await?);
-        let ends = |(key, topic, epoch): OffsetsQuery| {
-            let name = (topic, key.partition);
-            // A partition that is missing from either response counts as failed.
-            let bounds = earliest.get(&name).zip(latest.get(&name));
-            let (start, end) = bounds.unwrap_or((&Err(MISSING_IN_RESPONSE), &Err(MISSING_IN_RESPONSE)));
-            (key, epoch, range(*start, *end))
+        let ends = |query: OffsetsQuery| {
+            (query.0, query.2, range(result_of(&earliest, &query), result_of(&latest, &query)))
         };
         Ok(requested.into_iter().map(ends).collect())
+    }
+
+    /// Requests the offsets that describe the tiered records of partitions. The results are in the order of `requested`.
+    pub(super) async fn tiers(
+        &self,
+        requested: &[OffsetsQuery],
+    ) -> Result<Vec<Result<LeaderTier, ErrorCode>>, ClientError> {
+        let earliest = offsets(self.connection.send(&self.list_offsets(requested, EARLIEST)).await?);
+        let local = offsets(self.connection.send(&self.list_offsets(requested, EARLIEST_LOCAL)).await?);
+        let tiered = self.connection.send(&self.list_offsets(requested, LATEST_TIERED)).await?;
+        let tiered = listed(tiered, |it| (Offset(it.offset), LeaderEpoch(it.leader_epoch)));
+        let tier = |query: &OffsetsQuery| {
+            let (log_start, local_start) = (result_of(&earliest, query)?, result_of(&local, query)?);
+            let (last_tiered, last_epoch) = result_of(&tiered, query)?;
+            if log_start.min(local_start).min(last_tiered) < Offset::ZERO {
+                return Err(ErrorCode::OffsetNotAvailable);
+            }
+            Ok(LeaderTier { log_start, local_start, last_tiered, last_epoch })
+        };
+        Ok(requested.iter().map(tier).collect())
     }
 
     /// Builds a ListOffsets request with one topic entry for each partition.
@@ -149,15 +171,20 @@ impl Link {
     }
 }
 
-/// Indexes the offsets of a response by topic name and partition.
-fn offsets(
-    response: ListOffsetsResponse,
-) -> HashMap<(ByteString, PartitionIndex), Result<Offset, ErrorCode>> {
+fn result_of<T: Copy>(listed: &Listed<T>, (key, topic, _): &OffsetsQuery) -> Result<T, ErrorCode> {
+    listed.get(&(topic.clone(), key.partition)).copied().unwrap_or(Err(MISSING_IN_RESPONSE))
+}
+
+fn offsets(response: ListOffsetsResponse) -> Listed<Offset> {
+    listed(response, |it| Offset(it.offset))
+}
+
+fn listed<T>(response: ListOffsetsResponse, value: fn(&ListOffsetsPartitionResponse) -> T) -> Listed<T> {
     let topic_entries = |topic: ListOffsetsTopicResponse| {
         let entry = move |partition: ListOffsetsPartitionResponse| {
             let code = ErrorCode::from(partition.error_code);
-            let offset = if code == ErrorCode::None { Ok(Offset(partition.offset)) } else { Err(code) };
-            ((topic.name.clone(), PartitionIndex(partition.partition_index)), offset)
+            let result = if code == ErrorCode::None { Ok(value(&partition)) } else { Err(code) };
+            ((topic.name.clone(), PartitionIndex(partition.partition_index)), result)
         };
         topic.partitions.into_iter().map(entry)
     };

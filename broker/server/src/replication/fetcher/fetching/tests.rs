@@ -4,18 +4,22 @@ use std::io;
 use std::path::Path;
 use std::sync::mpsc;
 
+use futures::FutureExt as _;
 use milena_core::fetcher::{Action, FetchedRecords, Step};
 use milena_core::metadata::MetadataImage;
+use milena_protocol::messages::fetch::{FetchResponse, FetchableTopicResponse, PartitionData};
 use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{PartitionIndex, Records, TopicId, Uuid};
+use milena_protocol::{ErrorCode, PartitionIndex, Records, TopicId, Uuid};
 use milena_storage::disk::{DirEntry, Disk, DiskFile, MemDisk, Open};
+use milena_storage::log::{ProducersAt, Resume};
 
 use super::*;
 use crate::config::{Config, LiveProperties};
 use crate::disk_io::DirStatus;
 use crate::metrics::StorageMetrics;
 use crate::quorum::Directory;
+use crate::remote::LeaderTier;
 use crate::replica::throttle::Throttles;
 
 const DATA: &str = "/memory/data";
@@ -215,4 +219,52 @@ async fn stalled_directory_is_neither_fetched_nor_truncated_until_it_returns() {
     assert_eq!((fetch_offset(), partition.log_end_offset()), (None, Offset(1)), "the truncation is pending");
     fetching.truncate(&partitions).await;
     assert_eq!(fetch_offset(), Some(0));
+}
+
+#[tokio::test]
+async fn lookup_queues_a_resume_unless_the_partition_was_followed_again() {
+    let (image, config) = (mk_image(), Config::load(None, &[], std::iter::empty()).unwrap());
+    let partitions = crate::replica::registry::tests::open(&MemDisk::new(), &MetadataImage::default()).await;
+    partitions.apply(&image);
+    let (partition, epoch) = (partitions.by_id(KEY.topic_id, KEY.partition).unwrap(), LeaderEpoch(0));
+    let producers = ProducersAt { offset: Offset(9), entries: Vec::new() };
+    let found = Ok(Resume { log_start: Offset(0), epochs: Vec::new(), producers });
+    for (result, is_stale, is_queued) in
+        [(found.clone(), false, true), (found, true, false), (Err("down".to_owned()), false, false)]
+    {
+        let fetching = FetcherTask::new(
+            NodeId(2),
+            SETTINGS,
+            Throttles::new(&LiveProperties::new(&config, &image)).follower,
+        );
+        fetching.follow(KEY, partition.clone(), epoch);
+        fetching.next_request(1).unwrap();
+        let data =
+            PartitionData { error_code: ErrorCode::OffsetMovedToTieredStorage.code(), ..Default::default() };
+        let topic =
+            FetchableTopicResponse { topic_id: KEY.topic_id.0, partitions: vec![data], ..Default::default() };
+        fetching
+            .state()
+            .fetcher
+            .on_response(now(), FetchResponse { responses: vec![topic], ..Default::default() });
+        let leader = LeaderTier {
+            log_start: Offset(0),
+            local_start: Offset(9),
+            last_tiered: Offset(8),
+            last_epoch: epoch,
+        };
+        fetching.on_leader_tier(KEY, epoch, Ok(leader));
+        let lookups = fetching.run_lookups(|partition, _| {
+            if is_stale {
+                fetching.remove(KEY);
+                fetching.follow(KEY, partition, epoch);
+            }
+            std::future::ready(result.clone()).boxed()
+        });
+        assert!(lookups.now_or_never().is_none());
+        let mut state = fetching.state();
+        let State { fetcher, targets, truncations, .. } = &mut *state;
+        let is_paused = fetcher.next_fetch(now().plus_ms(SETTINGS.backoff_ms), 1, targets).is_none();
+        assert_eq!((truncations.contains_key(&KEY), is_paused), (is_queued, is_queued));
+    }
 }
