@@ -30,6 +30,7 @@ use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::quorum::{self, QuorumHandle};
+use crate::remote::{Remote, check_logs_are_local};
 use crate::replica::partition::{Watcher, wake_fetches_on_stalls};
 use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttles;
@@ -60,6 +61,8 @@ pub(crate) struct Broker {
     pub(crate) cluster_id: ByteString,
     pub(crate) disk_io: DiskIo,
     pub(crate) partitions: Partitions,
+    /// `None` unless tiered storage is enabled.
+    pub(crate) remote: Option<Arc<Remote>>,
     pub(crate) isr_changes: IsrChanges,
     pub(crate) mirrors: Arc<Mirrors>,
     pub(crate) throttles: Throttles,
@@ -101,6 +104,7 @@ impl Broker {
         metrics: Metrics,
         effect_executor: impl FnOnce(Weak<Self>) -> E,
     ) -> anyhow::Result<Arc<Self>> {
+        let bucket = config.open_bucket()?;
         let disk_io = DiskIo::new(config.log_dirs.iter().chain([&config.metadata_dir]));
         let disk = disk_io.monitor(disk, config.stall_timeout, metrics.sync_time.clone());
         let disk = limit_open_files(disk);
@@ -110,10 +114,10 @@ impl Broker {
         let directories = &quorum.identity().directories;
         let partitions =
             Partitions::open(&config, directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
-        let leader = quorum.leader();
+        let remote = bucket.map(|bucket| Remote::new(bucket, &live, quorum.identity().cluster_id.clone()));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local = LocalChannel::controller(broker.clone(), &config);
-            let controller = ControllerChannel::new(local, leader, &config);
+            let controller = ControllerChannel::new(local, quorum.leader(), &config);
             let (images, local_partitions) = (quorum.clone(), partitions.clone());
             let context = coordinator::CoordinatorContext {
                 node_id: config.node_id,
@@ -136,6 +140,7 @@ impl Broker {
                     quorum.clone(),
                     partitions.clone(),
                     config.clone(),
+                    remote.clone(),
                 ),
                 transactions: Coordinators::for_transactions(
                     context,
@@ -153,6 +158,7 @@ impl Broker {
                 live,
                 disk_io,
                 partitions,
+                remote,
                 isr_changes: IsrChanges::default(),
                 quorum,
                 metrics,
@@ -212,15 +218,24 @@ impl Broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
             self.partitions.recover(&image).await?;
+            if self.remote.is_none() {
+                check_logs_are_local(&self.partitions)?;
+            }
             let images = quorum.clone();
             self.partitions.watch_stalls(move || images.committed(), stop);
         }
         self.start_metadata_listener(stop);
+        if let Some(remote) = &self.remote {
+            remote.start(self.quorum.clone(), stop.clone());
+        }
         if self.config.roles.is_broker {
             self.start_controller_updates(tasks, stop);
             self.partitions.await_loss_reports(&self.quorum).await;
             self.lifecycle.ready(&self.quorum).await?;
             self.partitions.maintain(tasks, stop);
+            if let Some(remote) = &self.remote {
+                remote.maintain(self.partitions.clone(), stop.clone());
+            }
             self.maintain_coordinators(stop);
         }
         Ok(())
@@ -248,6 +263,7 @@ impl Broker {
                 quorum: self.quorum.clone(),
                 lifecycle: self.lifecycle.clone(),
                 partitions: self.partitions.clone(),
+                remote: self.remote.clone(),
                 throttle: self.throttles.follower.clone(),
                 leader_liveness: self.leader_liveness.clone(),
                 stop: stop.clone(),

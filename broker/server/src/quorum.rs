@@ -315,6 +315,17 @@ impl QuorumHandle {
         into_response::<Q>(self.send_to_controller(request.into_request()).await.0)
     }
 
+    /// Submits a request to the controller, and returns a committed image that contains the result. Does not complete if the
+    /// quorum stops before it publishes that image.
+    pub(crate) async fn submit_for_image<Q: TypedRequest<Controller>>(
+        &self,
+        request: Q,
+    ) -> Result<Arc<MetadataImage>, Rejection> {
+        let (reply, offset) = self.send_to_controller(request.into_request()).await;
+        into_response::<Q>(reply)?;
+        Ok(self.committed_where(|image| image.next_offset() >= offset).await)
+    }
+
     /// Returns the controller's response, and the metadata offset from which images contain the result.
     async fn send_to_controller(&self, request: ControllerRequest) -> (ControllerReply, Offset) {
         let mut leader = self.leader();

@@ -1,0 +1,152 @@
+//! Tiered storage (KIP-405): uploads chunks to the bucket, reads them, and deletes them when they are no longer needed.
+//!
+//! | module | job |
+//! |---|---|
+//! | `timeline` | creates the cluster's timeline, and checks that the bucket has it |
+//! | `catalogs` | lists and caches the chunks of each partition |
+//! | `schedule`, `tier` | run the periodic job of each replica: retention, collection and uploads |
+//! | `collect` | deletes the chunks of deleted topics |
+//! | `resume` | chooses the offset at which a new replica starts to fetch |
+//! | `cache`, `read`, `lookup` | serve fetches and offset lookups below the local start |
+//!
+//! Partitions never call the bucket, so its errors cannot fail a producer or a log directory. Shutdown waits for no request.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::bail;
+use arc_swap::ArcSwap;
+use bytestring::ByteString;
+use milena_core::clamp;
+use milena_core::config::broker::tier::{
+    REMOTE_LOG_MANAGER_TASK_INTERVAL_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS,
+    REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS,
+};
+use milena_core::remote::Timeline;
+use milena_protocol::{ErrorCode, TopicId};
+use tokio_util::sync::CancellationToken;
+
+use crate::bucket::{Bucket, BucketError, metered};
+use crate::config::LiveProperties;
+use crate::metrics::ObjectStorageMetrics;
+use crate::quorum::QuorumHandle;
+use crate::replica::registry::Partitions;
+use crate::runtime::task;
+
+mod backoff;
+mod cache;
+mod catalogs;
+mod collect;
+mod lookup;
+mod read;
+mod resume;
+mod schedule;
+mod tier;
+mod timeline;
+
+use backoff::Backoff;
+pub(crate) use read::{Loading, RemoteRead};
+pub(crate) use resume::LeaderTier;
+
+/// The bucket, and this process's view of its contents. Exists only if tiered storage is enabled.
+pub(crate) struct Remote {
+    bucket: Arc<dyn Bucket>,
+    pub(crate) metrics: Arc<ObjectStorageMetrics>,
+    live: LiveProperties,
+    reader: read::Reader,
+    cluster_id: ByteString,
+    /// `remote.log.manager.task.interval.ms`.
+    interval: Duration,
+    /// Set once this process has read the timeline's `start` object.
+    timeline: OnceLock<Timeline>,
+    catalogs: catalogs::Catalogs,
+    /// The topics in the last listing of the bucket. Some of them may no longer be tiered.
+    stored_topics: ArcSwap<BTreeSet<TopicId>>,
+}
+
+/// The cause of a failure of background work.
+#[derive(Debug, thiserror::Error)]
+enum TaskError {
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    /// From the replica or the controller.
+    #[error(transparent)]
+    Rejected(#[from] ErrorCode),
+}
+
+impl Remote {
+    /// Sends no request to the bucket.
+    pub(crate) fn new(bucket: Arc<dyn Bucket>, live: &LiveProperties, cluster_id: ByteString) -> Arc<Self> {
+        let metrics = Arc::new(ObjectStorageMetrics::default());
+        Arc::new(Self {
+            bucket: metered(bucket, metrics.clone()),
+            reader: read::Reader::new(live, metrics.clone()),
+            metrics,
+            live: live.clone(),
+            cluster_id,
+            interval: clamp::millis(live.current().long(&REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)),
+            timeline: OnceLock::new(),
+            catalogs: catalogs::Catalogs::new(),
+            stored_topics: ArcSwap::default(),
+        })
+    }
+
+    /// Starts the task that opens the timeline and then lists its topics.
+    pub(crate) fn start(self: &Arc<Self>, quorum: QuorumHandle, stop: CancellationToken) {
+        let remote = self.clone();
+        task::spawn_essential("object storage", async move {
+            let run = async {
+                remote.open_timeline(&quorum).await;
+                remote.watch_topics(&quorum).await;
+            };
+            stop.run_until_cancelled(run).await;
+        });
+    }
+
+    /// Starts the periodic jobs of this broker's replicas.
+    pub(crate) fn maintain(self: &Arc<Self>, partitions: Partitions, stop: CancellationToken) {
+        let run = schedule::run(self.clone(), partitions);
+        task::spawn_essential("tiered storage", async move {
+            stop.run_until_cancelled(run).await;
+        });
+    }
+
+    fn intervals(&self, count: u32) -> Duration {
+        self.interval.saturating_mul(count)
+    }
+
+    fn retry_backoff(&self) -> Backoff {
+        let properties = self.live.current();
+        Backoff::new(
+            clamp::millis(properties.long(&REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS)),
+            clamp::millis(properties.long(&REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS)),
+        )
+    }
+
+    /// Counts a failed check of the bucket's contents, and returns its error.
+    fn failed_check(&self, reason: String) -> BucketError {
+        self.metrics.check_failed();
+        BucketError::Damaged(reason)
+    }
+}
+
+/// Fails if a tiered log has records that are only in the bucket. A broker without tiered storage calls this after recovery.
+pub(crate) fn check_logs_are_local(partitions: &Partitions) -> anyhow::Result<()> {
+    for partition in partitions.all() {
+        let state = partition.tier_state();
+        if state.is_tiered && !state.remote.is_empty() {
+            bail!(
+                "the records of {}-{} below offset {} are in object storage; set object.storage.url and \
+                 remote.log.storage.system.enable=true",
+                partition.topic,
+                partition.index,
+                state.remote.end
+            );
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,401 @@
+//! The periodic job of one replica. It lasts for one leader epoch.
+//!
+//! | step | runs on | effect |
+//! |---|---|---|
+//! | list | the leader | finds the chunks of earlier leaders, and PUTs that completed after their timeout |
+//! | confirm | any replica | derives a lost log start from a full listing |
+//! | expire | the leader | raises the log start by `retention.*` |
+//! | offload | any replica | deletes the segments that `local.retention.*` releases and that a new listing covers |
+//! | collect | the leader | deletes expired and replaced chunks |
+//! | measure | the leader | updates the number of bytes that are not uploaded |
+//! | upload | the leader | uploads one chunk |
+//!
+//! Each step has its own back-off, so that a failure delays no other step. For example, a full bucket is still collected.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk};
+use milena_protocol::{ErrorCode, Offset};
+use milena_storage::log::ProducersAt;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+use super::catalogs::Entry;
+use super::collect::DELETES_MAX;
+use super::{Backoff, Remote, TaskError};
+use crate::bucket::BucketError;
+use crate::replica::partition::{BuiltChunk, Partition, now};
+use crate::replica::throttle::Throttle;
+
+/// Limit for the chunks that are in memory for an upload.
+const UPLOADS_MAX: usize = 4;
+/// Limit for the blocking calls of all jobs. Fetches need the same reader threads.
+const DISK_CALLS_MAX: usize = 4;
+/// After this number of failed PUTs, a chunk's memory is freed.
+const PUT_ATTEMPTS_MAX: usize = 3;
+/// How long a job waits before it is queued again, while uploads exceed their byte rate.
+const THROTTLE_DELAY: Duration = Duration::from_millis(100);
+/// Bounds of the time between a leader's full listings, in task intervals.
+const LIST_INTERVALS_MIN: u32 = 10;
+const LIST_INTERVALS_MAX: u32 = 2_880;
+/// Longest time between two listings for a due segment that is not uploaded, in task intervals.
+const TAIL_INTERVALS_MAX: u32 = 10;
+/// How long an unneeded chunk stays for the reads that have already chosen it, in task intervals.
+const GARBAGE_INTERVALS: u32 = 10;
+
+const STEPS: [Step; 7] =
+    [Step::List, Step::Confirm, Step::Expire, Step::Offload, Step::Collect, Step::Measure, Step::Upload];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    List,
+    Confirm,
+    Expire,
+    Offload,
+    Collect,
+    Measure,
+    Upload,
+}
+
+/// Whether work remains that should not wait for the next interval.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Done,
+    More,
+}
+
+/// The limits that all jobs share.
+pub(super) struct Resources {
+    uploads: Semaphore,
+    disk_calls: Semaphore,
+    throttle: Throttle,
+}
+
+pub(super) struct Job {
+    remote: Arc<Remote>,
+    resources: Arc<Resources>,
+    entry: Arc<Entry>,
+    /// One for each of [`STEPS`].
+    backoffs: [Backoff; STEPS.len()],
+    full_listings: Backoff,
+    tail_listings: Backoff,
+    /// True from a failed PUT until the next full listing, because the object may exist.
+    must_list: bool,
+    /// The producers at the end of the last uploaded chunk.
+    seed: Option<Arc<ProducersAt>>,
+    garbage_since: BTreeMap<Chunk, Instant>,
+    /// This job's part of the metric.
+    pending_bytes: u64,
+}
+
+impl Resources {
+    pub(super) fn new(remote: &Remote) -> Arc<Self> {
+        Arc::new(Self {
+            uploads: Semaphore::new(UPLOADS_MAX),
+            disk_calls: Semaphore::new(DISK_CALLS_MAX),
+            throttle: Throttle::for_uploads(&remote.live),
+        })
+    }
+}
+
+impl Job {
+    pub(super) fn new(remote: Arc<Remote>, resources: Arc<Resources>, entry: Arc<Entry>) -> Self {
+        Self {
+            backoffs: [remote.retry_backoff(); STEPS.len()],
+            full_listings: Backoff::new(
+                remote.intervals(LIST_INTERVALS_MIN),
+                remote.intervals(LIST_INTERVALS_MAX),
+            ),
+            tail_listings: Backoff::new(remote.interval / 2, remote.intervals(TAIL_INTERVALS_MAX)),
+            must_list: false,
+            seed: None,
+            garbage_since: BTreeMap::new(),
+            pending_bytes: 0,
+            remote,
+            resources,
+            entry,
+        }
+    }
+
+    pub(super) fn uses(&self, entry: &Arc<Entry>) -> bool {
+        Arc::ptr_eq(&self.entry, entry)
+    }
+
+    /// Runs each step that is due.
+    pub(super) async fn run(&mut self, partition: &Arc<Partition>) -> Outcome {
+        let mut outcome = Outcome::Done;
+        for (index, step) in STEPS.into_iter().enumerate() {
+            if !self.backoffs[index].is_due() {
+                continue;
+            }
+            let result = self.run_step(step, partition).await;
+            if !self.entry.is_for(partition) {
+                return Outcome::Done;
+            }
+            let backoff = &mut self.backoffs[index];
+            match result {
+                Ok(Outcome::More) => {
+                    outcome = Outcome::More;
+                    backoff.reset(Duration::ZERO);
+                }
+                Ok(Outcome::Done) if matches!(step, Step::Measure | Step::Upload) => {
+                    backoff.reset(Duration::ZERO)
+                }
+                // These steps visit all chunks, so a backlog must not repeat them after each upload.
+                Ok(Outcome::Done) => backoff.reset(self.remote.interval / 2),
+                Err(error) => {
+                    backoff.advance();
+                    self.report(partition, step, &error);
+                }
+            }
+        }
+        outcome
+    }
+
+    pub(super) async fn run_step(
+        &mut self,
+        step: Step,
+        partition: &Arc<Partition>,
+    ) -> Result<Outcome, TaskError> {
+        match step {
+            Step::List => self.list(partition).await?,
+            Step::Confirm => self.confirm(partition).await?,
+            Step::Expire => self.expire(partition).await?,
+            Step::Offload => self.offload(partition).await?,
+            Step::Collect => return self.collect(partition).await,
+            Step::Measure => self.measure(partition).await?,
+            Step::Upload => return self.upload(partition).await,
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn report(&self, partition: &Partition, step: Step, error: &TaskError) {
+        // Errors of the bucket are already counted.
+        if step == Step::Upload && matches!(error, TaskError::Rejected(_)) {
+            self.remote.metrics.check_failed();
+        }
+        let (topic, partition) = (&partition.topic, partition.index.0);
+        tracing::warn!(%topic, partition, ?step, %error, "tiered storage task failed; retrying");
+    }
+
+    async fn list(&mut self, partition: &Partition) -> Result<(), TaskError> {
+        if self.entry.is_leader && self.has_timeline() && self.full_listings.is_due() {
+            self.remote.list_fully(&self.entry, partition).await?;
+            self.full_listings.advance();
+            self.must_list = false;
+        }
+        Ok(())
+    }
+
+    async fn confirm(&self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+        let (state, epoch) = (partition.tier_state(), self.entry.epoch);
+        if state.is_confirmed || !self.has_timeline() {
+            return Ok(());
+        }
+        let chunks = self.remote.list_fully(&self.entry, partition).await?;
+        let start = Catalog::new(chunks, &partition.history()).confirmed_start(state.remote);
+        if self.blocking(partition, move |partition| partition.confirm_start(start, epoch)).await? {
+            return Ok(());
+        }
+        Err(self.failed_check(format!(
+            "chunks begin at offset {start}, but the replica has lost its epochs there"
+        )))
+    }
+
+    async fn expire(&self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+        let Some(catalog) = self.leader_catalog(partition) else { return Ok(()) };
+        let epoch = self.entry.epoch;
+        let expire = move |partition: &Partition| {
+            let state = partition.tier_state();
+            let start =
+                catalog.retained_start(state.remote.clone(), partition.size_bytes(), state.limits, now());
+            if start > state.remote.start { partition.expire(start, epoch) } else { Ok(()) }
+        };
+        if !partition.tier_state().remote.is_empty() {
+            self.blocking(partition, expire).await?;
+        }
+        if self.first_gap(partition).is_some() {
+            // The administrator may have restored the object.
+            self.remote.list_fully(&self.entry, partition).await?;
+        }
+        let Some(gap) = self.first_gap(partition) else { return Ok(()) };
+        Err(self.failed_check(format!("no chunk has offset {gap}; restore the object or delete the records")))
+    }
+
+    /// Returns the first offset below the local start that no cached chunk has.
+    fn first_gap(&self, partition: &Partition) -> Option<Offset> {
+        let catalog = self.entry.catalog(partition)?;
+        let remote = partition.tier_state().remote;
+        Some(catalog.covered_end(remote.start)).filter(|end| *end < remote.end)
+    }
+
+    async fn offload(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+        let Some(due_end) = self.blocking(partition, Partition::plan_offload).await? else { return Ok(()) };
+        let awaits_upload =
+            self.entry.is_leader && self.uploaded_end(partition) == partition.local_start_offset();
+        if awaits_upload || !self.has_timeline() || !self.tail_listings.is_due() {
+            return Ok(());
+        }
+        let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
+        // The history is read in the blocking call, because a follower may have truncated since the listing.
+        let offload = move |partition: &Partition| {
+            let covered_end =
+                Catalog::new(chunks, &partition.history()).covered_end(partition.local_start_offset());
+            partition.offload(due_end.min(covered_end), epoch)
+        };
+        if self.blocking(partition, offload).await? > 0 {
+            self.tail_listings.reset(Duration::ZERO);
+        } else {
+            self.tail_listings.advance();
+        }
+        Ok(())
+    }
+
+    async fn collect(&mut self, partition: &Partition) -> Result<Outcome, TaskError> {
+        let due = self.due_garbage(partition);
+        if due.is_empty() {
+            return Ok(Outcome::Done);
+        }
+        let (timeline, key) = (self.remote.timeline()?, partition.remote_key());
+        let deletes: Vec<_> =
+            due.iter().map(|chunk| self.remote.bucket.delete(&timeline.chunk_key(key, chunk))).collect();
+        try_join_all(deletes).await?;
+        self.entry.remove(&due);
+        Ok(Outcome::More)
+    }
+
+    /// Returns the oldest chunks that have been garbage for [`GARBAGE_INTERVALS`] without interruption.
+    fn due_garbage(&mut self, partition: &Partition) -> Vec<Chunk> {
+        // The floor is read first, so that the check of the leader epoch applies to it too.
+        let floor = partition.collection_floor();
+        let garbage = self.leader_catalog(partition).map(|catalog| catalog.garbage(floor, self.entry.epoch));
+        let (known, now) = (std::mem::take(&mut self.garbage_since), Instant::now());
+        let with_time = |chunk: Chunk| (chunk, known.get(&chunk).copied().unwrap_or(now));
+        self.garbage_since = garbage.into_iter().flatten().map(with_time).collect();
+        let delay = self.remote.intervals(GARBAGE_INTERVALS);
+        let due = self.garbage_since.iter().filter(|(_, since)| now - **since >= delay);
+        due.map(|(chunk, _)| *chunk).take(DELETES_MAX).collect()
+    }
+
+    async fn measure(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+        let bytes = if self.entry.is_leader && partition.tier_state().copies {
+            let from = self.uploaded_end(partition);
+            self.blocking(partition, move |partition| partition.bytes_from(from)).await?
+        } else {
+            0
+        };
+        self.set_pending_bytes(bytes);
+        Ok(())
+    }
+
+    fn set_pending_bytes(&mut self, bytes: u64) {
+        // The addition wraps too, so one atomic operation can also lower the sum.
+        let change = bytes.wrapping_sub(std::mem::replace(&mut self.pending_bytes, bytes));
+        self.remote.metrics.pending_bytes.fetch_add(change, Ordering::Relaxed);
+    }
+
+    async fn upload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
+        let progress = partition.progress();
+        let is_caught_up = progress.epoch_start.is_some_and(|start| progress.high_watermark >= start);
+        if !is_caught_up || !partition.tier_state().copies {
+            return Ok(Outcome::Done);
+        }
+        if self.must_list {
+            // The failed PUT can also complete after this listing, so the next one follows soon.
+            self.full_listings.reset(Duration::ZERO);
+            self.list(partition).await?;
+        }
+        let Some(catalog) = self.leader_catalog(partition) else { return Ok(Outcome::Done) };
+        if catalog.chunks().len() >= CHUNKS_MAX {
+            return Err(
+                self.failed_check(format!("the partition has reached the limit of {CHUNKS_MAX} chunks"))
+            );
+        }
+        if self.uploaded_end(partition) >= progress.last_stable_offset {
+            return Ok(Outcome::Done);
+        }
+        let resources = self.resources.clone();
+        let permit = resources.uploads.acquire().await;
+        if resources.throttle.is_exceeded() {
+            drop(permit);
+            sleep(THROTTLE_DELAY).await;
+            return Ok(Outcome::More);
+        }
+        self.upload_chunk(partition).await
+    }
+
+    async fn upload_chunk(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
+        let (from, epoch, seed) = (self.uploaded_end(partition), self.entry.epoch, self.seed.clone());
+        let build = move |partition: &Partition| partition.build_chunk(from, epoch, seed.as_deref());
+        let BuiltChunk { chunk, parts, producers } = match self.blocking(partition, build).await {
+            Ok(Some(built)) => built,
+            // Retention or DeleteRecords has removed the records.
+            _ if partition.local_start_offset() > from => return Ok(Outcome::More),
+            Ok(None) => return Ok(Outcome::Done),
+            Err(code) => return Err(code.into()),
+        };
+        let key = self.remote.timeline()?.chunk_key(partition.remote_key(), &chunk);
+        self.resources.throttle.record(parts.iter().map(Bytes::len).sum());
+        let result = self.put(&key, parts).await;
+        self.must_list = result.is_err();
+        result?;
+        self.entry.add(partition, &[chunk]);
+        self.seed = Some(Arc::new(producers));
+        Ok(Outcome::More)
+    }
+
+    async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
+        let mut backoff = self.remote.retry_backoff();
+        for _ in 1..PUT_ATTEMPTS_MAX {
+            match self.remote.bucket.put(key, parts.clone()).await {
+                Err(BucketError::Unreachable(_)) => sleep(backoff.advance()).await,
+                result => return result,
+            }
+        }
+        self.remote.bucket.put(key, parts).await
+    }
+
+    /// Returns the first local offset that no cached chunk has.
+    fn uploaded_end(&self, partition: &Partition) -> Offset {
+        let catalog = self.entry.catalog(partition);
+        let start = partition.local_start_offset();
+        catalog.map_or(start, |catalog| catalog.covered_end(start))
+    }
+
+    /// Returns the catalog if the replica still leads in this job's epoch, and its log start is confirmed.
+    fn leader_catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
+        if !self.entry.is_leader || !partition.tier_state().is_confirmed {
+            return None;
+        }
+        self.entry.catalog(partition).filter(|_| self.entry.is_for(partition))
+    }
+
+    /// Jobs do not report a missing timeline, because the task that opens it does.
+    fn has_timeline(&self) -> bool {
+        self.remote.timeline.get().is_some()
+    }
+
+    fn failed_check(&self, reason: String) -> TaskError {
+        self.remote.failed_check(reason).into()
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        partition: &Arc<Partition>,
+        call: impl FnOnce(&Partition) -> Result<T, ErrorCode> + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        let _permit = self.resources.disk_calls.acquire().await;
+        partition.on_reader_thread(call).await
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        self.set_pending_bytes(0);
+    }
+}

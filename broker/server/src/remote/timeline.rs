@@ -1,0 +1,96 @@
+//! Creates the cluster's timeline, and checks that the bucket has it.
+//!
+//! The active controller writes the `start` object before it commits the timeline, and never afterwards. A bucket without that
+//! object is therefore the wrong bucket, and not an empty one.
+
+use std::time::Duration;
+
+use milena_core::config::topic::REMOTE_STORAGE_ENABLE;
+use milena_core::controller::RecordTimeline;
+use milena_core::metadata::{MetadataImage, ResourceType};
+use milena_core::remote::Timeline;
+use milena_storage::pack;
+use tokio::time::sleep;
+
+use super::{Remote, TaskError};
+use crate::bucket::BucketError;
+use crate::quorum::QuorumHandle;
+use crate::replica::partition::now;
+
+/// Longest time between two checks for the first tiered topic.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+impl Remote {
+    /// Fails until this process has verified the timeline's `start` object.
+    pub(crate) fn timeline(&self) -> Result<Timeline, BucketError> {
+        let unverified = || BucketError::Unreachable("the cluster's timeline is not verified yet".to_owned());
+        self.timeline.get().cloned().ok_or_else(unverified)
+    }
+
+    /// Completes when the cluster has a timeline and this process has verified it.
+    pub(super) async fn open_timeline(&self, quorum: &QuorumHandle) {
+        let timeline = self.committed_timeline(quorum).await;
+        let mut backoff = self.retry_backoff();
+        while let Err(error) = self.verify_start(&timeline).await {
+            tracing::warn!(%timeline, %error, "cannot open the timeline in object storage; retrying");
+            sleep(backoff.advance()).await;
+        }
+        tracing::info!(%timeline, "object storage is ready");
+        self.timeline.get_or_init(|| timeline);
+    }
+
+    /// Checks that the bucket has the `start` object of this cluster.
+    pub(super) async fn verify_start(&self, timeline: &Timeline) -> Result<(), BucketError> {
+        let key = timeline.start_key();
+        let problem = match self.bucket.get(&key, None).await.map(|object| pack::decode_start(&object)) {
+            Ok(Ok(cluster_id)) if *cluster_id == *self.cluster_id => return Ok(()),
+            Ok(Ok(cluster_id)) => format!("belongs to cluster {cluster_id:?}"),
+            Ok(Err(error)) => format!("cannot be decoded: {error}"),
+            Err(BucketError::NotFound) => {
+                "is missing; object.storage.url must name the same storage on all nodes".to_owned()
+            }
+            Err(error) => return Err(error),
+        };
+        Err(self.failed_check(format!("{key} {problem}")))
+    }
+
+    /// Waits for the timeline. The active controller creates it once a topic is tiered.
+    async fn committed_timeline(&self, quorum: &QuorumHandle) -> Timeline {
+        let (mut backoff, mut proposal) = (self.retry_backoff(), None);
+        loop {
+            if let Some(timeline) = Timeline::of(&quorum.committed()) {
+                return timeline;
+            }
+            let is_active = quorum.leader().borrow().is_local;
+            let should_create = is_active && backoff.is_due() && has_tiered_topic(&quorum.committed());
+            if !should_create {
+                sleep(self.interval.min(POLL_INTERVAL_MAX)).await;
+                continue;
+            }
+            if let Err(error) = self.create_timeline(quorum, &mut proposal).await {
+                tracing::warn!(%error, "cannot create the timeline in object storage; retrying");
+            }
+            backoff.advance();
+        }
+    }
+
+    /// `proposal` keeps the timeline of a failed PUT, so that retries leave no further objects.
+    async fn create_timeline(
+        &self,
+        quorum: &QuorumHandle,
+        proposal: &mut Option<Timeline>,
+    ) -> Result<(), TaskError> {
+        let proposed = proposal.get_or_insert_with(|| Timeline::new(now(), rand::random())).clone();
+        self.bucket.put(&proposed.start_key(), vec![pack::encode_start(&self.cluster_id)]).await?;
+        *proposal = None;
+        quorum.submit(RecordTimeline { proposed }).await.map_err(|rejection| rejection.code.into())
+    }
+}
+
+fn has_tiered_topic(image: &MetadataImage) -> bool {
+    image
+        .configs()
+        .filter(|(resource, _)| resource.resource_type == ResourceType::Topic)
+        .filter_map(|(_, values)| values.get(REMOTE_STORAGE_ENABLE.name))
+        .any(|value| value.trim().eq_ignore_ascii_case("true"))
+}
