@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener};
 use crate::quorum::QuorumHandle;
+use crate::remote::Remote;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::request::{LocalChannel, RequestContext};
@@ -43,6 +44,7 @@ pub(crate) struct Shares {
     config: Arc<Config>,
     quorum: QuorumHandle,
     partitions: Partitions,
+    remote: Option<Arc<Remote>>,
     pub(crate) persister: Persister,
     table: Mutex<Table>,
     stopped: CancellationToken,
@@ -59,6 +61,7 @@ impl Shares {
         quorum: QuorumHandle,
         partitions: Partitions,
         config: Arc<Config>,
+        remote: Option<Arc<Remote>>,
     ) -> Arc<Self> {
         let max = clamp::count(config.properties.int(&keys::GROUP_SHARE_MAX_SHARE_SESSIONS));
         Arc::new(Self {
@@ -68,6 +71,7 @@ impl Shares {
             config,
             quorum,
             partitions,
+            remote,
         })
     }
 

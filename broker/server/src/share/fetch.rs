@@ -18,7 +18,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Shares;
 use super::leader::LeaderSharePartition;
-use crate::replica::partition::{Isolation, Progress, Read, ReadRequest};
+use crate::remote::{Loading, RemoteRead};
+use crate::replica::partition::{Isolation, Partition, Progress, ReadRequest};
 
 /// Size of the first read of a share partition, before the size of its records is known.
 const FIRST_READ_BYTES: usize = 1024 * 1024;
@@ -48,6 +49,7 @@ type Results = Vec<(TopicPartition, Result<Delivery, ErrorCode>)>;
 
 impl Shares {
     /// Waits until a partition has records or an error, or until the deadline. Returns the results of those partitions.
+    /// A load of tiered records can extend the wait to `remote.fetch.max.wait.ms`.
     /// The caller must keep polling the future, because it holds a lock during each read.
     pub(crate) async fn fetch(self: &Arc<Self>, mut fetch: Fetch, partitions: &[TopicPartition]) -> Results {
         let (mut results, mut sources) = (Results::new(), Vec::new());
@@ -58,19 +60,37 @@ impl Shares {
             }
         }
         fetch.bytes_max = fetch.bytes_max.min(RESPONSE_BYTES_MAX);
+        let start = Instant::now();
         while !sources.is_empty() && self.table().sessions.contains(&fetch.session) {
             let mut changes: FuturesUnordered<_> =
                 sources.iter().map(|share_partition| changed(share_partition)).collect();
             let is_due = Instant::now() >= fetch.deadline;
+            let mut loads = FuturesUnordered::new();
             if is_due || fetch.has_enough(&sources).await {
-                fetch.acquire_all(self, &sources, &mut results).await;
+                fetch.acquire_all(self, &sources, &mut results, &mut loads).await;
             }
-            if is_due || !results.is_empty() {
+            let remote = self.remote.as_ref().filter(|_| !loads.is_empty());
+            let deadline =
+                remote.map_or(fetch.deadline, |remote| fetch.deadline.max(start + remote.fetch_wait()));
+            if is_due && Instant::now() >= deadline || !results.is_empty() {
                 break;
             }
-            let _ = timeout_at(fetch.deadline, changes.next()).await;
+            tokio::select! {
+                biased;
+                _ = timeout_at(deadline, changes.next()) => {}
+                Some(()) = loads.next() => {}
+            }
         }
         results
+    }
+
+    /// Reads local or cached records. Does not wait for the bucket.
+    async fn read(&self, log: &Arc<Partition>, request: ReadRequest) -> Result<RemoteRead, ErrorCode> {
+        let read = log.read_async(&request).await?;
+        if !read.is_remote {
+            return Ok(RemoteRead { read, loading: None });
+        }
+        self.remote.as_ref().ok_or(ErrorCode::KafkaStorageError)?.read(log, request, read).await
     }
 }
 
@@ -99,10 +119,14 @@ impl Fetch {
             }
             let availability = *share_partition.availability.borrow();
             match availability.next_available {
-                Some(offset) => match self.read(share_partition, offset, self.bytes_max, true).await {
-                    Ok(read) if !read.ends_early => missing = missing.saturating_sub(read.records.len()),
-                    _ => return true,
-                },
+                Some(offset) => {
+                    match share_partition.log.read_async(&self.request(offset, self.bytes_max, true)).await {
+                        Ok(read) if !read.ends_early && !read.is_remote => {
+                            missing = missing.saturating_sub(read.records.len())
+                        }
+                        _ => return true,
+                    }
+                }
                 None if availability.end.is_some() => return true,
                 None => {}
             }
@@ -115,6 +139,7 @@ impl Fetch {
         shares: &Shares,
         sources: &[Arc<LeaderSharePartition>],
         results: &mut Results,
+        loads: &mut FuturesUnordered<Loading>,
     ) {
         let mut is_first = true;
         for share_partition in sources {
@@ -124,7 +149,7 @@ impl Fetch {
                 Some(ErrorCode::InvalidRequest) => Some(Err(ErrorCode::UnknownServerError)),
                 Some(_) => Some(Err(ErrorCode::NotLeaderOrFollower)),
                 None if self.demand.records_max <= 0 || self.bytes_max == 0 => None,
-                None => self.acquire(shares, share_partition, is_first).await.transpose(),
+                None => self.acquire(shares, share_partition, is_first, loads).await.transpose(),
             };
             if let Some(Ok(Delivery { batches, acquired })) = &result {
                 self.demand.records_max -=
@@ -142,6 +167,7 @@ impl Fetch {
         shares: &Shares,
         share_partition: &LeaderSharePartition,
         is_first: bool,
+        loads: &mut FuturesUnordered<Loading>,
     ) -> Result<Option<Delivery>, ErrorCode> {
         let _fetching = share_partition.fetching.lock().await;
         let next = share_partition.change(|state, _| {
@@ -157,12 +183,17 @@ impl Fetch {
             0 => FIRST_READ_BYTES,
             record_bytes => record_bytes.saturating_mul(records).saturating_add(READ_MARGIN_BYTES),
         };
-        let read =
-            match self.read(share_partition, offset, expected_bytes.min(self.bytes_max), is_first).await {
-                // The log start offset has just advanced. The next attempt starts from there.
-                Err(ErrorCode::OffsetOutOfRange) => return Ok(None),
-                read => read?,
-            };
+        let request = self.request(offset, expected_bytes.min(self.bytes_max), is_first);
+        let read = match shares.read(&share_partition.log, request).await {
+            Ok(RemoteRead { read, loading: None }) => read,
+            Ok(RemoteRead { loading, .. }) => {
+                loads.extend(loading);
+                return Ok(None);
+            }
+            // The log start offset has just advanced. The next attempt starts from there.
+            Err(ErrorCode::OffsetOutOfRange) => return Ok(None),
+            Err(code) => return Err(code),
+        };
         let bytes = share_partition.log.copy_records(read.records).await?;
         if !shares.table().sessions.contains(&self.session) {
             return Ok(None);
@@ -188,14 +219,8 @@ impl Fetch {
         Ok(Some(Delivery { batches: bytes.slice(needed), acquired }))
     }
 
-    async fn read(
-        &self,
-        share_partition: &LeaderSharePartition,
-        offset: Offset,
-        bytes_max: usize,
-        at_least_one: bool,
-    ) -> Result<Read, ErrorCode> {
-        let request = ReadRequest {
+    fn request(&self, offset: Offset, bytes_max: usize, at_least_one: bool) -> ReadRequest {
+        ReadRequest {
             offset,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
@@ -207,8 +232,7 @@ impl Fetch {
                 Isolation::Uncommitted
             },
             leader_only: true,
-        };
-        share_partition.log.read_async(&request).await
+        }
     }
 }
 

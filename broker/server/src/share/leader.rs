@@ -14,6 +14,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Shares;
+use crate::remote::{Goal, Lookup, Lookups};
 use crate::replica::partition::{self, Isolation, Partition, Progress};
 
 /// The pause before a failed load is reported. It limits the retry rate, because clients fetch again immediately after an error.
@@ -159,21 +160,26 @@ impl LeaderSharePartition {
         let settings = shares.settings(&self.key.group);
         let mut stored = shares.persister.read(&self.key, self.leadership.leader_epoch).await?;
         if stored.start_offset < 0 {
-            (stored.start_offset, stored.delivery_complete_count) = (self.first_start(&settings).await?.0, 0);
+            (stored.start_offset, stored.delivery_complete_count) =
+                (self.first_start(shares, &settings).await?.0, 0);
             shares.persister.write(&self.key, &stored).await?;
         }
         self.set_state(Some(SharePartition::new(&stored, settings)));
         Ok(stored.state_epoch)
     }
 
-    async fn first_start(&self, settings: &ShareSettings) -> Result<Offset, ErrorCode> {
+    async fn first_start(&self, shares: &Shares, settings: &ShareSettings) -> Result<Offset, ErrorCode> {
         let (latest, is_known) = self.log.latest(Isolation::Uncommitted);
         let found = match settings.reset {
             OffsetReset::Earliest => Some(self.log.earliest()),
             OffsetReset::Latest => None,
             OffsetReset::ByDuration(ms) => {
                 let since = partition::now().plus_ms(-ms).max(Timestamp(0));
-                self.log.on_reader_thread(move |log| log.offset_for_timestamp(since, latest.offset)).await?
+                let lookups = Lookups { remote: shares.remote.as_ref(), partition: &self.log, timeout_ms: 0 };
+                match lookups.by_time(Goal::Since(since), latest.offset).await? {
+                    Lookup::Done(found) => found,
+                    Lookup::Remote(lookup) => lookup.await?,
+                }
             }
         };
         found.map_or(is_known.map(|()| latest.offset), |found| Ok(found.offset))

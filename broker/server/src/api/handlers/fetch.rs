@@ -22,6 +22,9 @@
 //! - From version 11, followers serve consumers up to their own high watermark. With
 //!   `replica.selector.class=...RackAwareReplicaSelector`, the leader redirects a consumer to a replica in the consumer's rack
 //!   (KIP-392).
+//! - Tiered records come from the read cache (KIP-405). A fetch starts the loads of all its partitions. Unless it has enough
+//!   other records, a consumer waits for a load for the longer of `max_wait_ms` and `remote.fetch.max.wait.ms`. A follower gets
+//!   OFFSET_MOVED_TO_TIERED_STORAGE if it can restart its log at the end of a chunk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,11 +40,11 @@ use milena_protocol::messages::fetch::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, Records};
-use tokio::time::Instant;
 
 use crate::api::authorize::Access;
 use crate::api::handlers::fetch_metadata;
 use crate::broker::Broker;
+use crate::remote::Loading;
 use crate::replica::partition::{
     FetchScope, FollowerId, Isolation, Partition, Permissions, Read, ReadRequest, Watcher,
 };
@@ -75,7 +78,7 @@ pub(crate) async fn handle(
         Err(code) => return FetchResponse { error_code: code.code(), ..FetchResponse::default() },
     };
     let wait = clamp::millis(request.max_wait_ms).min(MAX_WAIT);
-    let results = fetch.wait_for_records(Instant::now() + wait).await;
+    let results = fetch.wait_for_records(wait).await;
     if let Err(throttle_time_ms) = broker.quotas.fetched(context, fetch.consumed_bytes(&results)) {
         let SessionResponse { error, session_id, .. } = fetch.postpone();
         return FetchResponse {
@@ -132,6 +135,9 @@ struct Fetch<'a> {
 
 /// The result for each target, in order.
 type Results = Vec<Result<Read, ErrorCode>>;
+
+/// The loads of tiered records that targets wait for, by the position of the target.
+type Loads = BTreeMap<u64, Loading>;
 
 impl<'a> Fetch<'a> {
     async fn begin(

@@ -5,8 +5,10 @@
 //! - The special timestamps, with their first versions: -1 latest and -2 earliest (1), -3 largest timestamp (7, KIP-734), -4
 //!   earliest local (8, KIP-405), -5 latest tiered (9, KIP-1005), -6 earliest pending upload (11, KIP-1023). A negative timestamp
 //!   that the version does not support gets UNSUPPORTED_VERSION.
-//! - Milena has no tiered storage. Timestamp -4 therefore returns the log start offset, and timestamps -5 and -6 return offset
-//!   -1.
+//! - Timestamps -5 and -6 return offset -1 unless the topic is tiered. A follower gets OFFSET_NOT_AVAILABLE for them until the
+//!   leader has listed the partition's chunks, because a wait would delay the fetches on its connection.
+//! - The lookups that need the bucket run concurrently. Each gets REQUEST_TIMED_OUT after `timeout_ms` (version 10, KIP-1075), or
+//!   else after `remote.list.offsets.request.timeout.ms`.
 //! - As in Apache Kafka, a partition that is listed twice gets a single INVALID_REQUEST result.
 //! - The returned offset is at most the high watermark. For `read_committed`, the limit is the last stable offset (KIP-98). For a
 //!   replica, the limit is the log end offset. On a new leader, the high watermark and the last stable offset are unreliable
@@ -17,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use futures::FutureExt as _;
+use futures::future::join_all;
 use milena_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
@@ -24,7 +28,8 @@ use milena_protocol::messages::list_offsets::{
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, Timestamp};
 
 use crate::broker::Broker;
-use crate::replica::partition::{Isolation, ListedOffset, Partition};
+use crate::remote::{Goal, Lookup, Lookups};
+use crate::replica::partition::{Isolation, ListedOffset};
 use crate::request::RequestContext;
 
 const READ_COMMITTED: i8 = 1;
@@ -65,9 +70,14 @@ pub(crate) async fn handle(
         (CONSUMER, _) => Isolation::Uncommitted,
         _ => Isolation::LogEnd,
     };
-    let options =
-        LookupOptions { version: context.version, isolation, leader_only: request.replica_id != DEBUGGER };
-    let mut topics = Vec::new();
+    let options = LookupOptions {
+        version: context.version,
+        isolation,
+        leader_only: request.replica_id != DEBUGGER,
+        is_follower: request.replica_id >= 0,
+        timeout_ms: request.timeout_ms,
+    };
+    let (mut topics, mut remote_lookups, mut places) = (Vec::new(), Vec::new(), Vec::new());
     for topic in request.topics {
         let mut partitions = Vec::new();
         for partition in &topic.partitions {
@@ -79,9 +89,22 @@ pub(crate) async fn handle(
             } else {
                 continue;
             };
+            let found = found.map(|lookup| match lookup {
+                Lookup::Done(found) => found,
+                Lookup::Remote(lookup) => {
+                    places.push((topics.len(), partitions.len()));
+                    remote_lookups.push(lookup);
+                    None
+                }
+            });
             partitions.push(partition_response(index, found));
         }
         topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
+    }
+    let results = join_all(remote_lookups).await;
+    for ((topic, partition), found) in places.into_iter().zip(results) {
+        let response = &mut topics[topic].partitions[partition];
+        *response = partition_response(response.partition_index, found);
     }
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
@@ -92,6 +115,8 @@ struct LookupOptions {
     version: i16,
     isolation: Isolation,
     leader_only: bool,
+    is_follower: bool,
+    timeout_ms: i32,
 }
 
 async fn find(
@@ -99,7 +124,7 @@ async fn find(
     options: LookupOptions,
     topic: &str,
     request: &ListOffsetsPartition,
-) -> Result<Option<ListedOffset>, ErrorCode> {
+) -> Result<Lookup, ErrorCode> {
     let is_known =
         |(timestamp, since): &(i64, i16)| *timestamp == request.timestamp && options.version >= *since;
     if request.timestamp < 0 && !SINCE.iter().any(is_known) {
@@ -107,31 +132,23 @@ async fn find(
     }
     let partition = broker.partitions.by_name(topic, PartitionIndex(request.partition_index))?;
     partition.check_reader(LeaderEpoch(request.current_leader_epoch), options.leader_only)?;
-    look_up(&partition, request.timestamp, options.isolation).await
-}
-
-async fn look_up(
-    partition: &Arc<Partition>,
-    timestamp: i64,
-    isolation: Isolation,
-) -> Result<Option<ListedOffset>, ErrorCode> {
-    let (latest, known) = partition.latest(isolation);
-    let found = match timestamp {
-        LATEST => return known.map(|()| Some(latest)),
-        EARLIEST | EARLIEST_LOCAL => return Ok(Some(partition.earliest())),
-        MAX_TIMESTAMP => {
-            partition.on_reader_thread(move |it| it.offset_of_max_timestamp(latest.offset)).await?
-        }
-        timestamp if timestamp < 0 => return Ok(None),
-        timestamp => {
-            partition
-                .on_reader_thread(move |it| it.offset_for_timestamp(Timestamp(timestamp), latest.offset))
-                .await?
-        }
+    let lookups =
+        Lookups { remote: broker.remote.as_ref(), partition: &partition, timeout_ms: options.timeout_ms };
+    let (latest, known) = partition.latest(options.isolation);
+    let goal = match request.timestamp {
+        LATEST => return known.map(|()| Lookup::Done(Some(latest))),
+        EARLIEST => return Ok(Lookup::Done(Some(partition.earliest()))),
+        EARLIEST_LOCAL => return Ok(Lookup::Done(Some(partition.earliest_local()))),
+        LATEST_TIERED => return lookups.latest_tiered(!options.is_follower),
+        EARLIEST_PENDING_UPLOAD => return lookups.earliest_pending_upload(!options.is_follower),
+        MAX_TIMESTAMP => Goal::MaxTimestamp,
+        timestamp => Goal::Since(Timestamp(timestamp)),
     };
-    match found {
-        Some(found) => Ok(Some(found)),
-        None => known.map(|()| None),
+    let check =
+        move |found: Option<ListedOffset>| if found.is_some() { Ok(found) } else { known.map(|()| None) };
+    match lookups.by_time(goal, latest.offset).await? {
+        Lookup::Done(found) => check(found).map(Lookup::Done),
+        Lookup::Remote(lookup) => Ok(Lookup::Remote(async move { check(lookup.await?) }.boxed())),
     }
 }
 

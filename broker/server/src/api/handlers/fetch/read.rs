@@ -4,20 +4,22 @@ use std::sync::Arc;
 
 use milena_protocol::{ErrorCode, Offset};
 
-use super::{Fetch, Results, Target};
+use super::{Fetch, Loads, Results, Target};
+use crate::remote::RemoteRead;
 use crate::replica::partition::{FollowerPosition, Partition, Read, ReadRequest};
 use crate::runtime::turn::Turn;
 
 impl Fetch<'_> {
     /// Reads all targets. `is_new` is true for the first read of a request, which also records the follower's position.
-    pub(super) async fn read(&self, is_new: bool) -> Results {
+    pub(super) async fn read(&self, is_new: bool, loads: &mut Loads) -> Results {
+        loads.clear();
         let (mut left, mut is_first) = (self.bytes_max, true);
         let (mut results, mut turn) = (Vec::with_capacity(self.targets.len()), Turn::default());
         for target in self.targets.values() {
             turn.step().await;
             let bytes_max = target.read.bytes_max.min(left);
             let request = ReadRequest { bytes_max, at_least_one: is_first, ..target.read };
-            let result = self.read_target(target, request, is_new).await;
+            let result = self.read_target(target, request, is_new, loads).await;
             if let Ok(read) = &result {
                 left = left.saturating_sub(read.records.len());
                 is_first &= read.records.is_empty();
@@ -32,6 +34,7 @@ impl Fetch<'_> {
         target: &Target,
         mut request: ReadRequest,
         is_new: bool,
+        loads: &mut Loads,
     ) -> Result<Read, ErrorCode> {
         let partition: &Arc<Partition> = target.partition.as_ref().map_err(|code| *code)?;
         let preferred = self.selector.as_ref().and_then(|it| it.preferred_replica(partition, request.offset));
@@ -44,12 +47,21 @@ impl Fetch<'_> {
             offset: request.offset,
             leader_epoch: partition.progress().leader_epoch,
         });
-        let read = partition.read_async(&request).await?;
-        let Some(position) = position else { return Ok(Read { preferred, ..read }) };
-        let (read, proposal) = partition.on_follower_read(position, read)?;
-        if let Some(proposal) = proposal {
-            self.broker.isr_changes.submit(partition.clone(), proposal);
+        let mut read = Read { preferred, ..partition.read_async(&request).await? };
+        if let Some(position) = position {
+            let proposal;
+            (read, proposal) = partition.on_follower_read(position, read)?;
+            if let Some(proposal) = proposal {
+                self.broker.isr_changes.submit(partition.clone(), proposal);
+            }
         }
+        if !read.is_remote {
+            return Ok(read);
+        }
+        let remote = self.broker.remote.as_ref().ok_or(ErrorCode::KafkaStorageError)?;
+        // The box keeps the future of a local fetch small.
+        let RemoteRead { read, loading } = Box::pin(remote.read(partition, request, read)).await?;
+        loads.extend(loading.map(|loading| (target.requested.position, loading)));
         Ok(read)
     }
 
