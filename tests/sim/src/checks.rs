@@ -3,7 +3,7 @@
 //! | invariant | checked |
 //! |---|---|
 //! | one leader per epoch of the quorum, one per leader epoch of a partition | every step |
-//! | a replica's high watermark never decreases within one process and epoch, except below the log start | every step |
+//! | a replica's high watermark never decreases within one process and epoch, except below the local start | every step |
 //! | committed metadata at an offset is identical on all nodes, and its end never decreases within a process | every step |
 //! | in-sync replicas are replicas | every new image |
 //! | `metadata.version` keeps its initial level | every new image |
@@ -40,6 +40,7 @@ type Key = (TopicId, PartitionIndex);
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Extent {
     pub(crate) log_start: Offset,
+    local_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) log_end: Offset,
 }
@@ -186,11 +187,15 @@ impl Checks {
             let before = self.high_watermarks.insert((node.id, node.process, key), observed);
             let extent = self.extents.entry(key).or_default();
             extent.log_start = extent.log_start.max(replica.log_start);
+            if replica.local_start > extent.local_start.max(replica.log_start) {
+                occur(Feature::Tiering, "local starts raised");
+            }
+            extent.local_start = extent.local_start.max(replica.local_start);
             extent.high_watermark = extent.high_watermark.max(high_watermark);
             extent.log_end = extent.log_end.max(replica.log_end);
-            // A follower that is behind the leader's log start discards its log, and a failed call can interrupt that.
+            // A follower that is behind the leader's local start discards its log, and a failed call can interrupt that.
             if let Some((before_epoch, before)) = before
-                && (replica.is_leader || before > extent.log_start)
+                && (replica.is_leader || before > extent.local_start)
                 && before_epoch == epoch
                 && before > high_watermark
             {

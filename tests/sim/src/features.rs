@@ -58,6 +58,8 @@ pub(crate) enum Feature {
     Mirror,
     /// A cluster committed metadata at a `metadata.version` below the highest one.
     OldMetadata,
+    /// A replica had records only in the bucket.
+    Tiering,
 }
 
 impl Feature {
@@ -81,6 +83,8 @@ impl Feature {
             Self::Mirror => 1,
             // Only migrated clusters have a lower level.
             Self::OldMetadata => 1,
+            // A tiered topic does not test the retention of local logs.
+            Self::Tiering => 1,
             _ => 2,
         }
     }
@@ -129,10 +133,11 @@ impl Switches {
             return self.only.iter().copied().collect();
         }
         let is_enabled = |feature: &Feature| {
-            // These two features take no number from the stream that configures the topics.
+            // These features take no number from the stream that configures the topics.
             let drawn = match feature {
                 Feature::Mirror => Random::new(random.clone().draw()).below(4),
                 Feature::OldMetadata => Random::new(!random.clone().draw()).below(4),
+                Feature::Tiering => Random::new(random.clone().draw().rotate_left(32)).below(4),
                 _ => random.below(4),
             };
             let is_drawn = drawn < feature.seeds_of_four();

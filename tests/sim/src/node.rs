@@ -73,7 +73,10 @@ impl Node {
     pub(crate) fn start(&mut self) {
         self.process += 1;
         let keys = self.shape.keys(self.id, self.process);
-        let config = Config::load(None, &keys, std::iter::empty()).expect("the configuration is valid");
+        let mut config = Config::load(None, &keys, std::iter::empty()).expect("the configuration is valid");
+        if let Some(tier) = &self.shape.tier {
+            config.set_bucket(Arc::new(tier.clone()));
+        }
         // After the loss of a disk, a node formats itself at the highest level and must adopt the level of its cluster.
         if self.process == 1
             && let Some(levels) = self.shape.feature_levels()

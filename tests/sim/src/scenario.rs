@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join};
+use futures::future::{OptionFuture, join3};
 use milena_client::admin::NewTopic;
 use milena_client::{Admin, Options};
 use milena_protocol::NodeId;
@@ -32,13 +32,14 @@ use crate::group::{self, Member};
 use crate::history::{History, PartitionName};
 use crate::node::{Node, OneThread};
 use crate::shape::Shape;
-use crate::storage::{self, BackgroundWork, Model, Topic, Workload};
+use crate::storage::{self, BackgroundWork, Model, Tier, Topic, Workload};
 use crate::transactions::{self, TransactionHistory, Writer};
 use crate::voters::QuorumAdmin;
 use crate::{Flaw, consumers, share_consumers};
 
 mod mirror;
 mod stalled_leader;
+mod tiered;
 
 use mirror::Target;
 
@@ -73,8 +74,11 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
         _ => 7,
     };
     let voters = if nodes >= 5 && random.one_in(2) { 5 } else { 3 };
-    let workload = plan_workload(seed, flaw, switches, &history);
-    let shape = Shape::new(nodes, voters, flaw, workload.features, &mut Random::new(seed ^ SHAPES));
+    let mut workload = plan_workload(seed, flaw, switches, &history);
+    let mut shape = Shape::new(nodes, voters, flaw, workload.features, &mut Random::new(seed ^ SHAPES));
+    if workload.features.has(Feature::Tiering) {
+        shape.tier = Tier::plan(seed, &mut workload);
+    }
     let nodes = create_nodes(&shape, seed, &workload);
     let partitions = partitions_of(TOPIC);
     let txn_partitions = if shape.has_transactions { partitions_of(LEDGER) } else { Vec::new() };
@@ -118,9 +122,10 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
         })
     };
     let following = OptionFuture::from(target.as_mut().map(|target| target.follow(&client, length)));
-    let (recovered, _) = join(first_cluster, following).await;
+    let bucket_faults = OptionFuture::from(shape.tier.as_ref().map(|tier| tier.disturb(length)));
+    let (recovered, ..) = join3(first_cluster, following, bucket_faults).await;
     if recovered.is_some() {
-        verify_storage(&nodes, &client, workload, &mut faults).await;
+        verify_storage(&nodes, &client, workload, shape.tier.as_ref(), &mut faults).await;
     }
     if let Some(target) = target {
         target.finish(&nodes, &client, &mut faults).await;
@@ -186,7 +191,13 @@ async fn damage_synced_log(nodes: &Nodes, workload: &Workload, faults: &mut Faul
     }
 }
 
-async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faults: &mut Faults) {
+async fn verify_storage(
+    nodes: &Nodes,
+    client: &Client,
+    workload: Workload,
+    tier: Option<&Tier>,
+    faults: &mut Faults,
+) {
     storage::check_hosted(&nodes.borrow(), &client.history);
     let host = milena_sim_runtime::add_host("verifier");
     let run = async |faults: &mut Faults, check| {
@@ -196,6 +207,13 @@ async fn verify_storage(nodes: &Nodes, client: &Client, workload: Workload, faul
         }
     };
     run(faults, Box::pin(storage::verify(client.clone(), workload.clone()))).await;
+    if let Some(tier) = tier.filter(|_| client.history.violations().is_empty()) {
+        match tiered::await_idle(nodes, tier, faults).await {
+            // This time all records of the tiered topic come from the bucket.
+            Ok(()) => run(faults, Box::pin(storage::verify(client.clone(), workload.clone()))).await,
+            Err(violation) => client.history.violated(violation),
+        }
+    }
     if workload.features.has(Feature::Stalls) {
         stalled_leader::run(nodes, client, faults).await;
     }

@@ -14,6 +14,7 @@ use milena_sim_runtime::Random;
 use crate::Flaw;
 use crate::disk::{self, DATA};
 use crate::features::{Feature, Features};
+use crate::storage::Tier;
 
 /// The id of the first cluster.
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
@@ -80,6 +81,8 @@ pub(crate) struct Shape {
     pub(crate) stall_timeout_ms: u64,
     /// The level of `metadata.version`. It never changes during a run.
     pub(crate) metadata_version: i16,
+    /// The bucket that all nodes share, if the cluster has tiered storage.
+    pub(crate) tier: Option<Tier>,
     /// Intervals of background work on logs, as configuration keys with milliseconds.
     intervals: [(&'static str, u64); 4],
 }
@@ -118,6 +121,7 @@ impl Shape {
             has_synced_writes: features.has(Feature::SyncedWrites),
             stall_timeout_ms: STALL_TIMEOUTS_MS[Random::new(random.clone().draw()).below(timeouts) as usize],
             metadata_version: metadata_version(features, &mut Random::new(!random.clone().draw())),
+            tier: None,
             intervals: intervals(&mut random.clone()),
         };
         // A lost vote is detected fastest with fixed voters and short runs.
@@ -221,6 +225,7 @@ impl Shape {
         if self.has_short_metadata_retention {
             keys.push(("metadata.max.retention.ms", "1500".to_owned()));
         }
+        keys.extend(self.tier.iter().flat_map(|tier| tier.keys.iter().cloned()));
         keys.extend(self.quorum(id));
         keys.extend(self.role(id, process));
         keys.iter().map(|(key, value)| format!("{key}={value}")).collect()

@@ -19,6 +19,7 @@ mod model;
 mod producer;
 mod reader;
 mod removal;
+mod tier;
 mod topic;
 mod verify;
 
@@ -28,6 +29,7 @@ pub(crate) use copies::{CopyClient, CopyRead};
 pub(crate) use fetched::is_abort;
 pub(crate) use model::Model;
 use producer::{Mode, Producer};
+pub(crate) use tier::Tier;
 pub(crate) use topic::{TOPIC_PREFIX, Topic};
 pub(crate) use verify::{check_hosted, leader_of, verify, write_after_failover};
 

@@ -13,7 +13,7 @@ const SEARCH: &str = "400";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 60] = [
+const REACHED: [&str; 66] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -74,10 +74,16 @@ const REACHED: [&str; 60] = [
     "mirrored group offsets read",
     "cuts between clusters",
     "images at an old metadata version",
+    "local starts raised",
+    "reads of chunks",
+    "deletions of chunks",
+    "slow buckets",
+    "bucket outages",
+    "buckets with late writes",
 ];
 /// Events that about one seed in a hundred reaches, each with options that shorten its search.
 const RARE: [(&str, &[&str]); 5] = [
-    ("snapshots of disks", &["--from", "123", "--without", "mirror,old-metadata"]),
+    ("snapshots of disks", &["--from", "123", "--without", "mirror,old-metadata,tiering"]),
     ("disks not mounted", &["--from", "15", "--only", "kills"]),
     ("disks that came back as they were", &["--from", "57", "--only", "kills"]),
     ("kills during a hang", &["--only", "stalls,kills"]),
@@ -103,6 +109,14 @@ fn the_same_seed_produces_the_same_run_with_a_mirror() {
     let arguments = ["one", "--seed", "1", "--only", "mirror,kills"];
     let first = sim(&arguments);
     assert!(first.0, "{}", first.1);
+    assert_eq!(first, sim(&arguments));
+}
+
+#[test]
+fn the_same_seed_produces_the_same_run_with_tiering() {
+    let arguments = ["one", "--seed", "1", "--only", "tiering,small-segments,delete-records,kills"];
+    let first = sim(&arguments);
+    assert!(first.0 && first.1.contains("reads of chunks"), "{}", first.1);
     assert_eq!(first, sim(&arguments));
 }
 

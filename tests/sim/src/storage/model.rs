@@ -16,6 +16,7 @@ use milena_protocol::TopicId;
 
 use super::fetched::{Fetched, RecordId};
 use super::removal::{DeleteRequest, Reason};
+use super::tier::Uploads;
 use super::topic::Topic;
 use crate::counters::count;
 use crate::features::{Feature, occur};
@@ -62,6 +63,7 @@ pub(super) struct State {
     pub(super) transactions: Vec<Outcome>,
     pub(super) logs: BTreeMap<TopicId, Log>,
     pub(super) delete_requests: Vec<DeleteRequest>,
+    pub(super) uploads: Uploads,
     /// The largest amount by which any broker's clock has been ahead.
     pub(super) skew_ms_max: i64,
 }

@@ -97,7 +97,7 @@ impl State {
     }
 
     /// Returns an upper bound on the bytes that any replica holds after the batch of `record`: known batches, batches that may
-    /// have been appended, and a marker for each remaining offset.
+    /// have been appended, a marker for each remaining offset, and the footers of chunks.
     fn bytes_after_max(&self, log: &Log, offset: i64, record: RecordId) -> u64 {
         let (mut bytes, mut records, mut end, mut last_batch) = (0, 0, offset + 1, record.batch);
         for (later_offset, later) in log.known.range(offset + 1..) {
@@ -109,6 +109,7 @@ impl State {
         let unplaced: u64 = log.unplaced.iter().map(|batch| self.batches[*batch].size_bytes).sum();
         let other_offsets = (end.max(log.high_watermark) - (offset + 1) - records).cast_unsigned();
         let unseen = if self.transactions.is_empty() { 0 } else { UNSEEN_MARKERS_MAX };
-        bytes + unplaced + (other_offsets + unseen) * MARKER_BYTES
+        let footers = self.uploads.footer_bytes_after(self.batches[record.batch].topic_id, offset);
+        bytes + unplaced + footers + (other_offsets + unseen) * MARKER_BYTES
     }
 }

@@ -20,6 +20,8 @@ pub(crate) struct Topic {
     pub(super) compacts: bool,
     /// `cleanup.policy` includes `delete`.
     pub(super) deletes: bool,
+    /// The value of `remote.storage.enable`.
+    pub(super) is_tiered: bool,
     pub(super) retention_ms: Option<u64>,
     pub(super) retention_bytes: Option<u64>,
     /// Producers use this many different keys.
@@ -65,10 +67,20 @@ impl Topic {
             name: format!("{TOPIC_PREFIX}-{}", if compacts { "compacted" } else { "plain" }),
             compacts,
             deletes,
+            is_tiered: false,
             retention_ms: (deletes && features.has(Feature::TimeRetention)).then_some(retention_ms),
             retention_bytes: (deletes && features.has(Feature::SizeRetention)).then_some(retention_bytes),
             keys: random.between(4, 80),
             tuning,
+        }
+    }
+
+    /// Enables tiered storage, with local limits below the lowest total limits.
+    pub(super) fn make_tiered(&mut self, random: &mut Random) {
+        self.is_tiered = true;
+        self.tuning.push(("local.retention.ms", random.between(100, 1_200)));
+        if random.one_in(3) {
+            self.tuning.push(("local.retention.bytes", random.between(1, 700)));
         }
     }
 
@@ -87,6 +99,7 @@ impl Topic {
             ("min.cleanable.dirty.ratio".to_owned(), "0.05".to_owned()),
             ("min.insync.replicas".to_owned(), "2".to_owned()),
         ]);
+        configs.extend(self.is_tiered.then(|| ("remote.storage.enable".to_owned(), "true".to_owned())));
         configs.extend(self.tuning.iter().map(|(key, value)| ((*key).to_owned(), value.to_string())));
         let topic =
             NewTopic { name: self.name.clone(), partitions: Some(1), replication_factor: Some(3), configs };

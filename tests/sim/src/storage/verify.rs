@@ -28,6 +28,8 @@ use crate::node::Node;
 
 /// Time limit for a topic to pass all checks.
 const SERVING_MAX: Duration = Duration::from_secs(20);
+/// After faults of the bucket, a remote read can first back off for 30 seconds.
+const TIERED_SERVING_MAX: Duration = Duration::from_secs(50);
 /// Time limit for the leadership to move and for the former leader to leave the ISR as a lagging follower.
 const FAILOVER_MAX: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -37,7 +39,7 @@ pub(crate) async fn verify(client: Client, workload: Workload) {
     for topic in &workload.topics {
         let verifier =
             Verifier { client: &client, admin: client.admin("verifier"), model: &workload.model, topic };
-        let until = Instant::now() + SERVING_MAX;
+        let until = Instant::now() + if topic.is_tiered { TIERED_SERVING_MAX } else { SERVING_MAX };
         while let Err(reason) = verifier.attempt().await {
             if Instant::now() > until {
                 return client
