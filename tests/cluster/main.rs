@@ -23,6 +23,7 @@ mod retried;
 mod secured;
 mod stalls;
 mod storage;
+mod tiered;
 mod tools;
 mod voters;
 

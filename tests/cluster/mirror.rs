@@ -1,7 +1,7 @@
 //! Tests mirrors between two clusters through `milena mirror`.
 
 mod copying;
-mod data;
+pub(crate) mod data;
 mod divergence;
 mod kafka;
 mod pair;

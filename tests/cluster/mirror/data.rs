@@ -15,7 +15,7 @@ use crate::retried::retry;
 pub(super) const GROUP: &str = "billing";
 
 /// Returns the result of a request with one item.
-pub(super) fn only<K, V>(results: PerItem<K, V>) -> anyhow::Result<V> {
+pub(crate) fn only<K, V>(results: PerItem<K, V>) -> anyhow::Result<V> {
     Ok(results.into_values().next().context("the response is empty")??)
 }
 
@@ -42,7 +42,7 @@ pub(super) fn read(cluster: &TestCluster, partition: (&str, i32)) -> Vec<ReadRec
 }
 
 /// Deletes the records of partition 0 below `start`.
-pub(super) fn trim(cluster: &TestCluster, topic: &str, start: i64) {
+pub(crate) fn trim(cluster: &TestCluster, topic: &str, start: i64) {
     let starts = BTreeMap::from([((topic.to_owned(), PartitionIndex(0)), Offset(start))]);
     retry("delete records", async || only(cluster.admin().delete_records(&starts).await?));
 }

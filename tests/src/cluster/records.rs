@@ -1,4 +1,4 @@
-//! Writes and reads the records of a topic through one node of a cluster, and queries the log end of any replica.
+//! Writes and reads the records of a topic through one node of a cluster, and queries the offsets of any replica.
 
 use std::io;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ const TIMEOUT_MS: i32 = 10_000;
 const DEBUGGER: i32 = -2;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const EARLIEST_LOCAL: i64 = -4;
 
 /// A record as a consumer receives it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,6 +135,16 @@ impl Node {
         self.offset(partition, DEBUGGER, LATEST)
     }
 
+    /// Returns the log start offset of this replica.
+    pub fn log_start(&self, partition: (&str, i32)) -> io::Result<Result<i64, ErrorCode>> {
+        self.offset(partition, DEBUGGER, EARLIEST)
+    }
+
+    /// Returns the first offset on the disk of this replica.
+    pub fn local_start(&self, partition: (&str, i32)) -> io::Result<Result<i64, ErrorCode>> {
+        self.offset(partition, DEBUGGER, EARLIEST_LOCAL)
+    }
+
     fn offset(
         &self,
         (topic, partition_index): (&str, i32),
@@ -143,7 +154,7 @@ impl Node {
         let partition = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
         let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-        let response = self.send(7, &request)?.topics.remove(0).partitions.remove(0);
+        let response = self.send(8, &request)?.topics.remove(0).partitions.remove(0);
         Ok(match ErrorCode::from(response.error_code) {
             ErrorCode::None => Ok(response.offset),
             code => Err(code),

@@ -183,7 +183,7 @@ fn streams_groups_and_settings_of_apache_kafka_are_found() {
     let found = Findings::of(&shell, &format!("{bootstrap} --config {}", file.display()));
     assert_eq!(found.blockers(), BTreeSet::from(["streams-group"]), "{found:#?}");
     found.assert_has("ignored-key", "broker 1: plugin.password");
-    found.assert_has("ignored-key", "topic t: local.retention.ms");
+    assert!(!found.has("ignored-key", "topic t: local.retention.ms"), "{found:#?}");
     shell.check(&format!("migrate wait -b {bootstrap} --node 1"), 0, "Node 1 is ready.");
 }
 
