@@ -46,6 +46,7 @@ mod tier;
 mod timeline;
 
 use backoff::Backoff;
+pub(crate) use lookup::{Goal, Lookup, Lookups};
 pub(crate) use read::{Loading, RemoteRead};
 pub(crate) use resume::LeaderTier;
 

@@ -30,12 +30,7 @@ impl Config {
 
 /// Returns the reason why the keys are rejected, if they are.
 pub(super) fn error(properties: &Properties) -> Option<String> {
-    let Some(settings) = settings(properties) else {
-        let is_on = properties.boolean(&tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
-        return is_on.then(|| {
-            "remote.log.storage.system.enable needs object.storage.url, such as s3://bucket/prefix".to_owned()
-        });
-    };
+    let settings = settings(properties)?;
     settings.location().err().map(|error| format!("cannot use object.storage.url: {error}"))
 }
 

@@ -128,6 +128,10 @@ impl Bucket for Tier {
         self.bucket.list(prefix, after, count_max)
     }
 
+    fn copy(&self, from: &str, to: &str) -> Reply<()> {
+        self.bucket.copy(from, to)
+    }
+
     fn list_prefixes(&self, prefix: &str) -> Reply<Vec<String>> {
         self.bucket.list_prefixes(prefix)
     }

@@ -16,6 +16,7 @@ use milena_storage::{Disk, LogOpenOptions, MemDisk, Open, Survival};
 use super::*;
 use crate::metrics::StorageMetrics;
 
+mod chunks;
 mod disk;
 mod group_commit;
 mod guards;
