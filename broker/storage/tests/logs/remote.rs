@@ -144,6 +144,7 @@ fn lost_files_never_raise_the_start() {
         if lacks_epochs {
             disk.remove_file(&Path::new(LOG_DIR).join("leader-epoch-checkpoint")).unwrap();
         }
+        disk.sync_all(Path::new(LOG_DIR)).unwrap();
         let has_file = !is_removed && !is_damaged;
         let start = match (has_file, lacks_checkpoint, lacks_epochs) {
             (true, ..) => 4,
