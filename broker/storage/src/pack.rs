@@ -1,6 +1,6 @@
 //! The format of the objects in a bucket: record batches, followed by a footer that describes them.
 //!
-//! `footer` frames the sections of every kind of object, and `field` encodes the values in them. Each kind has its own file.
+//! `footer` frames the sections of every kind of object, and `field` encodes the values in them. Other files define the kinds.
 //! `docs/development/object-format.md` has all layouts. This module does no I/O.
 //!
 //! Invariant: the bytes of an object never cause a panic, or an allocation for a length that has not been verified.
@@ -9,12 +9,14 @@ mod block;
 mod chunk;
 mod field;
 mod footer;
+mod payload;
 mod start;
 
 pub use block::{BLOCK_BYTES, Block};
 pub use chunk::{ChunkFooter, ChunkInfo};
-pub use footer::{FOOTER_BYTES_MAX, TRAILER_BYTES, footer_bytes};
-pub use start::{decode_start, encode_start};
+pub use footer::{FOOTER_BYTES_MAX, Kind, TRAILER_BYTES, footer_bytes};
+pub use payload::{checksum, unwrap_footer, wrap};
+pub use start::{decode_start, encode_restored_start, encode_start, start_plan};
 
 /// Why an object cannot be read or built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

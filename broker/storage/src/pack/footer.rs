@@ -25,10 +25,16 @@ const MAGIC: u32 = u32::from_be_bytes(*b"MLNA");
 const SKIPPABLE_TAG_MIN: u16 = 0x8000;
 
 /// The kind of an object. Each kind has its own section tags.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Kind {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// The first object of a timeline.
     Start = 1,
+    /// Batches of one partition.
     Chunk = 2,
+    /// The batches that one broker committed in one interval.
+    Journal = 3,
+    /// The metadata that a restore needs.
+    Metadata = 4,
 }
 
 struct Trailer {

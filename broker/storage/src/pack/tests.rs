@@ -86,6 +86,22 @@ fn golden_objects_are_read_and_written() {
 }
 
 #[test]
+fn golden_objects_of_a_backup_are_read_and_written() {
+    // Zeros stand for the journal's batches. `milena-core` tests the payloads.
+    let journal = Bytes::from_static(include_bytes!("golden/journal-v1.bin"));
+    let payload = unwrap_footer(Kind::Journal, &journal).unwrap();
+    assert_eq!(wrap(Kind::Journal, &payload).unwrap(), journal.slice(80..));
+    assert_eq!(unwrap_footer(Kind::Metadata, &journal), Err(Damaged("the object is of another kind")));
+    assert!(wrap(Kind::Metadata, b"m").unwrap().starts_with(b"\x04\0\x01\0\0\0\x01m"));
+    assert_eq!(checksum(b"123456789"), 0xe306_9283);
+
+    let start = Bytes::from_static(include_bytes!("golden/restored-start-v1.bin"));
+    let plan = start_plan(&start).unwrap().unwrap();
+    assert_eq!(encode_restored_start(&decode_start(&start).unwrap(), &plan).unwrap(), start);
+    assert_eq!(start_plan(&Bytes::from_static(START)), Ok(None));
+}
+
+#[test]
 fn every_changed_or_missing_byte_is_detected() {
     assert!(read(CHUNK).is_ok());
     for position in 0..CHUNK.len() {
