@@ -2,12 +2,27 @@
 //!
 //! A *chunk* is an immutable object with committed batches of one partition and one leader epoch. Its key has all the facts
 //! that these decisions need, so their only inputs are a listing of the bucket and the replica's leader epochs.
+//!
+//! A backup adds *journals*. From their footers, `window` decides whether a time can be restored, and `cut` decides the outcome
+//! of each transaction.
 
 mod catalog;
+mod codec;
+mod cut;
+mod journal;
 mod keys;
+mod plan;
+mod run;
+mod window;
 
 pub use catalog::{Catalog, History, Limits, Span};
+pub use codec::Malformed;
+pub use journal::{
+    Claim, ClockOffset, Commit, EndedTransaction, Entry, Generation, Journal, JournalName, OpenTransaction,
+};
 pub use keys::{Chunk, TIMELINE_KEY, Timeline};
+pub use plan::{PartitionCut, Plan, Point};
+pub use window::{MARGIN_MS_MAX, NoPoint, Window};
 
 /// The size of the batches at which a chunk ends.
 pub const CHUNK_BYTES: usize = 16 << 20;

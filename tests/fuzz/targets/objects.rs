@@ -3,13 +3,14 @@
 //! Input: one object. It is read unchanged, and again with a corrected footer CRC, which a fuzzer cannot guess.
 
 use bytes::Bytes;
-use milena_protocol::records::crc_of;
-use milena_storage::pack::{ChunkFooter, TRAILER_BYTES, decode_start, encode_start, footer_bytes};
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{Journal, Plan, Window};
+use milena_storage::pack::{
+    ChunkFooter, Kind, TRAILER_BYTES, checksum, decode_start, encode_start, footer_bytes, start_plan,
+    unwrap_footer,
+};
 
 use super::bounded;
-
-/// The number of leading bytes that `crc_of` skips.
-const UNCOVERED_BYTES: usize = 21;
 
 pub(super) fn run(data: &[u8]) {
     let corrected = with_correct_crc(data);
@@ -19,13 +20,34 @@ pub(super) fn run(data: &[u8]) {
 fn with_correct_crc(data: &[u8]) -> Option<Vec<u8>> {
     let footer = data.len().checked_sub(footer_bytes(data).ok()?)?;
     let trailer = data.len() - TRAILER_BYTES;
-    let crc = crc_of(&[&[0_u8; UNCOVERED_BYTES][..], &data[footer..trailer]].concat());
+    let crc = checksum(&data[footer..trailer]);
     let mut object = data.to_vec();
     object[trailer + 4..][..4].copy_from_slice(&crc.to_be_bytes());
     Some(object)
 }
 
+fn check_backup(object: &Bytes) {
+    // A varint of one byte becomes eight bytes, in a list that grows by doubling.
+    let bytes_max = 64 * 1024 + 64 * object.len();
+    if let Some(plan) = bounded(bytes_max, || Plan::decode(start_plan(object).ok()??).ok()) {
+        assert!(plan.point.partitions.values().all(|it| it.unchanged_end() <= it.history(plan.epoch).end));
+        assert_eq!(Plan::decode(plan.encode()), Ok(plan));
+    }
+    if let Some(journal) =
+        bounded(bytes_max, || Journal::decode(unwrap_footer(Kind::Journal, object).ok()?).ok())
+    {
+        assert_eq!(Journal::decode(journal.encode()).as_ref(), Ok(&journal));
+        let (mut window, time) = (Window::default(), journal.name.time);
+        window.insert(journal.into());
+        assert_eq!(
+            window.cut(time, &MetadataImage::default()).map(|it| it.metadata),
+            window.metadata_at(time)
+        );
+    }
+}
+
 fn check(object: &[u8]) {
+    check_backup(&Bytes::copy_from_slice(object));
     let bytes_max = 64 * 1024 + 8 * object.len();
     if let Ok(cluster_id) = bounded(bytes_max, || decode_start(object)) {
         assert_eq!(decode_start(&encode_start(&cluster_id)), Ok(cluster_id));
@@ -47,5 +69,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     vec![
         include_bytes!("../../../broker/storage/src/pack/golden/start-v1.bin").to_vec(),
         include_bytes!("../../../broker/storage/src/pack/golden/chunk-v1.bin").to_vec(),
+        include_bytes!("../../../broker/storage/src/pack/golden/journal-v1.bin").to_vec(),
+        include_bytes!("../../../broker/storage/src/pack/golden/restored-start-v1.bin").to_vec(),
     ]
 }

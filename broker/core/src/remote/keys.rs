@@ -3,12 +3,19 @@
 //! ```text
 //! <timeline>/start
 //! <timeline>/chunks/<topic id>/<partition>/<base>-<end>-<epoch>-<max timestamp>-<written>
+//! <timeline>/generations/<topic id>/<partition>/<id>/
+//! <timeline>/journal/<node>/<hour>/<minute>/<time>-<run>-<sequence>
+//! <timeline>/metadata/<node>/<time>
+//! <timeline>/horizon/<time>
+//! <timeline>/pins/<timeline>-<renewed>
+//! <timeline>/imported
 //! ```
 
 use std::fmt;
 
-use milena_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
+use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp, TopicId};
 
+use super::JournalName;
 use crate::fetcher::Key;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 
@@ -18,13 +25,25 @@ pub const TIMELINE_KEY: &str = "object.storage.timeline";
 const NO_TIMESTAMP: &str = "none";
 
 /// The first path segment of all objects of one cluster. Every prefix that it returns ends in `/`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timeline(String);
 
 impl Timeline {
     /// Creates a timeline. The names of timelines sort by creation time.
     pub fn new(now: Timestamp, random: u64) -> Self {
         Self(format!("{:013}-{random:016x}", now.0.max(0)))
+    }
+
+    /// Parses a name. Accepts only the names that [`Self::new`] creates.
+    pub fn parse(name: &str) -> Option<Self> {
+        let (time, random) = name.split_once('-')?;
+        let timeline = Self::new(Timestamp(time.parse().ok()?), u64::from_str_radix(random, 16).ok()?);
+        (timeline.0 == name).then_some(timeline)
+    }
+
+    /// Returns the creation time, or 0 if the name has none.
+    pub fn started(&self) -> Timestamp {
+        Timestamp(self.0.split_once('-').and_then(|(time, _)| time.parse().ok()).unwrap_or(0))
     }
 
     /// Returns the timeline of the cluster, if it has one.
@@ -58,6 +77,78 @@ impl Timeline {
     /// Returns the key of a chunk.
     pub fn chunk_key(&self, key: Key, chunk: &Chunk) -> String {
         format!("{}{}", self.partition_prefix(key), chunk.name())
+    }
+
+    /// Returns the prefix of all objects.
+    pub fn prefix(&self) -> String {
+        format!("{self}/")
+    }
+
+    /// Returns the prefix of all generations.
+    pub fn generations_prefix(&self) -> String {
+        format!("{self}/generations/")
+    }
+
+    /// Returns the prefix of a partition's generations.
+    pub fn partition_generations_prefix(&self, key: Key) -> String {
+        format!("{}{}/{}/", self.generations_prefix(), key.topic_id, key.partition)
+    }
+
+    /// Returns the prefix of the objects of one generation.
+    pub fn generation_prefix(&self, key: Key, id: Timestamp) -> String {
+        format!("{}{:013}/", self.partition_generations_prefix(key), id.0)
+    }
+
+    /// Returns the prefix of all journals.
+    pub fn journals_prefix(&self) -> String {
+        format!("{self}/journal/")
+    }
+
+    /// Returns the key of a journal. Its hour and its minute both count from 1970.
+    pub fn journal_key(&self, name: JournalName) -> String {
+        format!(
+            "{}{}/{:07}/{:09}/{}",
+            self.journals_prefix(),
+            name.node,
+            name.time.0 / 3_600_000,
+            name.time.0 / 60_000,
+            name.name()
+        )
+    }
+
+    /// Returns the prefix of all metadata objects.
+    pub fn metadata_prefix(&self) -> String {
+        format!("{self}/metadata/")
+    }
+
+    /// Returns the key of a metadata object.
+    pub fn metadata_key(&self, node: NodeId, time: Timestamp) -> String {
+        format!("{}{node}/{:013}", self.metadata_prefix(), time.0)
+    }
+
+    /// Returns the prefix of all horizons.
+    pub fn horizon_prefix(&self) -> String {
+        format!("{self}/horizon/")
+    }
+
+    /// Returns the key that forbids the restore of points before `time`.
+    pub fn horizon_key(&self, time: Timestamp) -> String {
+        format!("{}{:013}", self.horizon_prefix(), time.0)
+    }
+
+    /// Returns the prefix of all pins.
+    pub fn pins_prefix(&self) -> String {
+        format!("{self}/pins/")
+    }
+
+    /// Returns the key with which the timeline `by` stops deletions in this one.
+    pub fn pin_key(&self, by: &Self, renewed: Timestamp) -> String {
+        format!("{}{by}-{:013}", self.pins_prefix(), renewed.0)
+    }
+
+    /// Returns the key that shows that a restored timeline no longer needs its source.
+    pub fn imported_key(&self) -> String {
+        format!("{self}/imported")
     }
 }
 

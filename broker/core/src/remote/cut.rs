@@ -1,0 +1,107 @@
+//! The *cut* gives each transaction one outcome in all partitions of a point.
+//!
+//! For the point's time T and margin m, a transaction commits if its coordinator decided so by T - 2m. All of its records were
+//! then committed before T by every clock, so the point has them. A marker has the time of its decision, and later commit markers
+//! become abort markers. A transaction without a marker is compared with the commits that the coordinators list.
+//!
+//! Transaction version 1 gives consecutive transactions the same producer epoch. The rules therefore use only times, and the fact
+//! that a producer cannot begin a transaction before all markers of the previous one are committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_protocol::{Offset, ProducerId, Timestamp};
+
+use super::run::{Chain, Track};
+use super::{OpenTransaction, PartitionCut};
+use crate::fetcher::Key;
+
+/// A commit as all journals together list it.
+#[derive(Debug, Default)]
+struct Decision {
+    partitions: BTreeSet<Key>,
+    /// It completed before T by every clock, so the point has all of its markers.
+    is_complete: bool,
+    /// It was certainly pending at T by some clock.
+    is_pending: bool,
+}
+
+/// The commits that were decided by T - 2m, and whose markers a partition can lack.
+#[derive(Debug)]
+pub(super) struct Cut {
+    time: Timestamp,
+    margin_ms: i64,
+    decisions: BTreeMap<ProducerId, BTreeMap<Timestamp, Decision>>,
+}
+
+impl Cut {
+    pub(super) fn new(time: Timestamp, margin_ms: i64) -> Self {
+        Self { time, margin_ms, decisions: BTreeMap::new() }
+    }
+
+    /// Adds the commits of one broker. A deposed coordinator can list a commit as pending that its successor has completed.
+    pub(super) fn add_commits(&mut self, chain: &Chain<'_>, has_deposed_coordinator: bool) {
+        let (earliest, deadline) = (self.earliest(), self.deadline());
+        for journal in chain.journals.iter().filter(|it| it.taken.max(it.name.time) >= earliest) {
+            let is_current = journal.name.time >= self.time && !has_deposed_coordinator;
+            for commit in journal.commits.iter().filter(|it| it.decided <= deadline) {
+                let decision =
+                    self.decisions.entry(commit.producer).or_default().entry(commit.decided).or_default();
+                decision.partitions.extend(&commit.partitions);
+                decision.is_complete |= commit.completed.is_some_and(|it| it < earliest);
+                decision.is_pending |= commit.completed.is_none() && is_current;
+            }
+        }
+    }
+
+    /// Returns the partition with its changed and added markers. Markers below `mirror_end` were decided in another cluster.
+    /// The error says why the outcome of a transaction is unknown.
+    pub(super) fn apply(&self, track: &Track<'_>, mirror_end: Offset) -> Result<PartitionCut, &'static str> {
+        let (mut partition, mut seen) = (track.unchanged(), BTreeSet::new());
+        for (ended, taken) in
+            track.markers().into_iter().filter(|(it, _)| it.is_commit && it.marker >= mirror_end)
+        {
+            if ended.time <= self.deadline() {
+                seen.insert((ended.producer, ended.time));
+            } else if ended.time.ms_since(taken) > self.margin_ms {
+                // Other partitions can have this transaction's marker before their first loaded journal.
+                return Err("has a transaction marker with a future timestamp");
+            } else if (partition.log_start..partition.end).contains(&ended.marker) {
+                partition.reverted.push(ended);
+            }
+        }
+        for open in &track.entry.open {
+            let commits =
+                self.commits(open, track, &seen).ok_or("has a transaction whose outcome is unknown")?;
+            partition.added.push((*open, commits));
+        }
+        Ok(partition)
+    }
+
+    /// Returns whether `open` belongs to its producer's last commit, or `None` if it can also be a later transaction.
+    fn commits(
+        &self,
+        open: &OpenTransaction,
+        track: &Track<'_>,
+        seen: &BTreeSet<(ProducerId, Timestamp)>,
+    ) -> Option<bool> {
+        let last = self.decisions.get(&open.producer).and_then(|it| it.last_key_value());
+        let Some((&decided, decision)) = last else { return Some(false) };
+        if decision.is_complete
+            || !decision.partitions.contains(&track.entry.key)
+            || seen.contains(&(open.producer, decided))
+        {
+            return Some(false);
+        }
+        let lacks_marker = track.known_from() < decided.plus_ms(-self.margin_ms);
+        (lacks_marker || (decision.is_pending && track.was_open(open, self.earliest()))).then_some(true)
+    }
+
+    /// While one clock shows less than this, no clock has reached T.
+    fn earliest(&self) -> Timestamp {
+        self.time.plus_ms(-self.margin_ms)
+    }
+
+    fn deadline(&self) -> Timestamp {
+        self.time.plus_ms(-2 * self.margin_ms)
+    }
+}

@@ -1,0 +1,97 @@
+//! A *point* is a consistent state of all partitions in a backup. A *plan* restores one point into a new timeline.
+
+use std::collections::BTreeMap;
+
+use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
+
+use super::{EndedTransaction, Generation, History, JournalName, OpenTransaction, Timeline};
+use crate::fetcher::Key;
+
+/// A restore. The `start` object of the new timeline stores it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// The URL of the source. `None` is the bucket that holds this plan.
+    pub url: Option<String>,
+    /// The timeline that is restored.
+    pub source: Timeline,
+    /// The point that is restored.
+    pub point: Point,
+    /// Whether partitions can end at different times, so that transactions can be incomplete.
+    pub is_partial: bool,
+    /// The leader epoch of the batches that the restore adds. All leaders start above it.
+    pub epoch: LeaderEpoch,
+    /// The first producer id of the restored cluster.
+    pub next_producer_id: i64,
+}
+
+/// The state of a cluster at one time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Point {
+    /// Each partition has the records that were committed at this time by its leader's clock, and can have later ones.
+    pub time: Timestamp,
+    /// An upper bound of the difference between two clocks.
+    pub margin_ms: i64,
+    /// The broker and the time in the key of the metadata object.
+    pub metadata: (NodeId, Timestamp),
+    /// The first producer id that the controller had not assigned.
+    pub next_producer_id: i64,
+    /// The time of the oldest journal that is needed to compute or read the point.
+    pub needs_from: Timestamp,
+    /// The partitions. Those of `__transaction_state` are empty at offset 0.
+    pub partitions: BTreeMap<Key, PartitionCut>,
+}
+
+/// One partition at a point.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionCut {
+    /// The epoch of the leader.
+    pub epoch: LeaderEpoch,
+    /// The log start offset.
+    pub log_start: Offset,
+    /// The lowest log start offset of all assigned replicas, if the leader knew it.
+    pub floor: Option<Offset>,
+    /// The offset after the last one that comes from the source.
+    pub end: Offset,
+    /// The leader epochs that start below `end`, with their first offsets.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The generation that replaces the chunks below its end.
+    pub generation: Option<Generation>,
+    /// The generation and the chunks cover the log below this offset, and journals cover the rest. At most `end`.
+    pub chunked: Offset,
+    /// The last journal with an entry for the partition.
+    pub journal: JournalName,
+    /// The time of the first journal of that run with batches at or above `chunked`, or -1.
+    pub journaled_from: Timestamp,
+    /// Whether the leader downloads the log before it serves requests.
+    pub is_downloaded: bool,
+    /// The commit markers that become abort markers, sorted by offset.
+    pub reverted: Vec<EndedTransaction>,
+    /// The markers that are appended at `end`, in this order. `true` commits.
+    pub added: Vec<(OpenTransaction, bool)>,
+}
+
+impl PartitionCut {
+    /// Returns the end of the log after the added markers.
+    pub fn restored_end(&self) -> Offset {
+        self.end + self.added.len() as i64
+    }
+
+    /// Returns the offset below which the restore changes the outcome of no record. It can be below the log start.
+    pub fn unchanged_end(&self) -> Offset {
+        let reverted = self.reverted.iter().map(|it| it.first);
+        reverted.chain(self.added.iter().map(|(it, _)| it.first)).fold(self.end, Offset::min)
+    }
+
+    /// Returns the history of the restored log. It has `plan_epoch` only if markers are added.
+    pub fn history(&self, plan_epoch: LeaderEpoch) -> History {
+        let kept = self.epochs.iter().copied().filter(|(_, start)| *start < self.end);
+        let added = (!self.added.is_empty()).then_some((plan_epoch, self.end));
+        History { epochs: kept.chain(added).collect(), end: self.restored_end() }
+    }
+
+    /// Returns whether a log can have these offsets and epochs.
+    pub(super) fn is_valid(&self) -> bool {
+        (Offset::ZERO..=self.end).contains(&self.log_start)
+            && self.epochs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1)
+    }
+}
