@@ -9,7 +9,7 @@
 //! | CreateTopics | TopicRecord, ConfigRecord of each value, PartitionRecord of each partition |
 //! | DeleteTopics | RemoveTopicRecord |
 //! | CreatePartitions | PartitionRecord |
-//! | IncrementalAlterConfigs, RecordTimeline | ConfigRecord |
+//! | IncrementalAlterConfigs, RecordTimeline, FinishImport | ConfigRecord |
 //! | AlterConfigs | ConfigRecord, also to delete the values that the request omits |
 //! | UpdateFeatures | FeatureLevelRecord |
 //! | AllocateProducerIds | ProducerIdsRecord |
@@ -79,8 +79,8 @@ pub use request::{
     AllocateProducerIds, AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, BrokerRegistration,
     Client, ControllerReply, ControllerRequest, CreateAcls, CreatePartitions, CreateToken, CreateTopics,
     CreatedTopic, CredentialRemoval, DeleteAcls, DeleteTopics, DeletedTopic, DirectoryResults, ElectLeaders,
-    ExpireToken, ForClient, Heartbeat, IncrementalAlterConfigs, ProcessGone, RecordTimeline, Rejection,
-    RenewToken, TopicIdResults, TopicReference, TopicResults, UnregisterBroker, UpdateFeatures,
+    ExpireToken, FinishImport, ForClient, Heartbeat, IncrementalAlterConfigs, ProcessGone, RecordTimeline,
+    Rejection, RenewToken, TopicIdResults, TopicReference, TopicResults, UnregisterBroker, UpdateFeatures,
 };
 pub use settings::Settings;
 pub use topic_names::TopicNames;
@@ -272,6 +272,7 @@ impl Controller {
             ControllerRequest::RenewToken(request) => self.renew_token(now, &request),
             ControllerRequest::ExpireToken(request) => self.expire_token(now, &request),
             ControllerRequest::RecordTimeline(RecordTimeline { proposed }) => self.record_timeline(proposed),
+            ControllerRequest::FinishImport(FinishImport) => tier::finish_import(),
         }
     }
 }

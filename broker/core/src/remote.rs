@@ -14,6 +14,7 @@ mod keys;
 mod plan;
 mod run;
 mod window;
+mod metadata;
 
 pub use catalog::{Catalog, History, Limits, Span};
 pub use codec::Malformed;
@@ -23,6 +24,11 @@ pub use journal::{
 pub use keys::{Chunk, TIMELINE_KEY, Timeline};
 pub use plan::{PartitionCut, Plan, Point};
 pub use window::{MARGIN_MS_MAX, NoPoint, Window};
+pub use metadata::{
+    IMPORTING_KEY, RESTORED_KEY, Restoration, decode_metadata, durable_records, encode_metadata,
+    has_durable_change, is_importing, restored_records,
+};
+pub(crate) use metadata::{awaits_first_leader, is_state_key, state_record};
 
 /// The size of the batches at which a chunk ends.
 pub const CHUNK_BYTES: usize = 16 << 20;

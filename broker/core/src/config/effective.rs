@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use milena_protocol::Timestamp;
 
 use super::topic::{self, Synonym};
 use super::{Key, Properties, Type, Value, broker, group};
 use crate::mirror::MirroredTopic;
 use crate::quota::ThrottledReplicas;
+use crate::remote::RESTORED_KEY;
 
 /// Values of one resource in the metadata image.
 pub type Values = imbl::OrdMap<ByteString, ByteString>;
@@ -249,8 +251,10 @@ pub struct TopicConfig {
     pub mirror: Option<Arc<MirroredTopic>>,
     pub preallocate: bool,
     pub remote_log_copy_disable: bool,
-    /// Independent of the broker's keys, because a replica discards its remote records if this is false.
+    /// Independent of the broker's keys, because a replica can discard its remote records if this is false.
     pub remote_storage_enable: bool,
+    /// The time at which the topic was restored from a backup.
+    pub restored_at: Option<Timestamp>,
     pub retention_bytes: i64,
     pub retention_ms: i64,
     pub segment_bytes: i32,
@@ -304,6 +308,7 @@ impl TopicConfig {
             preallocate: flag(&topic::PREALLOCATE),
             remote_log_copy_disable: flag(&topic::REMOTE_LOG_COPY_DISABLE),
             remote_storage_enable: flag(&topic::REMOTE_STORAGE_ENABLE),
+            restored_at: layers.own.and_then(|own| own.get(RESTORED_KEY)?.parse().ok()).map(Timestamp),
             retention_bytes,
             retention_ms,
             segment_bytes: segment_bytes(layers),
@@ -312,6 +317,11 @@ impl TopicConfig {
             segment_ms: long(&topic::SEGMENT_MS),
             unclean_leader_election_enable: flag(&topic::UNCLEAN_LEADER_ELECTION_ENABLE),
         }
+    }
+
+    /// Returns true if the oldest records of a log may exist only in the bucket.
+    pub fn keeps_remote(&self) -> bool {
+        self.remote_storage_enable || self.restored_at.is_some()
     }
 }
 

@@ -8,7 +8,7 @@ use super::broker::{log, server};
 use super::effective::Values;
 use super::{ConfigError, Key, Update, Value, broker, constraints, parse};
 use crate::mirror::is_mirror_key;
-use crate::remote::TIMELINE_KEY;
+use crate::remote::is_state_key;
 
 /// A stored dynamic value that is ignored because it is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,8 +73,8 @@ impl Properties {
         ignored: &mut Vec<IgnoredValue>,
     ) -> Self {
         let mut properties = self.clone();
-        // Mirror keys and the timeline are read from the metadata image.
-        let is_property = |name: &str| !is_mirror_key(name) && name != TIMELINE_KEY;
+        // Mirror keys and the state of object storage are read from the metadata image.
+        let is_property = |name: &str| !is_mirror_key(name) && !is_state_key(name);
         for (name, value) in values.into_iter().flatten().filter(|(name, _)| is_property(name)) {
             if let Err(reason) = properties.change(name, value, is_allowed) {
                 ignored.push(IgnoredValue { name: name.clone(), reason });

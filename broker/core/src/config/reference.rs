@@ -51,7 +51,8 @@ pub fn markdown() -> String {
         ),
         (
             "Broker: tiered storage",
-            "Apache Kafka does not have the `object.storage.*` keys. See [Tiered storage](operations/tiered-storage.md).",
+            "Apache Kafka does not have the `object.storage.*`, `backup.*` and `restore.*` keys. \
+             See [Tiered storage](operations/tiered-storage.md).",
             broker::tier::KEYS,
         ),
     ];

@@ -19,7 +19,8 @@
 //! | the first live broker, with an empty log | an admin requests an unclean election; or it is enabled and all logs are lost |
 //!
 //! Except in the last row, the broker must be alive and the replica's directory must be online. After an unclean election the
-//! leader is the only ISR member and must recover.
+//! leader is the only ISR member and must recover. Before the first leader of a restored partition, only an admin can cause an
+//! unclean election, because the logs of the followers may be empty.
 //!
 //! Source: `PartitionChangeBuilder` and `PartitionReassignmentReplicas` of Apache Kafka 4.3; KIP-455, KIP-966.
 
@@ -31,6 +32,7 @@ use milena_protocol::{NodeId, PartitionIndex, TopicId, Uuid};
 use super::view::{BrokerTransition, ElectionPolicy, NO_LEADER, View};
 use crate::metadata::PartitionImage;
 use crate::metadata::directory::{INCOMPLETE, LOST};
+use crate::remote::awaits_first_leader;
 
 /// Leader recovery state: the leader has all committed records.
 pub(super) const RECOVERED: i8 = 0;
@@ -171,7 +173,8 @@ impl<'a> Change<'a> {
             return unclean(leader);
         }
         let alive = || self.replicas.iter().copied().find(|node| self.may_lead(*node));
-        let is_forced = matches!(self.election, Election::Unclean | Election::UncleanAllowEmpty);
+        let is_forced = self.election == Election::UncleanAllowEmpty
+            || self.election == Election::Unclean && !awaits_first_leader(self.view.image, self.before);
         let forced = || alive().or_else(|| self.incomplete_leader()).or_else(|| self.leader_with_empty_log());
         is_forced.then(forced).flatten().map_or(clean(NO_LEADER), unclean)
     }

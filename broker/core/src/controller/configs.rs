@@ -20,7 +20,7 @@ use crate::config::{Key, Type, Update, broker, client_metrics, group, list, topi
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{ConfigResource, ResourceType, topic_name};
 use crate::mirror::is_mirror_key;
-use crate::remote::TIMELINE_KEY;
+use crate::remote::is_state_key;
 
 /// An IncrementalAlterConfigs operation, in the order of its wire codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Controller {
         self.clear_eligible(decide(resources, validate_only, id, |requested| self.alter(requested)))
     }
 
-    /// Replaces all values of a resource, except for its mirror keys and the timeline.
+    /// Replaces all values of a resource, except for its mirror keys and the state of object storage.
     pub(super) fn replace_configs(
         &mut self,
         resources: &[alter_configs::AlterConfigsResource],
@@ -86,8 +86,8 @@ impl Controller {
         check_values(replaced.iter().filter(|config| config.value.is_none()).map(|config| &config.name))?;
         let stored = self.image.config(&resource).cloned().unwrap_or_default();
         kept.into_iter().try_for_each(|config| mirrors::check_unchanged(&stored, config))?;
-        let mut before = mirrors::without_mirror_keys(&stored);
-        before.remove(TIMELINE_KEY);
+        let before: Values =
+            stored.into_iter().filter(|(name, _)| !is_mirror_key(name) && !is_state_key(name)).collect();
         let value = |config: &Replacement| Some((config.name.clone(), config.value.clone()?));
         let after: Values = replaced.into_iter().filter_map(value).collect();
         check_sizes(after.values())?;
@@ -95,7 +95,10 @@ impl Controller {
         self.check_min_isr(&resource, &before, &after)?;
         self.check_config_level(&resource, &before, &after)?;
         self.check_existence(&resource)?;
-        Ok(changes(&resource, &before, &after))
+        Ok(changes(&resource, &before, &after)
+            .into_iter()
+            .chain(self.release_restored(&resource, &after))
+            .collect())
     }
 
     fn alter(&self, requested: &AlterConfigsResource) -> Result<Vec<MetadataRecord>, Rejection> {
@@ -114,7 +117,10 @@ impl Controller {
         let touched = touched.into_iter().filter(|name| is_mirror_key(name)).cloned().collect();
         let after = MirrorChange { image: &self.image, resource: &resource, before: &before, after, touched }
             .decide()?;
-        Ok(changes(&resource, &before, &after))
+        Ok(changes(&resource, &before, &after)
+            .into_iter()
+            .chain(self.release_restored(&resource, &after))
+            .collect())
     }
 
     fn check_resource(&self, kind: i8, name: &ByteString, logger: &str) -> Result<ConfigResource, Rejection> {
@@ -150,6 +156,10 @@ impl Controller {
         values: &Values,
         touched: &BTreeSet<&ByteString>,
     ) -> Result<(), Rejection> {
+        if let Some(name) = touched.iter().find(|name| is_state_key(name)) {
+            let message = format!("Cannot update these configs dynamically: [{name}]");
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
+        }
         let invalid =
             |code: ErrorCode| move |error: crate::config::ConfigError| Rejection::new(code, error.0);
         let is_checked = |(name, value): &(&ByteString, &ByteString)| {
@@ -168,10 +178,6 @@ impl Controller {
             }
             ResourceType::ClientMetrics => {
                 client_metrics::validate(checked).map_err(|(code, error)| Rejection::new(code, error.0))
-            }
-            ResourceType::Broker if touched.contains(&ByteString::from_static(TIMELINE_KEY)) => {
-                let message = format!("Cannot update these configs dynamically: [{TIMELINE_KEY}]");
-                Err(Rejection::new(ErrorCode::InvalidRequest, message))
             }
             ResourceType::Broker => {
                 let set = values.iter().filter(|(name, _)| touched.contains(name));

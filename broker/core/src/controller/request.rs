@@ -164,7 +164,12 @@ typed_requests! {
     AssignReplicasToDirsRequest(it) =>
         ControllerRequest::AssignReplicasToDirs(it), ControllerReply::ReplicasAssigned(response) => response,
         Result<Vec<DirectoryResults>, Rejection>;
+    FinishImport(it) => ControllerRequest::FinishImport(it), ControllerReply::ImportFinished => (), ();
 }
+
+/// Records that a restored cluster no longer needs its source.
+#[derive(Debug, Clone, PartialEq)]
+pub struct FinishImport;
 
 /// A request that counts against a client's controller mutation quota.
 #[derive(Debug, Clone, PartialEq)]
@@ -230,6 +235,7 @@ pub enum ControllerRequest {
     RenewToken(RenewToken),
     ExpireToken(ExpireToken),
     RecordTimeline(RecordTimeline),
+    FinishImport(FinishImport),
 }
 
 /// A SCRAM credential to remove.
@@ -314,6 +320,7 @@ pub enum ControllerReply {
     /// The new expiry time of the token.
     TokenChanged(Result<i64, Rejection>),
     TimelineRecorded(()),
+    ImportFinished,
     Done(Result<(), Rejection>),
     /// No controller is available to handle the request.
     Rejected(Rejection),

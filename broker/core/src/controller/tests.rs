@@ -30,6 +30,7 @@ mod mirrors;
 mod oracle;
 mod partitions;
 mod property;
+mod restore;
 mod stalls;
 mod tier;
 mod tokens;

@@ -1,4 +1,4 @@
-//! Tiered storage: the cluster's timeline, and the rules for the keys of a tiered topic (KIP-405, KIP-950).
+//! Object storage: the cluster's timeline, the state of a restore, and the rules for a tiered topic (KIP-405, KIP-950).
 //!
 //! Source: `LogConfig.validateTopicLogConfigValues` of Apache Kafka for the order of checks and the messages.
 //!
@@ -6,14 +6,14 @@
 //! broker default cannot block a throttle or the promotion of a mirror.
 
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::metadata_records::ConfigRecord;
+use milena_protocol::messages::metadata_records::MetadataRecord;
 
 use super::{Controller, ControllerReply, Decision, Rejection};
 use crate::config::broker::tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
 use crate::config::effective::{Layers, TopicConfig, Values};
 use crate::config::{Key, topic};
 use crate::metadata::{ConfigResource, ResourceType, topic_name};
-use crate::remote::{TIMELINE_KEY, Timeline};
+use crate::remote::{IMPORTING_KEY, RESTORED_KEY, TIMELINE_KEY, Timeline, state_record};
 
 /// The topic keys that the rules read.
 static CHECKED_KEYS: [&Key; 7] = [
@@ -38,13 +38,24 @@ const DISABLED_WITHOUT_DELETION: &str = "It is invalid to disable remote storage
 
 impl Controller {
     pub(super) fn record_timeline(&self, proposed: Timeline) -> Decision {
-        let record = ConfigRecord {
-            resource_type: ResourceType::Broker as i8,
-            resource_name: "".into(),
-            name: TIMELINE_KEY.into(),
-            value: Some(Timeline::of(&self.image).unwrap_or(proposed).to_string().into()),
-        };
-        (vec![record.into()], ControllerReply::TimelineRecorded(()))
+        let timeline = Timeline::of(&self.image).unwrap_or(proposed).to_string();
+        let record =
+            state_record(&ConfigResource::new(ResourceType::Broker, ""), TIMELINE_KEY, Some(timeline));
+        (vec![record], ControllerReply::TimelineRecorded(()))
+    }
+
+    /// If `values` turn off the tier of a restored topic, returns the record that lets its replicas discard their remote records.
+    pub(super) fn release_restored(
+        &self,
+        resource: &ConfigResource,
+        values: &Values,
+    ) -> Option<MetadataRecord> {
+        let before = self.image.layers(self.settings.node_id, Some(resource), &self.settings.properties);
+        let after = Layers { own: Some(values), ..before };
+        let is_released = before.own?.contains_key(RESTORED_KEY)
+            && before.boolean(&topic::REMOTE_STORAGE_ENABLE)
+            && !after.boolean(&topic::REMOTE_STORAGE_ENABLE);
+        is_released.then(|| state_record(resource, RESTORED_KEY, None))
     }
 
     /// Checks the values that a topic would have after a request, if it is or would become tiered.
@@ -68,6 +79,11 @@ impl Controller {
             Ok(())
         }
     }
+}
+
+pub(super) fn finish_import() -> Decision {
+    let record = state_record(&ConfigResource::new(ResourceType::Broker, ""), IMPORTING_KEY, None);
+    (vec![record], ControllerReply::ImportFinished)
 }
 
 fn check_tiered(name: &str, layers: &Layers<'_>) -> Result<(), Rejection> {

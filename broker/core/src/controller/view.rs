@@ -16,6 +16,7 @@ use crate::clamp;
 use crate::config::topic;
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage};
+use crate::remote::awaits_first_leader;
 
 /// The `fenced` value of a registration change that fences the broker.
 const FENCE: i8 = 1;
@@ -202,8 +203,12 @@ impl<'a> View<'a> {
         present: &[Uuid],
         stays: impl Fn(&PartitionImage) -> bool,
     ) -> Vec<MetadataRecord> {
-        let is_lost = |p: &PartitionImage| self.has_elr() && !is_clean || p.is_lost_without(id, present);
-        let counts = |p: &PartitionImage| !is_lost(p) && (p.isr.contains(&id) || p.leader == id);
+        // A broker syncs a restored log when it creates it, so a crash before the first election loses nothing.
+        let was_led = |p: &PartitionImage| !awaits_first_leader(self.image, p);
+        let is_lost =
+            |p: &PartitionImage| self.has_elr() && !is_clean && was_led(p) || p.is_lost_without(id, present);
+        let counts =
+            |p: &PartitionImage| !is_lost(p) && (p.isr.contains(&id) || p.leader == id) && was_led(p);
         let mut records = self.lose(id, is_lost);
         let stays = |p: &PartitionImage| is_clean && stays(p);
         records.extend(self.transition_records(BrokerTransition::Leaves(id), |p| counts(p) && !stays(p)));

@@ -95,7 +95,7 @@ pub struct TopicImage {
     pub id: TopicId,
     /// A map node reserves space for 16 values and is copied as a whole, so the values are pointers.
     pub(super) partitions: OrdMap<PartitionIndex, Arc<PartitionImage>>,
-    /// Replaced when a partition is added or gets other replicas.
+    /// Replaced when a partition is added, gets other replicas, or finishes adding replicas.
     pub(super) assignment: Revision,
 }
 
@@ -223,6 +223,17 @@ impl MetadataImage {
     /// difference. Takes constant time.
     pub fn shares_topic_names_with(&self, other: &Self) -> bool {
         self.topic_names.ptr_eq(&other.topic_names)
+    }
+
+    /// Returns true if both images have the same contents for a backup. False does not prove a difference. The comparisons skip
+    /// shared entries.
+    pub(crate) fn shares_durable_state_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.assignments, &other.assignments)
+            && self.shares_topic_names_with(other)
+            && self.features == other.features
+            && self.configs == other.configs
+            && self.retained == other.retained
+            && !self.quotas.differs(&other.quotas)
     }
 
     /// The offset after the last record in this image.

@@ -259,7 +259,7 @@ impl MetadataImage {
         counts.remove(partition);
         Arc::make_mut(partition).change(record);
         counts.add(partition);
-        if record.replicas.is_some() {
+        if record.replicas.is_some() || record.adding_replicas.is_some() {
             topic.assignment = Revision::default();
             self.assignments = Revision::default();
         }

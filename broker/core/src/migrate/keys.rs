@@ -9,7 +9,7 @@ use crate::config::effective::Source;
 use crate::config::unsupported::{self, LEGACY_AUTHORIZERS, STANDARD_AUTHORIZER};
 use crate::config::{Key, Update, broker, list, stall_timeout, topic};
 use crate::mirror;
-use crate::remote::TIMELINE_KEY;
+use crate::remote::is_state_key;
 
 /// Keys of Milena that clients depend on.
 const ESSENTIAL_OWN_KEYS: [&str; 3] = ["advertised.listeners.file", "tls.optional.listeners", "topic.names"];
@@ -52,7 +52,7 @@ impl Report {
     /// Checks one key of `owner`, which is a broker, a topic or a file.
     pub fn check_setting(&mut self, owner: &str, setting: Setting<'_>) {
         let verdict = match self.target {
-            _ if setting.name == TIMELINE_KEY => None,
+            _ if is_state_key(setting.name) => None,
             Target::Kafka if enables_tier(setting) => Some((Code::MilenaOnly, TIERED_BY_MILENA.to_owned())),
             Target::Milena if enables_tier(setting) => Some((Code::ConfigKey, TIERED_BY_KAFKA.to_owned())),
             Target::Kafka => for_kafka(setting),

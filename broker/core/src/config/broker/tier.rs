@@ -1,4 +1,4 @@
-//! Keys of tiered storage.
+//! Keys of tiered storage, backups and restores.
 //!
 //! Source: `KafkaConfig` of Apache Kafka 4.3.1 for names, types, defaults and bounds. Milena's own keys are marked `internal`, so
 //! DescribeConfigs lists them only if they are set.
@@ -7,14 +7,20 @@ use super::super::{Valid, table::keys};
 
 /// Returns true if `name` is a key of object storage, which Apache Kafka does not have.
 pub fn is_own_key(name: &str) -> bool {
-    name.starts_with("object.storage.")
+    ["backup.", "object.storage.", "restore."].into_iter().any(|prefix| name.starts_with(prefix))
 }
 
 keys! {
+    /// Whether a cluster with `object.storage.url` continuously copies all topics and its metadata to the bucket.
+    BACKUP_ENABLE "backup.enable" Boolean = Some("true"), Valid::Any, ReadOnly, High internal;
+    /// Time between two uploads of a broker's new records.
+    BACKUP_INTERVAL_MS "backup.interval.ms" Long = Some("500"), Valid::AtLeast(1), ReadOnly, Medium internal;
+    /// Time for which an earlier state of the cluster can still be restored.
+    BACKUP_RETENTION_MS "backup.retention.ms" Long = Some("86400000"), Valid::AtLeast(0), ReadOnly, Medium internal;
     /// Whether an empty replica starts from the last tiered offset.
     FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE "follower.fetch.last.tiered.offset.enable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
     /// Memory for data that is read from the bucket.
-    OBJECT_STORAGE_CACHE_BYTES "object.storage.cache.bytes" Long = Some("134217728"), Valid::AtLeast(1), ReadOnly, Medium internal;
+    OBJECT_STORAGE_CACHE_BYTES "object.storage.cache.bytes" Long = Some("134217728"), Valid::AtLeast(16 << 20), ReadOnly, Medium internal;
     /// Source of the bucket's credentials: the provider's environment variables, or the metadata server of the instance.
     OBJECT_STORAGE_CREDENTIALS "object.storage.credentials" String = Some("environment"), Valid::OneOf(&["environment", "instance"]), ReadOnly, Medium internal;
     /// HTTP or HTTPS URL of a server that replaces the provider's. Requests to it have the bucket's name in the path.
@@ -81,4 +87,16 @@ keys! {
     REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX "remote.log.storage.manager.impl.prefix" String = Some("rsm.config."), Valid::NonEmpty, ReadOnly, Medium;
     /// Whether topics can be tiered. It needs `object.storage.url`. Set both on all brokers and controllers.
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE "remote.log.storage.system.enable" Boolean = Some("false"), Valid::Any, ReadOnly, Medium;
+    /// Node ids of the restored cluster's brokers. A topic that had a replica on any other broker gets a new placement.
+    RESTORE_BROKERS "restore.brokers" List = None, Valid::Any, ReadOnly, Medium internal;
+    /// Whether a cluster without metadata starts from a backup, if it finds one.
+    RESTORE_ENABLE "restore.enable" Boolean = Some("true"), Valid::Any, ReadOnly, Medium internal;
+    /// URL of the backup to restore; `object.storage.url` if not set. Both use the same endpoint and credentials.
+    RESTORE_FROM "restore.from" String = None, Valid::NonEmpty, ReadOnly, Medium internal;
+    /// Whether each partition is restored as far as its backup goes. Transactions can then be incomplete.
+    RESTORE_PARTIAL "restore.partial" Boolean = Some("false"), Valid::Any, ReadOnly, Low internal;
+    /// Time of the state to restore, in RFC 3339 format; the latest state if not set.
+    RESTORE_TIME "restore.time" String = None, Valid::NonEmpty, ReadOnly, Medium internal;
+    /// Timeline to restore, as `milena backup list` prints it; the newest one if not set.
+    RESTORE_TIMELINE "restore.timeline" String = None, Valid::NonEmpty, ReadOnly, Low internal;
 }

@@ -1,0 +1,112 @@
+//! The cluster metadata in a backup, and the first records of a cluster that is restored from it.
+//!
+//! *Durable* metadata is the part that outlives the nodes: features, topics with their replica lists, configurations that are not
+//! per broker, quotas, ACLs, SCRAM credentials and delegation tokens.
+//!
+//! Its stored form is a sequence of records. Each has a big-endian `u32` length, and then the frame of the metadata log.
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use milena_protocol::messages::metadata_records::{ConfigRecord, MetadataRecord, PartitionRecord};
+use milena_protocol::{LeaderEpoch, NodeId};
+
+use super::TIMELINE_KEY;
+use crate::metadata::{ConfigResource, MetadataImage, PartitionImage, ResourceType};
+
+mod restored;
+
+pub use restored::{Restoration, restored_records};
+
+/// The cluster-wide key that exists while a restored cluster needs its source. The value is the restored leader epoch.
+pub const IMPORTING_KEY: &str = "object.storage.importing";
+/// The key of a restored topic. The value is the time of the restore in milliseconds.
+pub const RESTORED_KEY: &str = "object.storage.restored";
+
+/// Returns true for the configuration keys that only the controller writes.
+pub(crate) fn is_state_key(name: &str) -> bool {
+    [TIMELINE_KEY, IMPORTING_KEY, RESTORED_KEY].contains(&name)
+}
+
+/// Returns the record that sets or removes the key `name`.
+pub(crate) fn state_record(resource: &ConfigResource, name: &str, value: Option<String>) -> MetadataRecord {
+    ConfigRecord {
+        resource_type: resource.resource_type as i8,
+        resource_name: resource.name.clone(),
+        name: name.into(),
+        value: value.map(Into::into),
+    }
+    .into()
+}
+
+/// Returns true if the cluster was restored, and its own timeline does not have all restored records yet.
+pub fn is_importing(image: &MetadataImage) -> bool {
+    importing_value(image).is_some()
+}
+
+/// Returns true for a restored partition that has had no leader since. Only its first replica is known to get all records.
+pub(crate) fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
+    partition.leader == NodeId::NONE
+        && importing_value(image).and_then(|epoch| epoch.parse().ok()).map(LeaderEpoch)
+            == Some(partition.leader_epoch)
+}
+
+fn importing_value(image: &MetadataImage) -> Option<&str> {
+    image.config(&ConfigResource::new(ResourceType::Broker, ""))?.get(IMPORTING_KEY).map(|value| &**value)
+}
+
+/// Returns the durable metadata, with `metadata.version` first. A partition has the replicas from before its reassignment.
+pub fn durable_records(image: &MetadataImage) -> Vec<MetadataRecord> {
+    image.to_records().into_iter().filter_map(durable_part).collect()
+}
+
+fn durable_part(record: MetadataRecord) -> Option<MetadataRecord> {
+    match record {
+        MetadataRecord::PartitionRecord(partition) => {
+            let PartitionRecord { partition_id, topic_id, mut replicas, adding_replicas, .. } = partition;
+            replicas.retain(|node| !adding_replicas.contains(node));
+            Some(PartitionRecord { partition_id, topic_id, replicas, ..PartitionRecord::default() }.into())
+        }
+        MetadataRecord::ConfigRecord(config) if config.resource_type == ResourceType::Broker as i8 => {
+            (config.resource_name.is_empty() && !is_state_key(&config.name)).then(|| config.into())
+        }
+        MetadataRecord::AccessControlEntryRecord(_)
+        | MetadataRecord::ClientQuotaRecord(_)
+        | MetadataRecord::ConfigRecord(_)
+        | MetadataRecord::DelegationTokenRecord(_)
+        | MetadataRecord::FeatureLevelRecord(_)
+        | MetadataRecord::TopicRecord(_)
+        | MetadataRecord::Unknown(_)
+        | MetadataRecord::UserScramCredentialRecord(_) => Some(record),
+        _ => None,
+    }
+}
+
+/// Returns false only if both images have the same durable metadata. Does not visit the partitions.
+pub fn has_durable_change(old: &MetadataImage, new: &MetadataImage) -> bool {
+    !old.shares_durable_state_with(new)
+}
+
+/// Encodes the durable metadata.
+pub fn encode_metadata(image: &MetadataImage) -> Bytes {
+    let mut bytes = BytesMut::new();
+    for record in durable_records(image) {
+        let frame = record.to_bytes_at_level(image.metadata_version());
+        bytes.put_u32(u32::try_from(frame.len()).expect("a record fits into a batch"));
+        bytes.put_slice(&frame);
+    }
+    bytes.freeze()
+}
+
+/// Decodes the result of [`encode_metadata`]. The error describes the damage.
+pub fn decode_metadata(mut bytes: Bytes) -> Result<MetadataImage, String> {
+    let mut image = MetadataImage::default();
+    while !bytes.is_empty() {
+        let length = bytes.try_get_u32().ok().and_then(|length| usize::try_from(length).ok());
+        let length =
+            length.filter(|length| *length <= bytes.len()).ok_or("the last metadata record is truncated")?;
+        let record = MetadataRecord::from_bytes(bytes.split_to(length)).map_err(|error| error.to_string())?;
+        let name = record.name();
+        let record = durable_part(record).ok_or_else(|| format!("the metadata has an unexpected {name}"))?;
+        image.replay(image.next_offset(), &record).map_err(|error| error.to_string())?;
+    }
+    Ok(image)
+}
