@@ -9,6 +9,9 @@ use tokio::time::Instant;
 
 use crate::metrics::{BucketOperation, ObjectStorageMetrics};
 
+/// Opens another URL with the endpoint and the credentials of `object.storage.url`.
+pub type Opener = Arc<dyn Fn(&str) -> Result<Arc<dyn Bucket>, BucketError> + Send + Sync>;
+
 /// Returns a bucket that records each call of `bucket` in `metrics`.
 pub(crate) fn metered(bucket: Arc<dyn Bucket>, metrics: Arc<ObjectStorageMetrics>) -> Arc<dyn Bucket> {
     Arc::new(Metered { bucket, metrics })

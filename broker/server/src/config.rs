@@ -99,9 +99,8 @@ pub struct Config {
     pub(crate) has_default_console: bool,
     /// Keys and certificates. Empty until [`Config::load_security`] has read them.
     pub(crate) security: Security,
-    /// Replaces the bucket of `object.storage.url`.
     #[cfg(feature = "simulation")]
-    bucket: Option<Arc<dyn crate::bucket::Bucket>>,
+    buckets: object_storage::SimulatedBuckets,
 }
 
 impl Config {
@@ -133,7 +132,7 @@ impl Config {
     /// Fails with one message for each rejected setting.
     fn from_merged(source_config: source::MergedSettings) -> Result<Self, Vec<String>> {
         let (mut properties, mut errors) = (source_config.properties, source_config.errors);
-        errors.extend(object_storage::error(&properties));
+        errors.extend(object_storage::errors(&properties));
         let voters = voters::parse(&properties);
         let log_dirs = directories::parse_log_dirs(&properties);
         let topic_names = source_config.topic_names.parse();
@@ -171,7 +170,7 @@ impl Config {
             has_default_console: source_config.has_default_console,
             security: Security::default(),
             #[cfg(feature = "simulation")]
-            bucket: None,
+            buckets: object_storage::SimulatedBuckets::default(),
         };
         // The startup ends before `load_security`, so the errors of that step are added here.
         if !errors.is_empty() && !source_config.lacks_security_value {

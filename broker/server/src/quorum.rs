@@ -10,7 +10,8 @@
 //!
 //! Startup order: format the directory if it is empty, load the latest snapshot, follow the leader or win the election, replay
 //! the committed records. In a single-node quorum, the node is already the leader when startup completes. Before that, the node
-//! writes the bootstrap records of a new cluster and registers its controller.
+//! writes the bootstrap records of a new cluster and registers its controller. If the new cluster may have a backup, both
+//! happen later (see `restore`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,8 +25,9 @@ use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Re
 use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage};
 use milena_core::raft::{Input, PeerRequest, PeerResponse, QuorumView, RequestFailure, RequestId, VoterSet};
+use milena_core::remote::ClockOffset;
 use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
-use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
+use milena_protocol::{ErrorCode, LeaderEpoch, MetadataRecord, NodeId, Offset, Uuid};
 use milena_storage::Disk;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -38,8 +40,10 @@ use node::Node;
 use peers::Peers;
 use publisher::Publisher;
 use remote_reader::{RemoteReader, ReplicaState};
+use restore::Restorer;
 pub(crate) use voters::is_alone;
 
+mod clock;
 mod download;
 mod election_file;
 mod format;
@@ -50,6 +54,7 @@ mod peers;
 mod publisher;
 mod registration;
 mod remote_reader;
+mod restore;
 mod serve;
 mod snapshot;
 mod snapshots;
@@ -69,6 +74,7 @@ enum Command {
     Submit { request: ControllerRequest, reply: oneshot::Sender<(ControllerReply, Offset)> },
     PeerRequest { request: PeerRequest, response: oneshot::Sender<PeerResponse> },
     PeerResponse { id: RequestId, response: Result<PeerResponse, RequestFailure> },
+    Bootstrap { epoch: LeaderEpoch, restored: Option<Vec<MetadataRecord>> },
     View { view: oneshot::Sender<Option<(QuorumView, VoterSet)>> },
     Stop { stopped: oneshot::Sender<()> },
 }
@@ -86,6 +92,8 @@ struct Shared {
     image: ArcSwap<MetadataImage>,
     leader: watch::Receiver<QuorumLeader>,
     failure: watch::Receiver<Option<String>>,
+    restore_error: watch::Receiver<Option<String>>,
+    clock: watch::Receiver<Option<ClockOffset>>,
     /// True once [`QuorumHandle::follow`] has been called to apply new images to the broker.
     is_followed: AtomicBool,
     /// True after a stop was requested. The exit of the thread is then not a failure.
@@ -144,14 +152,33 @@ pub(crate) async fn start(
     };
     task::run_on_dedicated_thread("quorum", run).context("start the quorum's thread")?;
     let identity = started.await.context("the quorum thread exited during startup")??;
+    let (error, restore_error) = watch::channel(None);
+    if config.roles.is_controller && config.restores() {
+        let (cluster_id, mailbox) = (identity.cluster_id.clone(), commands.downgrade());
+        let restorer = Restorer { config: config.clone(), cluster_id, mailbox, error };
+        task::spawn_essential("restore", restorer.run(publisher.restore_epoch.subscribe()));
+    }
+    let clock = publisher.clock.subscribe();
     let transport = Peers::new(&config, identity.cluster_id.clone()).into_transport();
     let reader = RemoteReader { config, dir: dir.clone(), replica, publisher, transport };
     task::spawn_essential("remote metadata reader", reader.run());
     let (applied, _) = watch::channel(Offset(0));
     let image = ArcSwap::default();
     let (is_followed, stopping) = (AtomicBool::new(false), AtomicBool::new(false));
-    let shared =
-        Shared { identity, dir, commands, committed, applied, image, leader, failure, is_followed, stopping };
+    let shared = Shared {
+        identity,
+        dir,
+        commands,
+        committed,
+        applied,
+        image,
+        leader,
+        failure,
+        restore_error,
+        clock,
+        is_followed,
+        stopping,
+    };
     Ok(QuorumHandle(Arc::new(shared)))
 }
 
@@ -214,6 +241,19 @@ impl QuorumHandle {
     /// Subscribes to the current quorum leader.
     pub(crate) fn leader(&self) -> watch::Receiver<QuorumLeader> {
         self.0.leader.clone()
+    }
+
+    /// Returns the time of the latest known quorum leader minus this node's wall-clock time.
+    pub(crate) fn clock_offset(&self) -> Option<ClockOffset> {
+        let mut offset = (*self.0.clock.borrow())?;
+        let ahead_ms = worker::now().ms_since(worker::wall_clock());
+        offset.clock_offset_ms = offset.clock_offset_ms.saturating_add(ahead_ms);
+        Some(offset)
+    }
+
+    /// Returns the reason why a new cluster waits for its backup. Only the quorum leader knows it.
+    pub(crate) fn restore_error(&self) -> Option<String> {
+        self.0.restore_error.borrow().clone()
     }
 
     /// Returns the latest image that this broker has applied.

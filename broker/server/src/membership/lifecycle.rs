@@ -127,6 +127,11 @@ impl Lifecycle {
         controller: &ControllerChannel,
         partitions: &Partitions,
     ) -> anyhow::Result<Arc<MetadataImage>> {
+        // The controller waits for the bucket without a limit, so the timeout of the registration must start afterwards.
+        if config.restores() && quorum.committed().features().is_empty() {
+            tracing::info!("waiting for the cluster's metadata from the controller");
+            quorum.committed_where(|image| !image.features().is_empty()).await;
+        }
         let online = partitions.dirs().iter().filter(|dir| dir.is_online());
         let incarnation = Incarnation::after(partitions.last_run(), online.map(|dir| dir.id).collect());
         let (node_id, incarnation_id) = (self.node_id, incarnation.id);

@@ -8,11 +8,13 @@
 //! | a replica's request or response, or a deadline | [`Raft::step`] runs and its outputs are executed in order |
 //! | the high watermark advances | the log is replayed up to it, the image is published, committed responses are sent |
 //! | the first batch of this node's epoch is committed | the controller becomes active, starting from the committed image |
+//! | the same, in a new cluster that may have a backup | the controller becomes active after the search for that backup |
 //! | leadership is lost | the controller is dropped and its callers get NOT_CONTROLLER |
 //! | a controller request | the records are appended and replayed by the controller; the response waits for their commit |
 //!
 //! Requests that arrive during a flush share the next flush.
 
+mod bootstrap;
 mod levels;
 mod stalls;
 mod voting;
@@ -21,7 +23,7 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use milena_core::config::broker::{log as log_keys, quorum};
+use milena_core::config::broker::quorum;
 use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
 use milena_core::machine::{CallId, Machine, Outcome};
 use milena_core::metadata::{MetadataImage, MetadataLoader};
@@ -29,10 +31,12 @@ use milena_core::raft::{
     Address, ElectionState, Input, Output, PeerRequest, PeerResponse, QuorumView, Raft, ReplicaKey,
     RequestId, Settings, VoterHistory, VoterSet,
 };
+use milena_core::remote::ClockOffset;
 use milena_protocol::messages::metadata_records::{AbortTransactionRecord, MetadataRecord};
-use milena_protocol::{ErrorCode, Offset, Timestamp, Uuid};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
 use milena_storage::Disk;
 
+use super::clock::LeaderClock;
 use super::download::Download;
 use super::election_file::ElectionFile;
 use super::format::LogDir;
@@ -55,6 +59,10 @@ pub(super) enum Action {
     Publish(Arc<MetadataImage>),
     /// The leader changed, or another field of [`QuorumLeader`] did.
     LeaderChanged,
+    /// Search for a backup, and pass the result to [`Node::bootstrap`] with this epoch. `None` ends the search.
+    Restore(Option<LeaderEpoch>),
+    /// Publish a new estimate of the leader's time minus this node's.
+    Clock(ClockOffset),
 }
 
 /// A response that waits until all records below `end` are committed.
@@ -78,6 +86,10 @@ pub(super) struct Node {
     /// End offset of the first batch that this node wrote as the leader of the current epoch. The controller becomes active once
     /// that batch is committed.
     activate_at: Option<Offset>,
+    /// The epoch in which this node leads and waits for [`Node::bootstrap`].
+    restore_epoch: Option<LeaderEpoch>,
+    /// `None` without backups, and until this node has caught up once: the batches before that can have any age.
+    leader_clock: Option<LeaderClock>,
     election_file: ElectionFile,
     pending_replies: VecDeque<PendingReply>,
     download: Option<Download>,
@@ -119,6 +131,8 @@ impl Node {
             loader,
             controller: None,
             activate_at: None,
+            restore_epoch: None,
+            leader_clock: None,
             election_file,
             pending_replies: VecDeque::new(),
             download: None,
@@ -241,6 +255,9 @@ impl Node {
         self.step_through(now, inputs)?;
         if leader_committed.is_some_and(|offset| offset <= self.loader.current().next_offset()) {
             self.on_current_image()?;
+            if self.leader_clock.is_none() && self.config.backs_up() {
+                self.leader_clock = Some(LeaderClock::default());
+            }
         }
         Ok(())
     }
@@ -282,12 +299,16 @@ impl Node {
                 self.log.flush(now)?;
                 self.activate_at = Some(self.log.end().offset);
                 inputs.push_back(Input::Flushed(self.log.end()));
+                self.actions.push(Action::Clock(ClockOffset { controller_epoch: epoch, clock_offset_ms: 0 }));
                 tracing::info!(epoch = epoch.0, "this node leads the metadata quorum");
             }
             Output::Resigned => self.step_down(),
             Output::AppendVoters(voters) => self.append_voters(voters, now, inputs)?,
-            Output::Append(bytes) => match self.log.append_fetched(bytes, self.raft.epoch(), now)? {
+            Output::Append(bytes) => match self.log.append_fetched(bytes.clone(), self.raft.epoch(), now)? {
                 Some(voter_sets) => {
+                    if let Some(clock) = &mut self.leader_clock {
+                        self.actions.extend(clock.observe(bytes, self.raft.epoch(), now).map(Action::Clock));
+                    }
                     inputs.extend(
                         voter_sets.into_iter().map(|(offset, voters)| Input::Voters { offset, voters }),
                     );
@@ -336,7 +357,7 @@ impl Node {
         self.publish()?;
         if self.activate_at.is_some_and(|at| offset >= at) {
             self.activate_at = None;
-            self.activate_controller(now)?;
+            self.on_epoch_committed(now)?;
             self.log.flush(now)?;
             inputs.push_back(Input::Flushed(self.log.end()));
         }
@@ -351,8 +372,11 @@ impl Node {
     }
 
     /// Activates this node's controller. All records of earlier epochs are committed at this point.
-    fn activate_controller(&mut self, now: Timestamp) -> anyhow::Result<()> {
-        self.on_current_image()?;
+    fn activate_controller(
+        &mut self,
+        now: Timestamp,
+        restored: Option<Vec<MetadataRecord>>,
+    ) -> anyhow::Result<()> {
         registration::warn_of_unserved(self.loader.published());
         let settings = registration::settings(&self.config, &self.dir.meta.cluster_id, self.raft.voters());
         let mut controller = Controller::new(settings, self.loader.published().clone(), now, self.seed);
@@ -364,9 +388,7 @@ impl Node {
             self.append(&[AbortTransactionRecord { reason }.into()], now)?;
         }
         if self.image().features().is_empty() {
-            let min_isr = self.config.properties.int(&log_keys::MIN_INSYNC_REPLICAS);
-            let records = super::format::first_records(&*self.disk, &self.dir, min_isr)?;
-            self.append(&records, now)?;
+            self.append_first_records(now, restored)?;
         }
         let own = registration::controller(&self.config);
         let is_known = self.loader.published().controllers().any(|known| {
@@ -381,6 +403,7 @@ impl Node {
     }
 
     fn step_down(&mut self) {
+        self.set_restore_epoch(None);
         self.activate_at = None;
         if self.controller.take().is_some() {
             tracing::info!(epoch = self.raft.epoch().0, "this node's controller is no longer the active one");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use milena_core::metadata::MetadataImage;
 use milena_core::raft::Address;
+use milena_core::remote::ClockOffset;
 use milena_protocol::{LeaderEpoch, NodeId};
 use tokio::sync::watch;
 
@@ -17,6 +18,10 @@ use super::QuorumLeader;
 pub(super) struct Publisher {
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     pub(super) leader: watch::Sender<QuorumLeader>,
+    /// The epoch in which this node waits for the search for a backup.
+    pub(super) restore_epoch: watch::Sender<Option<LeaderEpoch>>,
+    /// The leader's quorum time minus this node's.
+    pub(super) clock: watch::Sender<Option<ClockOffset>>,
 }
 
 impl Publisher {

@@ -167,6 +167,7 @@ impl Worker {
             Command::PeerResponse { id, response } => {
                 self.node.step(now(), Input::Response { id, response })?
             }
+            Command::Bootstrap { epoch, restored } => self.node.bootstrap(now(), epoch, restored)?,
             Command::View { view } => drop(view.send(self.node.view(now()))),
             Command::Stop { stopped } => {
                 self.stopping = Some((stopped, Instant::now() + HANDOVER_TIMEOUT));
@@ -214,6 +215,12 @@ impl Worker {
                 Action::Publish(image) => {
                     self.channels.publisher.publish_image(image);
                     self.channels.state.send_replace(self.node.state());
+                }
+                Action::Restore(epoch) => {
+                    self.channels.publisher.restore_epoch.send_replace(epoch);
+                }
+                Action::Clock(offset) => {
+                    self.channels.publisher.clock.send_replace(Some(offset));
                 }
                 Action::LeaderChanged => self.channels.publisher.publish_leader(self.node.leader()),
             }
@@ -269,9 +276,17 @@ async fn at(deadline: Option<Instant>) {
 /// Returns the quorum's time: the wall-clock time of the first call plus the monotonic time elapsed since then.
 pub(super) fn now() -> Timestamp {
     static STARTED: OnceLock<(Instant, Duration)> = OnceLock::new();
-    let wall_clock = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (started, since_epoch) = STARTED.get_or_init(|| (Instant::now(), wall_clock()));
+    let (started, since_epoch) = STARTED.get_or_init(|| (Instant::now(), since_unix_epoch()));
     Timestamp(i64::try_from((*since_epoch + started.elapsed()).as_millis()).unwrap_or(i64::MAX))
+}
+
+/// Returns the time of the system's clock, which can differ from [`now`].
+pub(super) fn wall_clock() -> Timestamp {
+    Timestamp(i64::try_from(since_unix_epoch().as_millis()).unwrap_or(i64::MAX))
+}
+
+fn since_unix_epoch() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,0 +1,60 @@
+//! Tests of a new cluster that looks for a backup.
+
+use std::time::Duration;
+
+use milena_core::controller::feature_records;
+use milena_core::raft::Input;
+use milena_core::remote::{Restoration, Timeline, is_importing, restored_records};
+use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
+use milena_protocol::{LeaderEpoch, Timestamp};
+
+use super::*;
+use crate::quorum::format::LogDir;
+use crate::quorum::node::Node;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_cluster_waits_while_the_bucket_fails_but_a_restart_does_not() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().join("bucket");
+    std::fs::write(&root, "not a directory").unwrap();
+    let url = format!("object.storage.url=file://{}", root.display());
+    let disk = Arc::new(MemDisk::new());
+    let scenario = async {
+        let quorum = open(config(&[&url]), disk.clone()).await.unwrap();
+        quorum.0.restore_error.clone().wait_for(Option::is_some).await.unwrap();
+        assert!(quorum.committed().features().is_empty() && !quorum.leader().borrow().is_local);
+        assert!(quorum.view().await.is_some());
+        std::fs::remove_file(&root).unwrap();
+        let image = quorum.committed_where(|image| !image.features().is_empty()).await;
+        assert!(!is_importing(&image) && quorum.restore_error().is_none());
+        quorum.stop().await;
+    };
+    tokio::time::timeout(Duration::from_secs(60), scenario).await.unwrap();
+    start(&config(&[&url, "restore.time=2001-01-01T00:00:00Z"]), &disk).await.stop().await;
+}
+
+#[test]
+fn restore_needs_the_current_epoch_and_adds_only_missing_initial_users() {
+    let config = config(&["object.storage.url=file:///unused", "create.users=old:a,new:b"]);
+    let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+    let now = Timestamp(1);
+    let dir = LogDir::open(&config, &disk, now).unwrap();
+    let mut node = Node::open(config, disk, dir, 1, now).unwrap();
+    node.step(now, Input::Start).unwrap();
+    let epoch = node.raft.epoch();
+    node.bootstrap(now, LeaderEpoch(epoch.0 - 1), None).unwrap();
+    assert!(node.controller.is_none());
+
+    let old = UserScramCredentialRecord { name: "old".into(), mechanism: 1, ..Default::default() };
+    let mut backup = MetadataImage::default();
+    for record in feature_records().chain([old.clone().into()]) {
+        backup.replay(Offset(0), &record).unwrap();
+    }
+    let restoration =
+        Restoration { timeline: Timeline::new(now, 1), now, epoch, next_producer_id: 1, brokers: [].into() };
+    node.bootstrap(now, epoch, Some(restored_records(&backup, &restoration).unwrap())).unwrap();
+    node.flush(now).unwrap();
+    let image = node.image();
+    assert!(is_importing(image) && image.credential("new", 1).is_some());
+    assert_eq!((image.credential("old", 1), image.credential("old", 2)), (Some(&old), None));
+}
