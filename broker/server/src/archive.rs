@@ -1,0 +1,224 @@
+//! Reads backups: the objects of a timeline, its points, and the plan of a restore.
+//!
+//! A *point* is a time to which a timeline can be restored. The *horizon* is the oldest point that garbage collection keeps.
+//! This module needs no broker and spawns no task. A failed request never counts as a missing object.
+
+mod choose;
+mod delete;
+mod index;
+mod partial;
+mod pins;
+mod prepare;
+mod search;
+pub mod source;
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{Journal, JournalName, Plan, Point, Timeline, decode_metadata};
+use milena_protocol::{NodeId, Timestamp};
+use milena_storage::pack::{self, Kind};
+
+use self::index::{Index, Order};
+pub use self::prepare::{RestoreSettings, plan_restore, prepare};
+use self::search::Search;
+pub use self::source::Source;
+use self::source::retried;
+use crate::bucket::{Bucket, BucketError, Object};
+
+/// The most objects of one listing. A longer listing is an error.
+const LISTED_MAX: usize = 2 << 20;
+/// The most timelines of a bucket, and the most nodes of a timeline.
+const PREFIXES_MAX: usize = 10_000;
+/// The most concurrent requests for one node or timeline.
+const REQUESTS_MAX: usize = 32;
+/// The most nodes or timelines that are read concurrently.
+const READERS_MAX: usize = 8;
+/// The size of the first GET for a footer.
+const TAIL_BYTES: u64 = 64 << 10;
+const EARLIEST: Timestamp = Timestamp(0);
+const LATEST: Timestamp = Timestamp(i64::MAX);
+
+/// Why a backup cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ArchiveError {
+    /// A request failed, or an object is damaged or missing.
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    /// The backup does not allow the operation. The text is for the administrator.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+/// The objects of one timeline.
+#[derive(Debug, Clone)]
+pub struct Archive {
+    /// The bucket that has the timeline.
+    pub bucket: Arc<dyn Bucket>,
+    /// The timeline.
+    pub timeline: Timeline,
+}
+
+impl Archive {
+    /// Lists the timelines of a bucket, oldest first.
+    pub async fn all(bucket: &Arc<dyn Bucket>) -> Result<Vec<Self>, ArchiveError> {
+        let timelines = prefixes(bucket, "").await?.into_iter().filter_map(|name| Timeline::parse(&name));
+        Ok(timelines.map(|timeline| Self { bucket: bucket.clone(), timeline }).collect())
+    }
+
+    /// Returns the plan of the restore that began this timeline. A missing `start` object is an error.
+    pub async fn plan(&self) -> Result<Option<Plan>, ArchiveError> {
+        let key = self.timeline.start_key();
+        let plan = pack::start_plan(&self.required(&key).await?).map_err(|error| damaged(&key, error))?;
+        plan.map(|plan| Plan::decode(plan).map_err(|error| damaged(&key, error))).transpose()
+    }
+
+    /// Returns whether this timeline has copied all objects that it needs from its source.
+    pub async fn is_imported(&self) -> Result<bool, ArchiveError> {
+        Ok(self.object(&self.timeline.imported_key()).await?.is_some())
+    }
+
+    /// Lists the nodes that have journals, in ascending order.
+    pub async fn nodes(&self) -> Result<Vec<NodeId>, ArchiveError> {
+        let names = prefixes(&self.bucket, &self.timeline.journals_prefix()).await?;
+        let mut nodes: Vec<NodeId> = names.iter().filter_map(|name| name.parse().ok().map(NodeId)).collect();
+        nodes.sort();
+        nodes.dedup();
+        Ok(nodes)
+    }
+
+    /// Lists a node's journals with their sizes, in ascending order.
+    pub async fn journals(
+        &self,
+        node: NodeId,
+        times: RangeInclusive<Timestamp>,
+    ) -> Result<Vec<(JournalName, u64)>, ArchiveError> {
+        let journals = Index::new(self.clone(), node).scan(times, Order::OldestFirst, LISTED_MAX).await?;
+        below_limit(journals, LISTED_MAX, &self.timeline.journals_prefix())
+    }
+
+    /// Lists a node's oldest journals with a time below `before`, in ascending order.
+    pub async fn oldest_journals(
+        &self,
+        node: NodeId,
+        before: Timestamp,
+        count_max: usize,
+    ) -> Result<Vec<JournalName>, ArchiveError> {
+        let times = EARLIEST..=before.plus_ms(-1);
+        let journals = Index::new(self.clone(), node).scan(times, Order::OldestFirst, count_max).await?;
+        Ok(journals.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Reads a journal's footer. The error is [`BucketError::NotFound`] if the journal was deleted after the listing.
+    pub async fn journal(&self, name: JournalName, size_bytes: u64) -> Result<Journal, ArchiveError> {
+        let key = self.timeline.journal_key(name);
+        let tail = self.tail(&key, size_bytes).await?;
+        let payload = pack::unwrap_footer(Kind::Journal, &tail).map_err(|error| damaged(&key, error))?;
+        let journal = Journal::decode(payload).map_err(|error| damaged(&key, error))?;
+        if journal.name == name {
+            Ok(journal)
+        } else {
+            Err(damaged(&key, "the footer names another journal"))
+        }
+    }
+
+    /// Reads the metadata that a node stored at `time`.
+    pub async fn metadata(&self, node: NodeId, time: Timestamp) -> Result<MetadataImage, ArchiveError> {
+        let key = self.timeline.metadata_key(node, time);
+        let object = self.required(&key).await?;
+        let payload = pack::unwrap_footer(Kind::Metadata, &object).map_err(|error| damaged(&key, error))?;
+        decode_metadata(payload).map_err(|error| damaged(&key, error))
+    }
+
+    /// Returns the horizon, if one is stored.
+    pub async fn horizon(&self) -> Result<Option<Timestamp>, ArchiveError> {
+        let objects = self.list(&self.timeline.horizon_prefix()).await?;
+        Ok(objects.iter().filter_map(|object| object.name.parse().ok().map(Timestamp)).max())
+    }
+
+    /// Returns the point at exactly `time`. The error is [`ArchiveError::Rejected`] if there is none.
+    pub async fn point_at(&self, time: Timestamp) -> Result<Point, ArchiveError> {
+        Search::open(self.clone(), None).await?.point_at(time).await
+    }
+
+    /// Returns the newest point from the horizon on, using only journals that were taken by `until`. If the last minute of these
+    /// journals has no point, the search takes samples and can miss a short series of points.
+    pub async fn last_point(&self, until: Option<Timestamp>) -> Result<Option<Point>, ArchiveError> {
+        Search::open(self.clone(), until).await?.last_point().await
+    }
+
+    /// Returns the values of `restore.time` that select the oldest and the newest point.
+    pub async fn range(&self) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
+        Search::open(self.clone(), None).await?.range().await
+    }
+
+    fn rejected(&self, predicate: impl Display) -> ArchiveError {
+        ArchiveError::Rejected(format!("timeline {} {predicate}", self.timeline))
+    }
+
+    async fn has_no_objects(&self, prefix: &str) -> Result<bool, ArchiveError> {
+        Ok(retried(|| self.bucket.list(prefix, None, 1)).await?.is_empty())
+    }
+
+    async fn object(&self, key: &str) -> Result<Option<Bytes>, ArchiveError> {
+        match retried(|| self.bucket.get(key, None)).await {
+            Err(BucketError::NotFound) => Ok(None),
+            result => Ok(Some(result?)),
+        }
+    }
+
+    async fn required(&self, key: &str) -> Result<Bytes, ArchiveError> {
+        self.object(key).await?.ok_or_else(|| damaged(key, "the object is missing"))
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Object>, ArchiveError> {
+        below_limit(retried(|| self.bucket.list(prefix, None, LISTED_MAX)).await?, LISTED_MAX, prefix)
+    }
+
+    /// Reads a suffix of an object that includes its footer.
+    async fn tail(&self, key: &str, size_bytes: u64) -> Result<Bytes, ArchiveError> {
+        let last = |bytes: u64| self.bucket.get(key, Some(size_bytes.saturating_sub(bytes)..size_bytes));
+        let tail = retried(|| last(TAIL_BYTES)).await?;
+        let footer_bytes = pack::footer_bytes(&tail).map_err(|error| damaged(key, error))?;
+        Ok(if footer_bytes <= tail.len() { tail } else { retried(|| last(footer_bytes as u64)).await? })
+    }
+}
+
+/// Formats a time as RFC 3339, or as milliseconds if it is outside that format's range.
+pub fn format_time(time: Timestamp) -> String {
+    jiff::Timestamp::from_millisecond(time.0).map_or_else(|_| time.to_string(), |time| format!("{time:.3}"))
+}
+
+fn damaged(key: &str, reason: impl Display) -> ArchiveError {
+    BucketError::Damaged(format!("{key}: {reason}")).into()
+}
+
+async fn prefixes(bucket: &Arc<dyn Bucket>, prefix: &str) -> Result<Vec<String>, ArchiveError> {
+    let mut names = below_limit(retried(|| bucket.list_prefixes(prefix)).await?, PREFIXES_MAX, prefix)?;
+    names.sort();
+    Ok(names)
+}
+
+fn below_limit<T>(entries: Vec<T>, count_max: usize, prefix: &str) -> Result<Vec<T>, ArchiveError> {
+    if entries.len() >= count_max {
+        return Err(damaged(prefix, format!("the listing reaches the limit of {count_max} entries")));
+    }
+    Ok(entries)
+}
+
+/// Runs up to `count_max` of the calls at a time, and returns their results in order.
+fn concurrently<'a, T: Send + 'a, E: Send + 'a, F: Future<Output = Result<T, E>> + Send + 'a>(
+    count_max: usize,
+    calls: impl Iterator<Item = F>,
+) -> BoxFuture<'a, Result<Vec<T>, E>> {
+    let calls: Vec<F> = calls.collect();
+    Box::pin(stream::iter(calls).buffered(count_max).try_collect::<Vec<T>>())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,172 @@
+//! Chooses the timeline and the point of a restore. The timelines are examined from the newest one:
+//!
+//! | The timeline | Result |
+//! |---|---|
+//! | has no journals, and another one has journals from after its start | skipped: a controller prepared it and lost its role |
+//! | has journals, and an older one has journals from after its start | rejected: two clusters shared the URL |
+//! | has more than a minute of journals after its last point, or without a point | rejected |
+//! | has a point | that point |
+//! | has a horizon or has finished its import | rejected: it had points, or ran without backups |
+//! | has a plan | the source and the point of that plan |
+//! | otherwise | skipped |
+
+use std::sync::Arc;
+
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{Plan, Point, Timeline};
+use milena_protocol::{LeaderEpoch, Timestamp};
+
+use super::search::{DISCARDED_MS_MAX, Search};
+use super::{
+    Archive, ArchiveError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
+};
+use crate::bucket::{Bucket, Opener};
+
+/// The difference between the clocks of two clusters that does not count as an overlap. The measured margin is added twice.
+const OVERLAP_MS_MAX: i64 = 1000;
+
+/// The time of the newest journal of each timeline that has one.
+type Activity = Vec<(Timeline, Timestamp)>;
+
+/// Returns a plan whose epoch and producer id are not raised yet, or `None` if no timeline has a backup. `archives` are the
+/// timelines of `bucket`, oldest first.
+pub(super) async fn choose(
+    bucket: &Arc<dyn Bucket>,
+    mut archives: Vec<Archive>,
+    opener: &Opener,
+    settings: &RestoreSettings,
+) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
+    archives.retain(|it| settings.timeline.as_ref().is_none_or(|timeline| it.timeline == *timeline));
+    archives.retain(|it| settings.time.is_none_or(|time| it.timeline.started() <= time));
+    let mut searches =
+        concurrently(READERS_MAX, archives.into_iter().map(|it| open(it, settings.time))).await?;
+    let activity: Activity =
+        searches.iter().filter_map(|(it, newest)| Some((it.archive.timeline.clone(), (*newest)?))).collect();
+    while let Some((mut search, newest)) = searches.pop() {
+        let archive = search.archive.clone();
+        // An empty directory is listed as a timeline.
+        if newest.is_none() && archive.has_no_objects(&archive.timeline.prefix()).await? {
+            continue;
+        }
+        let origin = archive.plan().await?;
+        match (overlapping(&archive.timeline, origin.as_ref(), newest.is_some(), &activity), newest) {
+            (Some(other), Some(_)) => {
+                return Err(archive.rejected(format!(
+                    "and timeline {other} were alive at the same time; set restore.timeline"
+                )));
+            }
+            (Some(_), None) => continue,
+            (None, _) => {}
+        }
+        if let Some(restore) = own_plan(&mut search, origin.as_ref(), settings.is_partial).await? {
+            return Ok(Some(restore));
+        }
+        check_never_had_points(&search).await?;
+        if let Some(plan) = origin {
+            let bucket = match &plan.url {
+                Some(url) => opener(url)?,
+                None => bucket.clone(),
+            };
+            let (source, (node, time)) =
+                (Archive { bucket, timeline: plan.source.clone() }, plan.point.metadata);
+            check_horizon(&source, plan.point.time).await?;
+            let image = source.metadata(node, time).await?;
+            return Ok(Some((plan, image)));
+        }
+    }
+    Ok(None)
+}
+
+/// Fails if garbage collection may have deleted objects of the point at `time`.
+pub(super) async fn check_horizon(archive: &Archive, time: Timestamp) -> Result<(), ArchiveError> {
+    if archive.horizon().await?.is_some_and(|horizon| horizon > time) {
+        return Err(archive.rejected(format!("no longer keeps its backup of {}", format_time(time))));
+    }
+    Ok(())
+}
+
+async fn open(
+    archive: Archive,
+    limit: Option<Timestamp>,
+) -> Result<(Search, Option<Timestamp>), ArchiveError> {
+    let mut search = Search::open(archive, limit).await?;
+    let newest = search.newest().await?;
+    Ok((search, newest))
+}
+
+/// Returns another timeline that was written after `timeline` began.
+fn overlapping<'a>(
+    timeline: &Timeline,
+    origin: Option<&Plan>,
+    has_journals: bool,
+    activity: &'a Activity,
+) -> Option<&'a Timeline> {
+    let margin_ms = origin.map_or(0, |plan| plan.point.margin_ms.saturating_mul(2));
+    let found = activity.iter().find(|(other, newest)| {
+        let is_predecessor = has_journals || origin.is_some_and(|plan| plan.source == *other);
+        let tolerance_ms = if is_predecessor { margin_ms.saturating_add(OVERLAP_MS_MAX) } else { 0 };
+        other < timeline && newest.ms_since(timeline.started()) > tolerance_ms
+    });
+    found.map(|(other, _)| other)
+}
+
+/// Plans the restore of the timeline's newest point.
+async fn own_plan(
+    search: &mut Search,
+    origin: Option<&Plan>,
+    is_partial: bool,
+) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
+    let point = if is_partial { partial_point(search, origin).await? } else { search.last_point().await? };
+    if point.is_none() || !is_partial {
+        check_discarded(search, point.as_ref()).await?;
+    }
+    let Some(point) = point else { return Ok(None) };
+    let image = search.image(point.metadata).await?;
+    let epoch = point.partitions.values().map(|cut| cut.epoch).max().unwrap_or(LeaderEpoch(0));
+    let (source, next_producer_id) = (search.archive.timeline.clone(), point.next_producer_id);
+    Ok(Some((Plan { url: None, source, point, is_partial, epoch, next_producer_id }, image)))
+}
+
+async fn partial_point(search: &mut Search, origin: Option<&Plan>) -> Result<Option<Point>, ArchiveError> {
+    let Some(mut point) = search.partial().await? else { return Ok(None) };
+    check_horizon(&search.archive, point.time).await?;
+    let image = search.image(point.metadata).await?;
+    partial::extend(&search.archive, &mut point, &image, search.limit).await?;
+    let is_incomplete = origin.is_some_and(|origin| partial::lacks_restored_records(&point, &image, origin));
+    if is_incomplete && !search.archive.is_imported().await? {
+        search.reason = "some restored partitions exist only in its source".to_owned();
+        return Ok(None);
+    }
+    Ok(Some(point))
+}
+
+async fn check_discarded(search: &mut Search, point: Option<&Point>) -> Result<(), ArchiveError> {
+    let from = point.map_or(search.horizon.unwrap_or(EARLIEST), |point| point.time.plus_ms(1));
+    let (Some(first), Some(last)) = (search.oldest(from).await?, search.newest().await?) else {
+        return Ok(());
+    };
+    if last.ms_since(first) <= DISCARDED_MS_MAX {
+        return Ok(());
+    }
+    let reason = search.reason.clone();
+    let choice = match point {
+        Some(point) => format!("restore.time={}", format_time(search.restore_time(point.time).await?)),
+        None => "restore.timeline to an older timeline".to_owned(),
+    };
+    let (first, last) = (format_time(first), format_time(last));
+    Err(search.archive.rejected(format!(
+        "has no complete backup from {first} to {last} ({reason}); set {choice} to discard these records, \
+         or restore.partial=true to restore all that exist"
+    )))
+}
+
+/// An older timeline must not replace one that has served for long.
+async fn check_never_had_points(search: &Search) -> Result<(), ArchiveError> {
+    if search.horizon.is_some() || search.archive.is_imported().await? {
+        return Err(search.archive.rejected(
+            "has no backup of the requested time; set restore.timeline or restore.time to values from `milena backup list`, \
+             or restore.enable=false to start empty",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! Deletes a timeline, for `milena backup delete`.
+//!
+//! The `start` object is deleted first, so that no restore uses a partly deleted timeline. An interrupted deletion can be
+//! repeated. A restore reads `start` after it has stored its pin, so the pins are listed again after that first step.
+
+use milena_protocol::Timestamp;
+
+use super::index::Order;
+use super::search::Search;
+use super::{Archive, ArchiveError, EARLIEST, LATEST, REQUESTS_MAX, concurrently, format_time};
+
+/// A timeline is live for this long after its start, or after its next journal was due.
+const LIVE_MS: i64 = 60_000;
+const OBJECTS_PER_LISTING: usize = 10_000;
+
+impl Archive {
+    /// Fails if the timeline does not exist, may be live, or is needed by another timeline.
+    pub async fn check_unused(&self, now: Timestamp) -> Result<(), ArchiveError> {
+        if self.has_no_objects(&self.timeline.prefix()).await? {
+            return Err(self.rejected("does not exist"));
+        }
+        self.check_unpinned(now).await?;
+        if !self.has_start().await? {
+            return Ok(());
+        }
+        let mut search = Search::open(self.clone(), None).await?;
+        let times = search.times(EARLIEST..=LATEST, Order::NewestFirst, 2).await?;
+        let interval_ms = if let [last, previous] = times[..] { last.ms_since(previous) } else { 0 };
+        let (newest, live_ms) = (times.first().copied(), LIVE_MS.saturating_add(interval_ms));
+        let written = newest.unwrap_or(self.timeline.started());
+        if now.ms_since(written) < live_ms {
+            let (time, seconds) = (format_time(written), live_ms / 1000);
+            return Err(
+                self.rejected(format!("is live: a cluster wrote to it at {time}, less than {seconds} s ago"))
+            );
+        }
+        let has_backups = newest.is_some() && search.horizon <= newest;
+        if !has_backups && !self.has_no_objects(&self.timeline.chunks_prefix()).await? {
+            return Err(self.rejected(
+                "may be live: it has the chunks of a cluster without backups; if that cluster is gone, use the provider's tools",
+            ));
+        }
+        // A pin expires while its cluster is stopped.
+        for other in Self::all(&self.bucket).await? {
+            if other.timeline.started() > self.timeline.started() && other.imports(self).await? {
+                return Err(self
+                    .rejected(format!("is pinned by the unfinished import of timeline {}", other.timeline)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes all objects of an unused timeline, and its pins in the same bucket.
+    pub async fn delete(&self, now: Timestamp) -> Result<(), ArchiveError> {
+        self.check_unused(now).await?;
+        let (key, prefix) = (self.timeline.start_key(), self.timeline.prefix());
+        if let Some(start) = self.object(&key).await? {
+            self.bucket.delete(&key).await?;
+            if let Err(error) = self.check_unpinned(now).await {
+                self.bucket.put(&key, vec![start]).await?;
+                return Err(error);
+            }
+        }
+        for other in Self::all(&self.bucket).await? {
+            other.unpin(&self.timeline).await?;
+        }
+        loop {
+            let objects = self.bucket.list(&prefix, None, OBJECTS_PER_LISTING).await?;
+            concurrently(
+                REQUESTS_MAX,
+                objects.iter().map(|it| self.bucket.delete(&format!("{prefix}{}", it.name))),
+            )
+            .await?;
+            if objects.len() < OBJECTS_PER_LISTING {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn check_unpinned(&self, now: Timestamp) -> Result<(), ArchiveError> {
+        if self.is_pinned(now).await? {
+            return Err(self.rejected("is pinned: a restored cluster still reads it"));
+        }
+        Ok(())
+    }
+
+    async fn imports(&self, source: &Self) -> Result<bool, ArchiveError> {
+        if self.is_imported().await? || !self.has_start().await? {
+            return Ok(false);
+        }
+        Ok(self.plan().await?.is_some_and(|plan| plan.source == source.timeline))
+    }
+
+    async fn has_start(&self) -> Result<bool, ArchiveError> {
+        Ok(self.object(&self.timeline.start_key()).await?.is_some())
+    }
+}

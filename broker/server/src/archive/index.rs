@@ -1,0 +1,188 @@
+//! Finds and reads the journals of one node. Their keys are grouped by hour and minute, so the cost of a lookup does not depend
+//! on the length of the timeline. Each prefix is listed once, so an index does not see later journals.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use milena_core::remote::{Journal, JournalName};
+use milena_protocol::{NodeId, Timestamp};
+
+use super::source::retried;
+use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently};
+use crate::bucket::BucketError;
+
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+/// At the default interval. It only estimates how many minutes to list at once.
+const JOURNALS_PER_MINUTE: usize = 120;
+/// The journals that are read before a time. They usually include a full one.
+const DEPTH: usize = 24;
+/// The most journals that are read before, within or after a range of times.
+const DEPTH_MAX: usize = 8192;
+
+/// A journal and the size of its object.
+type Listed = (JournalName, u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    OldestFirst,
+    NewestFirst,
+}
+
+impl Order {
+    pub(super) fn sort<T: Ord>(self, items: &mut [T]) {
+        items.sort();
+        if self == Self::NewestFirst {
+            items.reverse();
+        }
+    }
+}
+
+pub(super) struct Index {
+    pub(super) node: NodeId,
+    /// The footers of the last [`Self::load`], and older ones.
+    pub(super) footers: BTreeMap<JournalName, Arc<Journal>>,
+    /// Whether a damaged journal counts as missing.
+    pub(super) skips_damage: bool,
+    archive: Archive,
+    segments: BTreeMap<String, Vec<String>>,
+    minutes: BTreeMap<String, Vec<Listed>>,
+    /// The last `depth` journals up to this time are loaded.
+    older_until: Timestamp,
+    depth: usize,
+}
+
+impl Index {
+    pub(super) fn new(archive: Archive, node: NodeId) -> Self {
+        let (footers, segments, minutes) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self {
+            node,
+            footers,
+            skips_damage: false,
+            archive,
+            segments,
+            minutes,
+            older_until: EARLIEST,
+            depth: DEPTH,
+        }
+    }
+
+    /// Lists the first `count_max` journals of `times` in this order.
+    pub(super) async fn scan(
+        &mut self,
+        times: RangeInclusive<Timestamp>,
+        order: Order,
+        count_max: usize,
+    ) -> Result<Vec<Listed>, ArchiveError> {
+        let prefix = format!("{}{}/", self.archive.timeline.journals_prefix(), self.node);
+        let mut found: Vec<Listed> = Vec::new();
+        'hours: for hour in self.children(&prefix, HOUR_MS, &times, order).await? {
+            let minutes = self.children(&hour, MINUTE_MS, &times, order).await?;
+            for minutes in minutes.chunks(2 + count_max / JOURNALS_PER_MINUTE) {
+                self.list_minutes(minutes).await?;
+                found.extend(
+                    minutes.iter().flat_map(|it| &self.minutes[it]).filter(|it| times.contains(&it.0.time)),
+                );
+                if found.len() >= count_max {
+                    break 'hours;
+                }
+            }
+        }
+        order.sort(&mut found);
+        found.truncate(count_max);
+        Ok(found)
+    }
+
+    /// Loads the footers that points in `first..=last` usually need, and drops all others. Reads no journal after `limit`.
+    pub(super) async fn load(
+        &mut self,
+        first: Timestamp,
+        last: Timestamp,
+        limit: Timestamp,
+    ) -> Result<(), ArchiveError> {
+        (self.older_until, self.depth) = (first.plus_ms(-1), DEPTH);
+        let mut listed = self.scan(first..=last, Order::OldestFirst, DEPTH_MAX).await?;
+        listed.extend(self.scan(EARLIEST..=self.older_until, Order::NewestFirst, DEPTH).await?);
+        self.footers.retain(|name, _| listed.iter().any(|it| it.0 == *name));
+        self.read(&listed).await?;
+        let mut count = 1;
+        while count <= DEPTH_MAX && !self.has_complete_from(last) {
+            let later = self.scan(last..=limit, Order::OldestFirst, count).await?;
+            self.read(&later).await?;
+            if later.len() < count {
+                break;
+            }
+            count *= 2;
+        }
+        Ok(())
+    }
+
+    /// Loads older footers. Returns false if there are none, or at the limit.
+    pub(super) async fn load_older(&mut self) -> Result<bool, ArchiveError> {
+        let depth = (2 * self.depth).min(DEPTH_MAX);
+        let listed = self.scan(EARLIEST..=self.older_until, Order::NewestFirst, depth).await?;
+        let older = listed.get(self.depth..).unwrap_or_default();
+        self.read(older).await?;
+        self.depth = depth;
+        Ok(!older.is_empty())
+    }
+
+    fn has_complete_from(&self, time: Timestamp) -> bool {
+        self.footers.values().any(|journal| journal.name.time >= time && !journal.is_partial)
+    }
+
+    async fn read(&mut self, listed: &[Listed]) -> Result<(), ArchiveError> {
+        let missing = listed.iter().filter(|it| !self.footers.contains_key(&it.0));
+        let journals = concurrently(REQUESTS_MAX, missing.map(|it| self.footer(*it))).await?;
+        self.footers.extend(journals.into_iter().flatten().map(|journal| (journal.name, Arc::new(journal))));
+        Ok(())
+    }
+
+    async fn footer(&self, (name, size_bytes): Listed) -> Result<Option<Journal>, ArchiveError> {
+        match self.archive.journal(name, size_bytes).await {
+            // Garbage collection deletes only journals before the horizon.
+            Err(ArchiveError::Bucket(BucketError::NotFound)) => match self.archive.horizon().await? {
+                Some(horizon) if name.time < horizon => Ok(None),
+                _ => Err(super::damaged(&self.archive.timeline.journal_key(name), "the object is missing")),
+            },
+            Err(ArchiveError::Bucket(BucketError::Damaged(_))) if self.skips_damage => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Returns the prefixes of the hours or minutes below `prefix` that overlap `times`.
+    async fn children(
+        &mut self,
+        prefix: &str,
+        unit_ms: i64,
+        times: &RangeInclusive<Timestamp>,
+        order: Order,
+    ) -> Result<Vec<String>, ArchiveError> {
+        if !self.segments.contains_key(prefix) {
+            let segments = retried(|| self.archive.bucket.list_prefixes(prefix)).await?;
+            self.segments.insert(prefix.to_owned(), segments);
+        }
+        let numbers = times.start().0 / unit_ms..=times.end().0 / unit_ms;
+        let mut children: Vec<(i64, &String)> =
+            self.segments[prefix].iter().filter_map(|it| Some((it.parse().ok()?, it))).collect();
+        children.retain(|(number, _)| numbers.contains(number));
+        order.sort(&mut children);
+        Ok(children.iter().map(|(_, segment)| format!("{prefix}{segment}/")).collect())
+    }
+
+    async fn list_minutes(&mut self, prefixes: &[String]) -> Result<(), ArchiveError> {
+        let missing: Vec<&String> = prefixes.iter().filter(|it| !self.minutes.contains_key(*it)).collect();
+        let listings = concurrently(REQUESTS_MAX, missing.iter().map(|it| self.archive.list(it))).await?;
+        for (prefix, objects) in missing.into_iter().zip(listings) {
+            let parsed = objects
+                .iter()
+                .filter_map(|it| Some((JournalName::parse(self.node, &it.name)?, it.size_bytes)));
+            let listed = parsed
+                .filter(|it| self.archive.timeline.journal_key(it.0).starts_with(prefix.as_str()))
+                .collect();
+            self.minutes.insert(prefix.clone(), listed);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,148 @@
+//! Extends the point of `restore.partial` with chunks. A leader can have stored chunks after its last usable journal entry.
+
+use milena_core::config::Properties;
+use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::metadata::topic_name::TRANSACTION_STATE;
+use milena_core::mirror::TopicState;
+use milena_core::remote::{
+    Catalog, Chunk, Generation, History, JournalName, OpenTransaction, PartitionCut, Plan, Point,
+};
+use milena_protocol::{NodeId, Offset, Timestamp};
+use milena_storage::pack::ChunkFooter;
+
+use super::source::{check_footer, list_chunks};
+use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently, damaged};
+
+/// The journal of a cut that needs none.
+const NO_JOURNAL: JournalName = JournalName { node: NodeId::NONE, time: EARLIEST, run: 0, sequence: 0 };
+
+/// Replaces each cut that the chunks from up to `limit` exceed, and adds the partitions that have only chunks.
+pub(super) async fn extend(
+    archive: &Archive,
+    point: &mut Point,
+    image: &MetadataImage,
+    limit: Timestamp,
+) -> Result<(), ArchiveError> {
+    let mut calls = Vec::new();
+    for topic in image.topics().filter(|topic| &*topic.name != TRANSACTION_STATE) {
+        for (partition, _) in topic.partitions() {
+            let key = Key { topic_id: topic.id, partition };
+            calls.push(cut_from_chunks(archive, key, point.partitions.get(&key), limit));
+        }
+    }
+    let cuts = concurrently(REQUESTS_MAX, calls.into_iter()).await?;
+    for (key, mut cut) in cuts.into_iter().flatten() {
+        let Some(topic) = image.topic_by_id(key.topic_id) else { continue };
+        let config = image.topic_config(NodeId::NONE, &topic.name, &Properties::default());
+        let is_mirrored = config.mirror.is_some_and(|mirror| mirror.state != TopicState::Promoted);
+        cut.is_downloaded =
+            config.cleanup_compact || topic.is_internal() || is_mirrored || cut.generation.is_some();
+        if is_mirrored {
+            cut.added.clear();
+        }
+        point.partitions.insert(key, cut);
+    }
+    Ok(())
+}
+
+/// Returns whether `point` lacks records that the restore `origin` had put into its timeline.
+pub(super) fn lacks_restored_records(point: &Point, image: &MetadataImage, origin: &Plan) -> bool {
+    origin.point.partitions.iter().any(|(key, restored)| {
+        let end = point.partitions.get(key).map_or(Offset::ZERO, |cut| cut.end);
+        image.topic_by_id(key.topic_id).is_some() && end == Offset::ZERO && restored.end > end
+    })
+}
+
+async fn cut_from_chunks(
+    archive: &Archive,
+    key: Key,
+    claimed: Option<&PartitionCut>,
+    limit: Timestamp,
+) -> Result<Option<(Key, PartitionCut)>, ArchiveError> {
+    let mut prefix = archive.timeline.partition_prefix(key);
+    let mut chunks = list_chunks(&archive.bucket, &prefix).await?;
+    chunks.retain(|chunk| chunk.written <= limit);
+    let generation = newest_generation(archive, key, limit).await?;
+    let mut last = newest(&chunks);
+    if let Some(generation) = generation {
+        let generation_prefix = archive.timeline.generation_prefix(key, generation.id);
+        let cleaned = list_chunks(&archive.bucket, &generation_prefix).await?;
+        // The generation replaces these chunks, so they must not hide a gap in it.
+        let base = cleaned.iter().map(|chunk| chunk.base).min().unwrap_or(Offset::ZERO);
+        chunks.retain(|chunk| chunk.base < base || chunk.end > generation.end);
+        chunks.extend(&cleaned);
+        last = newest(&chunks);
+        if last.is_some_and(|last| cleaned.contains(&last)) {
+            prefix = generation_prefix;
+        }
+    }
+    let Some(last) = last.filter(|last| claimed.is_none_or(|cut| continues(last, cut))) else {
+        return Ok(None);
+    };
+    let name = format!("{prefix}{}", last.name());
+    let tail = archive.tail(&name, last.size_bytes).await?;
+    let footer = ChunkFooter::decode(&tail, last.size_bytes).map_err(|error| damaged(&name, error))?;
+    check_footer(&footer, key, last).map_err(|error| damaged(&name, error))?;
+    let mut cut = cut_at(last, &footer);
+    cut.log_start = cut.log_start.max(claimed.map_or(Offset::ZERO, |claimed| claimed.log_start));
+    let catalog = Catalog::new(chunks, &History { epochs: cut.epochs.clone(), end: cut.end });
+    let start = catalog
+        .spans()
+        .iter()
+        .rev()
+        .fold(cut.end, |start, span| if span.end == start { span.base } else { start });
+    // A log cannot have a gap. The records after it are restored only if the journals show none before it.
+    if start > cut.log_start && claimed.is_some_and(|claimed| claimed.end > cut.log_start) {
+        return Ok(None);
+    }
+    cut.log_start = cut.log_start.max(start);
+    cut.generation = generation.filter(|generation| generation.end > cut.log_start);
+    Ok(Some((key, cut)))
+}
+
+fn newest(chunks: &[Chunk]) -> Option<Chunk> {
+    chunks.iter().copied().max_by_key(|chunk| (chunk.epoch, chunk.end))
+}
+
+/// A longer chunk of an older epoch has records that an unclean election discarded.
+fn continues(chunk: &Chunk, cut: &PartitionCut) -> bool {
+    chunk.end > cut.end && cut.epochs.last().is_none_or(|(epoch, _)| *epoch <= chunk.epoch)
+}
+
+async fn newest_generation(
+    archive: &Archive,
+    key: Key,
+    limit: Timestamp,
+) -> Result<Option<Generation>, ArchiveError> {
+    let objects = archive.list(&archive.timeline.partition_generations_prefix(key)).await?;
+    let complete = objects.iter().filter_map(|object| {
+        let (id, end) = object.name.split_once("/end-")?;
+        Some(Generation { id: Timestamp(id.parse().ok()?), end: Offset(end.parse().ok()?) })
+    });
+    Ok(complete.filter(|generation| generation.id <= limit).max())
+}
+
+/// A chunk ends below the last stable offset, so its footer has the outcome of each transaction that is open at its end.
+fn cut_at(last: Chunk, footer: &ChunkFooter) -> PartitionCut {
+    let aborted = footer.aborted_in(last.base..last.end);
+    let open = footer.info.producers.iter().filter(|producer| producer.transaction_start >= Offset::ZERO);
+    let added = open.map(|it| {
+        let (producer, first) = (it.producer_id, it.transaction_start);
+        (OpenTransaction { producer, epoch: it.epoch, first }, !aborted.contains(&(producer, first)))
+    });
+    PartitionCut {
+        epoch: last.epoch,
+        log_start: footer.info.log_start,
+        floor: None,
+        end: last.end,
+        epochs: footer.info.epochs.iter().map(|it| (it.epoch, it.start_offset)).collect(),
+        generation: None,
+        chunked: last.end,
+        journal: NO_JOURNAL,
+        journaled_from: Timestamp::NONE,
+        is_downloaded: false,
+        reverted: Vec::new(),
+        added: added.collect(),
+    }
+}

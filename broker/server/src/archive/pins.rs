@@ -1,0 +1,53 @@
+//! Pins, which stop all deletion in a timeline while another timeline needs its objects.
+//!
+//! Garbage collection stores a horizon and then lists the pins. A restore stores a pin and then reads the horizon. At least one
+//! of them therefore sees the other.
+
+use bytes::Bytes;
+use milena_core::remote::Timeline;
+use milena_protocol::Timestamp;
+
+use super::{Archive, ArchiveError, LATEST, REQUESTS_MAX, concurrently};
+
+/// How long a pin counts after its last renewal.
+const PIN_LIFETIME_MS: i64 = 7 * 24 * 3_600_000;
+/// How long a pin stays after a renewal. A listing that runs during a renewal can miss the new object.
+const PIN_OVERLAP_MS: i64 = 3_600_000;
+
+impl Archive {
+    /// Returns whether the timeline has a pin that has not expired.
+    pub async fn is_pinned(&self, now: Timestamp) -> Result<bool, ArchiveError> {
+        Ok(self.pins().await?.iter().any(|(_, renewed)| now.ms_since(*renewed) < PIN_LIFETIME_MS))
+    }
+
+    /// Creates or renews the pin of the timeline `by`.
+    pub async fn pin(&self, by: &Timeline, now: Timestamp) -> Result<(), ArchiveError> {
+        self.bucket.put(&self.timeline.pin_key(by, now), vec![Bytes::new()]).await?;
+        self.remove_pins(by, now.plus_ms(-PIN_OVERLAP_MS)).await
+    }
+
+    /// Removes the pin of the timeline `by`.
+    pub async fn unpin(&self, by: &Timeline) -> Result<(), ArchiveError> {
+        self.remove_pins(by, LATEST).await
+    }
+
+    async fn remove_pins(&self, by: &Timeline, before: Timestamp) -> Result<(), ArchiveError> {
+        let mut pins = self.pins().await?;
+        pins.retain(|(owner, renewed)| owner == by && *renewed < before);
+        concurrently(
+            REQUESTS_MAX,
+            pins.iter().map(|pin| self.bucket.delete(&self.timeline.pin_key(by, pin.1))),
+        )
+        .await?;
+        Ok(())
+    }
+
+    async fn pins(&self) -> Result<Vec<(Timeline, Timestamp)>, ArchiveError> {
+        let objects = self.list(&self.timeline.pins_prefix()).await?;
+        let pins = objects.iter().filter_map(|object| {
+            let (owner, renewed) = object.name.rsplit_once('-')?;
+            Some((Timeline::parse(owner)?, Timestamp(renewed.parse().ok()?)))
+        });
+        Ok(pins.collect())
+    }
+}

@@ -1,0 +1,172 @@
+//! Plans a restore, pins its sources and begins the new timeline.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{join_all, try_join, try_join3};
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{Plan, Timeline};
+use milena_protocol::{LeaderEpoch, Timestamp};
+use milena_storage::pack;
+
+use super::choose::{check_horizon, choose};
+use super::search::Search;
+use super::{Archive, ArchiveError, READERS_MAX, Source, concurrently, damaged};
+use crate::bucket::{Bucket, BucketError, Opener};
+
+/// Clients can know leader epochs and producer ids that no journal has. A restore skips this many.
+const SKIPPED_EPOCHS: i32 = 1000;
+const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
+/// Higher values leave too little room for the restored cluster.
+const EPOCH_MAX: i32 = i32::MAX / 2;
+const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
+const PROBES_PREFIX: &str = "probes/";
+
+/// The values of the `restore.*` keys that select a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RestoreSettings {
+    /// The URL of the backup, if it is not the cluster's own.
+    pub from: Option<String>,
+    /// The timeline. The default is the newest one that can be restored.
+    pub timeline: Option<Timeline>,
+    /// Journals that were taken later are not used.
+    pub time: Option<Timestamp>,
+    /// Whether to restore all records that exist, even if transactions become incomplete.
+    pub is_partial: bool,
+}
+
+/// The highest leader epoch and producer id that earlier clusters are known to have used.
+#[derive(Debug, Clone, Copy, Default)]
+struct Used {
+    epoch: LeaderEpoch,
+    producer_id: i64,
+}
+
+impl Used {
+    fn raise(&mut self, epoch: LeaderEpoch, producer_id: i64) {
+        *self = Self { epoch: self.epoch.max(epoch), producer_id: self.producer_id.max(producer_id) };
+    }
+}
+
+/// Plans the restore into `own`, pins all its sources, and writes the `start` object. Returns `None` if there is no backup, and
+/// then leaves no object.
+///
+/// Each call needs a new timeline, because the failed PUT of an earlier call can still store another plan.
+pub async fn prepare(
+    own: &Archive,
+    opener: &Opener,
+    settings: &RestoreSettings,
+    cluster_id: &str,
+    now: Timestamp,
+) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
+    let Some((plan, image)) = plan_restore(&own.bucket, opener, settings).await? else {
+        check_listing(own).await?;
+        return Ok(None);
+    };
+    // The next restore would take the source for the newer timeline.
+    if plan.url.is_none() && own.timeline <= plan.source {
+        return Err(own.rejected(format!("would begin before its source {}; check the clocks", plan.source)));
+    }
+    let sources = Source::open(own.bucket.clone(), opener, plan.clone()).await?.archives();
+    if let Err(error) = begin(own, &sources, &plan, cluster_id, now).await {
+        // A pin that cannot be removed expires.
+        let removals: Vec<_> = sources.iter().map(|source| source.unpin(&own.timeline)).collect();
+        join_all(removals).await;
+        return Err(error);
+    }
+    Ok(Some((plan, image)))
+}
+
+/// Plans a restore for a cluster whose bucket is `own`, and writes nothing. Returns `None` if there is no backup and the
+/// settings do not name one.
+pub async fn plan_restore(
+    own: &Arc<dyn Bucket>,
+    opener: &Opener,
+    settings: &RestoreSettings,
+) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
+    let (bucket, replaced) = match &settings.from {
+        Some(url) => (opener(url)?, Archive::all(own).await?),
+        None => (own.clone(), Vec::new()),
+    };
+    let archives = Archive::all(&bucket).await?;
+    let chosen = choose(&bucket, archives.clone(), opener, settings);
+    let (chosen, mut used, other) = try_join3(Box::pin(chosen), used_by(archives), used_by(replaced)).await?;
+    let Some((mut plan, image)) = chosen else {
+        if settings.from.is_none() && settings.timeline.is_none() && settings.time.is_none() {
+            return Ok(None);
+        }
+        return Err(ArchiveError::Rejected(
+            "no backup matches restore.from, restore.timeline and restore.time; see `milena backup list`"
+                .to_owned(),
+        ));
+    };
+    used.raise(other.epoch, other.producer_id);
+    used.raise(plan.epoch, plan.next_producer_id);
+    if used.epoch.0 > EPOCH_MAX || used.producer_id > PRODUCER_ID_MAX {
+        return Err(damaged(&plan.source.prefix(), "a leader epoch or a producer id is too high"));
+    }
+    plan.url = plan.url.or_else(|| settings.from.clone());
+    plan.epoch = LeaderEpoch(used.epoch.0 + SKIPPED_EPOCHS);
+    plan.next_producer_id = used.producer_id + SKIPPED_PRODUCER_IDS;
+    Ok(Some((plan, image)))
+}
+
+/// Reads the timelines back to the newest one with journals. Skips damage, which must not prevent the restore of another point.
+async fn used_by(mut archives: Vec<Archive>) -> Result<Used, ArchiveError> {
+    let mut used = Used::default();
+    while let Some(archive) = archives.pop() {
+        match archive.plan().await {
+            Ok(Some(plan)) => used.raise(plan.epoch, plan.next_producer_id),
+            Ok(None) | Err(ArchiveError::Bucket(BucketError::Damaged(_))) => {}
+            Err(error) => return Err(error),
+        }
+        let mut search = Search::open(archive, None).await?;
+        search.load_newest().await?;
+        for journal in search.footers() {
+            let epoch = journal.entries.iter().map(|entry| entry.epoch).max();
+            used.raise(epoch.unwrap_or_default(), journal.next_producer_id);
+        }
+        if search.footers().next().is_some() {
+            break;
+        }
+    }
+    Ok(used)
+}
+
+async fn begin(
+    own: &Archive,
+    sources: &[Archive],
+    plan: &Plan,
+    cluster_id: &str,
+    now: Timestamp,
+) -> Result<(), ArchiveError> {
+    let encoded = plan.encode();
+    // The plan has values from the bucket, and all brokers must be able to read it.
+    Plan::decode(encoded.clone()).map_err(|error| damaged(&plan.source.prefix(), error))?;
+    let start = pack::encode_restored_start(cluster_id, &encoded)
+        .map_err(|error| own.rejected(format!("cannot store its plan: {error}")))?;
+    concurrently(READERS_MAX, sources.iter().map(|source| source.pin(&own.timeline, now))).await?;
+    // Garbage collection or `milena backup delete` can have begun before the pins were stored.
+    let mut time = plan.point.time;
+    for source in sources {
+        let ((), origin) = try_join(check_horizon(source, time), source.plan()).await?;
+        time = origin.map_or(time, |origin| origin.point.time);
+    }
+    Ok(own.bucket.put(&own.timeline.start_key(), vec![start]).await?)
+}
+
+/// Checks that listings show stored objects. A server that is no object store can respond with what looks like an empty listing.
+async fn check_listing(own: &Archive) -> Result<(), ArchiveError> {
+    let name = own.timeline.to_string();
+    let key = format!("{PROBES_PREFIX}{name}");
+    own.bucket.put(&key, vec![Bytes::new()]).await?;
+    let listed = own.list(PROBES_PREFIX).await;
+    own.bucket.delete(&key).await?;
+    if listed?.iter().any(|object| object.name == name) {
+        return Ok(());
+    }
+    Err(BucketError::Unreachable(format!(
+        "{key} was stored but is not listed; check the URL and the endpoint"
+    ))
+    .into())
+}

@@ -1,0 +1,278 @@
+//! Searches a timeline for points. `milena_core::remote::Window` decides whether a time is one.
+//!
+//! A *probe* tests the times of a few adjacent journals. The search for the newest point tests all times of the last minute.
+//! It then probes at doubling distances from both ends of the timeline, and bisects above the first point that it finds.
+
+use std::iter;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use futures::future::try_join;
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{Journal, NoPoint, Point, Window};
+use milena_protocol::{NodeId, Timestamp};
+
+use super::index::{Index, Order};
+use super::{Archive, ArchiveError, EARLIEST, LATEST, READERS_MAX, concurrently, format_time};
+
+/// The longest span of journals that a restore discards without being told to.
+pub(super) const DISCARDED_MS_MAX: i64 = 60_000;
+const TIMES_PER_PROBE: usize = 8;
+const FIRST_DISTANCE_MS: i64 = 1000;
+
+enum Probe {
+    Found(Point),
+    /// No tested time is a point. This one was tested last.
+    Missed(Timestamp),
+    NoJournals,
+}
+
+pub(super) struct Search {
+    pub(super) archive: Archive,
+    pub(super) horizon: Option<Timestamp>,
+    /// Journals that were taken later do not count.
+    pub(super) limit: Timestamp,
+    /// Why the time that was tested last without success is no point.
+    pub(super) reason: String,
+    indexes: Vec<Index>,
+    image: Option<((NodeId, Timestamp), MetadataImage)>,
+}
+
+impl Search {
+    pub(super) async fn open(archive: Archive, limit: Option<Timestamp>) -> Result<Self, ArchiveError> {
+        let (nodes, horizon) = try_join(archive.nodes(), archive.horizon()).await?;
+        let indexes = nodes.into_iter().map(|node| Index::new(archive.clone(), node)).collect();
+        let reason = "there are no journals".to_owned();
+        Ok(Self { archive, horizon, limit: limit.unwrap_or(LATEST), reason, indexes, image: None })
+    }
+
+    /// Returns the time of the newest journal.
+    pub(super) async fn newest(&mut self) -> Result<Option<Timestamp>, ArchiveError> {
+        Ok(self.times(EARLIEST..=self.limit, Order::NewestFirst, 1).await?.pop())
+    }
+
+    /// Returns the time of the oldest journal at or after `from`.
+    pub(super) async fn oldest(&mut self, from: Timestamp) -> Result<Option<Timestamp>, ArchiveError> {
+        Ok(self.times(from..=self.limit, Order::OldestFirst, 1).await?.pop())
+    }
+
+    pub(super) async fn point_at(&mut self, time: Timestamp) -> Result<Point, ArchiveError> {
+        self.load(time, time).await?;
+        let point = self.evaluate(Some(time), self.limit).await?;
+        point.ok_or_else(|| {
+            self.archive.rejected(format!("cannot be restored to {}: {}", format_time(time), self.reason))
+        })
+    }
+
+    pub(super) async fn last_point(&mut self) -> Result<Option<Point>, ArchiveError> {
+        let Some(newest) = self.newest().await? else { return Ok(None) };
+        let (floor, mut until) = (self.horizon.unwrap_or(EARLIEST), newest);
+        loop {
+            match self.probe(floor..=until, Order::NewestFirst).await? {
+                Probe::Found(point) => return Ok(Some(point)),
+                Probe::NoJournals => return Ok(None),
+                Probe::Missed(time) if newest.ms_since(time) <= DISCARDED_MS_MAX => until = time.plus_ms(-1),
+                Probe::Missed(time) => return self.sample(floor, time).await,
+            }
+        }
+    }
+
+    pub(super) async fn range(&mut self) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
+        let Some(Point { time: last, .. }) = self.last_point().await? else { return Ok(None) };
+        let until = self.restore_time(last).await?;
+        let (mut from, mut distance_ms) = (self.horizon.unwrap_or(EARLIEST), 1_i64);
+        loop {
+            match self.probe(from..=last, Order::OldestFirst).await? {
+                Probe::Found(first) => {
+                    return Ok(Some((self.restore_time(first.time).await?.min(until), until)));
+                }
+                Probe::Missed(time) => from = time.plus_ms(distance_ms),
+                Probe::NoJournals => return Ok(Some((until, until))),
+            }
+            distance_ms = distance_ms.saturating_mul(4);
+        }
+    }
+
+    /// Returns the lowest `restore.time` at which all journals of the point count.
+    pub(super) async fn restore_time(&mut self, point: Timestamp) -> Result<Timestamp, ArchiveError> {
+        self.load(point, point).await?;
+        let mut limits: Vec<Timestamp> =
+            self.footers().filter(|it| it.name.time >= point).map(|it| it.taken.max(it.name.time)).collect();
+        limits.sort();
+        limits.dedup();
+        let highest = limits.pop().unwrap_or(point);
+        for limit in limits {
+            if self.evaluate(Some(point), limit).await?.is_some() {
+                return Ok(limit);
+            }
+        }
+        Ok(highest)
+    }
+
+    /// Combines the newest usable claims of all nodes, for `restore.partial`. No partition is older than at the last point.
+    pub(super) async fn partial(&mut self) -> Result<Option<Point>, ArchiveError> {
+        self.load_newest().await?;
+        let newest = self.evaluate(None, self.limit).await?;
+        // The newest footers have no usable claim for a partition that has been pending for long.
+        let (mut newest, complete) = match (newest, self.last_point().await?) {
+            (Some(newest), Some(complete)) => (newest, complete),
+            (newest, complete) => return Ok(newest.or(complete)),
+        };
+        let image = self.image(newest.metadata).await?;
+        newest.needs_from = newest.needs_from.min(complete.needs_from);
+        for (key, cut) in complete.partitions {
+            let is_newer =
+                newest.partitions.get(&key).is_none_or(|it| (it.epoch, it.end) < (cut.epoch, cut.end));
+            if is_newer && image.topic_by_id(key.topic_id).is_some() {
+                newest.partitions.insert(key, cut);
+            }
+        }
+        Ok(Some(newest))
+    }
+
+    /// Loads the newest footers of each node. From then on, this search skips damaged journals.
+    pub(super) async fn load_newest(&mut self) -> Result<(), ArchiveError> {
+        for index in &mut self.indexes {
+            index.skips_damage = true;
+        }
+        self.load(self.limit, self.limit).await
+    }
+
+    pub(super) fn footers(&self) -> impl Iterator<Item = &Arc<Journal>> {
+        self.indexes.iter().flat_map(|index| index.footers.values())
+    }
+
+    pub(super) async fn image(&mut self, name: (NodeId, Timestamp)) -> Result<MetadataImage, ArchiveError> {
+        let image = match self.image.take() {
+            Some((cached, image)) if cached == name => image,
+            _ => self.archive.metadata(name.0, name.1).await?,
+        };
+        self.image = Some((name, image.clone()));
+        Ok(image)
+    }
+
+    /// Searches `floor..missed` with a logarithmic number of probes.
+    async fn sample(
+        &mut self,
+        floor: Timestamp,
+        mut missed: Timestamp,
+    ) -> Result<Option<Point>, ArchiveError> {
+        let Some(oldest) = self.oldest(floor).await? else { return Ok(None) };
+        for time in sample_times(oldest, missed) {
+            match self.probe(oldest..=time.min(missed.plus_ms(-1)), Order::NewestFirst).await? {
+                Probe::Found(point) => return self.bisect(point, missed).await.map(Some),
+                Probe::Missed(time) => missed = time,
+                Probe::NoJournals => break,
+            }
+        }
+        Ok(None)
+    }
+
+    async fn bisect(&mut self, mut best: Point, mut missed: Timestamp) -> Result<Point, ArchiveError> {
+        let mut searched = best.time;
+        while missed.ms_since(searched) > 1 {
+            let middle = searched.plus_ms(missed.ms_since(searched) / 2);
+            match self.probe(searched.plus_ms(1)..=middle, Order::NewestFirst).await? {
+                Probe::Found(point) => (best, searched) = (point, middle),
+                Probe::Missed(time) => missed = time,
+                Probe::NoJournals => searched = middle,
+            }
+        }
+        Ok(best)
+    }
+
+    async fn probe(&mut self, range: RangeInclusive<Timestamp>, order: Order) -> Result<Probe, ArchiveError> {
+        let times = self.times(range, order, TIMES_PER_PROBE).await?;
+        let (Some(&first), Some(&last)) = (times.first(), times.last()) else { return Ok(Probe::NoJournals) };
+        self.load(first.min(last), first.max(last)).await?;
+        for time in times {
+            if let Some(point) = self.evaluate(Some(time), self.limit).await? {
+                return Ok(Probe::Found(point));
+            }
+            // An evaluation visits all partitions.
+            tokio::task::yield_now().await;
+        }
+        Ok(Probe::Missed(last))
+    }
+
+    /// Returns the first times of journals in `range`, without skipping one.
+    pub(super) async fn times(
+        &mut self,
+        range: RangeInclusive<Timestamp>,
+        order: Order,
+        count_max: usize,
+    ) -> Result<Vec<Timestamp>, ArchiveError> {
+        let scans = self.indexes.iter_mut().map(|index| index.scan(range.clone(), order, count_max));
+        let listings = concurrently(READERS_MAX, scans).await?;
+        let mut times: Vec<Timestamp> = listings.iter().flatten().map(|it| it.0.time).collect();
+        order.sort(&mut times);
+        times.dedup();
+        // Several journals of a node can have one time. Its times after a full listing are unknown.
+        let ends_listing = |time: &Timestamp| {
+            listings.iter().any(|it| it.get(count_max - 1).is_some_and(|it| it.0.time == *time))
+        };
+        let known = times.iter().position(ends_listing).map_or(count_max, |position| position + 1);
+        times.truncate(known.min(count_max));
+        Ok(times)
+    }
+
+    async fn load(&mut self, first: Timestamp, last: Timestamp) -> Result<(), ArchiveError> {
+        let limit = self.limit;
+        concurrently(READERS_MAX, self.indexes.iter_mut().map(|index| index.load(first, last, limit)))
+            .await?;
+        Ok(())
+    }
+
+    /// Returns the point at `time`, or the partial point without a time. Loads older footers as needed.
+    async fn evaluate(
+        &mut self,
+        time: Option<Timestamp>,
+        limit: Timestamp,
+    ) -> Result<Option<Point>, ArchiveError> {
+        self.reason = loop {
+            let node = match self.cut(time, limit).await? {
+                Ok(point) => return Ok(Some(point)),
+                Err(NoPoint::Uncovered(reason)) => break reason,
+                Err(NoPoint::NeedsOlder(node)) => node,
+            };
+            let index = self.indexes.iter_mut().find(|index| index.node == node);
+            let Some(index) = index else { break format!("node {node} has no journals") };
+            if !index.load_older().await? {
+                break format!("journals of node {node} are missing");
+            }
+        };
+        Ok(None)
+    }
+
+    async fn cut(
+        &mut self,
+        time: Option<Timestamp>,
+        limit: Timestamp,
+    ) -> Result<Result<Point, NoPoint>, ArchiveError> {
+        let mut window = Window::default();
+        for journal in self.footers().filter(|journal| journal.taken <= limit) {
+            window.insert(journal.clone());
+        }
+        let metadata = match time {
+            Some(time) => window.metadata_at(time),
+            None => window
+                .newest_metadata()
+                .ok_or_else(|| NoPoint::Uncovered("no journal is readable".to_owned())),
+        };
+        let image = match metadata {
+            Ok(name) => self.image(name).await?,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        Ok(time.map_or_else(|| window.partial(&image), |time| window.cut(time, &image)))
+    }
+}
+
+/// Returns `oldest` and the times at doubling distances from both ends, newest first.
+fn sample_times(oldest: Timestamp, newest: Timestamp) -> Vec<Timestamp> {
+    let distances = iter::successors(Some(FIRST_DISTANCE_MS), |ms| ms.checked_mul(2))
+        .take_while(|ms| *ms < newest.ms_since(oldest));
+    let mut times: Vec<Timestamp> =
+        distances.flat_map(|ms| [oldest.plus_ms(ms), newest.plus_ms(-ms)]).chain([oldest, newest]).collect();
+    Order::NewestFirst.sort(&mut times);
+    times
+}

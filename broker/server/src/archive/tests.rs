@@ -1,0 +1,258 @@
+//! Tests of the search, the choice of a timeline, pins and deletion, with journals of two brokers in a bucket in memory.
+
+use std::ops::Range;
+
+use milena_core::fetcher::Key;
+use milena_core::remote::{Chunk, Claim, ClockOffset, Entry, encode_metadata};
+use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
+use milena_storage::log::EpochStart;
+use milena_storage::pack::{ChunkFooter, ChunkInfo};
+
+use super::*;
+use crate::bucket::{Faults, MemoryBucket, Opener};
+use crate::metrics::{BucketOperation, ObjectStorageMetrics};
+
+const TOPIC: Uuid = Uuid::from_u128(1 << 64 | 1);
+const TAKEN_MS: i64 = 3;
+
+/// Second 10 begins an hour.
+fn at(second: i64) -> Timestamp {
+    Timestamp(1_800_000_000_000 + (second - 10) * 1000)
+}
+
+fn taken_at(second: i64) -> Timestamp {
+    at(second).plus_ms(TAKEN_MS)
+}
+
+fn key(partition: i32) -> Key {
+    Key { topic_id: TopicId(TOPIC), partition: PartitionIndex(partition) }
+}
+
+fn mk_archive(memory: &MemoryBucket, second: i64) -> Archive {
+    Archive { bucket: Arc::new(memory.clone()), timeline: Timeline::new(at(second), 7) }
+}
+
+/// Node `n` leads partition `n`.
+fn mk_journal(name: JournalName) -> Journal {
+    let entry = Entry {
+        key: key(name.node.0),
+        epoch: LeaderEpoch(5),
+        claim: Claim::Covered,
+        log_start: Offset::ZERO,
+        floor: None,
+        generation: None,
+        chunked: Offset::ZERO,
+        journaled_from: Timestamp::NONE,
+        since: EARLIEST,
+        epochs: vec![(LeaderEpoch(5), Offset::ZERO)],
+        base: Offset::ZERO,
+        end: Offset::ZERO,
+        position: 0,
+        size_bytes: 0,
+        crc: 0,
+        open: Vec::new(),
+        ended: Vec::new(),
+    };
+    let is_full = name.sequence.is_multiple_of(20);
+    Journal {
+        name,
+        taken: name.time.plus_ms(TAKEN_MS),
+        is_full,
+        is_partial: false,
+        stored_below: name.sequence,
+        metadata: at(0),
+        metadata_offset: Offset(9),
+        next_producer_id: 1000,
+        brokers: vec![NodeId(0), NodeId(1)],
+        clock: Some(ClockOffset { controller_epoch: LeaderEpoch(1), clock_offset_ms: 0 }),
+        commits: Vec::new(),
+        entries: if is_full { vec![entry] } else { Vec::new() },
+    }
+}
+
+async fn put(archive: &Archive, key: String, object: Bytes) {
+    archive.bucket.put(&key, vec![object]).await.unwrap();
+}
+
+/// Stores a timeline in which each node has a journal for each of its seconds.
+async fn backup(memory: &MemoryBucket, seconds: [Range<i64>; 2]) -> Archive {
+    let archive = mk_archive(memory, seconds[0].start);
+    let mut image = MetadataImage::default();
+    image.replay(Offset(0), &TopicRecord { name: "orders".into(), topic_id: TOPIC }.into()).unwrap();
+    for partition_id in 0..2 {
+        let record = PartitionRecord {
+            partition_id,
+            topic_id: TOPIC,
+            replicas: vec![partition_id],
+            ..Default::default()
+        };
+        image.replay(image.next_offset(), &record.into()).unwrap();
+    }
+    let metadata = pack::wrap(Kind::Metadata, &encode_metadata(&image)).unwrap();
+    put(&archive, archive.timeline.start_key(), pack::encode_start("old")).await;
+    for (node, seconds) in (0..).map(NodeId).zip(seconds) {
+        put(&archive, archive.timeline.metadata_key(node, at(0)), metadata.clone()).await;
+        for (sequence, second) in (0..).zip(seconds) {
+            let name = JournalName { node, time: at(second), run: 1, sequence };
+            let object = pack::wrap(Kind::Journal, &mk_journal(name).encode()).unwrap();
+            put(&archive, archive.timeline.journal_key(name), object).await;
+        }
+    }
+    archive
+}
+
+async fn restore(
+    memory: &MemoryBucket,
+    second: i64,
+    settings: RestoreSettings,
+) -> Result<Option<Plan>, ArchiveError> {
+    let opener: Opener = Arc::new(|url: &str| Err(BucketError::Denied(url.to_owned())));
+    Ok(prepare(&mk_archive(memory, second), &opener, &settings, "new", at(second))
+        .await?
+        .map(|(plan, _)| plan))
+}
+
+fn latest() -> RestoreSettings {
+    RestoreSettings::default()
+}
+
+fn until(time: Timestamp) -> RestoreSettings {
+    RestoreSettings { time: Some(time), ..latest() }
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, ArchiveError>, text: &str) {
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains(text), "{error}");
+}
+
+#[tokio::test]
+async fn only_a_working_bucket_without_an_explicit_choice_means_no_backup() {
+    let memory = MemoryBucket::new(0);
+    assert_eq!(restore(&memory, 0, latest()).await, Ok(None));
+    assert_fails(restore(&memory, 0, until(at(0))).await, "no backup matches");
+    assert!(memory.keys().is_empty());
+    memory.set_faults(Faults { error_percent: 100, ..Faults::default() });
+    assert_fails(restore(&memory, 0, latest()).await, "injected");
+}
+
+#[tokio::test]
+async fn journals_are_listed_in_order_across_minutes_and_hours() {
+    let archive = backup(&MemoryBucket::new(0), [0..200, 0..1]).await;
+    let listed = archive.journals(NodeId(0), at(8)..=at(190)).await.unwrap();
+    assert!(listed.iter().map(|it| it.0.time).eq((8..=190).map(at)));
+    let oldest = archive.oldest_journals(NodeId(0), at(12), 99).await.unwrap();
+    assert!(oldest.iter().map(|it| it.time).eq((0..12).map(at)));
+}
+
+#[tokio::test]
+async fn timeline_without_a_point_stands_for_its_plan() {
+    let memory = MemoryBucket::new(0);
+    let source = backup(&memory, [0..50, 0..30]).await;
+    let first = restore(&memory, 100, latest()).await.unwrap().unwrap();
+    assert_eq!(
+        (first.point.time, first.epoch, first.next_producer_id),
+        (at(29), LeaderEpoch(1005), 1_000_001_000)
+    );
+    assert!(source.is_pinned(at(100)).await.unwrap());
+    let second = restore(&memory, 200, latest()).await.unwrap().unwrap();
+    assert_eq!(second, Plan { epoch: LeaderEpoch(2005), next_producer_id: 2_000_001_000, ..first });
+}
+
+#[tokio::test]
+async fn plan_of_a_deposed_controller_does_not_hide_the_cluster_that_ran() {
+    let memory = MemoryBucket::new(0);
+    backup(&memory, [0..9, 0..9]).await;
+    restore(&memory, 101, latest()).await.unwrap();
+    let served = backup(&memory, [100..109, 100..109]).await;
+    assert_eq!(restore(&memory, 200, latest()).await.unwrap().unwrap().source, served.timeline);
+}
+
+#[tokio::test]
+async fn overlapping_timelines_need_a_choice() {
+    let memory = MemoryBucket::new(0);
+    let timeline = backup(&memory, [0..20, 0..20]).await.timeline;
+    backup(&memory, [10..20, 10..20]).await;
+    assert_fails(restore(&memory, 100, latest()).await, "set restore.timeline");
+    let settings = RestoreSettings { timeline: Some(timeline.clone()), ..latest() };
+    assert_eq!(restore(&memory, 100, settings).await.unwrap().unwrap().source, timeline);
+}
+
+#[tokio::test]
+async fn both_ends_of_the_range_can_be_restored_and_no_earlier_time() {
+    let memory = MemoryBucket::new(0);
+    backup(&memory, [0..9, 0..9]).await;
+    let archive = backup(&memory, [20..60, 20..60]).await;
+    put(&archive, archive.timeline.horizon_key(at(30)), Bytes::new()).await;
+    assert_eq!(archive.range().await, Ok(Some((taken_at(30), taken_at(59)))));
+    for second in [30, 59] {
+        let plan = restore(&memory, 100 + second, until(taken_at(second))).await.unwrap().unwrap();
+        assert_eq!(plan.point, archive.point_at(at(second)).await.unwrap());
+    }
+    assert_fails(restore(&memory, 200, until(at(30))).await, "no backup of the requested time");
+}
+
+#[tokio::test]
+async fn point_before_a_long_outage_is_found_by_samples_and_needs_consent() {
+    let (memory, metrics) = (MemoryBucket::new(0), Arc::new(ObjectStorageMetrics::default()));
+    let mut archive = backup(&memory, [0..3000, 0..700]).await;
+    archive.bucket = crate::bucket::metered(archive.bucket, metrics.clone());
+    assert_eq!(archive.last_point(None).await.unwrap().unwrap().time, at(699));
+    assert!(metrics.calls(BucketOperation::Get).requests.get() < 1500);
+    assert_fails(
+        restore(&memory, 4000, latest()).await,
+        &format!("restore.time={}", format_time(taken_at(699))),
+    );
+    assert_eq!(restore(&memory, 4000, until(taken_at(699))).await.unwrap().unwrap().point.time, at(699));
+}
+
+#[tokio::test]
+async fn partial_restore_uses_the_chunks_of_a_node_without_journals() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..70, 0..0]).await;
+    let (Key { topic_id, partition }, base, end, epoch) = (key(1), Offset::ZERO, Offset(40), LeaderEpoch(8));
+    let epochs = vec![EpochStart { epoch, start_offset: base }];
+    let info = ChunkInfo {
+        topic_id,
+        partition,
+        base,
+        end,
+        log_start: base,
+        epochs,
+        producers: Vec::new(),
+        aborted: Vec::new(),
+    };
+    let object = ChunkFooter::build(info, &Bytes::new()).unwrap().encode().unwrap();
+    let chunk = Chunk { base, end, epoch, max_timestamp: Timestamp::NONE, written: at(5), size_bytes: 0 };
+    put(&archive, archive.timeline.chunk_key(key(1), &chunk), object).await;
+    assert_fails(restore(&memory, 100, latest()).await, "restore.partial");
+    let plan =
+        restore(&memory, 100, RestoreSettings { is_partial: true, ..latest() }).await.unwrap().unwrap();
+    assert_eq!((plan.point.partitions[&key(1)].end, plan.epoch), (end, LeaderEpoch(1008)));
+    assert_eq!(mk_archive(&memory, 100).plan().await, Ok(Some(plan)));
+}
+
+#[tokio::test]
+async fn damaged_journal_is_named_and_leaves_earlier_points_restorable() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..9, 0..9]).await;
+    let key = archive.timeline.journal_key(JournalName { node: NodeId(1), time: at(8), run: 1, sequence: 8 });
+    put(&archive, key.clone(), Bytes::from("damaged")).await;
+    assert_fails(restore(&memory, 100, latest()).await, &key);
+    assert_eq!(restore(&memory, 100, until(taken_at(7))).await.unwrap().unwrap().point.time, at(7));
+}
+
+#[tokio::test]
+async fn timeline_is_deleted_only_if_it_is_neither_live_nor_needed() {
+    let (memory, next_week) = (MemoryBucket::new(0), at(8 * 86_400));
+    let archive = backup(&memory, [0..9, 0..9]).await;
+    assert_fails(archive.delete(at(30)).await, "is live");
+    restore(&memory, 100, latest()).await.unwrap();
+    assert_fails(archive.delete(at(200)).await, "is pinned");
+    assert!(!archive.is_pinned(next_week).await.unwrap());
+    assert_fails(archive.delete(next_week).await, "unfinished import");
+    mk_archive(&memory, 100).delete(at(200)).await.unwrap();
+    archive.delete(at(200)).await.unwrap();
+    assert!(memory.keys().is_empty());
+}
