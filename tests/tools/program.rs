@@ -16,6 +16,7 @@ use milena_tests::ports::free_port;
 use milena_tests::{Flavor, Process, TestBroker, paths};
 use tempfile::TempDir;
 
+mod backup;
 mod dump_log;
 mod migrate;
 mod mirror;

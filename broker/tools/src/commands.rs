@@ -11,6 +11,7 @@ use crate::failure::Failure;
 use crate::ready;
 
 mod acl;
+mod backup;
 mod cluster;
 mod confirm;
 mod consume;
@@ -78,6 +79,9 @@ enum Command {
     /// Copy the topics of another cluster with their offsets
     #[command(subcommand)]
     Mirror(mirror::Command),
+    /// List, verify and delete the backups in object storage
+    #[command(subcommand)]
+    Backup(backup::Command),
     /// Write records, one from each line of standard input
     Produce(produce::Arguments),
     /// Read records
@@ -123,6 +127,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
             migrate::run(&target.brokers, target.properties(client_config)?, command, output, out).await
         }
         Command::Mirror(command) => mirror::run(&cluster()?, command, output, out).await,
+        Command::Backup(command) => Box::pin(backup::run(command, output, out)).await,
         Command::Produce(arguments) => produce::run(&cluster()?, arguments, out).await,
         Command::Consume(arguments) => consume::run(&cluster()?, arguments, output, out).await,
         Command::Ready { wait } => {

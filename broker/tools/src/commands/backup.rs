@@ -1,0 +1,214 @@
+//! `milena backup`: reads and deletes backups in object storage, without a broker.
+
+use std::sync::Arc;
+
+use clap::Subcommand;
+use futures::TryStreamExt as _;
+use milena_broker::archive::{Archive, ArchiveError, RestoreSettings, Source, format_time, plan_restore};
+use milena_broker::bucket::{self, Bucket, BucketError, BucketSettings, Opener};
+use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{PartitionCut, Plan, Timeline};
+use milena_protocol::Timestamp;
+
+use super::confirm::ConfirmArgs;
+use super::table::{Format, Table};
+use crate::Out;
+use crate::failure::Failure;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List the timelines, each with the oldest and the newest time that can be restored
+    List {
+        #[command(flatten)]
+        location: Location,
+        /// List only this timeline
+        #[arg(long, value_parser = parse_timeline)]
+        timeline: Option<Timeline>,
+    },
+    /// Show the partitions and offsets that a restore would have
+    Describe(Selection),
+    /// Read all records of a restore. Exits with 1 if a checksum is wrong or offsets are missing
+    Verify(Selection),
+    /// Delete a timeline with all its records, unless it is live or pinned
+    Delete {
+        #[command(flatten)]
+        location: Location,
+        /// The timeline to delete
+        #[arg(long, value_parser = parse_timeline)]
+        timeline: Timeline,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Location {
+    /// The cluster's object.storage.url
+    #[arg(long)]
+    url: String,
+    /// An HTTP or HTTPS URL that replaces the provider's
+    #[arg(long)]
+    endpoint: Option<String>,
+    /// The region of an S3 bucket
+    #[arg(long)]
+    region: Option<String>,
+    /// The source of the credentials: the provider's variables, or the machine's metadata server
+    #[arg(long, value_parser = ["environment", "instance"], default_value = "environment")]
+    credentials: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Selection {
+    #[command(flatten)]
+    location: Location,
+    /// As restore.timeline [default: the newest one that can be restored]
+    #[arg(long, value_parser = parse_timeline)]
+    timeline: Option<Timeline>,
+    /// As restore.time, such as 2026-03-01T08:00:00Z [default: the latest]
+    #[arg(long)]
+    time: Option<jiff::Timestamp>,
+    /// As restore.partial=true
+    #[arg(long)]
+    partial: bool,
+}
+
+pub(super) async fn run(command: Command, format: Format, out: &mut Out) -> Result<(), Failure> {
+    match command {
+        Command::List { location, timeline } => list(&location, timeline, format, out).await,
+        Command::Describe(selection) => describe(&selection, format, out).await,
+        Command::Verify(selection) => verify(&selection, format, out).await,
+        Command::Delete { location, timeline, confirm } => {
+            let archive = Archive { bucket: location.open()?, timeline };
+            let now = || Timestamp(jiff::Timestamp::now().as_millisecond());
+            archive.check_unused(now()).await?;
+            if confirm.confirm(&format!("delete timeline {} with all its records", archive.timeline))? {
+                archive.delete(now()).await?;
+                eprintln!("Deleted timeline {}.", archive.timeline);
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn list(
+    location: &Location,
+    only: Option<Timeline>,
+    format: Format,
+    out: &mut Out,
+) -> Result<(), Failure> {
+    let mut archives = Archive::all(&location.open()?).await?;
+    if let Some(timeline) = only {
+        archives.retain(|archive| archive.timeline == timeline);
+        if archives.is_empty() {
+            return Err(Failure::Failed(format!("timeline {timeline} does not exist")));
+        }
+    }
+    let (mut table, mut failed) = (Table::new(["timeline", "from", "until"]), Vec::new());
+    for archive in archives {
+        match archive.range().await {
+            Ok(range) => {
+                let (from, until) =
+                    range.map(|(from, until)| (format_time(from), format_time(until))).unzip();
+                table.row([archive.timeline.to_string().into(), from.into(), until.into()]);
+            }
+            Err(error) => failed.push(format!("{}: {error}", archive.timeline)),
+        }
+    }
+    table.print(format, out)?;
+    if failed.is_empty() { Ok(()) } else { Err(Failure::Failed(failed.join("\n"))) }
+}
+
+async fn describe(selection: &Selection, format: Format, out: &mut Out) -> Result<(), Failure> {
+    let (plan, image) = selection.plan(&selection.location.open()?).await?;
+    let mut table =
+        Table::new(["timeline", "time", "topic", "partition", "start", "end", "committed", "aborted"]);
+    for (topic, key, cut) in partitions(&plan, &image) {
+        let committed = cut.map(|cut| cut.added.iter().filter(|(_, is_commit)| *is_commit).count());
+        let aborted =
+            cut.zip(committed).map(|(cut, committed)| cut.reverted.len() + cut.added.len() - committed);
+        table.row([
+            plan.source.to_string().into(),
+            format_time(plan.point.time).into(),
+            topic.into(),
+            key.partition.0.into(),
+            cut.map(|cut| cut.log_start.0).into(),
+            cut.map(|cut| cut.restored_end().0).into(),
+            committed.into(),
+            aborted.into(),
+        ]);
+    }
+    table.print(format, out)
+}
+
+async fn verify(selection: &Selection, format: Format, out: &mut Out) -> Result<(), Failure> {
+    let bucket = selection.location.open()?;
+    let (plan, _) = selection.plan(&bucket).await?;
+    let source = Source::open(bucket, &selection.location.opener(), plan).await?;
+    let Plan { source: timeline, point, .. } = source.plan();
+    let (mut parts, mut count) = (source.read(point.partitions.keys().copied().collect()), 0_usize);
+    while let Some((_, batches)) = parts.try_next().await? {
+        count += batches.len();
+    }
+    let mut table = Table::new(["timeline", "time", "partitions", "batches"]);
+    table.row([
+        timeline.to_string().into(),
+        format_time(point.time).into(),
+        point.partitions.len().into(),
+        count.into(),
+    ]);
+    table.print(format, out)
+}
+
+/// Returns all partitions by topic name. A partial restore has no cut for a partition without a backup.
+fn partitions<'a>(
+    plan: &'a Plan,
+    image: &'a MetadataImage,
+) -> impl Iterator<Item = (&'a str, Key, Option<&'a PartitionCut>)> {
+    image.topics().flat_map(move |topic| {
+        topic.partitions().map(move |(partition, _)| {
+            let key = Key { topic_id: topic.id, partition };
+            (&*topic.name, key, plan.point.partitions.get(&key))
+        })
+    })
+}
+
+impl Location {
+    fn settings(&self) -> BucketSettings {
+        let (url, endpoint, region) = (self.url.clone(), self.endpoint.clone(), self.region.clone());
+        BucketSettings { url, endpoint, region, uses_instance: self.credentials == "instance" }
+    }
+
+    fn open(&self) -> Result<Arc<dyn Bucket>, Failure> {
+        bucket::open(&self.settings()).map_err(|error| Failure::Failed(format!("{error:#}")))
+    }
+
+    fn opener(&self) -> Opener {
+        let settings = self.settings();
+        Arc::new(move |url: &str| {
+            let endpoint = settings.endpoint.clone().filter(|_| !url.starts_with("file://"));
+            let settings = BucketSettings { url: url.to_owned(), endpoint, ..settings.clone() };
+            bucket::open(&settings).map_err(|error| BucketError::Unreachable(format!("{error:#}")))
+        })
+    }
+}
+
+impl Selection {
+    async fn plan(&self, bucket: &Arc<dyn Bucket>) -> Result<(Plan, MetadataImage), Failure> {
+        let time = self.time.map(|time| Timestamp(time.as_millisecond()));
+        let settings =
+            RestoreSettings { from: None, timeline: self.timeline.clone(), time, is_partial: self.partial };
+        let restore = plan_restore(bucket, &self.location.opener(), &settings).await?;
+        restore.ok_or_else(|| Failure::Failed(format!("{} has no backup", self.location.url)))
+    }
+}
+
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+fn parse_timeline(name: &str) -> Result<Timeline, &'static str> {
+    Timeline::parse(name).ok_or("expected a timeline from `milena backup list`")
+}
