@@ -1,0 +1,250 @@
+//! The records of a restore, as its plan defines them.
+//!
+//! | module | job |
+//! |---|---|
+//! | `layout` | finds the generation, chunks and journals that hold a range of offsets |
+//! | `download` | reads and verifies them, and applies the plan's markers |
+//!
+//! The source can itself be a restored timeline that has not finished its import. Its older records are then read by its own
+//! plan, from its *ancestor*. Offsets that no object covers are an error, and are never skipped.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use milena_core::fetcher::Key;
+use milena_core::remote::{CHUNKS_MAX, Chunk, PartitionCut, Plan};
+use milena_protocol::Offset;
+use milena_protocol::records::RecordBatch;
+
+use super::{Archive, ArchiveError};
+use crate::bucket::{Bucket, BucketError, Opener, Reply};
+
+mod download;
+mod layout;
+
+pub(crate) use download::{Piece, check_footer, download, read_object};
+pub(crate) use layout::Layout;
+
+/// Limit for a source and its ancestors. It also ends a cycle of plans.
+const LEVELS_MAX: usize = 256;
+/// Limit for the partitions whose layouts are in memory together.
+pub(crate) const PARTITIONS_MAX: usize = 1024;
+/// Limit for the concurrent listings of one call.
+pub(crate) const LISTS_MAX: usize = 64;
+/// Limit for the concurrent GETs of one call.
+const GETS_MAX: usize = 128;
+/// A listing of one partition fails above this number of objects.
+const OBJECTS_MAX: usize = 2 * CHUNKS_MAX;
+/// Limit for the attempts of one request. A download has thousands of requests, so a single failure must not end it.
+const ATTEMPTS_MAX: u32 = 5;
+/// The delay before the second attempt. It then doubles.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// A plan with the timelines that hold its records.
+pub struct Source {
+    /// The source, then its ancestors. Never empty.
+    levels: Vec<Level>,
+}
+
+/// A plan and the timeline that it restores.
+struct Level {
+    archive: Archive,
+    plan: Plan,
+}
+
+/// A range of offsets of one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Extent {
+    pub(crate) key: Key,
+    pub(crate) offsets: Range<Offset>,
+}
+
+impl Source {
+    /// Opens the source of `plan` and its ancestors. `holder` is the bucket of a plan without a URL.
+    ///
+    /// # Errors
+    /// Fails if the `start` object of one of these timelines cannot be read.
+    pub async fn open(
+        mut holder: Arc<dyn Bucket>,
+        opener: &Opener,
+        plan: Plan,
+    ) -> Result<Arc<Self>, ArchiveError> {
+        let (mut levels, mut next) = (Vec::new(), Some(plan));
+        while let Some(plan) = next {
+            if levels.len() == LEVELS_MAX {
+                return Err(ArchiveError::Rejected(format!(
+                    "the backup depends on more than {LEVELS_MAX} timelines"
+                )));
+            }
+            if let Some(url) = &plan.url {
+                holder = opener(url)?;
+            }
+            let archive = Archive { bucket: holder.clone(), timeline: plan.source.clone() };
+            let (earlier, is_imported) =
+                futures::future::try_join(archive.plan(), archive.is_imported()).await?;
+            next = earlier.filter(|_| !is_imported);
+            levels.push(Level { archive, plan });
+        }
+        Ok(Arc::new(Self { levels }))
+    }
+
+    /// Returns the plan of the restore.
+    pub fn plan(&self) -> &Plan {
+        &self.levels[0].plan
+    }
+
+    /// Returns the source, and then each ancestor that it still needs.
+    pub fn archives(&self) -> Vec<Archive> {
+        self.levels.iter().map(|level| level.archive.clone()).collect()
+    }
+
+    /// Streams the verified batches of the restored logs, with the changed and added markers. The batches of one partition are
+    /// in order, and the first can begin below the log start. Partitions are interleaved. A partition without batches yields
+    /// no item. The stream ends after its first error.
+    pub fn read(
+        self: &Arc<Self>,
+        keys: Vec<Key>,
+    ) -> BoxStream<'static, Result<(Key, Vec<RecordBatch>), ArchiveError>> {
+        let groups: Vec<_> =
+            keys.chunks(PARTITIONS_MAX).map(|keys| self.clone().read_group(keys.to_vec())).collect();
+        let items = stream::iter(groups).buffered(1).flatten().boxed();
+        stream::unfold(Some(items), |items| async move {
+            let mut items = items?;
+            let item = items.next().await?;
+            let rest = item.is_ok().then_some(items);
+            Some((item.map_err(ArchiveError::from), rest))
+        })
+        .boxed()
+    }
+
+    async fn read_group(
+        self: Arc<Self>,
+        keys: Vec<Key>,
+    ) -> BoxStream<'static, Result<(Key, Vec<RecordBatch>), BucketError>> {
+        let layouts = match self.locate_logs(&keys).await {
+            Ok(layouts) => layouts,
+            Err(error) => return stream::iter([Err(error)]).boxed(),
+        };
+        let items = download(layouts).filter_map(move |(index, piece)| {
+            let item = piece.map(|piece| (!piece.batches.is_empty()).then_some((keys[index], piece.batches)));
+            std::future::ready(item.transpose())
+        });
+        items.boxed()
+    }
+
+    async fn locate_logs(&self, keys: &[Key]) -> Result<Vec<Layout>, BucketError> {
+        let mut extents = Vec::new();
+        for &key in keys {
+            let cut = self.plan().point.partitions.get(&key).ok_or_else(|| missing(key, Offset::ZERO))?;
+            extents.push(Extent { key, offsets: cut.log_start..cut.restored_end() });
+        }
+        self.locate(&extents).await?.into_iter().collect()
+    }
+
+    /// Returns the cut of a partition whose restored records stay in the bucket.
+    pub(crate) fn remote_cut(&self, key: Key) -> Option<&PartitionCut> {
+        self.levels[0].remote_cut(key)
+    }
+
+    /// Lists the *inherited* chunks of a partition, each with its timeline. The new timeline can use them without a change.
+    pub(crate) async fn inherited(&self, key: Key) -> Result<Vec<(Chunk, &Archive)>, BucketError> {
+        let mut found = BTreeMap::new();
+        for (archive, end) in self.inherited_ends(key) {
+            for chunk in list_chunks(&archive.bucket, &archive.timeline.partition_prefix(key)).await? {
+                // An ancestor's chunk replaces its copy, which can be incomplete.
+                if chunk.end <= end && self.is_in_history(key, chunk) {
+                    found.insert(Chunk { size_bytes: 0, ..chunk }, (chunk, archive));
+                }
+            }
+        }
+        Ok(found.into_values().collect())
+    }
+
+    /// Returns the timelines from which `chunk` can be inherited, the oldest first.
+    pub(crate) fn holders(&self, key: Key, chunk: Chunk) -> Vec<&Archive> {
+        let ends = self.inherited_ends(key).into_iter().rev();
+        ends.filter(|(_, end)| chunk.end <= *end && self.is_in_history(key, chunk)).map(|it| it.0).collect()
+    }
+
+    /// A chunk that ends above `chunked` can be newer than the point, and its footer can have a later log start.
+    fn inherited_ends(&self, key: Key) -> Vec<(&Archive, Offset)> {
+        let mut end = Offset(i64::MAX);
+        let ends = self.levels.iter().map_while(|level| {
+            let cut = level.remote_cut(key)?;
+            end = end.min(cut.unchanged_end()).min(cut.chunked);
+            (cut.log_start < end).then_some((&level.archive, end))
+        });
+        ends.collect()
+    }
+
+    fn is_in_history(&self, key: Key, chunk: Chunk) -> bool {
+        self.remote_cut(key).is_some_and(|cut| {
+            chunk.end > cut.log_start && cut.epochs.binary_search_by_key(&chunk.epoch, |it| it.0).is_ok()
+        })
+    }
+}
+
+impl Level {
+    fn remote_cut(&self, key: Key) -> Option<&PartitionCut> {
+        self.plan.point.partitions.get(&key).filter(|cut| !cut.is_downloaded)
+    }
+}
+
+/// Lists all chunks below `prefix`.
+pub(crate) async fn list_chunks(bucket: &Arc<dyn Bucket>, prefix: &str) -> Result<Vec<Chunk>, BucketError> {
+    let objects = retried(|| bucket.list(prefix, None, OBJECTS_MAX + 1)).await?;
+    if objects.len() > OBJECTS_MAX {
+        return Err(BucketError::Damaged(format!("{prefix} has more than {OBJECTS_MAX} objects")));
+    }
+    Ok(objects.iter().filter_map(|object| Chunk::parse(&object.name, object.size_bytes)).collect())
+}
+
+/// Sends a request up to [`ATTEMPTS_MAX`] times while the bucket is unreachable.
+pub(crate) async fn retried<T>(request: impl Fn() -> Reply<T>) -> Result<T, BucketError> {
+    for attempt in 0..ATTEMPTS_MAX - 1 {
+        match request().await {
+            Err(BucketError::Unreachable(_)) => {}
+            result => return result,
+        }
+        tokio::time::sleep(RETRY_DELAY * 2_u32.pow(attempt)).await;
+    }
+    request().await
+}
+
+/// Runs up to `count_max` futures at a time, and yields their outputs in order.
+pub(crate) fn concurrently<'a, F>(
+    count_max: usize,
+    futures: impl Iterator<Item = F>,
+) -> BoxStream<'a, F::Output>
+where
+    F: Future + Send + 'a,
+    F::Output: Send + 'a,
+{
+    stream::iter(futures.collect::<Vec<F>>()).buffered(count_max).boxed()
+}
+
+/// Returns true for an error that concerns one object, so that work on other partitions can continue.
+pub(crate) fn is_damage(error: &BucketError) -> bool {
+    matches!(error, BucketError::NotFound | BucketError::Damaged(_))
+}
+
+pub(crate) fn bucket_error(error: ArchiveError) -> BucketError {
+    match error {
+        ArchiveError::Bucket(error) => error,
+        ArchiveError::Rejected(reason) => BucketError::Damaged(reason),
+    }
+}
+
+pub(crate) fn missing(key: Key, offset: Offset) -> BucketError {
+    let Key { topic_id, partition } = key;
+    BucketError::Damaged(format!(
+        "the backup lacks offset {offset} of topic {topic_id}, partition {partition}"
+    ))
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

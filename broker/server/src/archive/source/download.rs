@@ -1,0 +1,264 @@
+//! Downloads and verifies the parts of many layouts.
+//!
+//! A chunk costs one GET. Neighbouring parts of a journal share one. The GETs run concurrently, but their results are used in
+//! an order that keeps each layout's offsets ascending.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Display;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, FuturesOrdered};
+use futures::{FutureExt as _, StreamExt as _};
+use milena_core::fetcher::Key;
+use milena_core::remote::Chunk;
+use milena_protocol::records::{BatchBuilder, ControlRecordType, RecordBatch, batches};
+use milena_protocol::{NodeId, Offset};
+use milena_storage::AbortedTransaction;
+use milena_storage::pack::{self, ChunkFooter, PackError};
+
+use super::layout::{Data, Layout, Part, abort};
+use super::{GETS_MAX, retried};
+use crate::bucket::{Bucket, BucketError};
+
+/// No further GET starts while those in flight have this size.
+const IN_FLIGHT_BYTES_MAX: u64 = 64 << 20;
+/// Limit for a GET of several parts of a journal.
+const SHARED_BYTES_MAX: u64 = 4 << 20;
+/// Limit for the unused bytes between two parts of one GET.
+const UNUSED_BYTES_MAX: u64 = 256 << 10;
+/// Limit for any GET. Only a single batch of this size could exceed it.
+const GET_BYTES_MAX: u64 = 1 << 30;
+
+/// The restored batches of one part.
+pub(crate) struct Piece {
+    pub(crate) batches: Vec<RecordBatch>,
+    /// The end of the part. It is above the last batch if records were compacted.
+    pub(crate) end: Offset,
+    /// The aborted transactions that the footer of a chunk lists.
+    pub(crate) aborted: Vec<AbortedTransaction>,
+}
+
+/// A piece with the index of its layout.
+type Item = (usize, Result<Piece, BucketError>);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Chunks,
+    Journal { sequence: u64, node: NodeId, run: u64 },
+    Markers,
+}
+
+struct Get {
+    bucket: Arc<dyn Bucket>,
+    object: String,
+    /// Empty if the parts need no stored bytes.
+    range: Range<u64>,
+    parts: Vec<(usize, Part)>,
+}
+
+struct Download {
+    queued: VecDeque<Get>,
+    running: FuturesOrdered<BoxFuture<'static, (Get, Result<Bytes, BucketError>)>>,
+    running_bytes: u64,
+    /// One set for each layout.
+    reverted: Vec<BTreeSet<Offset>>,
+}
+
+/// Yields one item for each part. After an error, the caller must ignore the later items of that layout.
+pub(crate) fn download(layouts: Vec<Layout>) -> BoxStream<'static, Item> {
+    let (mut parts, mut reverted) = (Vec::new(), Vec::new());
+    for (index, layout) in layouts.into_iter().enumerate() {
+        parts.extend(layout.parts.into_iter().map(|part| (index, part)));
+        reverted.push(layout.reverted);
+    }
+    let download =
+        Download { queued: plan_gets(parts), running: FuturesOrdered::new(), running_bytes: 0, reverted };
+    stream::unfold(download, Download::advance).flat_map(stream::iter).boxed()
+}
+
+fn plan_gets(mut parts: Vec<(usize, Part)>) -> VecDeque<Get> {
+    // The sort is stable, so the chunks of a layout keep their order.
+    parts.sort_by_key(|(_, part)| (Reverse(part.depth), part.stage(), part.range().start));
+    let (mut gets, mut previous) = (VecDeque::<Get>::new(), None);
+    for (index, part) in parts {
+        let (range, place) = (part.range(), (part.depth, part.stage()));
+        let is_same_journal =
+            previous.replace(place) == Some(place) && matches!(part.data, Data::Journal { .. });
+        if let Some(get) = gets.back_mut()
+            && is_same_journal
+            && range.start.saturating_sub(get.range.end) <= UNUSED_BYTES_MAX
+            && range.end - get.range.start <= SHARED_BYTES_MAX
+        {
+            get.range.end = get.range.end.max(range.end);
+            get.parts.push((index, part));
+        } else {
+            let (bucket, object) = (part.archive.bucket.clone(), part.object());
+            gets.push_back(Get { bucket, object, range, parts: vec![(index, part)] });
+        }
+    }
+    gets
+}
+
+impl Download {
+    async fn advance(mut self) -> Option<(Vec<Item>, Self)> {
+        while self.running.len() < GETS_MAX
+            && self.running_bytes < IN_FLIGHT_BYTES_MAX
+            && let Some(get) = self.queued.pop_front()
+        {
+            self.running_bytes += get.size_bytes();
+            self.running.push_back(get.send().boxed());
+        }
+        let (get, body) = self.running.next().await?;
+        self.running_bytes -= get.size_bytes();
+        let mut items = Vec::new();
+        for (index, part) in get.parts {
+            let piece = body.clone().and_then(|body| {
+                let range = part.range();
+                let bytes = body
+                    .slice((range.start - get.range.start) as usize..(range.end - get.range.start) as usize);
+                part.decode(bytes, &self.reverted[index]).map_err(|error| damaged(&get.object, error))
+            });
+            items.push((index, piece));
+        }
+        Some((items, self))
+    }
+}
+
+impl Get {
+    fn size_bytes(&self) -> u64 {
+        GET_BYTES_MAX.min(self.range.end - self.range.start)
+    }
+
+    async fn send(self) -> (Self, Result<Bytes, BucketError>) {
+        let body = read_object(&self.bucket, &self.object, self.range.clone()).await;
+        (self, body)
+    }
+}
+
+impl Part {
+    fn stage(&self) -> Stage {
+        match &self.data {
+            Data::Chunk { .. } => Stage::Chunks,
+            Data::Journal { name, .. } => {
+                Stage::Journal { sequence: name.sequence, node: name.node, run: name.run }
+            }
+            Data::Markers(_) => Stage::Markers,
+        }
+    }
+
+    fn object(&self) -> String {
+        match &self.data {
+            Data::Chunk { prefix, chunk, .. } => format!("{prefix}{}", chunk.name()),
+            Data::Journal { name, .. } => self.archive.timeline.journal_key(*name),
+            Data::Markers(_) => "the plan".to_owned(),
+        }
+    }
+
+    fn range(&self) -> Range<u64> {
+        match self.data {
+            Data::Chunk { chunk, .. } => 0..chunk.size_bytes,
+            Data::Journal { position, size_bytes, .. } => {
+                position..position.saturating_add(size_bytes.into())
+            }
+            Data::Markers(_) => 0..0,
+        }
+    }
+
+    fn decode(self, bytes: Bytes, reverted: &BTreeSet<Offset>) -> Result<Piece, PackError> {
+        let mut piece = Piece { batches: Vec::new(), end: self.offsets.end, aborted: Vec::new() };
+        let stored = match self.data {
+            Data::Chunk { key, chunk, cut_end, .. } => {
+                let footer = ChunkFooter::decode(&bytes, chunk.size_bytes)?;
+                check_footer(&footer, key, chunk)?;
+                let mut rest = bytes.clone();
+                for block in &footer.blocks {
+                    block.verify(&rest.split_to(rest.len().min(block.size_bytes as usize)))?;
+                }
+                let aborts = footer.info.aborted.iter().filter(|it| it.last_offset < cut_end);
+                piece
+                    .aborted
+                    .extend(aborts.filter_map(|it| abort(it.producer_id, it.first_offset, it.last_offset)));
+                parse(bytes.slice(..bytes.len() - rest.len()))?
+            }
+            Data::Journal { crc, .. } if pack::checksum(&bytes) == crc => parse(bytes)?,
+            Data::Journal { .. } => {
+                return Err(PackError::Damaged("the batches of a partition have the wrong CRC"));
+            }
+            Data::Markers(markers) => markers,
+        };
+        let mut end = Offset::ZERO;
+        for batch in stored {
+            let (base, next) = (batch.header().base_offset, batch.header().next_offset());
+            if base < end || next <= base {
+                return Err(PackError::Damaged("the offsets of the batches do not ascend"));
+            }
+            end = next;
+            // A batch belongs to the part that has its last offset.
+            if self.offsets.start < next && next <= self.offsets.end {
+                let batch = if reverted.contains(&base) { as_abort(&batch) } else { Some(batch) };
+                piece
+                    .batches
+                    .push(batch.ok_or(PackError::Damaged("a commit marker of the plan is missing"))?);
+            }
+        }
+        Ok(piece)
+    }
+}
+
+fn parse(bytes: Bytes) -> Result<Vec<RecordBatch>, PackError> {
+    let valid = batches(bytes).map(|batch| batch.ok().filter(|batch| batch.check_crc().is_ok()));
+    valid.collect::<Option<_>>().ok_or(PackError::Damaged("a batch has the wrong format, length or CRC"))
+}
+
+fn as_abort(marker: &RecordBatch) -> Option<RecordBatch> {
+    let header = marker.header();
+    let record = marker.records().ok().filter(|_| header.attributes.is_control())?.next()?.ok()?;
+    let builder = BatchBuilder::control(ControlRecordType::Abort, record.timestamp, record.value.as_deref()?)
+        .base_offset(header.base_offset)
+        .leader_epoch(header.leader_epoch)
+        .producer(header.producer_id, header.producer_epoch, header.base_sequence);
+    Some(builder.transactional().build())
+}
+
+/// Checks that a footer belongs to the key of its object.
+pub(crate) fn check_footer(footer: &ChunkFooter, key: Key, chunk: Chunk) -> Result<(), PackError> {
+    let info = &footer.info;
+    let stored = Key { topic_id: info.topic_id, partition: info.partition };
+    if (stored, info.base, info.end, footer.max_timestamp())
+        != (key, chunk.base, chunk.end, chunk.max_timestamp)
+        || info.epochs.last().is_some_and(|last| last.epoch != chunk.epoch)
+    {
+        return Err(PackError::Damaged("the footer does not match the object's key"));
+    }
+    Ok(())
+}
+
+/// Returns exactly the bytes of `range`. A missing object counts as damage.
+pub(crate) async fn read_object(
+    bucket: &Arc<dyn Bucket>,
+    object: &str,
+    range: Range<u64>,
+) -> Result<Bytes, BucketError> {
+    let size_bytes = range.end - range.start;
+    if size_bytes == 0 {
+        return Ok(Bytes::new());
+    }
+    if size_bytes > GET_BYTES_MAX {
+        return Err(damaged(object, "the object is too large"));
+    }
+    match retried(|| bucket.get(object, Some(range.clone()))).await {
+        Ok(body) if body.len() as u64 != size_bytes => {
+            Err(damaged(object, "the response has the wrong size"))
+        }
+        Err(BucketError::NotFound) => Err(damaged(object, BucketError::NotFound)),
+        result => result,
+    }
+}
+
+fn damaged(object: &str, reason: impl Display) -> BucketError {
+    BucketError::Damaged(format!("{object}: {reason}"))
+}
