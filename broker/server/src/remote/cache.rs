@@ -17,6 +17,8 @@ use milena_storage::pack::{self, BLOCK_BYTES, ChunkFooter};
 use tokio::time::{Instant, sleep};
 
 use super::Loading;
+use super::import::Import;
+use crate::archive::source::check_footer;
 use crate::bucket::{Bucket, BucketError};
 use crate::metrics::ObjectStorageMetrics;
 use crate::replica::throttle::Throttle;
@@ -86,6 +88,8 @@ pub(super) struct ChunkReader {
     pub(super) key: Key,
     pub(super) chunk: Chunk,
     pub(super) throttle: Option<Arc<Throttle>>,
+    /// Set while the chunk can be in the source of a restore.
+    pub(super) import: Option<Arc<Import>>,
 }
 
 impl ChunkReader {
@@ -233,22 +237,22 @@ impl ChunkReader {
         }
     }
 
+    async fn get(&self, range: Range<u64>) -> Result<Bytes, BucketError> {
+        match &self.import {
+            Some(import) => import.get(self.key, self.chunk, range).await,
+            None => self.bucket.get(&self.object_key, Some(range)).await,
+        }
+    }
+
     async fn load_footer(&self, bytes: usize) -> Result<Content, BucketError> {
         let size = self.chunk.size_bytes;
-        let tail = self.bucket.get(&self.object_key, Some(size.saturating_sub(bytes as u64)..size)).await?;
+        let tail = self.get(size.saturating_sub(bytes as u64)..size).await?;
         let needed = pack::footer_bytes(&tail).map_err(damaged)?;
         if needed > bytes && needed as u64 <= size {
             return Ok(Content::FooterSize(needed));
         }
         let footer = ChunkFooter::decode(&tail, size).map_err(damaged)?;
-        let (info, chunk) = (&footer.info, self.chunk);
-        let key = Key { topic_id: info.topic_id, partition: info.partition };
-        if (key, info.base, info.end, footer.max_timestamp())
-            != (self.key, chunk.base, chunk.end, chunk.max_timestamp)
-            || info.epochs.last().is_some_and(|last| last.epoch != chunk.epoch)
-        {
-            return Err(damaged("the footer does not match the object's key"));
-        }
+        check_footer(&footer, self.key, self.chunk).map_err(damaged)?;
         Ok(Content::Footer(Arc::new(footer)))
     }
 
@@ -260,7 +264,7 @@ impl ChunkReader {
     ) -> Vec<(Id, Result<Content, BucketError>)> {
         let first = parts.first().and_then(|(id, _)| id.block).unwrap_or(0);
         let start = footer.blocks.get(first).map_or(0, |block| block.position);
-        let mut body = self.bucket.get(&self.object_key, Some(start..start + bytes as u64)).await;
+        let mut body = self.get(start..start + bytes as u64).await;
         let mut results = Vec::new();
         for (&(id, bytes), block) in parts.iter().zip(footer.blocks.iter().skip(first)) {
             let content = body.as_mut().map_err(|error| error.clone()).and_then(|rest| {

@@ -104,7 +104,10 @@ impl Lookups<'_> {
         may_wait: bool,
         find: fn(&Partition, &Catalog) -> Option<ListedOffset>,
     ) -> Result<Lookup, ErrorCode> {
-        let Some(remote) = self.remote.filter(|_| self.partition.tier_state().is_tiered) else {
+        // Only followers do not wait. They also need the chunks of a restored topic that is not tiered.
+        let state = self.partition.tier_state();
+        let Some(remote) = self.remote.filter(|_| state.is_tiered || (!may_wait && state.keeps_remote))
+        else {
             return Ok(Lookup::Done(None));
         };
         if let Ok(catalog) = remote.require_catalog(self.partition) {

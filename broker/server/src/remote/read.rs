@@ -2,7 +2,8 @@
 //!
 //! A read never waits for the bucket. It returns cached batches of one span, or else a [`Loading`]. A missing or damaged
 //! chunk causes a new listing, and is KAFKA_STORAGE_ERROR if the offset is still unreadable. After other failures the reader gets
-//! no records until the bucket works again. Offsets that no chunk covers are never skipped.
+//! no records until the bucket works again. Offsets that no chunk covers are never skipped. During an import, the reader
+//! waits until they are rebuilt.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,10 +19,10 @@ use milena_core::remote::{Catalog, Chunk, Span};
 use milena_protocol::records::batches;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Records, Segment};
 use milena_storage::pack::ChunkFooter;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Remote;
-use super::cache::{Cache, ChunkReader, Miss, blocks_of, damaged, pending};
+use super::cache::{Cache, ChunkReader, Miss, RETRY_PAUSE, blocks_of, damaged, pending};
 use crate::bucket::{BucketError, Reply};
 use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
@@ -121,7 +122,8 @@ impl Remote {
     /// Resolves a chunk to its bucket and object key. All reads use this function.
     pub(super) fn open_chunk(&self, key: Key, chunk: Chunk) -> Result<ChunkReader, BucketError> {
         let (bucket, object_key) = (self.bucket.clone(), self.timeline()?.chunk_key(key, &chunk));
-        Ok(ChunkReader { cache: self.reader.cache.clone(), bucket, object_key, key, chunk, throttle: None })
+        let (cache, import) = (self.reader.cache.clone(), self.running_import().cloned());
+        Ok(ChunkReader { cache, bucket, object_key, key, chunk, throttle: None, import })
     }
 
     /// Returns the partition's catalog, or starts its first listing in this leader epoch.
@@ -147,6 +149,9 @@ impl Remote {
             Miss::Failed { error: error @ (BucketError::NotFound | BucketError::Damaged(_)), .. } => error,
             Miss::Failed { retry_at, .. } => return Ok(sleep_until(retry_at).boxed()),
         };
+        if self.request_rebuild(partition, offset) {
+            return Ok(sleep(RETRY_PAUSE).boxed());
+        }
         match self.listing_for(partition, Some(offset)) {
             Listing::Pending(loading) => Ok(loading),
             Listing::Complete { is_new } => {

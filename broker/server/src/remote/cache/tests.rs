@@ -54,7 +54,7 @@ async fn upload(capacity_bytes: usize, epoch: i32, change: fn(&mut [u8])) -> Chu
         (Arc::new(MemoryBucket::new(0)), Chunk { size_bytes: object.len() as u64, ..chunk });
     bucket.put("chunk", vec![object.into()]).await.unwrap();
     let cache = Arc::new(Cache::new(capacity_bytes, Arc::default()));
-    ChunkReader { cache, bucket, object_key: "chunk".into(), key: KEY, chunk, throttle: None }
+    ChunkReader { cache, bucket, object_key: "chunk".into(), key: KEY, chunk, throttle: None, import: None }
 }
 
 /// Reads from a block on. Returns the number of blocks and the number of waits.

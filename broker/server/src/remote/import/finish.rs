@@ -1,0 +1,158 @@
+//! The active controller's part of an import. Every step can be repeated, also by another controller.
+//!
+//! 1. Store all restored records, until a listing shows them. Renew the pins meanwhile.
+//! 2. Wait until the new timeline has a point. Until then, its restore needs the source.
+//! 3. Write `imported`, remove the pins, and commit `FinishImport`.
+//!
+//! Records that were deleted after the restore are imported too, because earlier points have them. They are omitted only if
+//! the source is damaged, so that the administrator can end such an import by deleting records or topics.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_core::controller::FinishImport;
+use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::Point;
+use milena_protocol::Offset;
+use tokio::time::sleep;
+
+use super::{Import, Importer};
+use crate::archive::source::is_damage;
+use crate::archive::{Archive, ArchiveError};
+use crate::remote::Remote;
+use crate::replica::partition::now;
+
+const PIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
+/// After this number of failures, a pin stays until it expires.
+const UNPIN_ATTEMPTS_MAX: usize = 8;
+
+impl Remote {
+    /// Runs until the future is dropped.
+    pub(super) async fn import_while_active(&self, import: &Import) {
+        let mut leader = import.quorum.leader();
+        while leader.wait_for(|leader| leader.is_local).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = async { leader.wait_for(|leader| !leader.is_local).await.is_ok() } => {}
+                () = self.import_with_retries(import) => break,
+            }
+        }
+    }
+
+    async fn import_with_retries(&self, import: &Import) {
+        let mut backoff = self.retry_backoff();
+        while let Err(error) = self.finish_import(import).await {
+            tracing::warn!(%error, "cannot finish the import of the restored records; retrying");
+            sleep(backoff.advance()).await;
+        }
+        tracing::info!("imported all restored records");
+    }
+
+    async fn finish_import(&self, import: &Import) -> Result<(), ArchiveError> {
+        let own = Archive { bucket: self.bucket.clone(), timeline: self.timeline()? };
+        if !own.is_imported().await? {
+            let importer = import.importer().await?;
+            tokio::select! {
+                biased;
+                () = self.renew_pins(&importer) => {}
+                () = self.store_with_retries(import, &importer) => {}
+            }
+            self.verify_start(&own.timeline).await?;
+            own.bucket.put(&own.timeline.imported_key(), vec![Bytes::new()]).await?;
+        }
+        let mut backoff = self.retry_backoff();
+        for _ in 0..UNPIN_ATTEMPTS_MAX {
+            let Err(error) = import.unpin().await else { break };
+            tracing::warn!(%error, "cannot remove the pin of the restore's source; it expires after a week");
+            sleep(backoff.advance()).await;
+        }
+        let finished = import.quorum.submit(FinishImport).await;
+        finished.map_err(|rejection| ArchiveError::Rejected(rejection.code.to_string()))
+    }
+
+    /// Runs until the future is dropped.
+    async fn renew_pins(&self, importer: &Importer) {
+        let mut backoff = self.retry_backoff();
+        loop {
+            let mut delay = PIN_RENEWAL_INTERVAL;
+            for archive in importer.source.archives() {
+                if let Err(error) = archive.pin(&importer.own.timeline, now()).await {
+                    tracing::warn!(%error, timeline = %archive.timeline, "cannot renew the source's pin; retrying");
+                    delay = backoff.advance();
+                }
+            }
+            sleep(delay).await;
+        }
+    }
+
+    async fn store_with_retries(&self, import: &Import, importer: &Importer) {
+        let mut backoff = self.retry_backoff();
+        loop {
+            match self.store_records(import, importer).await {
+                Ok(true) => break,
+                Ok(false) => {}
+                Err(error) => tracing::warn!(%error, "cannot import the restored records; retrying"),
+            }
+            sleep(backoff.advance()).await;
+        }
+        if !import.backs_up {
+            return;
+        }
+        backoff.reset(Duration::ZERO);
+        loop {
+            match importer.own.last_point(None).await {
+                Ok(Some(_)) => return,
+                Ok(None) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "cannot read the backup of the restored cluster; retrying")
+                }
+            }
+            sleep(backoff.advance()).await;
+        }
+    }
+
+    /// Returns true if the new timeline already had all records that it needs.
+    async fn store_records(&self, import: &Import, importer: &Importer) -> Result<bool, ArchiveError> {
+        let damage = match importer.store_missing(importer.all_starts()).await {
+            Err(error) if is_damage(&error) => error,
+            result => return Ok(result?),
+        };
+        self.metrics.check_failed();
+        let own = &importer.own;
+        let point = if import.backs_up { Some(own.last_point(None).await?.ok_or(damage)?) } else { None };
+        let starts = importer.retained_starts(&import.quorum.committed(), point.as_ref());
+        let is_complete = importer.store_missing(starts).await?;
+        if let Some(point) = point.filter(|_| is_complete) {
+            own.bucket.put(&own.timeline.horizon_key(point.time), vec![Bytes::new()]).await?;
+        }
+        Ok(is_complete)
+    }
+}
+
+impl Import {
+    async fn unpin(&self) -> Result<(), ArchiveError> {
+        let importer = self.importer().await?;
+        for archive in importer.source.archives() {
+            archive.unpin(&importer.own.timeline).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Importer {
+    pub(super) fn all_starts(&self) -> Vec<(Key, Offset)> {
+        self.source.plan().point.partitions.iter().map(|(key, cut)| (*key, cut.log_start)).collect()
+    }
+
+    /// Omits the records that neither the cluster nor a point from `point` on has.
+    fn retained_starts(&self, image: &MetadataImage, point: Option<&Point>) -> Vec<(Key, Offset)> {
+        let retained = self.all_starts().into_iter().filter_map(|(key, start)| {
+            match point.and_then(|point| point.partitions.get(&key)) {
+                Some(cut) => Some((key, cut.floor.unwrap_or(start).min(cut.log_start))),
+                None => image.topic_by_id(key.topic_id).map(|_| (key, start)),
+            }
+        });
+        retained.collect()
+    }
+}
