@@ -28,6 +28,7 @@ use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
 use crate::machine::{CallId, Machine, Outcome};
 
+mod commits;
 mod end;
 mod init;
 mod list;
@@ -36,6 +37,7 @@ mod request;
 mod settings;
 mod state;
 
+pub use commits::{CommitReport, DecidedCommit, ReportCommits};
 pub use record::TransactionRecord;
 pub use request::*;
 pub use settings::TransactionSettings;
@@ -58,6 +60,7 @@ pub struct Transactions {
     coordinator_epoch: i32,
     next_search: Timestamp,
     next_expiry: Timestamp,
+    commits: commits::Commits,
 }
 
 /// The result of one request: the new state of the transactional id, if it changes, and the reply.
@@ -81,6 +84,7 @@ impl Transactions {
             coordinator_epoch: -1,
             next_search: Timestamp(0),
             next_expiry: Timestamp(0),
+            commits: commits::Commits::default(),
         }
     }
 
@@ -103,6 +107,7 @@ impl Transactions {
             is_commit: transaction.state == State::PrepareCommit,
             version: transaction.version,
             partitions: transaction.partitions.clone(),
+            decided: self.settings.backs_up.then_some(transaction.updated_at),
         })
     }
 
@@ -223,10 +228,16 @@ impl Machine for Transactions {
             Request::List(filter) => {
                 (ByteString::new(), Step::reply_only(Reply::List(self.list(now, &filter))))
             }
+            Request::Commits(ReportCommits) => {
+                (ByteString::new(), Step::reply_only(Reply::Commits(self.report_commits())))
+            }
         };
-        if let Some(next) = step.next {
+        if let Some(mut next) = step.next {
+            if self.settings.backs_up {
+                self.keep_order(now, &id, &mut next);
+            }
             let is_idle = next.state.is_decided() && next.partitions.is_empty();
-            let completed = is_idle.then(|| next.completed(now));
+            let completed = is_idle.then(|| next.completed(next.updated_at));
             if let Some(completed) = completed {
                 // There are no partitions to write markers to, so the transaction completes in the same step.
                 out.records.push(TransactionRecord { id: id.clone(), value: Some(next) });
@@ -240,9 +251,12 @@ impl Machine for Transactions {
     }
 
     fn replay(&mut self, record: &TransactionRecord) {
-        match &record.value {
-            Some(transaction) => drop(self.ids.insert(record.id.clone(), transaction.clone())),
-            None => drop(self.ids.remove(&record.id)),
+        let replaced = match &record.value {
+            Some(transaction) => self.ids.insert(record.id.clone(), transaction.clone()),
+            None => self.ids.remove(&record.id),
+        };
+        if self.settings.backs_up {
+            self.commits.replay(record, replaced);
         }
     }
 

@@ -17,8 +17,10 @@ use crate::broker::Broker;
 use crate::runtime::task;
 
 mod markers;
+mod message;
 mod verification;
 
+pub(crate) use message::WriteTxnMarkersRequest;
 pub(crate) use verification::{VerificationRequest, verify};
 
 /// Returns the finalized level of `transaction.version`.

@@ -5,7 +5,7 @@ use bytestring::ByteString;
 use milena_protocol::messages::consumer_group_describe::DescribedGroup;
 use milena_protocol::records::ControlRecordType;
 use milena_protocol::{
-    ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, Uuid,
+    ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
 };
 
 use super::Coordinator;
@@ -313,6 +313,8 @@ pub struct EndTransaction {
     pub coordinator_epoch: i32,
     /// The transaction protocol version that was used to end it.
     pub version: i16,
+    /// The time of the decision, if it must be the timestamp of the marker.
+    pub decided: Option<Timestamp>,
 }
 
 impl EndTransaction {

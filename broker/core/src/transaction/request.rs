@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytestring::ByteString;
-use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId};
+use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
-use super::{Transaction, Transactions};
+use super::{CommitReport, ReportCommits, Transaction, Transactions};
 use crate::group::{PatternError, compile_pattern};
 use crate::machine::typed_requests;
 
@@ -40,6 +40,8 @@ pub enum Request {
     Describe(ByteString),
     /// Lists the transactional ids.
     List(ListFilter),
+    /// Reports the commits to the backup.
+    Commits(ReportCommits),
 }
 
 /// The reply to the [`Request`] of the same name.
@@ -60,6 +62,8 @@ pub enum Reply {
     Describe(Option<Transaction>),
     /// The transactional ids that match the filter, each with its producer id and state name.
     List(Vec<(ByteString, ProducerId, &'static str)>),
+    /// The pending and the newly completed commits.
+    Commits(CommitReport),
 }
 
 typed_requests! {
@@ -72,6 +76,7 @@ typed_requests! {
     Marked(it) => Request::Marked(it.0, it.1), Reply::Done => (), ();
     TimeOut(it) => Request::TimeOut(it), Reply::Done => (), ();
     DescribeId(it) => Request::Describe(it.0), Reply::Describe(response) => response, Option<Transaction>;
+    ReportCommits(it) => Request::Commits(it), Reply::Commits(response) => response, CommitReport;
     ListFilter(it) => Request::List(it), Reply::List(response) => response,
         Vec<(ByteString, ProducerId, &'static str)>;
 }
@@ -112,6 +117,8 @@ pub struct Markers {
     pub is_commit: bool,
     /// The transaction protocol version with which the transaction ended.
     pub version: i16,
+    /// With backups, the time of the decision. It becomes the timestamp of the markers.
+    pub decided: Option<Timestamp>,
     /// The partitions to write the markers to.
     pub partitions: BTreeSet<TopicPartition>,
 }

@@ -1,7 +1,7 @@
 //! The settings and fixed limits of the transaction coordinator.
 
 use crate::config::Properties;
-use crate::config::broker::coordinators as keys;
+use crate::config::broker::{coordinators as keys, tier};
 
 /// Maximum number of transactional ids per partition. Further ids are rejected with COORDINATOR_NOT_AVAILABLE.
 pub(super) const IDS_MAX: usize = 1_000_000;
@@ -24,6 +24,8 @@ pub struct TransactionSettings {
     pub expiry_interval_ms: i64,
     /// `transactional.id.expiration.ms`.
     pub id_expiration_ms: i64,
+    /// True with `object.storage.url` and `backup.enable`.
+    pub backs_up: bool,
 }
 
 impl Default for TransactionSettings {
@@ -40,6 +42,8 @@ impl From<&Properties> for TransactionSettings {
             search_interval_ms: ms(&keys::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS),
             expiry_interval_ms: ms(&keys::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS),
             id_expiration_ms: ms(&keys::TRANSACTIONAL_ID_EXPIRATION_MS),
+            backs_up: properties.text(&tier::OBJECT_STORAGE_URL).is_some()
+                && properties.boolean(&tier::BACKUP_ENABLE),
         }
     }
 }

@@ -37,7 +37,7 @@ impl Fixture {
 
     /// Simulates a failover: a new coordinator rebuilds its state from the log.
     fn load(&mut self) {
-        self.machine = Transactions::new(TransactionSettings::default());
+        self.machine = Transactions::new(self.machine.settings.clone());
         for record in &self.log {
             let (key, value) = record.encode();
             let read = TransactionRecord::decode(key, value).unwrap().unwrap();
@@ -127,6 +127,7 @@ fn transaction_ends_with_markers_in_every_partition() {
             coordinator_epoch: 7,
             is_commit: true,
             version,
+            decided: None,
             partitions: [("a".into(), 0), ("a".into(), 1)].into(),
         };
         assert_eq!((written, fixture.state()), (vec![expected], State::CompleteCommit));
@@ -300,4 +301,57 @@ fn list_pattern_has_the_syntax_and_the_limits_of_a_subscription() {
         |text: &str| ListFilter::default().matching(Some(text)).map(|filter| filter.pattern.unwrap());
     assert!(pattern(&r"\w".repeat(1_000)).unwrap().is_match(&"a".repeat(1_000)));
     assert!(pattern("a)(b").is_err());
+}
+
+fn with_backups(version: i16) -> (Fixture, Producer) {
+    let mut fixture = Fixture::new();
+    fixture.machine.settings.backs_up = true;
+    let first = fixture.init(None, version).unwrap();
+    assert!(!fixture.call(ReportCommits).is_continuous);
+    (fixture, first)
+}
+
+/// Returns whether the next report is continuous, and the times of its decisions and completions after `NOW`.
+fn reported(fixture: &mut Fixture) -> (bool, Vec<(i64, Option<i64>)>) {
+    let report = fixture.call(ReportCommits);
+    let times = |it: &DecidedCommit| (it.decided.ms_since(NOW), it.completed.map(|at| at.ms_since(NOW)));
+    (report.is_continuous, report.commits.iter().map(times).collect())
+}
+
+#[test]
+fn commit_is_reported_until_it_completes_and_keeps_its_time_in_a_failover() {
+    for version in [OLD, NEW] {
+        let (mut fixture, first) = with_backups(version);
+        let second = fixture.run(first, true, version);
+        let third = fixture.run(second, false, version);
+        fixture.add(third, 0, version).unwrap();
+        fixture.end(third, true, version).unwrap();
+        assert_eq!(reported(&mut fixture), (true, vec![(1, Some(0)), (3, None)]));
+        assert_eq!(reported(&mut fixture), (true, vec![(3, None)]));
+        fixture.now = NOW.plus_ms(50);
+        fixture.load();
+        assert_eq!(reported(&mut fixture), (false, vec![(3, None)]));
+        assert_eq!(fixture.write_markers()[0].decided, Some(NOW.plus_ms(3)));
+        assert_eq!(reported(&mut fixture), (true, vec![(3, Some(50))]));
+        assert_eq!(reported(&mut fixture), (true, vec![]));
+    }
+}
+
+#[test]
+fn decision_time_rises_unless_the_previous_one_is_far_ahead() {
+    for (clock_ms, decided_ms) in [(-900, 1), (-1_100, -1_099)] {
+        let (mut fixture, first) = with_backups(NEW);
+        fixture.now = NOW.plus_ms(clock_ms);
+        fixture.run(first, true, NEW);
+        assert_eq!(reported(&mut fixture), (true, vec![(decided_ms, Some(clock_ms))]));
+    }
+}
+
+#[test]
+fn report_is_not_continuous_after_its_limit_was_exceeded() {
+    let (mut fixture, producer) = with_backups(NEW);
+    let partitions = (1..).take(commits::COMPLETED_PARTITIONS_MAX).map(|index| ("a".into(), index)).collect();
+    fixture.call(AddPartitions { id: "t".into(), producer, partitions, version: NEW }).unwrap();
+    fixture.run(producer, true, NEW);
+    assert_eq!([reported(&mut fixture), reported(&mut fixture)], [(false, vec![]), (true, vec![])]);
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::frames::{self, RequestFrame};
 use milena_protocol::messages::{
-    self, ApiVersionsRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    ApiVersionsRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use milena_protocol::{Encoder, Message, Request};
 
@@ -23,6 +23,13 @@ use crate::config::Listener;
 use crate::request::{
     Close, Handler, HandlerResult, Origin, PipelinePosition, RequestContext, ResponseFuture,
 };
+
+/// The request types of the protocol table.
+mod messages {
+    pub(super) use milena_protocol::messages::*;
+
+    pub(super) use crate::transactions::WriteTxnMarkersRequest;
+}
 
 /// Size of the header of a request, without the client id.
 const HEADER_BYTES: usize = 10;

@@ -109,7 +109,7 @@ impl Kind for Coordinator {
 pub(crate) fn end_txn_batch(end_txn: &EndTransaction, now: Timestamp) -> Encoded {
     let value = EndTxnMarker { coordinator_epoch: end_txn.coordinator_epoch }.to_versioned_bytes(0);
     let mut batch = BatchBuilder::default().producer(end_txn.producer, end_txn.epoch, -1).transactional();
-    batch.push_control(end_txn.kind(), now, &value);
+    batch.push_control(end_txn.kind(), end_txn.decided.unwrap_or(now), &value);
     let has_own_epoch = end_txn.version >= VERSION_WITH_EPOCHS;
     let marker = Marker { coordinator_epoch: end_txn.coordinator_epoch, has_own_epoch };
     (batch.build(), AppendOrigin::Marker(marker))
@@ -126,5 +126,6 @@ fn decode_end_txn(header: &BatchHeader, record: &Record) -> Option<GroupRecord> 
         is_commit: kind == ControlRecordType::Commit,
         coordinator_epoch: -1,
         version: 0,
+        decided: None,
     }))
 }

@@ -11,24 +11,30 @@ use std::time::Duration;
 use milena_core::metadata::MetadataImage;
 use milena_core::transaction::{Marked, Markers, Producer, TopicPartition};
 use milena_protocol::messages::write_txn_markers::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersResponse,
 };
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex};
 use tokio::time::{Instant, sleep};
 
-use super::by_topic;
+use super::{WriteTxnMarkersRequest, by_topic};
 use crate::broker::Broker;
+use crate::replica::partition::now;
 
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Maximum expected lag of this broker's metadata.
 const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
+/// The decisions of an id are at least 1 ms apart. If they are this far ahead of the clock, each transaction waits for 1 ms.
+const DECISION_AHEAD_MS_MAX: i64 = 100;
 
 /// Another broker is now the coordinator of the transactional id.
 struct Fenced;
 
 /// Writes the markers to all partitions, then completes the transaction.
 pub(super) async fn write(broker: &Arc<Broker>, mut markers: Markers) {
+    if markers.decided.is_some_and(|time| time.ms_since(now()) > DECISION_AHEAD_MS_MAX) {
+        sleep(Duration::from_millis(1)).await;
+    }
     let (started_at, mut pause) = (Instant::now(), PAUSE_MIN);
     loop {
         let Ok(left) = attempt(broker, &markers, started_at.elapsed() >= METADATA_LAG_MAX).await else {
@@ -127,6 +133,7 @@ fn request(markers: &Markers, partitions: &Partitions) -> WriteTxnMarkersRequest
             // Only a damaged record has a version that does not fit. Version 0 still ends its transaction.
             transaction_version: i8::try_from(markers.version).unwrap_or_default(),
         }],
+        decided_ms: markers.decided.map_or(-1, |time| time.0),
     }
 }
 

@@ -160,7 +160,8 @@ fn offset_does_not_expire_while_a_transaction_holds_a_newer_one() {
         pending.transaction = Some(TransactionPart { producer, epoch, guard: 1 });
         assert!(matches!(fixture.call(Request::Commit(pending)), Reply::Commit(Ok(_))));
         fixture.pass_ms(2 * DAY_MS);
-        let end = EndTransaction { producer, epoch, is_commit, coordinator_epoch: 0, version: 2 };
+        let end =
+            EndTransaction { producer, epoch, is_commit, coordinator_epoch: 0, version: 2, decided: None };
         fixture.call(Request::EndTransaction(end));
         fixture.pass_ms(DAY_MS);
         fixture.fail_over();
@@ -180,7 +181,8 @@ fn offset_expires_while_a_transaction_holds_another_partition() {
     assert!(matches!(fixture.call(Request::Commit(pending)), Reply::Commit(Ok(_))));
     fixture.pass_ms(8 * DAY_MS);
     assert_eq!(fetch(&mut fixture), Vec::new());
-    let end = EndTransaction { producer, epoch, is_commit: true, coordinator_epoch: 0, version: 2 };
+    let end =
+        EndTransaction { producer, epoch, is_commit: true, coordinator_epoch: 0, version: 2, decided: None };
     fixture.call(Request::EndTransaction(end));
     let offsets =
         fetch(&mut fixture).remove(0).partitions.into_iter().map(|found| (found.index, found.offset));

@@ -317,7 +317,14 @@ fn transactional_commit(producer: i64, offset: i64) -> Request {
 
 fn end(producer: i64, is_commit: bool) -> Request {
     let (producer, epoch) = (ProducerId(producer), ProducerEpoch(0));
-    Request::EndTransaction(EndTransaction { producer, epoch, is_commit, coordinator_epoch: 0, version: 2 })
+    Request::EndTransaction(EndTransaction {
+        producer,
+        epoch,
+        is_commit,
+        coordinator_epoch: 0,
+        version: 2,
+        decided: None,
+    })
 }
 
 fn committed(fixture: &mut Fixture) -> Option<i64> {

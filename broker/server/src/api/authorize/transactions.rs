@@ -19,6 +19,7 @@ use super::{
     Access, CLUSTER_DENIED, GROUP_DENIED, Guard, GuardOutcome, TOPIC_DENIED, TRANSACTION_DENIED,
     remove_denied,
 };
+use crate::transactions::WriteTxnMarkersRequest;
 
 impl Guard for InitProducerIdRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<InitProducerIdResponse> {

@@ -6,6 +6,7 @@
 //!   time as the marker.
 //! - An older coordinator epoch gets TRANSACTION_COORDINATOR_FENCED, and an older producer epoch gets INVALID_PRODUCER_EPOCH.
 //! - A mirrored partition has no local records before its promotion. It reports success and writes no marker.
+//! - With backups, a tagged field that Kafka does not have sets the marker's timestamp to the time of the decision.
 //!
 //! API version 2 adds the transaction version. From transaction version 2, each transaction has a new producer epoch (KIP-890).
 
@@ -19,15 +20,16 @@ use milena_core::group::EndTransaction;
 use milena_core::partition::AppendOrigin;
 use milena_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
-    WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
 };
-use milena_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
+use milena_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, Timestamp};
 use tokio::time::timeout;
 
 use crate::broker::Broker;
 use crate::coordinator::{OFFSETS_TOPIC, end_batch};
 use crate::replica::partition::now;
 use crate::request::RequestContext;
+use crate::transactions::WriteTxnMarkersRequest;
 
 /// Maximum number of partitions that wait concurrently for their markers to be committed.
 const CONCURRENCY_MAX: usize = 1024;
@@ -37,20 +39,26 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
+    let decided = (request.decided_ms >= 0).then_some(Timestamp(request.decided_ms));
     let mut markers = Vec::with_capacity(request.markers.len());
     for marker in request.markers {
-        markers.push(write(broker, marker).await);
+        markers.push(write(broker, marker, decided).await);
     }
     WriteTxnMarkersResponse { markers }
 }
 
-async fn write(broker: &Arc<Broker>, marker: WritableTxnMarker) -> WritableTxnMarkerResult {
+async fn write(
+    broker: &Arc<Broker>,
+    marker: WritableTxnMarker,
+    decided: Option<Timestamp>,
+) -> WritableTxnMarkerResult {
     let ended = EndTransaction {
         producer: ProducerId(marker.producer_id),
         epoch: ProducerEpoch(marker.producer_epoch),
         is_commit: marker.transaction_result,
         coordinator_epoch: marker.coordinator_epoch,
         version: i16::from(marker.transaction_version),
+        decided,
     };
     let partitions = marker.topics.into_iter().flat_map(|topic| {
         let name = topic.name;
