@@ -30,6 +30,7 @@ const ORDER: [&str; 28] = [
     "share",
     "broker",
     "transactions",
+    "journal",
     "mirror_sync",
     "api",
     "network",

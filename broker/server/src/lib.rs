@@ -6,7 +6,7 @@
 //!
 //! Shutdown order: leaderships move to other brokers, connecting clients learn that this broker is shutting down, listeners stop
 //! accepting, in-flight requests complete, the coordinators and the quorum stop, controller connections close, and partitions are
-//! flushed and marked clean.
+//! flushed and marked clean. With backups, the broker first waits for one more journal.
 //!
 //! The `simulation` feature replaces the network and the tasks (`net`, `task`) with simulated ones and changes nothing else.
 //! Released binaries never enable it.
@@ -26,6 +26,7 @@ mod http;
 mod initial_topics;
 #[cfg(feature = "simulation")]
 pub mod inspect;
+mod journal;
 mod logging;
 mod membership;
 mod metrics;
@@ -58,6 +59,7 @@ use tokio_util::task::TaskTracker;
 use crate::api::dispatch;
 use crate::broker::Broker;
 use crate::http::console;
+use crate::journal::Journals;
 use crate::membership::cluster_id;
 use crate::metrics::Metrics;
 use crate::network::listener;
@@ -110,12 +112,16 @@ pub async fn run(
         bound.into_iter().partition(BoundListener::is_controller);
     let (controllers, clients) = (ListenerTasks::default(), ListenerTasks::default());
     listener::accept(&broker, controller_listeners, &controllers.tasks, &controllers.stop);
+    let journals = Journals::new(&broker);
     let failure = tokio::select! {
         () = stop() => None,
-        failure = serve(&broker, client_listeners, &clients, started_at) => Some(failure),
+        failure = serve(&broker, client_listeners, &clients, &journals, started_at) => Some(failure),
     };
     tracing::info!("broker stopping");
     let linger_deadline = Instant::now() + linger;
+    if failure.is_none() {
+        journals.close().await;
+    }
     broker.leave().await;
     if failure.is_none() {
         tokio::select! {
@@ -137,6 +143,7 @@ async fn serve(
     broker: &Arc<Broker>,
     bound: Vec<BoundListener>,
     clients: &ListenerTasks,
+    journals: &Journals,
     started_at: Instant,
 ) -> anyhow::Error {
     let joined = tokio::select! {
@@ -149,6 +156,7 @@ async fn serve(
     }
     tracing::info!(node_id = broker.node_id.0, cluster_id = %broker.cluster_id, "broker started");
     listener::accept(broker, bound, &clients.tasks, &clients.stop);
+    journals.start(&clients.stop);
     mirror_sync::start(broker, &clients.stop);
     console::start(broker, &clients.stop);
     logging::announce();

@@ -52,7 +52,7 @@ pub(crate) use resume::LeaderTier;
 
 /// The bucket, and this process's view of its contents. Exists only if tiered storage is enabled.
 pub(crate) struct Remote {
-    bucket: Arc<dyn Bucket>,
+    pub(crate) bucket: Arc<dyn Bucket>,
     pub(crate) metrics: Arc<ObjectStorageMetrics>,
     live: LiveProperties,
     reader: read::Reader,

@@ -37,6 +37,7 @@ mod flusher;
 mod follow;
 #[cfg(feature = "simulation")]
 mod injected_bug;
+mod journal;
 mod mirror;
 mod moving;
 mod open;
@@ -57,6 +58,7 @@ pub(crate) use flusher::Flusher;
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
+pub(crate) use journal::ChangedPartitions;
 pub(crate) use mirror::{MirrorTail, MirroredRecords};
 pub(crate) use moving::{LogCopy, Step, future_dir_name, log_of_future};
 pub(crate) use open::PartitionParams;
@@ -112,6 +114,8 @@ pub(crate) struct Partition {
     queue: queue::WriteQueue,
     /// False from a change until the log directory has examined it, and before the partition is hosted.
     is_unchanged: AtomicBool,
+    /// Set while the backup's journals wait for the next change.
+    journal: Mutex<Option<Arc<ChangedPartitions>>>,
     writes: Mutex<()>,
     state: Mutex<Replica>,
     config: ArcSwap<TopicConfig>,
@@ -222,6 +226,7 @@ impl Partition {
     }
 
     fn publish(&self, state: &Replica) {
+        self.report_to_journal();
         self.producer_count.store(state.producers().len(), Ordering::Relaxed);
         let mut progress = Progress {
             high_watermark: state.high_watermark(),

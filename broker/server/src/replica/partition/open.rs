@@ -107,6 +107,7 @@ impl Partition {
             is_flushing: AtomicBool::new(false),
             queue: Default::default(),
             is_unchanged: AtomicBool::new(false),
+            journal: Mutex::new(None),
             writes: Mutex::new(()),
             state: Mutex::new(replica),
             config: ArcSwap::new(params.config),

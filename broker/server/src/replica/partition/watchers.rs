@@ -228,6 +228,7 @@ impl Partition {
 
     /// Reports to all watchers that reads have started to fail.
     pub(super) fn report_unreadable(&self) {
+        self.report_to_journal();
         lock(&self.subscriptions).report_if(|_| true);
     }
 

@@ -1,0 +1,56 @@
+//! Asks this broker's transaction coordinators for their commits. A coordinator responds after its decisions are replicated.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::Commit;
+use milena_core::transaction::{DecidedCommit, ReportCommits};
+use milena_protocol::{LeaderEpoch, PartitionIndex, Timestamp};
+use tokio::time::timeout;
+
+use crate::broker::Broker;
+use crate::coordinator::TRANSACTIONS_TOPIC;
+use crate::replica::partition::now;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The coordinators that responded in the last tick, each with its leader epoch and the time since which no commit is missing.
+pub(super) type Responded = BTreeMap<Key, (LeaderEpoch, Timestamp)>;
+
+/// Returns the pending and the newly completed commits, and updates `responded`.
+pub(super) async fn ask(broker: &Broker, responded: &mut Responded) -> Vec<DecidedCommit> {
+    let mut calls = Vec::new();
+    // No coordinator of an earlier leadership runs once the applied image shows an epoch.
+    if let Some(topic) = broker.image().topic(TRANSACTIONS_TOPIC) {
+        for (partition, state) in topic.partitions().filter(|(_, state)| state.leader == broker.node_id) {
+            let (key, epoch) = (Key { topic_id: topic.id, partition }, state.leader_epoch);
+            let call = timeout(RESPONSE_TIMEOUT, broker.transactions.call_at(partition, ReportCommits));
+            calls.push(async move { (key, epoch, call.await) });
+        }
+    }
+    let (before, mut commits) = (std::mem::take(responded), Vec::new());
+    for (key, epoch, response) in join_all(calls).await {
+        // A lost response may have had completed commits, so the coordinator's time starts again with its next response.
+        let Ok(Ok(report)) = response else { continue };
+        let continued = before.get(&key).filter(|(known, _)| *known == epoch && report.is_continuous);
+        responded.insert(key, continued.copied().unwrap_or((epoch, now())));
+        commits.extend(report.commits);
+    }
+    commits
+}
+
+/// Omits the partitions of deleted topics.
+pub(super) fn with_keys(commit: &DecidedCommit, image: &MetadataImage) -> Commit {
+    let keys = commit.partitions.iter().filter_map(|(topic, index)| {
+        Some(Key { topic_id: image.topic(topic)?.id, partition: PartitionIndex(*index) })
+    });
+    Commit {
+        producer: commit.producer,
+        decided: commit.decided,
+        completed: commit.completed,
+        partitions: keys.collect(),
+    }
+}

@@ -1,0 +1,244 @@
+//! Tracks the partitions that this broker leads, and collects their entries for each tick.
+//!
+//! A tick visits the partitions that have changed or are pending; a full tick visits all. A visited partition is `Pending` in
+//! the tick's last journal unless its copy has reached the high watermark, whatever the cause.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use milena_core::fetcher::Key;
+use milena_core::metadata::{MetadataDelta, MetadataImage};
+use milena_core::remote::{Claim, Entry};
+use milena_protocol::{LeaderEpoch, NodeId};
+
+use super::blocking;
+use super::commits::Responded;
+use super::cursor::{Chunks, Copied, Cursor, Target, Tick, claim_only};
+use crate::coordinator::TRANSACTIONS_TOPIC;
+use crate::replica::partition::ChangedPartitions;
+use crate::replica::registry::{LogDir, Partitions};
+use crate::runtime::turn::with_yields;
+
+/// The entries and batches of one journal.
+pub(super) struct Contents {
+    pub(super) entries: Vec<Entry>,
+    pub(super) parts: Vec<Bytes>,
+    /// True if the tick needs another journal.
+    pub(super) is_partial: bool,
+    /// True if the tick is complete and no partition is pending.
+    pub(super) is_covered: bool,
+}
+
+/// The led partitions during one run.
+pub(super) struct Leaders {
+    /// Only blocking threads lock it, one at a time.
+    table: Arc<Mutex<Table>>,
+    jobs: Vec<DirJob>,
+}
+
+struct Table {
+    node: NodeId,
+    partitions: Partitions,
+    chunks: Arc<dyn Chunks>,
+    changed: Arc<ChangedPartitions>,
+    image: Arc<MetadataImage>,
+    /// The partitions that this broker leads in `image`.
+    led: BTreeMap<Key, LeaderEpoch>,
+    /// A cursor is in its job during a copy, and is lost if the directory stalls.
+    cursors: BTreeMap<Key, Cursor>,
+    responded: Responded,
+    /// The led partitions that need a `Covered` entry.
+    pending: BTreeSet<Key>,
+    /// The entries of the next journal.
+    copied: BTreeMap<Key, Copied>,
+}
+
+/// The copies of one tick from one directory. They use one reader thread, which leaves the others to fetches.
+struct DirJob {
+    dir: Arc<LogDir>,
+    waiting: VecDeque<(Cursor, Target)>,
+    done: Vec<(Key, Cursor)>,
+    copied: Vec<Copied>,
+}
+
+impl Leaders {
+    pub(super) fn new(node: NodeId, partitions: Partitions, chunks: Arc<dyn Chunks>) -> Self {
+        let table = Table {
+            node,
+            partitions,
+            chunks,
+            changed: Arc::default(),
+            image: Arc::default(),
+            led: BTreeMap::new(),
+            cursors: BTreeMap::new(),
+            responded: Responded::new(),
+            pending: BTreeSet::new(),
+            copied: BTreeMap::new(),
+        };
+        Self { table: Arc::new(Mutex::new(table)), jobs: Vec::new() }
+    }
+
+    /// Takes the high watermarks, and returns an image that was read after them.
+    pub(super) async fn begin(
+        &mut self,
+        tick: Tick,
+        responded: Responded,
+        image: impl Fn() -> Arc<MetadataImage> + Send + 'static,
+    ) -> anyhow::Result<Arc<MetadataImage>> {
+        let begun = self.with_table(move |table| {
+            // Without this earlier image, each new partition would be pending for one tick.
+            table.follow(image());
+            let targets = table.targets(tick, &responded);
+            table.follow(image());
+            table.cover_coordinators(responded);
+            (table.jobs(targets), table.image.clone())
+        });
+        let (jobs, image) = begun.await?;
+        self.jobs = jobs;
+        Ok(image)
+    }
+
+    /// Returns the next journal of the tick.
+    pub(super) async fn copy(&mut self, bytes_max: usize) -> anyhow::Result<Contents> {
+        let (share_bytes, mut reads) = (bytes_max.div_ceil(self.jobs.len().max(1)), Vec::new());
+        for job in take(&mut self.jobs) {
+            let dir = job.dir.clone();
+            reads.push(dir.io.read(move || job.run(share_bytes)));
+        }
+        let mut jobs: Vec<DirJob> = join_all(reads).await.into_iter().flatten().collect();
+        let (contents, jobs) = self.with_table(move |table| (table.contents(&mut jobs), jobs)).await?;
+        self.jobs = jobs;
+        Ok(contents)
+    }
+
+    async fn with_table<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Table) -> T + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let table = self.table.clone();
+        blocking(move || work(&mut table.lock().unwrap_or_else(PoisonError::into_inner))).await
+    }
+}
+
+impl Table {
+    fn follow(&mut self, image: Arc<MetadataImage>) {
+        let delta = MetadataDelta::between(&self.image, &image);
+        for topic in &delta.deleted_topics {
+            topic.partitions().for_each(|(partition, _)| self.release(Key { topic_id: topic.id, partition }));
+        }
+        for (topic, partition, state) in with_yields(delta.changed_partitions()) {
+            let key = Key { topic_id: topic.id, partition };
+            if state.leader != self.node {
+                self.release(key);
+            } else if self.led.insert(key, state.leader_epoch) != Some(state.leader_epoch) {
+                self.cursors.remove(&key);
+                self.pending.insert(key);
+            }
+        }
+        self.image = image;
+    }
+
+    fn release(&mut self, key: Key) {
+        if let Some(epoch) = self.led.remove(&key) {
+            self.cursors.remove(&key);
+            self.pending.remove(&key);
+            self.add(claim_only(key, epoch, Claim::Released).into());
+        }
+    }
+
+    fn add(&mut self, copied: Copied) {
+        if copied.entry.claim == Claim::Covered {
+            self.pending.remove(&copied.entry.key);
+        }
+        self.copied.insert(copied.entry.key, copied);
+    }
+
+    fn targets(&mut self, tick: Tick, responded: &Responded) -> Vec<Target> {
+        let missed = take(&mut self.pending);
+        let mut due = self.changed.take();
+        due.extend(&missed);
+        due.extend(self.responded.keys().filter(|key| self.responded.get(*key) != responded.get(*key)));
+        due.retain(|key| self.led.contains_key(key));
+        self.pending = if tick.is_full { self.led.keys().copied().collect() } else { due };
+        let target = |key: &Key| {
+            let partition = self.partitions.by_id(key.topic_id, key.partition).ok();
+            let partition = partition.filter(|partition| &*partition.topic != TRANSACTIONS_TOPIC)?;
+            let tick = Tick { is_late: tick.is_late || missed.contains(key), ..tick };
+            Target::take(partition, tick, &self.chunks, &self.changed)
+        };
+        with_yields(self.pending.iter()).filter_map(target).collect()
+    }
+
+    fn cover_coordinators(&mut self, responded: Responded) {
+        for (&key, &(epoch, since)) in &responded {
+            if self.pending.contains(&key) && self.led.get(&key) == Some(&epoch) {
+                self.add(Entry { since, ..claim_only(key, epoch, Claim::Covered) }.into());
+            }
+        }
+        self.responded = responded;
+    }
+
+    fn jobs(&mut self, targets: Vec<Target>) -> Vec<DirJob> {
+        let mut jobs: Vec<DirJob> = Vec::new();
+        for target in with_yields(targets.into_iter()) {
+            let (key, dir) = (target.partition.remote_key(), target.partition.dir());
+            if self.led.get(&key) != Some(&target.epoch) {
+                continue;
+            }
+            let copy = (self.cursors.remove(&key).unwrap_or_default(), target);
+            match jobs.iter_mut().find(|job| Arc::ptr_eq(&job.dir, &dir)) {
+                Some(job) => job.waiting.push_back(copy),
+                None => {
+                    jobs.push(DirJob { dir, waiting: [copy].into(), done: Vec::new(), copied: Vec::new() })
+                }
+            }
+        }
+        jobs
+    }
+
+    /// Takes the results of the jobs, and removes the jobs that are complete.
+    fn contents(&mut self, jobs: &mut Vec<DirJob>) -> Contents {
+        for job in jobs.iter_mut() {
+            self.cursors.extend(with_yields(job.done.drain(..)));
+            with_yields(job.copied.drain(..)).for_each(|copied| self.add(copied));
+        }
+        jobs.retain(|job| !job.waiting.is_empty());
+        let is_partial = !jobs.is_empty();
+        if !is_partial {
+            for (&key, &epoch) in self.pending.iter().filter_map(|key| self.led.get_key_value(key)) {
+                self.copied.insert(key, claim_only(key, epoch, Claim::Pending).into());
+            }
+        }
+        let (mut entries, mut parts, mut position) = (Vec::new(), Vec::new(), 0);
+        for mut copied in take(&mut self.copied).into_values() {
+            copied.entry.position = position;
+            position += u64::from(copied.entry.size_bytes);
+            entries.push(copied.entry);
+            parts.extend(copied.parts);
+        }
+        Contents { entries, parts, is_partial, is_covered: self.pending.is_empty() }
+    }
+}
+
+impl DirJob {
+    /// Blocks.
+    fn run(mut self, mut bytes_left: usize) -> Self {
+        for _ in with_yields(0..self.waiting.len()) {
+            let Some((mut cursor, mut target)) = self.waiting.pop_front() else { break };
+            let copied = cursor.copy(&mut target, &mut bytes_left);
+            if copied.as_ref().is_some_and(|copied| copied.entry.claim == Claim::Pending) {
+                self.waiting.push_front((cursor, target));
+            } else {
+                self.done.push((target.partition.remote_key(), cursor));
+            }
+            self.copied.extend(copied);
+            if bytes_left == 0 {
+                break;
+            }
+        }
+        self
+    }
+}

@@ -1,0 +1,143 @@
+//! Stores the journals of a run concurrently, in bounded memory.
+//!
+//! A missing journal makes the later ones useless, so a PUT is retried with the same key and bytes until the broker stops.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt as _, StreamExt as _};
+use milena_protocol::Timestamp;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::time::sleep;
+
+use super::JOURNAL_BYTES_MAX;
+use crate::bucket::{Bucket, BucketError};
+
+/// Maximum number of journals from the oldest one that is not stored.
+pub(super) const UPLOADS_MAX: usize = 16;
+/// Maximum size of the journals that are being built or stored.
+const UPLOAD_BYTES_MAX: usize = 3 * JOURNAL_BYTES_MAX;
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The progress of the current run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Status {
+    /// False before the first run, and from a failure until the next journal is stored.
+    pub(super) is_working: bool,
+    /// All journals with a lower sequence are stored.
+    pub(super) stored_below: u64,
+    /// All journals up to this tick are stored.
+    pub(super) stored_until: Timestamp,
+}
+
+/// See `Remote::report_journal`.
+type Report = Arc<dyn Fn(Result<Option<Timestamp>, &BucketError>) + Send + Sync>;
+
+/// The bucket, and the receivers of the results of its PUTs.
+#[derive(Clone)]
+pub(super) struct Store {
+    pub(super) bucket: Arc<dyn Bucket>,
+    pub(super) status: watch::Sender<Status>,
+    pub(super) report: Report,
+}
+
+/// An encoded journal.
+pub(super) struct Upload {
+    pub(super) key: String,
+    pub(super) parts: Vec<Bytes>,
+    /// The time of the tick, in its last journal.
+    pub(super) ends_tick: Option<Timestamp>,
+    /// The same, if no partition is pending.
+    pub(super) covered: Option<Timestamp>,
+}
+
+/// The queue of one run.
+pub(super) struct Uploads {
+    queue: mpsc::Sender<(Upload, Permits)>,
+    count: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+}
+
+/// Room in the queue for one journal.
+pub(super) struct Room {
+    slot: mpsc::OwnedPermit<(Upload, Permits)>,
+    permits: Permits,
+}
+
+struct Permits {
+    count: OwnedSemaphorePermit,
+    bytes: OwnedSemaphorePermit,
+}
+
+impl Uploads {
+    /// The future sends the PUTs. It completes when the queue is dropped and all its journals are stored.
+    pub(super) fn new(store: Store) -> (Self, BoxFuture<'static, ()>) {
+        store.status.send_replace(Status { is_working: true, ..Status::default() });
+        let (queue, queued) = mpsc::channel(UPLOADS_MAX);
+        let [count, bytes] = [UPLOADS_MAX, UPLOAD_BYTES_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
+        (Self { queue, count, bytes }, store.put_all(queued).boxed())
+    }
+
+    pub(super) async fn reserve(&self) -> anyhow::Result<Room> {
+        let count = self.count.clone().acquire_owned().await?;
+        let bytes = self.bytes.clone().acquire_many_owned(JOURNAL_BYTES_MAX as u32).await?;
+        Ok(Room { slot: self.queue.clone().reserve_owned().await?, permits: Permits { count, bytes } })
+    }
+}
+
+impl Room {
+    /// Queues the journal with the next sequence.
+    pub(super) fn fill(mut self, upload: Upload) {
+        let size_bytes: usize = upload.parts.iter().map(Bytes::len).sum();
+        drop(self.permits.bytes.split(JOURNAL_BYTES_MAX.saturating_sub(size_bytes)));
+        self.slot.send((upload, self.permits));
+    }
+}
+
+impl Store {
+    async fn put_all(self, mut queued: mpsc::Receiver<(Upload, Permits)>) {
+        let (store, mut puts) = (&self, FuturesOrdered::new());
+        let put = |(upload, permits): (Upload, Permits)| async move {
+            store.put(&upload.key, upload.parts).await;
+            drop(permits.bytes);
+            (upload.ends_tick, upload.covered, permits.count)
+        };
+        loop {
+            tokio::select! {
+                biased;
+                Some(next) = queued.recv() => puts.push_back(put(next)),
+                Some((ends_tick, covered, _count)) = puts.next() => store.stored(ends_tick, covered),
+                else => return,
+            }
+        }
+    }
+
+    /// Completes when the object is stored.
+    pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) {
+        let mut pause = RETRY_PAUSE_MIN;
+        while let Err(error) = self.bucket.put(key, parts.clone()).await {
+            self.failed(&error);
+            sleep(pause).await;
+            pause = (pause * 2).min(RETRY_PAUSE_MAX);
+        }
+    }
+
+    fn stored(&self, ends_tick: Option<Timestamp>, covered: Option<Timestamp>) {
+        (self.report)(Ok(covered));
+        self.status.send_modify(|status| {
+            let stored_until = ends_tick.unwrap_or(status.stored_until);
+            *status = Status { is_working: true, stored_below: status.stored_below + 1, stored_until };
+        });
+    }
+
+    pub(super) fn failed(&self, error: &BucketError) {
+        (self.report)(Err(error));
+        if self.status.send_if_modified(|status| std::mem::take(&mut status.is_working)) {
+            tracing::warn!(%error, "cannot write the backup; retrying");
+        }
+    }
+}
