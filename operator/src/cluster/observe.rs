@@ -2,6 +2,7 @@
 
 pub(crate) mod kafka;
 pub(crate) mod log_dirs;
+pub(crate) mod pages;
 pub(crate) mod pod_events;
 pub(crate) mod service_probe;
 mod uncached;

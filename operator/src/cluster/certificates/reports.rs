@@ -1,25 +1,11 @@
 //! Reads from the pods' metrics which certificates they have loaded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::string::FromUtf8Error;
-use std::time::Duration;
 
-use axum::http::uri::InvalidUri;
-use axum::http::{StatusCode, Uri};
-use futures::{StreamExt as _, stream};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
-use milena_protocol::Bytes;
 
-use crate::names::HTTP_PORT;
+use crate::cluster::observe::pages;
 
-/// Limits on the number of concurrent requests, the request time and the response size.
-const CONCURRENT_REQUESTS_MAX: usize = 16;
-const TIMEOUT: Duration = Duration::from_secs(2);
-const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of pods listed by name in a message.
 const NAMED_MAX: usize = 3;
 const PRESENTED_METRIC: &str = "milena_certificate_info";
@@ -58,53 +44,8 @@ pub(crate) async fn fetch(
     pods: impl Iterator<Item = &Pod>,
     provided_listeners: &BTreeSet<String>,
 ) -> Reports {
-    let fetch = |pod: &Pod| {
-        let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
-        let name = pod.name_any();
-        async move {
-            let requests = tokio::time::timeout(TIMEOUT, fetch_metrics(address.as_deref()?));
-            let page = requests
-                .await
-                .ok()?
-                .inspect_err(|error| {
-                    tracing::debug!(name, error = error.to_string(), "cannot read certificate metrics")
-                })
-                .ok()?;
-            Some((name, Some(read(&page, provided_listeners))))
-        }
-    };
-    let names = pods.map(|pod| (pod.name_any(), fetch(pod))).collect::<Vec<_>>();
-    let requests = names.into_iter().map(|(name, fetch)| async move { fetch.await.unwrap_or((name, None)) });
-    stream::iter(requests.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
-}
-
-/// Why the metrics of a pod could not be read.
-#[derive(Debug, thiserror::Error)]
-enum FetchError {
-    #[error("{address}: {error}")]
-    Address { address: String, error: InvalidUri },
-    #[error(transparent)]
-    Request(#[from] hyper_util::client::legacy::Error),
-    #[error("{0}")]
-    Status(StatusCode),
-    #[error("{0}")]
-    Body(Box<dyn std::error::Error + Send + Sync>),
-    #[error(transparent)]
-    Encoding(#[from] FromUtf8Error),
-}
-
-async fn fetch_metrics(address: &str) -> Result<String, FetchError> {
-    let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
-    let address = format!("http://{host}:{HTTP_PORT}/metrics/certificates");
-    let uri = address.parse::<Uri>().map_err(|error| FetchError::Address { address, error })?;
-    let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
-    let response = client.get(uri).await?;
-    if !response.status().is_success() {
-        return Err(FetchError::Status(response.status()));
-    }
-    let body =
-        Limited::new(response.into_body(), PAGE_BYTES_MAX).collect().await.map_err(FetchError::Body)?;
-    Ok(String::from_utf8(body.to_bytes().to_vec())?)
+    let pages = pages::fetch(pods.collect(), "/metrics/certificates").await;
+    pages.into_iter().map(|(name, page)| (name, page.map(|page| read(&page, provided_listeners)))).collect()
 }
 
 fn read(page: &str, provided_listeners: &BTreeSet<String>) -> Report {
