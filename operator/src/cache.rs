@@ -116,17 +116,18 @@ impl Watches<'_> {
     pub(crate) async fn start(&self) -> Caches {
         let users = self.watch_custom(|user: &KafkaUser, queues| queues.users.push(user.cluster()));
         let mirrors = self.watch_custom(|mirror: &KafkaMirror, queues| queues.mirrors.push(mirror.cluster()));
+        let clusters = self.watch_custom(|cluster: &KafkaCluster, queues| {
+            let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+            queues.clusters.push(key.clone());
+            queues.topics.push(key.clone());
+            queues.mirrors.push(key.clone());
+            queues.users.push(key);
+        });
         let caches = Caches {
-            secrets: self.watch_secrets(users.clone(), mirrors.clone()),
+            secrets: self.watch_secrets(clusters.clone(), users.clone(), mirrors.clone()),
             users,
             mirrors,
-            clusters: self.watch_custom(|cluster: &KafkaCluster, queues| {
-                let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
-                queues.clusters.push(key.clone());
-                queues.topics.push(key.clone());
-                queues.mirrors.push(key.clone());
-                queues.users.push(key);
-            }),
+            clusters,
             topics: self.watch_custom(|topic: &KafkaTopic, queues| queues.topics.push(topic.cluster())),
             stateful_sets: self.watch(true, |set: &StatefulSet, queues| {
                 if let Some(key) = owning_cluster(set) {
@@ -163,14 +164,24 @@ impl Watches<'_> {
         })
     }
 
-    /// Watches all Secrets, and queues a KafkaUser or KafkaMirror when one of its Secrets is created, changed or deleted.
+    /// Watches all Secrets, and queues a resource when one of its Secrets is created, changed or deleted.
     fn watch_secrets(
         &self,
+        clusters: Cache<KafkaCluster>,
         users: Cache<KafkaUser>,
         mirrors: Cache<KafkaMirror>,
     ) -> Cache<PartialObjectMeta<Secret>> {
         self.watch(false, move |secret: &PartialObjectMeta<Secret>, queues| {
             let (namespace, name) = (secret.namespace(), secret.name_any());
+            let has_credentials = |cluster: &KafkaCluster| {
+                let used = cluster.spec.object_storage.as_ref().and_then(|it| it.credentials_secret.as_ref());
+                used == Some(&name) && cluster.namespace() == namespace
+            };
+            for cluster in clusters.filter(has_credentials) {
+                queues
+                    .clusters
+                    .push(ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any()));
+            }
             let following = users.filter(|user| user.namespace() == namespace && user.uses_secret(&name));
             following.iter().for_each(|user| queues.users.push(user.cluster()));
             let uses_secret = |mirror: &KafkaMirror| {

@@ -28,6 +28,7 @@ pub(crate) use self::plan::roll::is_ready;
 use self::plan::scale_up::ScalingPlan;
 use self::plan::target::Target;
 use self::resources::Manifest;
+pub(crate) use self::status::object_storage::restored_at;
 use self::validate::{ValidatedCluster, ValidationError};
 use crate::conditions::{self, Health};
 use crate::crd::{CertificateStatus, ClusterStatus, KafkaCluster, Leaving, Plan};
@@ -43,6 +44,8 @@ const REQUEUE_DELAY_MIN: Duration = Duration::from_millis(200);
 /// The requeue delay is the duration of the last reconcile times this factor, clamped between `REQUEUE_DELAY_MIN` and
 /// `REQUEUE_DELAY`.
 const REQUEUE_DELAY_FACTOR: u32 = 10;
+/// The longest delay between reconciles while the backup is not current or a restore is not complete.
+const BACKUP_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a cluster could not be observed, or its status could not be written.
 #[derive(Debug, Error)]
@@ -122,6 +125,9 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         observed.read_pvcs(&operator.client, key).await.map_err(Box::new)?;
     }
     observed.read_orphaned_pods(&operator.client, key).await.map_err(Box::new)?;
+    if cluster.spec.object_storage.is_some() {
+        observed.read_backups().await;
+    }
     let layout = observed.layout(&cluster.spec.listeners);
     let validated = validate::validate(&cluster, uid, &operator.options.broker_image, layout);
     let outcome = match validated.and_then(|validated| check_adoption(validated, &observed)) {
@@ -137,10 +143,15 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
             reconcile::reconcile_valid(operator, &cluster, target, &observed).await
         }
     };
-    let requeue = outcome.requeue;
+    let mut requeue = outcome.requeue;
     let health = outcome.health.clone();
     let offer = outcome.scaling.as_ref().and_then(status::offer);
     let status = build_status(&cluster, &observed, outcome);
+    if !status::object_storage::is_settled(&status.conditions) {
+        requeue = requeue.within(BACKUP_POLL_INTERVAL);
+    } else if status.object_storage.is_some() {
+        requeue = requeue.within(operator.options.drift_interval);
+    }
     report::status(operator, &*cluster, status, Some(&health)).await?;
     report::offer(operator, &cluster, offer).await;
     Ok(requeue)
@@ -248,7 +259,10 @@ fn build_status(
         Some(scaling) => conditions.push(status::balanced(scaling, &before.conditions, generation, now)),
         None => conditions.extend(conditions::find(&before.conditions, status::BALANCED).cloned()),
     }
+    let (object_storage, backup_conditions) = status::object_storage::assess(cluster, &observed.backups, now);
+    conditions.extend(backup_conditions);
     ClusterStatus {
+        object_storage,
         observed_generation: generation,
         conditions,
         cluster_id: outcome.cluster_id,

@@ -7,6 +7,7 @@ mod cluster;
 mod console;
 mod listener;
 mod mirror;
+mod object_storage;
 mod schema;
 mod security;
 mod topic;
@@ -22,6 +23,7 @@ pub(crate) use cluster::{
 pub(crate) use console::Console;
 pub(crate) use listener::{Gateway, Listener, ListenerType, NodeAddressType};
 pub(crate) use mirror::{KafkaMirror, MirrorState, MirrorStatus, MirrorTarget};
+pub(crate) use object_storage::{ObjectStorage, ObjectStorageStatus};
 pub(crate) use schema::ConfigValue;
 pub(crate) use security::{
     AuthenticationType, CertificateStatus, ClusterCa, KeyAlgorithm, ListenerCertificate,
@@ -50,6 +52,11 @@ impl KafkaCluster {
     pub(crate) fn brokers(&self) -> i32 {
         let existing = self.status.as_ref().map_or(0, |status| status.brokers);
         self.spec.brokers.max(existing)
+    }
+
+    /// Whether the spec enables the continuous backup.
+    pub(crate) fn backs_up(&self) -> bool {
+        self.spec.object_storage.as_ref().is_some_and(ObjectStorage::backs_up)
     }
 
     /// Whether the cluster is a single node.

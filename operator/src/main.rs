@@ -28,6 +28,7 @@ mod cli;
 mod cluster;
 mod conditions;
 mod crd;
+mod deletion;
 mod error;
 mod finalizer;
 mod http;

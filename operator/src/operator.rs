@@ -101,3 +101,10 @@ where
     let metadata = api.get_opt(&key.name).await?.map(|resource| resource.metadata).unwrap_or_default();
     Ok(metadata.uid.as_deref() == Some(uid) && metadata.deletion_timestamp.is_none())
 }
+
+/// Returns true if the API server rejected a new object because its namespace is being deleted.
+pub(crate) fn is_namespace_terminating(error: &kube::Error) -> bool {
+    let kube::Error::Api(status) = error else { return false };
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    causes.any(|cause| cause.reason == "NamespaceTerminating")
+}

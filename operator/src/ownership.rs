@@ -1,7 +1,7 @@
 //! Stores which resource owns each topic and user, in ConfigMaps in the namespace of the cluster.
 //!
-//! A restore keeps these ConfigMaps, and a tenant cannot write them. They are deleted with the cluster only if its volumes are.
-//! Each entry is JSON. The topic and user reconcilers have separate ConfigMaps, so each ConfigMap has one writer.
+//! A restore keeps these ConfigMaps, and a tenant cannot write them. They are deleted with the cluster only if its volumes are
+//! and it has no backup. Each entry is JSON. The topic and user reconcilers have separate ConfigMaps, so each has one writer.
 //!
 //! Reads use the cache. A write names the resource version that was read, and is complete when the cache shows it. The next
 //! reconcile therefore sees every entry that this one has acted on.
@@ -78,7 +78,7 @@ impl OwnershipStore {
             let brokers = operator.caches.stateful_sets.get(&key.namespace, &key.brokers());
             let deletes_volumes = (cluster.spec.delete_claims || cluster.spec.storage.ephemeral)
                 && brokers.is_some_and(|set| set.spec.as_ref().is_some_and(leaves_no_volumes));
-            Vec::from_iter(cluster.owner_ref(&()).filter(|_| deletes_volumes))
+            Vec::from_iter(cluster.owner_ref(&()).filter(|_| deletes_volumes && !cluster.backs_up()))
         });
         let shard = |index: usize| {
             let name = format!("{}-{kind}-owners-{index}", key.name);

@@ -27,6 +27,7 @@ use self::status::{Attempt, TopicOutcome};
 use self::validate::{Ownership, Rejection, ValidatedTopic};
 use crate::conditions::Health;
 use crate::crd::{KafkaCluster, KafkaTopic};
+use crate::deletion::{self, DelayedDeletions};
 use crate::finalizer;
 use crate::mirror;
 use crate::names::ClusterKey;
@@ -98,6 +99,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     claim::refresh(&mut store, &topics, &ownerships, &operator.caches.topics.deleted_uids());
     store.save(operator).await;
     let unreferenced = unreferenced(&store, &topics);
+    let delayed = DelayedDeletions::find(operator, cluster.as_deref(), &topics).await;
     let (mut owners, mut others, mut paused) = (Vec::new(), Vec::new(), Vec::new());
     for (resource, ownership) in topics.into_iter().zip(ownerships) {
         match ownership {
@@ -119,7 +121,12 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let others = run_all(others.into_iter().map(settle).collect()).await;
     paused.retain(|topic| topic.metadata.deletion_timestamp.is_none());
     let paused = run_all(paused.iter().map(|topic| report::pause(operator, &**topic)).collect()).await;
-    let error = others.and(paused.map_err(TopicError::from)).err();
+    let (waiting, owners): (Vec<_>, Vec<_>) =
+        owners.into_iter().partition(|it| delayed.contains(&*it.resource));
+    let health = DelayedDeletions::health();
+    let waiting =
+        run_all(waiting.iter().map(|it| report::wait(operator, &*it.resource, &health)).collect()).await;
+    let error = others.and(paused.and(waiting).map_err(TopicError::from)).err();
     let mut reconciler = Reconciler { operator, store, owners, unreferenced, is_complete, error };
     let requeue = match cluster {
         Some(cluster) if !reconciler.owners.is_empty() => reconciler.run(key, &cluster).await?,
@@ -133,7 +140,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     match reconciler.error {
         Some(error) => Err(error),
         None if reconciler.store.has_failed() => Ok(Requeue::Backoff),
-        None => Ok(requeue),
+        None => Ok(delayed.requeue(requeue)),
     }
 }
 
@@ -413,7 +420,10 @@ async fn finish(operator: &Operator, owner: &Owner, topic_outcome: TopicOutcome)
     if owner.is_terminating()
         && (!owner.must_delete_topic() || topic_outcome.is_kept || topic_outcome.is_gone(owner))
     {
-        finalizer::set(operator, &*owner.resource, false).await?;
+        let is_released = finalizer::set(operator, &*owner.resource, false).await?;
+        if is_released && owner.must_delete_topic() && topic_outcome.observed.is_none() {
+            deletion::report_topic(operator, &owner.resource).await;
+        }
         return Ok(());
     }
     let health = topic_outcome.health.clone();

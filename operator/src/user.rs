@@ -33,6 +33,7 @@ use self::status::Attempt;
 use self::validate::{Credential, principal};
 use crate::conditions::Health;
 use crate::crd::{KafkaCluster, KafkaUser};
+use crate::deletion::DelayedDeletions;
 use crate::error::ResourceError;
 use crate::finalizer;
 use crate::names::ClusterKey;
@@ -46,6 +47,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let mut store = OwnershipStore::open(operator, key, "user").await;
     let users = operator.caches.users.filter(|user| user.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
+    let delayed = DelayedDeletions::find(operator, cluster.as_deref(), &users).await;
     let resolved = claim::resolve(&store, key, cluster.as_deref(), &users);
     let (mut managed_users, mut others) = (Vec::new(), Vec::new());
     for (resource, resolved) in users.into_iter().zip(resolved) {
@@ -69,6 +71,11 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let others = others.iter().map(|(user, health)| without_cluster(operator, user, health));
     let others = run_all(others.collect()).await;
     let paused = run_all(paused.iter().map(|it| report::pause(operator, &*it.resource)).collect()).await;
+    let (waiting, managed_users): (Vec<_>, Vec<_>) =
+        managed_users.into_iter().partition(|it| delayed.contains(&*it.resource));
+    let health = DelayedDeletions::health();
+    let waiting =
+        run_all(waiting.iter().map(|it| report::wait(operator, &*it.resource, &health)).collect()).await;
     let requeue = match cluster {
         Some(cluster) if !managed_users.is_empty() => {
             with_cluster(operator, key, &cluster, &mut store, managed_users).await
@@ -78,8 +85,9 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
             Ok(if has_denied { Requeue::After(operator.options.drift_interval) } else { Requeue::Never })
         }
     };
-    let requeue = requeue.map(|requeue| if store.has_failed() { Requeue::Backoff } else { requeue });
-    others.and(paused.map_err(ResourceError::from)).and(requeue)
+    let requeue =
+        requeue.map(|requeue| if store.has_failed() { Requeue::Backoff } else { delayed.requeue(requeue) });
+    others.and(paused.and(waiting).map_err(ResourceError::from)).and(requeue)
 }
 
 /// Handles a resource that has no state in the cluster. Its finalizer is removed, so that it cannot block a deletion.

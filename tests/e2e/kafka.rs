@@ -29,7 +29,7 @@ impl Kafka {
         Self { options: options.collect(), ..self }
     }
 
-    fn kcat(&self, arguments: &[&str], input: &str) -> Result<String> {
+    pub(crate) fn kcat(&self, arguments: &[&str], input: &str) -> Result<String> {
         let shell = [
             "exec",
             "--stdin",

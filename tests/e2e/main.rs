@@ -3,6 +3,7 @@
 //! They need a cluster with the images loaded, which `make e2e` provides. The tests run one at a time, because they share the
 //! operator, and install and uninstall it.
 
+mod bucket;
 mod console;
 mod external;
 mod fixture;
@@ -10,6 +11,7 @@ mod kafka;
 mod kubernetes;
 mod load;
 mod mirror;
+mod object_storage;
 mod operator;
 mod replicated;
 mod security;

@@ -313,7 +313,10 @@ async fn check(disruption: Disruption) -> Result<()> {
     providers::install(&fixture).await?;
     // Kubernetes allocates the lowest node ports only when all others are taken.
     let ports = (3001 + disruption as u16).to_string();
+    let bucket = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let bucket_url = format!("http://{}", bucket.local_addr()?);
     let changes = changes::read(&[
+        ("$BUCKET_URL", &bucket_url),
         ("$NAMESPACE", &fixture.namespace),
         ("$KEYS_URL", &identity.keys_url()),
         ("$NODE_PORT", &ports),

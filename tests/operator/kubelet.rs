@@ -113,6 +113,13 @@ impl Kubelet {
         Ok(fs::write(node.dir.path().join("hosts"), String::from_iter(nodes.map(line)))?)
     }
 
+    /// Kills all brokers, and starts no new ones.
+    pub(crate) async fn kill(self) {
+        let mut node = self.node.lock().await;
+        self.task.abort();
+        node.running.values_mut().for_each(|pod| pod.process.kill());
+    }
+
     /// Returns the lines that the running pods have printed.
     pub(crate) async fn output(&self) -> Vec<String> {
         self.node.lock().await.running.values().flat_map(|pod| pod.process.lines()).collect()
@@ -149,7 +156,8 @@ impl Node {
             let Some(running) = self.running.get_mut(&name) else {
                 self.attach_volume(&name, &dir).await?;
                 self.forget_eviction(&name).await?;
-                let process = self.launch(pod, &dir)?;
+                let variables = self.secret_variables(pod).await?;
+                let process = self.launch(pod, &dir, variables)?;
                 let uid = pod.uid().context("a pod has a UID")?;
                 self.running.insert(name, Pod { uid, process, is_ready: false, is_stopping: false });
                 continue;
@@ -239,7 +247,21 @@ impl Node {
         text
     }
 
-    fn launch(&self, pod: &DynamicObject, dir: &Path) -> Result<Process> {
+    /// Returns the variables from the Secret in the container's `envFrom`.
+    async fn secret_variables(&self, pod: &DynamicObject) -> Result<BTreeMap<String, String>> {
+        let name = pod.data["spec"]["containers"][0]["envFrom"][0]["secretRef"]["name"].as_str();
+        let Some(name) = name else { return Ok(BTreeMap::new()) };
+        let secret = self.secrets.get(name).await?;
+        let entries = secret.data["data"].as_object().into_iter().flatten();
+        entries.map(|(key, _)| Ok((key.clone(), text(&secret, key)?))).collect()
+    }
+
+    fn launch(
+        &self,
+        pod: &DynamicObject,
+        dir: &Path,
+        mut variables: BTreeMap<String, String>,
+    ) -> Result<Process> {
         let address = self.network.address(id_of(pod)?);
         let file: PathBuf = dir.join("config/server.properties");
         let listeners = fs::read_to_string(&file)?;
@@ -255,7 +277,6 @@ impl Node {
                 .args([hosts, broker]);
         }
         command.arg(&file).args(["--override", &format!("listeners={listeners}")]);
-        let mut variables: BTreeMap<String, String> = BTreeMap::new();
         for variable in pod.data["spec"]["containers"][0]["env"].as_array().into_iter().flatten() {
             let name = variable["name"].as_str().unwrap_or_default().to_owned();
             let field = variable["valueFrom"]["fieldRef"]["fieldPath"].as_str();

@@ -13,6 +13,7 @@ mod isolation;
 mod kubelet;
 mod listeners;
 mod mirror;
+mod object_storage;
 mod process;
 mod proxy;
 mod released;

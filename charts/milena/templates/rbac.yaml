@@ -32,7 +32,7 @@
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [""]
-  resources: [secrets]   # for clusters and users; get: also Secrets that listeners, users and mirrors refer to
+  resources: [secrets]   # for clusters and users; get: also Secrets that clusters, users and mirrors refer to
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [cert-manager.io]
   resources: [certificates]   # for listeners with an issuerRef

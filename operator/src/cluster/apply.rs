@@ -25,7 +25,7 @@ use super::resources::{CLUSTER_KIND, Kind, Manifest};
 use crate::ca::CaError;
 use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, MANAGER};
-use crate::operator::is_alive;
+use crate::operator::{is_alive, is_namespace_terminating};
 use crate::report::error_message;
 
 const CONFLICT: u16 = 409;
@@ -39,6 +39,8 @@ pub(crate) enum ApplyError {
     EarlierCluster { kind: Kind, name: String },
     #[error("the Secret {name} cannot be used: {source}. If you delete it, the operator creates a new CA")]
     AuthorityUnusable { name: String, source: CaError },
+    #[error("objectStorage: credentialsSecret: {0}")]
+    CredentialsUnusable(String),
     #[error("cannot apply {kind:?} {name}: {}", error_message(source))]
     ApplyFailed { kind: Kind, name: String, source: Box<kube::Error> },
     #[error("cannot delete {kind:?} {name}: {}", error_message(source))]
@@ -52,10 +54,7 @@ impl ApplyError {
 
     /// Returns true if the apply failed because the namespace, and with it the cluster, is being deleted.
     pub(crate) fn is_namespace_terminating(&self) -> bool {
-        let Self::ApplyFailed { source, .. } = self else { return false };
-        let kube::Error::Api(status) = source.as_ref() else { return false };
-        let causes = status.details.iter().flat_map(|details| &details.causes);
-        causes.into_iter().any(|cause| cause.reason == "NamespaceTerminating")
+        matches!(self, Self::ApplyFailed { source, .. } if is_namespace_terminating(source))
     }
 
     pub(crate) fn reason(&self) -> &'static str {
@@ -63,6 +62,7 @@ impl ApplyError {
             Self::ObjectConflict { .. } => "ObjectConflict",
             Self::EarlierCluster { .. } => "EarlierCluster",
             Self::AuthorityUnusable { .. } => "AuthorityUnusable",
+            Self::CredentialsUnusable(_) => "CredentialsUnusable",
             Self::ApplyFailed { .. } => "ApplyFailed",
             Self::DeleteFailed { .. } => "DeleteFailed",
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod kafka;
 pub(crate) mod log_dirs;
+pub(crate) mod object_storage;
 pub(crate) mod pages;
 pub(crate) mod pod_events;
 pub(crate) mod service_probe;
@@ -51,6 +52,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) replacement_pods: Vec<Arc<Pod>>,
     /// The addresses of each broker's Kubernetes node, or the API server's error message.
     pub(crate) node_addresses: BTreeMap<i32, Result<Vec<NodeAddress>, String>>,
+    /// The state of the backup on each node that has responded.
+    pub(crate) backups: BTreeMap<Node, object_storage::BackupReport>,
 }
 
 /// Looks up the objects of a cluster, both for the nodes in `spec` and for any additional nodes that still exist.

@@ -12,4 +12,5 @@ pub(crate) mod scale_up;
 pub(crate) mod served;
 pub(crate) mod target;
 pub(crate) mod tls_migration;
+pub(crate) mod volume_loss;
 pub(crate) mod volume_migration;

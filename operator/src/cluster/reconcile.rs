@@ -5,10 +5,12 @@
 
 mod assess;
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use k8s_openapi::jiff::Timestamp;
 use milena_client::ClientError;
+use serde_json::json;
 use thiserror::Error;
 
 use super::apply::manifests::{self, AppliedObjects, PodChange};
@@ -16,7 +18,7 @@ use super::apply::{ApplyError, Objects, addresses, admin, evict, pvcs, volumes, 
 use super::certificates::reconcile::{CertificatesOutcome, reconcile_certificates};
 use super::observe::ObservedCluster;
 use super::observe::kafka::{self, ClusterView};
-use super::observe::log_dirs;
+use super::observe::{log_dirs, object_storage};
 use super::plan::external_access::Addresses;
 use super::plan::nodes::{self, CurrentNodes};
 use super::plan::pvcs::{self as pvc_plan, PvcPlan};
@@ -25,6 +27,7 @@ use super::plan::routing::Routing;
 use super::plan::scale_up::{self, ScalingPlan};
 use super::plan::served::{SERVED_ANNOTATION, ServedRecord};
 use super::plan::target::{SPEC_ANNOTATION, Target};
+use super::plan::volume_loss::{self, LOSS_ANNOTATION, VOLUMES_ANNOTATION, VolumeRecord};
 use super::plan::volume_migration::{self, VolumeMigration};
 use super::plan::{approval, tls_migration};
 use super::resources::{self, BuildContext, Kind};
@@ -35,6 +38,9 @@ use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, Role};
 use crate::operator::Operator;
 use crate::queue::Requeue;
+
+/// Pod annotation with a hash of the bucket's credentials. A container reads its variables only when it starts.
+const CREDENTIALS_ANNOTATION: &str = "kafka.milena.dev/credentials";
 
 /// The inputs of one reconcile.
 struct Reconciler<'a> {
@@ -55,6 +61,8 @@ struct Reconciler<'a> {
     response: Option<Result<ClusterView, ClientError>>,
     /// Number of pods that restart in the next maintenance window. They do not count as outdated until then.
     deferred_restarts: usize,
+    /// The hash of the bucket's credentials, or the reason why they cannot be used.
+    credentials: Result<Option<String>, String>,
 }
 
 /// The changes that one reconcile plans.
@@ -62,6 +70,8 @@ struct Changes {
     /// The spec to apply now. During scaling or a TLS migration, its node counts and TLS stage differ from the user's spec.
     running: ValidatedCluster,
     addresses: Addresses,
+    first_voters: Vec<i32>,
+    volumes: VolumeRecord,
     roll: Roll,
     scaling: Option<ScalingPlan>,
     migration: VolumeMigration,
@@ -179,12 +189,15 @@ impl<'a> Reconciler<'a> {
         for pod in &mut pods {
             pod.outdated |= served.other_configs(&observed.pods[&(pod.role, pod.id.0)]).is_some();
         }
+        // A restore may need a restart, for new credentials or initial voters.
+        let may_restore = cluster.object_storage.is_some() && pods.iter().all(|pod| !pod.ready);
         // A changed listener is unavailable until the pods restart, so that restart is never deferred.
-        let deferred_restarts = if served.is_settled() && target.defers_restarts(Timestamp::now()) {
-            roll::defer(&mut pods, observed)
-        } else {
-            0
-        };
+        let deferred_restarts =
+            if !may_restore && served.is_settled() && target.defers_restarts(Timestamp::now()) {
+                roll::defer(&mut pods, observed)
+            } else {
+                0
+            };
         let current = observed.present(&cluster.key, resource.status.as_ref());
         // A cluster that still has volumes of removed nodes does not count as a single node, because those volumes may need to be
         // cleaned up.
@@ -201,6 +214,7 @@ impl<'a> Reconciler<'a> {
         {
             log_dirs::observe(&operator.admin(&cluster.key, brokers), view).await;
         }
+        let credentials = object_storage::credentials_hash(&operator.client, cluster).await;
         Self {
             operator,
             resource,
@@ -214,6 +228,7 @@ impl<'a> Reconciler<'a> {
             response,
             target,
             deferred_restarts,
+            credentials,
         }
     }
 
@@ -261,10 +276,20 @@ impl<'a> Reconciler<'a> {
             };
             *count = observed.replicas(*role).max(1).min(*count);
         }
+        let mut first_voters = observed.first_voters(cluster, view);
+        let volumes = volume_loss::plan(cluster, observed, &mut first_voters);
+        for (name, value) in [
+            (CREDENTIALS_ANNOTATION, self.credentials.clone().unwrap_or_default()),
+            (LOSS_ANNOTATION, volumes.lost.map(|second| second.to_string())),
+        ] {
+            running.template.annotations.extend(value.map(|value| (name.to_owned(), value)));
+        }
         let addresses = Addresses::new(&running, observed);
         Changes {
             running,
             addresses,
+            first_voters,
+            volumes,
             roll,
             scaling,
             migration: volume_migration::plan(cluster, observed, view),
@@ -282,7 +307,8 @@ impl<'a> Reconciler<'a> {
             Vec::from_iter(pvcs::update_metadata(self.objects(), cluster, observed).await.err());
         failures.extend(pvcs::retain_on_deletion(&operator.client, self.resource, observed).await.err());
         let certificates = reconcile_certificates(operator, running, observed, addresses).await;
-        let can_start = certificates.missing.is_none();
+        let can_start = certificates.missing.is_none() && self.credentials.is_ok();
+        failures.extend(self.credentials.clone().err().map(ApplyError::CredentialsUnusable));
         let objects = self.apply_objects(&changes, can_start).await;
         failures.extend(objects.failures);
         // After a change to a StatefulSet the caches are out of date, so the steps below wait for the next reconcile.
@@ -367,15 +393,20 @@ impl<'a> Reconciler<'a> {
             || self.view().is_some_and(|view| approval::is_repair(step, self.cluster, view))
     }
 
-    /// Builds and applies the objects. `can_start` is false if new pods would fail to start because a certificate is missing.
+    /// Builds and applies the objects. `can_start` is false if new pods would fail to start because a Secret is missing.
     async fn apply_objects(&self, changes: &Changes, can_start: bool) -> AppliedObjects {
         let (operator, observed, view) = (self.operator, self.observed, self.view());
         let routing = Routing::new(&changes.running, observed);
+        let mut records =
+            BTreeMap::from([(SPEC_ANNOTATION, self.target.record()), (SERVED_ANNOTATION, routing.record())]);
+        if changes.volumes.used.is_some() {
+            records.insert(VOLUMES_ANNOTATION, json!(changes.volumes).to_string());
+        }
         let context = BuildContext {
             routing: &routing,
-            records: &[(SPEC_ANNOTATION, self.target.record()), (SERVED_ANNOTATION, routing.record())].into(),
+            records: &records,
             cluster_id: self.cluster_id,
-            first_voters: &observed.first_voters(self.cluster, view),
+            first_voters: &changes.first_voters,
             templates: &observed.templates(self.cluster),
             addresses: &changes.addresses,
             budget: roll::budget(view, &self.pods, &changes.roll, self.is_single),

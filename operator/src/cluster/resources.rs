@@ -148,7 +148,8 @@ impl Budget {
 /// Builds all objects of the cluster.
 pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Vec<Manifest> {
     let key = &cluster.key;
-    let account = json!({"automountServiceAccountToken": false});
+    let identity = cluster.object_storage.as_ref().map(|it| &it.service_account_annotations);
+    let account = json!({"automountServiceAccountToken": false, "metadata": {"annotations": identity}});
     let mut parts = vec![(Kind::ServiceAccount, Role::Broker, key.brokers(), account)];
     let mut pods = Vec::new();
     for role in Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0) {

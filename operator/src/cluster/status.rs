@@ -1,5 +1,6 @@
 //! Computes the status of a cluster from its observed state. This module does no I/O.
 
+pub(crate) mod object_storage;
 pub(crate) mod scale_down;
 pub(crate) mod volumes;
 
@@ -34,7 +35,7 @@ pub(super) const FAILURE_REASONS: [&str; 6] = [
     "InvalidImageName",
 ];
 
-/// Maximum number of failed writes that a message lists.
+/// Maximum number of failures that a message lists.
 const FAILURES_MAX: usize = 3;
 
 /// The numbers of existing and ready brokers.

@@ -15,8 +15,8 @@ use thiserror::Error;
 use super::plan::tls_migration::Encryption;
 use super::validate::layout::Layout;
 use crate::crd::{
-    AuditLog, ClusterCa, Console, Controllers, KafkaCluster, Listener, NetworkAccess, PodTemplate, Storage,
-    TopicNames,
+    AuditLog, ClusterCa, Console, Controllers, KafkaCluster, Listener, NetworkAccess, ObjectStorage,
+    PodTemplate, Storage, TopicNames,
 };
 use crate::names::{CLUSTER_LABEL, ClusterKey, FIRST_CONTROLLER_ID, Role};
 use crate::quantity;
@@ -24,6 +24,7 @@ use crate::quantity;
 mod console;
 pub(crate) mod layout;
 mod listeners;
+mod object_storage;
 mod security;
 
 /// Maximum number of brokers. Higher node ids are reserved for controllers.
@@ -98,6 +99,8 @@ pub(crate) struct ValidatedCluster {
     pub(crate) image: String,
     pub(crate) image_pull_secrets: Vec<LocalObjectReference>,
     pub(crate) storage: Storage,
+    /// Its broker config keys are part of `config`.
+    pub(crate) object_storage: Option<ObjectStorage>,
     /// Never empty.
     pub(crate) listeners: Vec<Listener>,
     /// The current or target TLS stage of the traffic between nodes.
@@ -225,6 +228,8 @@ pub(crate) enum ValidationError {
     InvalidAuthorization(String),
     #[error("console: {0}")]
     InvalidConsole(String),
+    #[error("objectStorage: {0}")]
+    InvalidObjectStorage(String),
     #[error("topicNames: {0}")]
     InvalidTopicNames(String),
     #[error("podTemplate: env: {0} is reserved for the operator; use spec.config to set Kafka keys")]
@@ -253,6 +258,7 @@ impl ValidationError {
             Self::InvalidListener(_) => "InvalidListener",
             Self::InvalidAuthorization(_) => "InvalidAuthorization",
             Self::InvalidConsole(_) => "InvalidConsole",
+            Self::InvalidObjectStorage(_) => "InvalidObjectStorage",
             Self::InvalidTopicNames(_) => "InvalidTopicNames",
             Self::OperatorOwnedVariable(_) => "OperatorOwnedVariable",
             Self::InvalidMaintenanceWindow(_) => "InvalidMaintenanceWindow",
@@ -302,6 +308,7 @@ pub(crate) fn validate(
         image: spec.image.clone().unwrap_or_else(|| default_image.to_owned()),
         image_pull_secrets: spec.image_pull_secrets.clone(),
         storage: spec.storage.clone(),
+        object_storage: spec.object_storage.clone(),
         console: console::console(spec.console.as_ref(), &listeners, layout)?,
         listeners,
         encryption: security::encryption(spec, layout)?,
@@ -382,11 +389,13 @@ fn topic_names(naming: Option<&TopicNames>) -> Result<Option<TopicNames>, Valida
     Ok(Some(naming.clone()))
 }
 
+pub(crate) fn is_owned_variable(name: &str) -> bool {
+    OWNED_VARIABLES.iter().any(|prefix| name.to_ascii_uppercase().starts_with(prefix))
+}
+
 /// Rejects reserved environment variables, because they would override the config file that the operator writes.
 fn template(template: &PodTemplate) -> Result<PodTemplate, ValidationError> {
-    let is_owned =
-        |name: &str| OWNED_VARIABLES.iter().any(|prefix| name.to_ascii_uppercase().starts_with(prefix));
-    match template.env.iter().find(|variable| is_owned(&variable.name)) {
+    match template.env.iter().find(|variable| is_owned_variable(&variable.name)) {
         Some(variable) => Err(ValidationError::OperatorOwnedVariable(variable.name.clone())),
         None => Ok(template.clone()),
     }
@@ -417,7 +426,8 @@ fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>, Validation
             "{key}: the value must be a string, a number or a boolean"
         ))),
     };
-    let config: BTreeMap<_, _> = cluster.spec.config.iter().map(text).collect::<Result<_, _>>()?;
+    let mut config: BTreeMap<_, _> = cluster.spec.config.iter().map(text).collect::<Result<_, _>>()?;
+    object_storage::add_keys(cluster.spec.object_storage.as_ref(), &mut config)?;
     check_keys(&config)?;
     check_replicas(&config, cluster.spec.brokers)?;
     Ok(config)

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::console::Console;
 use super::listener::Listener;
+use super::object_storage::{ObjectStorage, ObjectStorageStatus};
 use super::schema::{ConfigValue, bare, objects};
 use super::security::{Authorization, CertificateStatus, ClusterCa};
 
@@ -62,6 +63,9 @@ pub(crate) struct KafkaClusterSpec {
     pub(crate) move_rate: Option<String>,
     /// Storage of each broker. It can be expanded.
     pub(crate) storage: Storage,
+    /// A bucket for tiered storage and a continuous backup. A cluster whose volumes are all empty restores that backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) object_storage: Option<ObjectStorage>,
     /// Broker image. Defaults to the operator's broker image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
@@ -340,6 +344,9 @@ pub(crate) struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<CertificateStatus>>")]
     pub(crate) certificates: Vec<CertificateStatus>,
+    /// The timeline in the bucket, and the times that can be restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) object_storage: Option<ObjectStorageStatus>,
     /// Label selector of the broker pods, for autoscalers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) label_selector: Option<String>,

@@ -19,7 +19,7 @@ const MOVING: &str = "MovingReplicas";
 pub(super) struct TopicOutcome {
     pub(super) health: Health,
     /// `None` if the topic does not exist.
-    observed: Option<ObservedTopic>,
+    pub(super) observed: Option<ObservedTopic>,
     /// Whether the spec's configuration is on the topic now.
     configured: bool,
     /// True if Kafka rejected the deletion because of `delete.topic.enable=false`.

@@ -8,9 +8,13 @@ use super::plan::{self, ManagedState, ObservedUser, Plan, SecretState};
 use super::rejection::Rejection;
 use super::secret::AppliedSecret;
 use super::validate::{self, Credential, Ownership, ValidatedUser};
+use crate::cluster::restored_at;
 use crate::conditions::Health;
 use crate::crd::KafkaUser;
 use crate::operator::Operator;
+
+/// How long after a restore a new resource counts as one of the original cluster.
+const ADOPTION_SECONDS_MAX: i64 = 24 * 60 * 60;
 
 /// A KafkaUser whose credential, ACLs or quotas exist in Kafka or must be written there.
 #[derive(Debug)]
@@ -90,6 +94,17 @@ impl ManagedUser {
             || self.desired.as_ref().is_some_and(|desired| !desired.quotas.is_empty())
     }
 
+    /// Returns true if a backup may have restored the user's state without its ownership entry.
+    fn may_be_restored(&self, operator: &Operator) -> bool {
+        let key = self.resource.cluster();
+        let restored =
+            operator.caches.clusters.get(&key.namespace, &key.name).and_then(|it| restored_at(&it));
+        let times = restored.zip(self.resource.metadata.creation_timestamp.as_ref());
+        times.is_some_and(|(restored, created)| {
+            created.0.as_second() - restored.as_second() <= ADOPTION_SECONDS_MAX
+        })
+    }
+
     pub(super) fn plan(&self, operator: &Operator, observed: ObservedUser, issuer: &Issuer) -> Work<'_> {
         let Some(desired) = &self.desired else {
             let plan = plan::removal(&self.name, &self.written, &observed);
@@ -107,7 +122,11 @@ impl ManagedUser {
             Ok(_) => (SecretState::Changed, None),
             Err(rejection) => (SecretState::Unusable, Some(rejection)),
         };
-        let plan = plan::plan(desired, &self.written, &observed, secret);
+        let mut written = self.written.clone();
+        if self.may_be_restored(operator) {
+            written.adopt(desired, &observed);
+        }
+        let plan = plan::plan(desired, &written, &observed, secret);
         Work { member: self, observed, plan, rejection }
     }
 }

@@ -30,6 +30,22 @@ impl ManagedState {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+
+    /// Adds the state in Kafka that a resource with this spec would have written.
+    pub(super) fn adopt(&mut self, desired: &ValidatedUser, observed: &ObservedUser) {
+        self.password |=
+            matches!(desired.credential, Credential::Password(_)) && observed.password == Some(ITERATIONS);
+        if let Some(present) = &observed.acls {
+            let principal = principal(&desired.name);
+            self.acls.extend(
+                desired.acls.iter().filter(|it| present.contains(&it.for_principal(&principal))).cloned(),
+            );
+        }
+        if let Some(present) = &observed.quotas {
+            let equal = desired.quotas.iter().filter(|(key, value)| present.get(*key) == Some(*value));
+            self.quotas.extend(equal.map(|(key, _)| key.clone()));
+        }
+    }
 }
 
 impl From<&ManagedEntries> for ManagedState {

@@ -124,3 +124,20 @@
     clusterCa: {generation: 1, validityDays: 1000, renewalDays: 20, secretTemplate: *metadata, caCertTemplate: *metadata}
 - KafkaCluster/demo: {clusterCa: {secretName: company, overlapDays: 0}}
 - {KafkaUser/alice: {quotas: null}, KafkaUser/carol: null}
+
+# This bucket never responds.
+- KafkaCluster/demo:
+    objectStorage:
+      url: s3://backups/demo
+      endpoint: $BUCKET_URL
+      region: local
+      credentials: environment
+      credentialsSecret: bucket
+      serviceAccountAnnotations: {role: a}
+      backup: {enabled: true, interval: 1s, retention: 48h}
+      restore:
+        enabled: true
+        from: s3://backups/other
+        timeline: 1700000000000-00000000000000aa
+        time: "2026-01-01T00:00:00Z"
+        partial: false

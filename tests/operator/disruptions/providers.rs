@@ -20,6 +20,8 @@ pub(super) async fn install(fixture: &Fixture) -> Result<()> {
     let issued = ca.issue("kafka", &["kafka.example.org"])?;
     let provided = json!({"stringData": {"tls.crt": issued.certificate, "tls.key": issued.key, "ca.crt": ca.certificate}});
     fixture.apply("Secret", "provided", provided).await?;
+    let keys = json!({"stringData": {"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"}});
+    fixture.apply("Secret", "bucket", keys).await?;
     fixture
         .apply("Secret", "company", json!({"stringData": {"ca.crt": ca.certificate, "ca.key": ca.key()}}))
         .await?;

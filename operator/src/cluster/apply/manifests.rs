@@ -3,7 +3,7 @@
 //! | object | waits for |
 //! |---|---|
 //! | a route | its Service |
-//! | the ConfigMaps | the certificates; and the existing Services and NetworkPolicies, if the listeners change |
+//! | the ConfigMaps | the certificates and credentials; and the existing Services and NetworkPolicies, if the listeners change |
 //! | the StatefulSets | the ConfigMaps, the ServiceAccount, and the creation of the NetworkPolicies |
 
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ use crate::operator::Operator;
 /// The conditions under which the pods may change.
 #[derive(Clone, Copy)]
 pub(crate) struct PodChange {
-    /// False if new pods would fail to start because a certificate is missing.
+    /// False if new pods would fail to start because a certificate or a Secret is missing.
     pub(crate) can_start: bool,
     /// True if a Service that is out of date could lead to another listener afterwards.
     pub(crate) changes_listeners: bool,

@@ -29,7 +29,7 @@ pub(crate) const OUTDATED_ANNOTATION: &str = "kafka.milena.dev/outdated";
 /// The user sets this annotation to `true` on a PVC whose volume is permanently gone.
 pub(crate) const LOST_ANNOTATION: &str = "kafka.milena.dev/lost";
 /// Velero sets this label. It restores files into a PVC that is unbound at first.
-const RESTORED_LABEL: &str = "velero.io/restore-name";
+pub(super) const RESTORED_LABEL: &str = "velero.io/restore-name";
 
 pub(crate) type Pvc = Arc<PersistentVolumeClaim>;
 

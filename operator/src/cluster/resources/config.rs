@@ -59,11 +59,16 @@ pub(super) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32
     let quorum: Vec<_> = cluster.quorum_nodes().map(address).collect();
     let voters: Vec<_> =
         first_voters.iter().map(|id| format!("{id}@{}", address((Role::from_node_id(*id), *id)))).collect();
-    format!(
+    let mut text = format!(
         "controller.quorum.bootstrap.servers={}\n{FIRST_VOTERS_KEY}={}\n",
         quorum.join(","),
         voters.join(",")
-    )
+    );
+    if cluster.object_storage.is_some() {
+        let brokers: Vec<_> = (0..cluster.sized_for).map(|id| id.to_string()).collect();
+        let _ = writeln!(text, "restore.brokers={}", brokers.join(","));
+    }
+    text
 }
 
 /// Reads the output of [`server_properties`] from a ConfigMap.

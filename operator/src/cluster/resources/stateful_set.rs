@@ -29,6 +29,8 @@ const LINGER_MS: u32 = 1000;
 pub(super) const CONFIG_DIR: &str = "/etc/milena";
 /// Pod annotation with a hash of the configuration, so that a configuration change creates a new revision.
 pub(crate) const CONFIG_ANNOTATION: &str = "kafka.milena.dev/config";
+/// Pod annotation with a hash of the ServiceAccount's annotations. Providers inject an identity only when a pod is created.
+const IDENTITY_ANNOTATION: &str = "kafka.milena.dev/identity";
 
 /// A reference to the variable that holds the pod's ordinal, which is the node id.
 const NODE_ID: &str = "$(KAFKA_NODE_ID)";
@@ -72,6 +74,10 @@ fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Va
     annotations.insert(CONFIG_ANNOTATION.to_owned(), config_hash.to_owned());
     if cluster.encryption.has_certificates() {
         annotations.insert(ENCRYPTION_ANNOTATION.to_owned(), cluster.encryption.name().to_owned());
+    }
+    if let Some(storage) = &cluster.object_storage {
+        let identity = json!(storage.service_account_annotations).to_string();
+        annotations.insert(IDENTITY_ANNOTATION.to_owned(), hash_of(&identity));
     }
     json!({"labels": labels, "annotations": annotations})
 }
@@ -149,6 +155,9 @@ fn container(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value 
         "volumeMounts": concat(mounts(cluster, role), &cluster.template.volume_mounts),
     });
     set(&mut container, "resources", resources(cluster, role));
+    if let Some(name) = cluster.object_storage.as_ref().and_then(|it| it.credentials_secret.as_ref()) {
+        container["envFrom"] = json!([{"secretRef": {"name": name}}]);
+    }
     container
 }
 

@@ -6,6 +6,7 @@ use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
 
+mod object_storage;
 mod security;
 mod surface;
 

@@ -203,3 +203,17 @@ fn password_is_written_without_authorization_or_quota_support() {
     let left = removal("alice", &managed_state_of(&spec), &ObservedUser::default());
     assert_eq!(left.settled.acls.len(), 1, "the ACLs are still in the metadata");
 }
+
+#[test]
+fn restored_state_is_adopted_only_if_the_resource_could_have_written_it() {
+    let desired = desired_user(
+        "{authentication: {type: scram-sha-512}, quotas: {producerByteRate: 5}, \
+         authorization: {type: simple, acls: [{resource: {type: topic, name: a}, operations: [Read]}]}}",
+    );
+    let (own, other) = ("allow topic literal a * read", "allow topic literal b * read");
+    let mut written = ManagedState::default();
+    written.adopt(&desired, &observed(Some(4096), &[other], &[("producer_byte_rate", 6.0)]));
+    assert!(written.is_empty());
+    written.adopt(&desired, &observed(Some(ITERATIONS), &[own, other], &[("producer_byte_rate", 5.0)]));
+    assert_eq!((written.password, written.acls, written.quotas.len()), (true, desired.acls, 1));
+}

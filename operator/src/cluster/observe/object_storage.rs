@@ -1,0 +1,76 @@
+//! Reads the Secret with the bucket's credentials, and the state of the backup that each node serves at `/backup`.
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, Client, ResourceExt};
+use serde::Deserialize;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{ObservedCluster, pages};
+use crate::cluster::validate::{ValidatedCluster, is_owned_variable};
+use crate::report::error_message;
+
+/// The response of one node.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BackupReport {
+    pub(crate) timeline: Option<String>,
+    pub(crate) lag_seconds: Option<f64>,
+    pub(crate) error: Option<BucketFailure>,
+    /// Only the active controller reports the range.
+    pub(crate) from: Option<String>,
+    pub(crate) until: Option<String>,
+    pub(crate) restore: Option<RestoreReport>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct BucketFailure {
+    pub(crate) reason: String,
+    pub(crate) message: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct RestoreReport {
+    pub(crate) state: RestoreState,
+    pub(crate) message: String,
+}
+
+/// The stages of a restore, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub(crate) enum RestoreState {
+    Waiting,
+    Importing,
+    Done,
+}
+
+impl ObservedCluster {
+    /// Asks all pods, because none is ready while a restore waits.
+    pub(crate) async fn read_backups(&mut self) {
+        let pods = Vec::from_iter(self.pods.values().map(|pod| &**pod));
+        let mut pages = pages::fetch(pods, "/backup").await;
+        for (node, pod) in &self.pods {
+            let page = pages.remove(&pod.name_any()).flatten();
+            if let Some(report) = page.and_then(|page| serde_json::from_str(&page).ok()) {
+                self.backups.insert(*node, report);
+            }
+        }
+    }
+}
+
+/// Returns a hash of the data in `credentialsSecret`, or the reason why a pod must not start with that Secret.
+pub(crate) async fn credentials_hash(
+    client: &Client,
+    cluster: &ValidatedCluster,
+) -> Result<Option<String>, String> {
+    let Some(name) = cluster.object_storage.as_ref().and_then(|it| it.credentials_secret.as_ref()) else {
+        return Ok(None);
+    };
+    let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.key.namespace);
+    let data = api.get(name).await.map_err(|error| error_message(&error))?.data.unwrap_or_default();
+    if let Some(key) = data.keys().find(|key| is_owned_variable(key)) {
+        return Err(format!("the key {key} of the Secret {name} is reserved for the operator"));
+    }
+    // Pods show the hash in an annotation, so the function must be hard to invert.
+    let text = json!([cluster.key.to_string(), data]).to_string();
+    Ok(Some(Uuid::new_v5(&Uuid::NAMESPACE_OID, text.as_bytes()).to_string()))
+}

@@ -1,0 +1,101 @@
+//! Delays the deletion of topics and users in a cluster that has a backup.
+//!
+//! A namespace or a set of manifests is deleted in no fixed order. If the operator deleted the topics and users just before their
+//! cluster, the newest backup would be empty. Once the cluster is deleted, their finalizers are removed without changing Kafka.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::PostParams;
+use kube::runtime::events::EventType;
+use kube::{Api, ResourceExt};
+
+use crate::conditions::Health;
+use crate::crd::{KafkaCluster, KafkaTopic};
+use crate::finalizer::{self, Finalized};
+use crate::names::ClusterKey;
+use crate::operator::{Operator, is_alive, is_namespace_terminating};
+use crate::queue::Requeue;
+use crate::report;
+
+const DELAY_SECONDS: i64 = 10;
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The status codes with which a quota, an admission policy or an existing object rejects a ConfigMap.
+const REJECTED: [u16; 4] = [400, 403, 409, 422];
+
+/// The UIDs of the deleted resources whose state must stay in Kafka for now.
+#[derive(Debug, Default)]
+pub(crate) struct DelayedDeletions(BTreeSet<String>);
+
+impl DelayedDeletions {
+    pub(crate) async fn find<K: Finalized>(
+        operator: &Operator,
+        cluster: Option<&KafkaCluster>,
+        resources: &[Arc<K>],
+    ) -> Self {
+        let Some(cluster) = cluster.filter(|cluster| cluster.backs_up()) else { return Self::default() };
+        let (mut delayed, mut due) = (BTreeSet::new(), Vec::new());
+        for resource in resources.iter().filter(|resource| finalizer::is_set::<K>(resource)) {
+            match resource.meta().deletion_timestamp.as_ref().map(|time| time.0.as_second()) {
+                Some(second) if Timestamp::now().as_second() - second < DELAY_SECONDS => {
+                    delayed.extend(resource.uid())
+                }
+                Some(_) => due.extend(resource.uid()),
+                None => {}
+            }
+        }
+        if !due.is_empty() {
+            let stays = stays(operator, cluster).await;
+            if !stays.inspect_err(|error| tracing::warn!(%error, "cannot check the cluster")).unwrap_or(false)
+            {
+                delayed.extend(due);
+            }
+        }
+        Self(delayed)
+    }
+
+    pub(crate) fn contains(&self, resource: &impl ResourceExt) -> bool {
+        resource.uid().is_some_and(|uid| self.0.contains(&uid))
+    }
+
+    /// Returns the state to report for each of the resources.
+    pub(crate) fn health() -> Health {
+        let message = format!(
+            "the cluster has a backup: waiting {DELAY_SECONDS} seconds to see whether it is deleted too"
+        );
+        Health::progressing("DeletionDelayed", message)
+    }
+
+    pub(crate) fn requeue(&self, requeue: Requeue) -> Requeue {
+        if self.0.is_empty() { requeue } else { requeue.within(POLL_INTERVAL) }
+    }
+}
+
+/// Returns true if the API server confirms that neither the cluster nor its namespace is being deleted.
+async fn stays(operator: &Operator, cluster: &KafkaCluster) -> Result<bool, kube::Error> {
+    let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+    // A terminating namespace rejects new objects. A dry run shows this without a permission to read namespaces.
+    let api: Api<ConfigMap> = Api::namespaced(operator.client.clone(), &key.namespace);
+    let mut probe = ConfigMap::default();
+    probe.metadata.name = Some(key.brokers());
+    match api.create(&PostParams { dry_run: true, ..PostParams::default() }, &probe).await {
+        Err(error) if is_namespace_terminating(&error) => return Ok(false),
+        Err(kube::Error::Api(status)) if REJECTED.contains(&status.code) => {}
+        Err(error) => return Err(error),
+        Ok(_) => {}
+    }
+    is_alive::<KafkaCluster>(&operator.client, &key, &cluster.uid().unwrap_or_default()).await
+}
+
+/// Reports how a deleted topic can be restored. The log keeps this information after the namespace and its Events are gone.
+pub(crate) async fn report_topic(operator: &Operator, topic: &KafkaTopic) {
+    let key = topic.cluster();
+    let has_backup = operator.caches.clusters.get(&key.namespace, &key.name).is_some_and(|it| it.backs_up());
+    let Some(time) = topic.metadata.deletion_timestamp.as_ref().filter(|_| has_backup) else { return };
+    let note = format!("the topic {} is deleted; to get it back, restore the time {}", topic.topic(), time.0);
+    tracing::warn!(cluster = %key, "{note}");
+    report::publish(operator, topic, EventType::Warning, "TopicDeleted", &note).await;
+}
