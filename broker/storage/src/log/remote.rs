@@ -130,7 +130,7 @@ impl Log {
             self.write_remote_file(&file::encode(start, &remote_epochs))?;
             self.remove_from_end(&self.segments.load_full())?;
             self.set_epochs(&mut writer, remote_epochs);
-            self.create_only_segment(&mut writer, end)?;
+            self.create_only_segment(&mut writer, start, end)?;
             self.write_stale_epochs(&mut writer)?;
             self.sync_names()
         })

@@ -57,6 +57,7 @@ impl Log {
         self.or_close(|| {
             let lowers_start = end.offset < self.start_offset();
             self.begin_truncation(&mut writer, end.offset);
+            self.start_offset.fetch_min(end.offset.0, Ordering::AcqRel);
             self.remove_snapshots(end.offset + 1..)?;
             self.segments.store(Arc::new(retained.to_vec()));
             self.remove_from_end(removed)?;
@@ -86,7 +87,7 @@ impl Log {
     /// Implements [`Log::truncate_fully`]. The caller must hold the sync lock.
     pub(super) fn empty_at(&self, writer: &mut Writer, offset: Offset) -> Result<(), StorageError> {
         self.close_unless_transient(|| self.leave_journal())?;
-        self.or_close(|| {
+        let emptied = self.or_close(|| {
             self.sync_topic_id_once(writer)?;
             self.begin_truncation(writer, offset);
             self.remove_snapshots(..)?;
@@ -94,19 +95,24 @@ impl Log {
             self.remove_from_end(&self.segments.load_full())?;
             // Store the start while no segment exists. Otherwise a crash could leave a remote part between the two starts.
             self.store_start(writer, offset, offset)?;
-            self.create_only_segment(writer, offset)?;
-            self.start_offset.store(offset.0, Ordering::Release);
-            Ok(())
-        })
+            self.create_only_segment(writer, offset, offset)
+        });
+        // The start falls after the first segment does, so that readers see no remote part. It also falls after an error,
+        // because the owner can still store it in a checkpoint.
+        self.start_offset.fetch_min(offset.0, Ordering::AcqRel);
+        emptied
     }
 
-    /// Creates an empty segment, after the files of all other segments were removed.
+    /// Creates an empty segment, after the files of all other segments were removed. Raises the log start to `start` before
+    /// readers see the segment.
     pub(super) fn create_only_segment(
         &self,
         writer: &mut Writer,
+        start: Offset,
         offset: Offset,
     ) -> Result<(), StorageError> {
         let segment = Segment::create(&*self.disk, &self.dir, offset, None)?;
+        self.start_offset.fetch_max(start.0, Ordering::AcqRel);
         self.segments.store(Arc::new(vec![Arc::new(segment)]));
         writer.indexer = Some(Indexer::default());
         Ok(())
@@ -116,7 +122,7 @@ impl Log {
         writer.transactions = None;
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.names_changed.fetch_add(1, Ordering::AcqRel);
-        for offset in [&self.start_offset, &self.durable_end, &self.recovery_point] {
+        for offset in [&self.durable_end, &self.recovery_point] {
             offset.fetch_min(end.0, Ordering::AcqRel);
         }
     }

@@ -168,8 +168,10 @@ impl Partition {
 }
 
 pub(super) fn remote_part(log: &Log) -> Range<Offset> {
-    // Retention raises the log start offset first. In this order, the records that it deletes never look remote.
+    // The log start rises before the first segment does, and falls after it. The higher of these two reads therefore never
+    // makes deleted records look remote.
+    let start_before = log.start_offset();
     let local_start = log.local_start_offset();
-    let start = log.start_offset();
+    let start = log.start_offset().max(start_before);
     start..local_start.max(start)
 }
