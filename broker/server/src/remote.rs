@@ -6,6 +6,7 @@
 //! | `catalogs` | lists and caches the chunks of each partition |
 //! | `schedule`, `tier` | run the periodic job of each replica: retention, collection and uploads |
 //! | `collect` | deletes the chunks of deleted topics |
+//! | `coverage`, `generation` | tell the backup how far chunks and generations hold each log |
 //! | `resume` | chooses the offset at which a new replica starts to fetch |
 //! | `cache`, `read`, `lookup` | serve fetches and offset lookups below the local start |
 //!
@@ -38,6 +39,8 @@ mod backoff;
 mod cache;
 mod catalogs;
 mod collect;
+mod coverage;
+mod generation;
 mod lookup;
 mod read;
 mod resume;
@@ -46,6 +49,7 @@ mod tier;
 mod timeline;
 
 use backoff::Backoff;
+pub(crate) use coverage::Coverage;
 pub(crate) use lookup::{Goal, Lookup, Lookups};
 pub(crate) use read::{Loading, RemoteRead};
 pub(crate) use resume::LeaderTier;
@@ -62,6 +66,7 @@ pub(crate) struct Remote {
     /// Set once this process has read the timeline's `start` object.
     timeline: OnceLock<Timeline>,
     catalogs: catalogs::Catalogs,
+    requests: schedule::Requests,
     /// The topics in the last listing of the bucket. Some of them may no longer be tiered.
     stored_topics: ArcSwap<BTreeSet<TopicId>>,
 }
@@ -89,6 +94,7 @@ impl Remote {
             interval: clamp::millis(live.current().long(&REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)),
             timeline: OnceLock::new(),
             catalogs: catalogs::Catalogs::new(),
+            requests: schedule::Requests::default(),
             stored_topics: ArcSwap::default(),
         })
     }
@@ -132,11 +138,11 @@ impl Remote {
     }
 }
 
-/// Fails if a tiered log has records that are only in the bucket. A broker without tiered storage calls this after recovery.
+/// Fails if a log needs records that are only in the bucket. A broker without a bucket calls this after recovery.
 pub(crate) fn check_logs_are_local(partitions: &Partitions) -> anyhow::Result<()> {
     for partition in partitions.all() {
         let state = partition.tier_state();
-        if state.is_tiered && !state.remote.is_empty() {
+        if state.keeps_remote && !state.remote.is_empty() {
             bail!(
                 "the records of {}-{} below offset {} are in object storage; set object.storage.url and \
                  remote.log.storage.system.enable=true",

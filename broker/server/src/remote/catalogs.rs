@@ -14,6 +14,7 @@ use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, History};
 use milena_protocol::{LeaderEpoch, Offset};
 use tokio::sync::Semaphore;
 
+use super::coverage::Baseline;
 use super::{Backoff, Remote};
 use crate::bucket::{BucketError, Reply};
 use crate::replica::partition::Partition;
@@ -40,6 +41,8 @@ pub(super) struct Entry {
     pub(super) is_leader: bool,
     state: Mutex<State>,
     refreshes: Mutex<Refreshes>,
+    /// Only a leader with a backup sets it.
+    baseline: Mutex<Option<Baseline>>,
 }
 
 #[derive(Default)]
@@ -195,8 +198,13 @@ impl Entry {
             epoch: progress.leader_epoch,
             is_leader: progress.is_leader,
             state: Mutex::default(),
+            baseline: Mutex::default(),
             refreshes: Mutex::new(Refreshes { newest: None, is_waiting: false, backoff }),
         })
+    }
+
+    pub(super) fn lock_baseline(&self) -> MutexGuard<'_, Option<Baseline>> {
+        lock(&self.baseline)
     }
 
     /// Returns false once the replica has been reopened, or its leader epoch or role has changed.
@@ -282,6 +290,6 @@ fn cancelled() -> BucketError {
     BucketError::Unreachable("the listing was cancelled".to_owned())
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

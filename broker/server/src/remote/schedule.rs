@@ -1,25 +1,41 @@
-//! Queues one job in each task interval for every replica that is tiered or whose topic has chunks.
+//! Queues one job in each task interval for every replica that is tiered or backed up, or whose topic has chunks.
 //!
 //! A job with more work goes to the back of the queue, so that a backlog in one partition does not stop the others. The queue
-//! holds each partition at most once.
+//! holds each partition at most once. The journal can also request a job between two intervals.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use milena_core::fetcher::Key;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::Remote;
+use super::catalogs::lock;
 use super::tier::{Job, Outcome, Resources};
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 
 /// Limit for concurrent jobs.
 const JOBS_MAX: usize = 16;
+
+/// The partitions whose jobs must not wait for the next interval. Holds each partition at most once.
+#[derive(Default)]
+pub(super) struct Requests {
+    keys: Mutex<BTreeSet<Key>>,
+    added: Notify,
+}
+
+impl Requests {
+    pub(super) fn add(&self, key: Key) {
+        lock(&self.keys).insert(key);
+        self.added.notify_one();
+    }
+}
 
 struct Schedule {
     remote: Arc<Remote>,
@@ -36,7 +52,7 @@ struct Schedule {
 pub(super) async fn run(remote: Arc<Remote>, partitions: Partitions) {
     let mut schedule = Schedule {
         resources: Resources::new(&remote),
-        remote,
+        remote: remote.clone(),
         partitions,
         jobs: BTreeMap::new(),
         queue: VecDeque::new(),
@@ -56,12 +72,15 @@ pub(super) async fn run(remote: Arc<Remote>, partitions: Partitions) {
                 schedule.queue_all();
                 tick.set(sleep(schedule.remote.interval));
             }
+            () = remote.requests.added.notified() => schedule.queue_requested(),
             Some((key, job, outcome)) = running.next() => schedule.finish(key, job, outcome),
         }
     }
 }
 
 async fn run_job(mut job: Job, partition: Arc<Partition>) -> (Key, Job, Outcome) {
+    // The job of an idle replica never waits, and a broker can have 100,000 of them.
+    tokio::task::yield_now().await;
     let outcome = job.run(&partition).await;
     (partition.remote_key(), job, outcome)
 }
@@ -73,13 +92,22 @@ impl Schedule {
         let mut needed = BTreeSet::new();
         for partition in self.partitions.all() {
             let state = partition.tier_state();
-            if state.is_tiered || !state.remote.is_empty() || stored.contains(&partition.topic_id) {
+            if partition.is_backed_up()
+                || state.is_tiered
+                || !state.remote.is_empty()
+                || stored.contains(&partition.topic_id)
+            {
                 needed.insert(partition.remote_key());
             }
         }
         self.jobs.retain(|key, _| needed.contains(key));
         self.remote.catalogs.retain(|key| needed.contains(key));
         self.queue.extend(needed.into_iter().filter(|key| self.active.insert(*key)));
+    }
+
+    fn queue_requested(&mut self) {
+        let keys = std::mem::take(&mut *lock(&self.remote.requests.keys));
+        self.queue.extend(keys.into_iter().filter(|key| self.active.insert(*key)));
     }
 
     fn take_next(&mut self) -> Option<(Job, Arc<Partition>)> {

@@ -17,6 +17,8 @@ use crate::config::Config;
 use crate::replica::partition::tests::{UNCHECKED, lead, mk_partition};
 use crate::replica::partition::{Partition, ProduceOptions, now};
 
+mod backup;
+
 const CLUSTER_ID: &str = "shop";
 
 /// Returns a service with a verified timeline. Its task interval is zero, so that no step waits.
@@ -53,6 +55,10 @@ impl Leader {
             let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
             partition.produce(builder.build().into_bytes(), options).unwrap();
         }
+        Self::of(partition).await
+    }
+
+    async fn of(partition: Arc<Partition>) -> Self {
         let bucket = MemoryBucket::new(1);
         let remote = mk_remote(Arc::new(bucket.clone())).await;
         let job = Job::new(remote.clone(), Resources::new(&remote), remote.catalogs.entry(&partition));

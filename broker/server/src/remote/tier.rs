@@ -4,11 +4,14 @@
 //! |---|---|---|
 //! | list | the leader | finds the chunks of earlier leaders, and PUTs that completed after their timeout |
 //! | confirm | any replica | derives a lost log start from a full listing |
+//! | cover | the leader | finds the generation and the chunks from which the backup continues |
 //! | expire | the leader | raises the log start by `retention.*` |
 //! | offload | any replica | deletes the segments that `local.retention.*` releases and that a new listing covers |
 //! | collect | the leader | deletes expired and replaced chunks |
 //! | measure | the leader | updates the number of bytes that are not uploaded |
 //! | upload | the leader | uploads one chunk |
+//! | generate | the leader | uploads one object of a generation |
+//! | release | any replica | lets retention and the cleaner continue as far as a new listing covers the log |
 //!
 //! Each step has its own back-off, so that a failure delays no other step. For example, a full bucket is still collected.
 
@@ -26,9 +29,10 @@ use tokio::time::Instant;
 use super::catalogs::Entry;
 use super::collect::DELETES_MAX;
 use super::{Backoff, Remote, TaskError};
-use crate::replica::partition::{Partition, now};
+use crate::replica::partition::{CleanerGuard, Partition, now};
 use crate::replica::throttle::Throttle;
 
+mod backup;
 mod upload;
 
 /// Limit for the chunks that are in memory for an upload.
@@ -43,18 +47,31 @@ const TAIL_INTERVALS_MAX: u32 = 10;
 /// How long an unneeded chunk stays for the reads that have already chosen it, in task intervals.
 const GARBAGE_INTERVALS: u32 = 10;
 
-const STEPS: [Step; 7] =
-    [Step::List, Step::Confirm, Step::Expire, Step::Offload, Step::Collect, Step::Measure, Step::Upload];
+const STEPS: [Step; 10] = [
+    Step::List,
+    Step::Confirm,
+    Step::Cover,
+    Step::Expire,
+    Step::Offload,
+    Step::Collect,
+    Step::Measure,
+    Step::Upload,
+    Step::Generate,
+    Step::Release,
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     List,
     Confirm,
+    Cover,
     Expire,
     Offload,
     Collect,
     Measure,
     Upload,
+    Generate,
+    Release,
 }
 
 /// Whether work remains that should not wait for the next interval.
@@ -79,6 +96,11 @@ pub(super) struct Job {
     backoffs: [Backoff; STEPS.len()],
     full_listings: Backoff,
     tail_listings: Backoff,
+    hold_listings: Backoff,
+    /// The last stable offset when the job first saw records without a chunk, and the time at which their chunk is due.
+    unchunked: Option<(Offset, Instant)>,
+    draft: Option<backup::Draft>,
+    cleaner_guard: Option<CleanerGuard<Arc<Partition>>>,
     /// True from a failed PUT until the next full listing, because the object may exist.
     must_list: bool,
     /// The producers at the end of the last uploaded chunk.
@@ -107,6 +129,10 @@ impl Job {
                 remote.intervals(LIST_INTERVALS_MAX),
             ),
             tail_listings: Backoff::new(remote.interval / 2, remote.intervals(TAIL_INTERVALS_MAX)),
+            hold_listings: Backoff::new(remote.interval / 2, remote.intervals(TAIL_INTERVALS_MAX)),
+            unchunked: None,
+            draft: None,
+            cleaner_guard: None,
             must_list: false,
             seed: None,
             garbage_since: BTreeMap::new(),
@@ -130,6 +156,7 @@ impl Job {
             }
             let result = self.run_step(step, partition).await;
             if !self.entry.is_for(partition) {
+                self.cleaner_guard = None;
                 return Outcome::Done;
             }
             let backoff = &mut self.backoffs[index];
@@ -138,7 +165,9 @@ impl Job {
                     outcome = Outcome::More;
                     backoff.reset(Duration::ZERO);
                 }
-                Ok(Outcome::Done) if matches!(step, Step::Measure | Step::Upload) => {
+                Ok(Outcome::Done)
+                    if !matches!(step, Step::Confirm | Step::Expire | Step::Offload | Step::Collect) =>
+                {
                     backoff.reset(Duration::ZERO)
                 }
                 // These steps visit all chunks, so a backlog must not repeat them after each upload.
@@ -160,18 +189,23 @@ impl Job {
         match step {
             Step::List => self.list(partition).await?,
             Step::Confirm => self.confirm(partition).await?,
+            Step::Cover => self.cover(partition).await?,
             Step::Expire => self.expire(partition).await?,
             Step::Offload => self.offload(partition).await?,
             Step::Collect => return self.collect(partition).await,
             Step::Measure => self.measure(partition).await?,
             Step::Upload => return self.upload(partition).await,
+            Step::Generate => return self.generate(partition).await,
+            Step::Release => self.release(partition).await?,
         }
         Ok(Outcome::Done)
     }
 
     fn report(&self, partition: &Partition, step: Step, error: &TaskError) {
         // Errors of the bucket are already counted.
-        if step == Step::Upload && matches!(error, TaskError::Rejected(_)) {
+        if matches!(step, Step::Cover | Step::Upload | Step::Generate)
+            && matches!(error, TaskError::Rejected(_))
+        {
             self.remote.metrics.check_failed();
         }
         let (topic, partition) = (&partition.topic, partition.index.0);
@@ -230,6 +264,10 @@ impl Job {
     }
 
     async fn offload(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+        let state = partition.tier_state();
+        if !state.copies && state.remote.is_empty() {
+            return Ok(());
+        }
         let Some(due_end) = self.blocking(partition, Partition::plan_offload).await? else { return Ok(()) };
         let awaits_upload =
             self.entry.is_leader && self.uploaded_end(partition) == partition.local_start_offset();

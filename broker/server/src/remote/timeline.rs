@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use milena_core::config::broker::tier::BACKUP_ENABLE;
 use milena_core::config::topic::REMOTE_STORAGE_ENABLE;
 use milena_core::controller::RecordTimeline;
 use milena_core::metadata::{MetadataImage, ResourceType};
@@ -19,6 +20,8 @@ use crate::replica::partition::now;
 
 /// Longest time between two checks for the first tiered topic.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The same with a backup, which begins right after the bootstrap.
+const BACKUP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 impl Remote {
     /// Fails until this process has verified the timeline's `start` object.
@@ -54,17 +57,23 @@ impl Remote {
         Err(self.failed_check(format!("{key} {problem}")))
     }
 
-    /// Waits for the timeline. The active controller creates it once a topic is tiered.
+    /// Waits for the timeline. The active controller creates it for a backup, or once a topic is tiered.
     async fn committed_timeline(&self, quorum: &QuorumHandle) -> Timeline {
         let (mut backoff, mut proposal) = (self.retry_backoff(), None);
+        let backs_up = self.live.current().boolean(&BACKUP_ENABLE);
+        let poll_interval_max = if backs_up { BACKUP_POLL_INTERVAL_MAX } else { POLL_INTERVAL_MAX };
         loop {
-            if let Some(timeline) = Timeline::of(&quorum.committed()) {
+            let image = quorum.committed();
+            if let Some(timeline) = Timeline::of(&image) {
                 return timeline;
             }
             let is_active = quorum.leader().borrow().is_local;
-            let should_create = is_active && backoff.is_due() && has_tiered_topic(&quorum.committed());
+            // A restore commits its own timeline together with the first features.
+            let is_bootstrapped = !image.features().is_empty();
+            let should_create =
+                is_active && is_bootstrapped && backoff.is_due() && (backs_up || has_tiered_topic(&image));
             if !should_create {
-                sleep(self.interval.min(POLL_INTERVAL_MAX)).await;
+                sleep(self.interval.min(poll_interval_max)).await;
                 continue;
             }
             if let Err(error) = self.create_timeline(quorum, &mut proposal).await {

@@ -13,7 +13,7 @@
 //! every log error is handled by `failure`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::{ArcSwap, Guard};
@@ -35,6 +35,7 @@ mod failure;
 mod flush;
 mod flusher;
 mod follow;
+mod hold;
 #[cfg(feature = "simulation")]
 mod injected_bug;
 mod journal;
@@ -51,8 +52,8 @@ mod watchers;
 
 pub(crate) use activity::Work;
 pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
-pub(crate) use chunk::BuiltChunk;
-pub(crate) use compact::{CompactionStats, TableLimits};
+pub(crate) use chunk::{BuiltChunk, ChunkKind};
+pub(crate) use compact::{CleanerGuard, CompactionStats, TableLimits};
 pub(crate) use failure::Failure;
 pub(crate) use flusher::Flusher;
 pub(crate) use follow::TruncationTarget;
@@ -133,6 +134,8 @@ pub(crate) struct Partition {
     /// append holds this lock while it creates, renames or deletes files.
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
+    /// Set if the partition is in the backup.
+    hold: OnceLock<Box<Mutex<hold::Hold>>>,
     failures: failure::Failures,
     subscriptions: Mutex<watchers::Subscriptions>,
 }
@@ -309,7 +312,7 @@ fn log_config(config: &TopicConfig) -> LogConfig {
         segment_jitter_ms: config.segment_jitter_ms,
         preallocate: config.preallocate,
         file_delete_delay_ms: config.file_delete_delay_ms,
-        is_tiered: config.remote_storage_enable,
+        is_tiered: config.keeps_remote(),
     }
 }
 

@@ -100,6 +100,7 @@ struct Inner {
     offline: Mutex<BTreeMap<Key, OfflineReplica>>,
     /// `log.txnindex.rebuild`.
     rebuilds_aborted_indexes: bool,
+    backs_up: bool,
     /// Notified when logs that previously failed to open have been opened, or a directory has caught up after a stall.
     reopened: Notify,
 }
@@ -148,6 +149,7 @@ impl Partitions {
             pending_deletes: PendingDeletes::default(),
             offline: Mutex::default(),
             rebuilds_aborted_indexes: config.rebuilds_aborted_indexes,
+            backs_up: config.backs_up(),
             reopened: Notify::new(),
         })))
     }

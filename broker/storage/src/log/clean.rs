@@ -63,6 +63,8 @@ pub struct CleanRules {
     pub now: Timestamp,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
+    /// Retains tombstones and markers after their delete horizon, because their earlier records can be in the remote part.
+    pub keeps_tombstones: bool,
     /// The last batch of every producer in the producer state.
     pub producers: HashMap<ProducerId, LastBatch>,
     /// Maximum memory of the key table, in bytes.
@@ -249,7 +251,9 @@ impl Cleaning<'_> {
     fn filter(&self, batch: &RecordBatch, outcome: TxnOutcome) -> Result<Option<RecordBatch>, BatchError> {
         let header = *batch.header();
         let is_marker = header.attributes.is_control();
-        let has_expired = header.attributes.has_delete_horizon() && header.base_timestamp <= self.rules.now;
+        let has_expired = !self.rules.keeps_tombstones
+            && header.attributes.has_delete_horizon()
+            && header.base_timestamp <= self.rules.now;
         let is_unneeded = outcome == TxnOutcome::Unneeded;
         let horizon = DeleteHorizon {
             at: Timestamp(self.rules.now.0.saturating_add(self.rules.delete_retention_ms)),

@@ -76,6 +76,7 @@ pub(crate) fn mk_rules(now: i64) -> CleanRules {
     CleanRules {
         now: Timestamp(now),
         delete_retention_ms: 10_000,
+        keeps_tombstones: false,
         producers: HashMap::new(),
         table_bytes_max: 1 << 20,
         table_load_factor: 0.9,

@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use milena_core::remote::{CHUNK_BYTES, Chunk};
+use milena_core::remote::{CHUNK_BYTES, Chunk, Generation};
 use milena_protocol::records::batches;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::log::ProducersAt;
@@ -28,7 +28,24 @@ pub(crate) struct BuiltChunk {
     pub(crate) producers: ProducersAt,
 }
 
+/// The rules by which a chunk is built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChunkKind {
+    /// Is built only when it is due.
+    Full,
+    /// Can also end at the last stable offset.
+    Short,
+    /// Can also end at the generation's end. It has no producers, and the same name in each attempt.
+    Of(Generation),
+}
+
 impl Partition {
+    /// Returns true if this replica leads, and the records of all earlier epochs are committed.
+    pub(crate) fn is_caught_up_leader(&self) -> bool {
+        let progress = self.progress();
+        progress.epoch_start.is_some_and(|start| progress.high_watermark >= start)
+    }
+
     /// Builds the chunk that begins at `from`. Returns `None` if it is not due, or its records were deleted or moved meanwhile.
     /// Fails unless this replica leads in `epoch`. Blocks.
     ///
@@ -37,16 +54,22 @@ impl Partition {
         &self,
         from: Offset,
         epoch: LeaderEpoch,
+        kind: ChunkKind,
         seed: Option<&ProducersAt>,
     ) -> Result<Option<BuiltChunk>, ErrorCode> {
         self.check_upload(epoch)?;
         let log = self.log.load_full();
-        let Some(limit) = self.upload_limit(&log).filter(|limit| from < *limit) else { return Ok(None) };
-        let built = self.read_chunk(&log, from, limit, seed);
+        let Some(limit) = self.upload_limit(&log, kind).filter(|limit| from < *limit) else {
+            return Ok(None);
+        };
+        let built = self.read_chunk(&log, from, limit, kind, seed);
         // The reads share no lock, so their results agree only if the log still has these records. A leader does not truncate.
         self.check_upload(epoch)?;
         if !Arc::ptr_eq(&log, &self.log()) || from < log.local_start_offset() {
             return Ok(None);
+        }
+        if matches!(built, Err(StorageError::Corrupt { .. })) {
+            self.record_unreadable(from);
         }
         built.map_err(|error| self.handle(&log, &error).into())
     }
@@ -58,12 +81,17 @@ impl Partition {
     }
 
     /// Returns the offset below which records may be uploaded.
-    fn upload_limit(&self, log: &Log) -> Option<Offset> {
+    fn upload_limit(&self, log: &Log, kind: ChunkKind) -> Option<Offset> {
         let progress = self.progress();
         if progress.high_watermark < progress.epoch_start? || !log.is_start_confirmed() {
             return None;
         }
-        if !self.is_read_only() {
+        if let ChunkKind::Of(generation) = kind {
+            return Some(generation.end.min(progress.last_stable_offset));
+        }
+        // A backup needs all records, but a tiered mirror keeps its last segment unless retention waits for it.
+        let needs_all = self.is_backed_up() && (!self.tier_state().copies || self.held_at().is_some());
+        if needs_all || !self.is_read_only() {
             return Some(progress.last_stable_offset);
         }
         // A mirror compares its last batch with the source. No replica can offload that batch while it is in no chunk.
@@ -76,6 +104,7 @@ impl Partition {
         log: &Log,
         base: Offset,
         limit: Offset,
+        kind: ChunkKind,
         seed: Option<&ProducersAt>,
     ) -> Result<Option<BuiltChunk>, StorageError> {
         // Read the epochs first. They are trimmed only after the log start has risen, so they reach `log_start`.
@@ -84,11 +113,21 @@ impl Partition {
         // Offsets before the first epoch belong to it.
         let index = all.partition_point(|start| start.start_offset <= base).saturating_sub(1);
         let epoch_end = all.get(index + 1).map(|next| next.start_offset);
-        let Some((bytes, end)) = read_if_due(log, base, limit, epoch_end)? else { return Ok(None) };
-        let epoch = all.get(index).ok_or_else(|| invalid(log, base, "the log has no leader epoch"))?.epoch;
-        let epochs =
-            all[..=index].iter().map(|it| EpochStart { start_offset: it.start_offset.min(base), ..*it });
-        let producers = self.producers_at(log, end, seed)?;
+        let end_max = epoch_end.into_iter().chain((kind != ChunkKind::Full).then_some(limit)).min();
+        let Some((bytes, end)) = read_if_due(log, base, limit, end_max)? else { return Ok(None) };
+        let epoch = match (all.get(index), kind) {
+            (Some(start), _) => start.epoch,
+            (None, ChunkKind::Of(_)) => LeaderEpoch(0),
+            (None, _) => return Err(invalid(log, base, "the log has no leader epoch")),
+        };
+        let epochs = all
+            .iter()
+            .take(index + 1)
+            .map(|it| EpochStart { start_offset: it.start_offset.min(base), ..*it });
+        let (producers, written) = match kind {
+            ChunkKind::Of(generation) => (ProducersAt { offset: end, entries: Vec::new() }, generation.id),
+            ChunkKind::Full | ChunkKind::Short => (self.producers_at(log, end, seed)?, now()),
+        };
         let info = ChunkInfo {
             topic_id: self.topic_id,
             partition: self.index,
@@ -102,7 +141,7 @@ impl Partition {
         let footer = ChunkFooter::build(info, &bytes).map_err(|error| invalid(log, base, error))?;
         let tail = footer.encode().map_err(|error| invalid(log, base, error))?;
         let (max_timestamp, size_bytes) = (footer.max_timestamp(), (bytes.len() + tail.len()) as u64);
-        let chunk = Chunk { base, end, epoch, max_timestamp, written: now(), size_bytes };
+        let chunk = Chunk { base, end, epoch, max_timestamp, written, size_bytes };
         Ok(Some(BuiltChunk { chunk, parts: vec![bytes, tail], producers }))
     }
 }
@@ -112,12 +151,12 @@ fn read_if_due(
     log: &Log,
     base: Offset,
     limit: Offset,
-    epoch_end: Option<Offset>,
+    end_max: Option<Offset>,
 ) -> Result<Option<(Bytes, Offset)>, StorageError> {
     let segments = log.segments();
     let (begun, later) = segments.split_at(segments.partition_point(|segment| segment.base_offset <= base));
     let segment_end = later.first().map(|next| next.base_offset);
-    let boundary = segment_end.into_iter().chain(epoch_end).min().filter(|end| *end <= limit);
+    let boundary = segment_end.into_iter().chain(end_max).min().filter(|end| *end <= limit);
     if boundary.is_none() && begun.last().is_none_or(|segment| segment.size_bytes < CHUNK_BYTES as u64) {
         return Ok(None);
     }
@@ -135,7 +174,8 @@ fn read_if_due(
     for batch in batches(bytes.clone()) {
         let header = *batch.map_err(|error| invalid(log, base, error))?.header();
         end = header.next_offset();
-        if header.leader_epoch.0 < 0 || end > end_offset {
+        // The cleaner of Kafka 4 converts old messages to batches without a leader epoch.
+        if header.leader_epoch < LeaderEpoch::NONE || end > end_offset {
             return Err(invalid(log, base, "a batch has an invalid leader epoch or offset"));
         }
     }

@@ -1,6 +1,7 @@
 //! Compaction of one partition: plans and runs a cleaning, which is one pass of the log cleaner over the log. Reads and appends
 //! continue during a cleaning.
 
+use std::ops::Deref;
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -8,6 +9,7 @@ use milena_core::partition::{CleaningPlan, CleaningPolicy, LogFacts, SegmentFact
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::{CleanRules, CleanerThrottle, LastBatch, Log, StorageError};
 
+use super::tier::remote_part;
 use super::{Failure, Partition, now};
 
 /// The compaction state of a partition.
@@ -50,12 +52,20 @@ pub(crate) struct CompactionStats {
     pub(crate) bytes_after: u64,
 }
 
-/// Gives one thread at a time the exclusive right to clean a partition.
-pub(crate) struct CleanerGuard<'a>(&'a AtomicBool);
+/// Gives one thread at a time the exclusive right to clean a partition, or to copy it into a generation.
+pub(crate) struct CleanerGuard<P: Deref<Target = Partition>>(P);
 
-impl Drop for CleanerGuard<'_> {
+impl<P: Deref<Target = Partition>> CleanerGuard<P> {
+    pub(crate) fn try_new(partition: P) -> Option<Self> {
+        let is_busy = &partition.compaction.is_busy;
+        is_busy.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed).ok()?;
+        Some(Self(partition))
+    }
+}
+
+impl<P: Deref<Target = Partition>> Drop for CleanerGuard<P> {
     fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
+        self.0.compaction.is_busy.store(false, Ordering::Release);
     }
 }
 
@@ -81,10 +91,8 @@ impl Partition {
     }
 
     /// Reserves the partition for a cleaning. Returns `None` if another thread is cleaning it.
-    pub(crate) fn try_lock_for_cleaning(&self) -> Option<CleanerGuard<'_>> {
-        let is_busy = &self.compaction.is_busy;
-        let acquired = is_busy.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
-        acquired.is_ok().then(|| CleanerGuard(is_busy))
+    pub(crate) fn try_lock_for_cleaning(&self) -> Option<CleanerGuard<&Self>> {
+        CleanerGuard::try_new(self)
     }
 
     /// Returns true if a thread has reserved the partition for a cleaning.
@@ -117,7 +125,16 @@ impl Partition {
             stable_offset: self.progress().last_stable_offset.max(start_offset),
             cleaned_to: Some(self.cleaned_to()).filter(|offset| offset.0 >= 0),
         };
-        Ok(plan_cleaning(&facts, &policy, now))
+        let plan = plan_cleaning(&facts, &policy, now);
+        let Some(wanted) = plan.as_ref().filter(|plan| plan.is_due).map(|plan| plan.dirty.end) else {
+            return Ok(plan);
+        };
+        let stable_offset = self.permitted_end(wanted);
+        Ok(if stable_offset < wanted {
+            plan_cleaning(&LogFacts { stable_offset, ..facts }, &policy, now)
+        } else {
+            plan
+        })
     }
 
     /// Collects the segment data for the plan. Reads timestamps from files only for dirty segments, and only if the policy needs
@@ -164,6 +181,7 @@ impl Partition {
         if !log.segments().iter().any(|segment| segment.base_offset == plan.dirty.end) {
             return Ok(None);
         }
+        self.record_cleaning(plan.dirty.end);
         match self.clean_groups(&log, plan, limits, pace) {
             Err(StorageError::Interrupted { .. }) => Ok(None),
             done => done.map_err(|error| self.cleaning_failed(&log, &error)),
@@ -228,6 +246,7 @@ impl Partition {
         CleanRules {
             now: now(),
             delete_retention_ms: self.config.load().delete_retention_ms,
+            keeps_tombstones: !remote_part(&self.log()).is_empty(),
             producers: producers.collect(),
             table_bytes_max: limits.bytes_max,
             table_load_factor: limits.load_factor,

@@ -241,9 +241,7 @@ impl Partition {
         let TruncationTarget::Resume(resume) = target else { return is_follower };
         // A late resume would remove records that were reported to the leader. If the local image does not show the topic as
         // tiered yet, retention would discard the new remote part.
-        is_follower
-            && self.log_end_offset() < resume.producers.offset
-            && self.config.load().remote_storage_enable
+        is_follower && self.log_end_offset() < resume.producers.offset && self.config.load().keeps_remote()
     }
 
     pub(super) fn truncate(&self, log: &Log, target: TruncationTarget) -> Result<(), StorageError> {
@@ -263,6 +261,7 @@ impl Partition {
         // Update the state even if the log is closed, so that its next recovery does not report these records as lost.
         state.truncated(if truncated.is_ok() { log.end_offset() } else { end });
         self.compaction.on_truncate(end);
+        self.truncate_hold(end);
         let restored = truncated.and_then(|_| {
             // Raise the high watermark to the local start offset, because only committed records are deleted or uploaded.
             state.update_high_watermark(log.local_start_offset());

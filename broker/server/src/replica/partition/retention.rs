@@ -1,10 +1,14 @@
 //! Deletes records at the start of a partition (retention and DeleteRecords) and removes the files of deleted segments.
 
+use milena_core::config::effective::TopicConfig;
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 use milena_storage::Retention;
 
 use super::tier::remote_part;
 use super::{DeferredProducers, Failure, Partition, now};
+
+/// Retention by time pauses this long after a restore, so that the records of an old backup do not expire at once.
+const RESTORE_PAUSE_MS: i64 = 24 * 60 * 60 * 1_000;
 
 impl Partition {
     /// Deletes the segments that the topic's retention no longer keeps, and returns their number.
@@ -18,15 +22,17 @@ impl Partition {
             if !config.cleanup_delete {
                 return Ok(0);
             }
-            let mut retention = retention_of(config.retention_ms, config.retention_bytes);
+            let mut retention = total_retention(&config, now);
             if !remote_part(&self.log()).is_empty() {
                 // Deleting a segment also discards the remote part, whose timestamps can be later than the segment's.
                 retention.age_ms_max = None;
             }
             let rolled = self.roll_if_expired(now, retention, self.high_watermark());
             let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());
-            let deleted =
-                self.change_log(|log| log.delete_old(now, retention, self.high_watermark().min(kept_from)));
+            let limit = self.retention_limit(now, retention);
+            let deleted = limit.and_then(|limit| {
+                self.change_log(|log| log.delete_old(now, retention, limit.min(kept_from)))
+            });
             self.publish(&self.lock());
             rolled.and(flushed).and(deleted)
         })?;
@@ -107,6 +113,11 @@ impl Partition {
         self.publish(&self.lock());
         Ok(moved?)
     }
+}
+
+pub(super) fn total_retention(config: &TopicConfig, now: Timestamp) -> Retention {
+    let is_paused = config.restored_at.is_some_and(|at| now.ms_since(at) < RESTORE_PAUSE_MS);
+    retention_of(if is_paused { -1 } else { config.retention_ms }, config.retention_bytes)
 }
 
 /// Converts the values of two retention keys. A negative value means no limit.

@@ -10,7 +10,7 @@ use milena_core::remote::{History, Limits};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::Log;
 
-use super::retention::retention_of;
+use super::retention::{retention_of, total_retention};
 use super::{Failure, Partition, now};
 
 /// The remote part of a log, and the topic keys that apply to it.
@@ -21,10 +21,19 @@ pub(crate) struct TierState {
     pub(crate) is_confirmed: bool,
     /// `remote.storage.enable`.
     pub(crate) is_tiered: bool,
-    /// True if the topic's keys allow uploads and local retention.
+    /// True if the topic is tiered or restored.
+    pub(crate) keeps_remote: bool,
+    /// True if the topic's keys allow local retention, and the uploads for it.
     pub(crate) copies: bool,
     /// The total retention.
     pub(crate) limits: Limits,
+}
+
+impl TierState {
+    /// A generation copies the whole log, so all records must be on the disk and stay there.
+    pub(crate) fn allows_generations(&self) -> bool {
+        self.remote.is_empty() && !self.copies
+    }
 }
 
 impl Partition {
@@ -40,11 +49,12 @@ impl Partition {
 
     pub(crate) fn tier_state(&self) -> TierState {
         let (config, log) = (self.config.load(), self.log());
-        let total = retention_of(config.retention_ms, config.retention_bytes);
+        let total = total_retention(&config, now());
         TierState {
             remote: remote_part(&log),
             is_confirmed: log.is_start_confirmed(),
             is_tiered: config.remote_storage_enable,
+            keeps_remote: config.keeps_remote(),
             copies: config.remote_storage_enable
                 && !config.remote_log_copy_disable
                 && !config.cleanup_compact,
@@ -130,8 +140,8 @@ impl Partition {
 
     /// The caller holds the directory lock.
     pub(super) fn discard_remote_unless_tiered(&self) -> Result<(), Failure> {
-        let TierState { remote, is_tiered, .. } = self.tier_state();
-        if is_tiered || remote.is_empty() {
+        let TierState { remote, keeps_remote, .. } = self.tier_state();
+        if keeps_remote || remote.is_empty() {
             return Ok(());
         }
         let discarded = self.change_log(|log| log.advance_start(remote.end));
@@ -150,7 +160,7 @@ impl Partition {
     }
 
     /// Runs `change` under the directory lock if the leader epoch is still `epoch`. Publishes its effect even if it fails.
-    fn change_in_epoch<T>(
+    pub(super) fn change_in_epoch<T>(
         &self,
         epoch: LeaderEpoch,
         change: impl FnOnce() -> Result<T, ErrorCode>,

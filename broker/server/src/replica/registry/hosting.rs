@@ -183,6 +183,9 @@ impl Inner {
             lag_ms_max: self.properties.long(&server::REPLICA_LAG_TIME_MAX_MS),
             has_topic_id: found == Some(topic.id),
         })?;
+        if self.backs_up {
+            partition.back_up();
+        }
         // A power loss may have removed the `.milena_made` line of a log that is not in any checkpoint yet.
         let is_listed =
             high_watermark.is_some() || log_dir.created_in_last_run.contains(&(topic.id, log.index));

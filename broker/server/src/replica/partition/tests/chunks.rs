@@ -11,8 +11,9 @@ use super::*;
 /// Builds and decodes all chunks that are due.
 fn due(partition: &Partition) -> Vec<ChunkInfo> {
     let (mut from, mut seed, mut found) = (partition.log_start_offset(), None, Vec::new());
-    while let Some(built) =
-        partition.build_chunk(from, partition.progress().leader_epoch, seed.as_ref()).unwrap()
+    while let Some(built) = partition
+        .build_chunk(from, partition.progress().leader_epoch, ChunkKind::Full, seed.as_ref())
+        .unwrap()
     {
         let info = ChunkFooter::decode(&built.parts[1], built.chunk.size_bytes).unwrap().info;
         assert_eq!((built.chunk.base, built.chunk.end), (info.base, info.end));
@@ -63,7 +64,7 @@ fn chunk_can_begin_inside_a_batch() {
     produce(&partition, 3, &["d"]).unwrap();
     partition.move_start(Offset(1)).unwrap();
     assert_eq!(ranges(&partition), [(1, 3)]);
-    assert_eq!(partition.build_chunk(Offset(0), LeaderEpoch(0), None), Ok(None));
+    assert_eq!(partition.build_chunk(Offset(0), LeaderEpoch(0), ChunkKind::Full, None), Ok(None));
 }
 
 #[test]
@@ -92,9 +93,15 @@ fn only_a_leader_that_has_committed_the_earlier_epochs_builds_chunks() {
     assert_eq!(ranges(&partition), [(0, 1)]);
     lead(&partition, 2, &[1, 2]);
     assert!(due(&partition).is_empty());
-    assert_eq!(partition.build_chunk(Offset(0), LeaderEpoch(1), None), Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(
+        partition.build_chunk(Offset(0), LeaderEpoch(1), ChunkKind::Full, None),
+        Err(ErrorCode::FencedLeaderEpoch)
+    );
     partition.resign(LeaderEpoch(3));
-    assert_eq!(partition.build_chunk(Offset(0), LeaderEpoch(3), None), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(
+        partition.build_chunk(Offset(0), LeaderEpoch(3), ChunkKind::Full, None),
+        Err(ErrorCode::NotLeaderOrFollower)
+    );
 }
 
 #[test]
@@ -127,6 +134,23 @@ fn damaged_batch_stops_uploads_but_not_producers() {
     produce(&partition, 1, &["b"]).unwrap();
     let segment = disk.open(Path::new("/data/truck_gps-0/00000000000000000000.log"), Open::Listed).unwrap();
     segment.write_all_at(&[b"?"], 67).unwrap();
-    assert_eq!(partition.build_chunk(Offset(0), LeaderEpoch(0), None), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(
+        partition.build_chunk(Offset(0), LeaderEpoch(0), ChunkKind::Full, None),
+        Err(ErrorCode::KafkaStorageError)
+    );
     assert_eq!(produce(&partition, 2, &["c"]), Ok(2));
+}
+
+#[test]
+fn backup_does_not_hold_the_retention_of_records_that_cannot_be_uploaded() {
+    let disk = MemDisk::new();
+    let partition = mk_partition(&disk, |config| (config.segment_bytes, config.retention_bytes) = (120, 1));
+    partition.back_up();
+    produce(&partition, 0, &["a"]).unwrap();
+    produce(&partition, 1, &["b"]).unwrap();
+    assert_eq!(partition.clean(), Ok(0));
+    let segment = disk.open(Path::new("/data/truck_gps-0/00000000000000000000.log"), Open::Listed).unwrap();
+    segment.write_all_at(&[b"?"], 67).unwrap();
+    assert!(partition.build_chunk(Offset(0), LeaderEpoch(0), ChunkKind::Full, None).is_err());
+    assert_eq!((partition.clean(), partition.take_overrun()), (Ok(1), true));
 }

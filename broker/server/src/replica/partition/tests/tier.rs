@@ -169,3 +169,24 @@ fn move_keeps_the_remote_part_unless_a_truncation_reaches_it() {
         assert!(partition.tier_state().is_confirmed);
     }
 }
+
+#[test]
+fn restored_log_keeps_its_remote_part_and_its_tombstones() {
+    let partition = mk_offloaded(&MemDisk::new());
+    change(&partition, |config| {
+        (config.remote_storage_enable, config.restored_at) = (false, Some(now()));
+        (config.cleanup_compact, config.delete_retention_ms) = (true, 0);
+    });
+    for key in ["a", "b", "c", "d"] {
+        let mut builder = BatchBuilder::default();
+        builder.push(NewRecord { timestamp: now(), key: Some(key.as_bytes()), ..NewRecord::default() });
+        partition.produce(builder.build().into_bytes(), ACKS_ALL).unwrap();
+        partition.prepare_cleaning().unwrap();
+        let plan = partition.plan_cleaning(now()).unwrap().unwrap();
+        partition
+            .compact(&plan, TableLimits { bytes_max: 1 << 16, load_factor: 0.9 }, &mut |_| true)
+            .unwrap();
+    }
+    assert_eq!((partition.clean(), offsets(&partition)), (Ok(0), [0, 3, 9]));
+    assert_eq!(partition.has_all_records(Offset(5)..Offset(9)), Ok(true));
+}

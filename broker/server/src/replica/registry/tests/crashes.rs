@@ -154,3 +154,24 @@ async fn recovery_ignores_a_batch_epoch_that_the_partition_has_not_reached() {
     file.write_all_at(&[&[67]], file.len().unwrap() / 2 + 15).unwrap();
     assert_eq!(only_partition(&open(&disk, &image).await).position(), before);
 }
+
+#[test]
+fn reader_sees_no_remote_part_while_a_log_is_emptied() {
+    let (config, options) = (milena_storage::LogConfig::default(), milena_storage::LogOpenOptions::default());
+    let log = milena_storage::Log::open(
+        super::disk::hooked(&MemDisk::new()),
+        "/data/a-0".as_ref(),
+        config,
+        options,
+    );
+    let log = Arc::new(log.unwrap());
+    for offset in [Offset(10), Offset(5)] {
+        let reader = log.clone();
+        let read = move |_| {
+            assert_eq!(reader.start_offset(), reader.local_start_offset());
+            Ok(())
+        };
+        super::disk::with_hook(read, || log.truncate_fully(offset).unwrap());
+        assert_eq!((log.start_offset(), log.end_offset()), (offset, offset));
+    }
+}

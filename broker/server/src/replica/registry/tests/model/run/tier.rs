@@ -7,7 +7,7 @@ use milena_storage::pack::ChunkFooter;
 use milena_storage::{Disk as _, dir};
 
 use super::Run;
-use crate::replica::partition::BuiltChunk;
+use crate::replica::partition::{BuiltChunk, ChunkKind};
 use crate::replica::registry::tests::TOPIC;
 use crate::replica::registry::tests::model::expected::{Expected, Outcome};
 use crate::replica::registry::tests::model::steps::Stop;
@@ -17,7 +17,11 @@ impl Run {
         let (partition, Some(catalog)) = (self.partition(), self.list_and_confirm()) else { return };
         let epoch = partition.progress().leader_epoch;
         let (mut from, mut seed) = (catalog.covered_end(partition.local_start_offset()), None);
-        while let Some(built) = self.succeeded(partition.build_chunk(from, epoch, seed.as_ref())).flatten() {
+        // About half of the uploads end in the active segment, as those of a backup do.
+        let kind = if partition.log_end_offset().0 % 2 == 0 { ChunkKind::Full } else { ChunkKind::Short };
+        while let Some(built) =
+            self.succeeded(partition.build_chunk(from, epoch, kind, seed.as_ref())).flatten()
+        {
             assert!(
                 built.chunk.base == from && built.chunk.end > from,
                 "{:?} does not continue at {from}",

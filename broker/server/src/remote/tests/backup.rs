@@ -1,0 +1,159 @@
+//! Tests of the coverage, the holds and the generations of a backup.
+
+use std::io;
+use std::path::Path;
+
+use milena_storage::StorageError;
+
+use super::*;
+use crate::replica::partition::{ChunkKind, TableLimits};
+
+const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::Generate, Step::Release];
+
+/// Each segment holds one record.
+fn compacted(config: &mut TopicConfig) {
+    (config.cleanup_compact, config.cleanup_delete, config.segment_bytes) = (true, false, 100);
+    config.min_cleanable_dirty_ratio = 0.0;
+}
+
+fn expiring(config: &mut TopicConfig) {
+    (config.segment_bytes, config.retention_bytes) = (100, 1);
+}
+
+/// Appends records with one key.
+fn append(partition: &Arc<Partition>, count: usize, value: Option<&[u8]>) {
+    for _ in 0..count {
+        let mut builder = BatchBuilder::default();
+        builder.push(NewRecord { timestamp: Timestamp(1), key: Some(b"k"), value, ..NewRecord::default() });
+        let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+        partition.produce(builder.build().into_bytes(), options).unwrap();
+    }
+}
+
+/// Returns a log with five old records.
+fn mk_log(change: impl Fn(&mut TopicConfig)) -> Arc<Partition> {
+    let partition = mk_partition(&MemDisk::new(), |config| {
+        config.retention_ms = -1;
+        change(config);
+    });
+    append(&partition, 5, Some(b"x"));
+    partition
+}
+
+/// Returns the end of the cleaning, if one was possible.
+fn compact(partition: &Partition) -> Option<i64> {
+    let plan = partition.plan_cleaning(now()).unwrap()?;
+    let _guard = partition.try_lock_for_cleaning()?;
+    partition.prepare_cleaning().unwrap();
+    let limits = TableLimits { bytes_max: 1 << 16, load_factor: 0.9 };
+    partition.compact(&plan, limits, &mut |_| true).unwrap().map(|done| done.end.0)
+}
+
+fn report_full_disk(partition: &Partition) {
+    let source = io::Error::from(rustix::io::Errno::NOSPC);
+    partition.dir().health.report(&StorageError::Io {
+        action: "write",
+        path: Path::new("/data").into(),
+        source,
+    });
+}
+
+impl Leader {
+    async fn backing_up(partition: Arc<Partition>) -> Self {
+        partition.back_up();
+        Self::of(partition).await
+    }
+
+    /// Returns the end of the coverage and of its generation.
+    fn covered(&self) -> Option<(i64, Option<i64>)> {
+        self.remote.coverage(&self.partition).map(|it| (it.end.0, it.generation.map(|it| it.end.0)))
+    }
+
+    async fn elect_and_cover(&mut self, epoch: i32) {
+        lead(&self.partition, epoch, &[1]);
+        let entry = self.remote.catalogs.entry(&self.partition);
+        self.job = Job::new(self.remote.clone(), Resources::new(&self.remote), entry);
+        self.run(&[Step::List, Step::Cover]).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn empty_log_is_covered_without_a_listing_and_its_short_chunks_replace_each_other() {
+    let mut leader = Leader::backing_up(mk_partition(&MemDisk::new(), |_| {})).await;
+    assert_eq!(leader.covered(), Some((0, None)));
+    for end in 0..3 {
+        append(&leader.partition, 1, Some(b"x"));
+        leader.run(&STEPS).await.unwrap();
+        assert_eq!(leader.covered(), Some((end, None)));
+        leader.job.upload_chunk(&leader.partition, ChunkKind::Short).await.unwrap();
+    }
+    let catalog = leader.remote.catalog(&leader.partition).unwrap();
+    assert_eq!((catalog.spans().len(), leader.covered()), (1, Some((3, None))));
+}
+
+#[tokio::test]
+async fn retention_stops_at_the_first_record_that_a_listing_lacks_until_the_disk_is_full() {
+    let mut leader = Leader::backing_up(mk_log(expiring)).await;
+    assert_eq!((leader.partition.clean(), leader.covered()), (Ok(0), None));
+    leader.run(&STEPS[..3]).await.unwrap();
+    leader.bucket.delete(&leader.chunk_keys()[2]).await.unwrap();
+    leader.run(&[Step::Release]).await.unwrap();
+    assert_eq!((leader.remote_part(), leader.partition.take_overrun()), (2..2, false));
+    report_full_disk(&leader.partition);
+    assert_eq!((leader.partition.clean(), leader.partition.take_overrun()), (Ok(2), true));
+}
+
+#[tokio::test]
+async fn cleaner_waits_for_chunks_and_the_next_leader_finds_the_generation() {
+    let mut leader = Leader::backing_up(mk_log(compacted)).await;
+    assert_eq!(compact(&leader.partition), None);
+    leader.run(&STEPS).await.unwrap();
+    assert_eq!((compact(&leader.partition), leader.covered()), (Some(4), Some((4, None))));
+    leader.run(&STEPS).await.unwrap();
+    leader.elect_and_cover(1).await;
+    assert_eq!(leader.covered(), Some((5, Some(5))));
+    let keys = leader.bucket.keys();
+    let chunk = keys.iter().find(|key| key.contains("/generations/") && !key.contains("/end-"));
+    leader.bucket.delete(chunk.unwrap()).await.unwrap();
+    leader.elect_and_cover(2).await;
+    assert_eq!(leader.covered(), None);
+    leader.run(&STEPS).await.unwrap();
+    assert_eq!(leader.covered(), Some((5, Some(5))));
+}
+
+#[tokio::test]
+async fn log_that_was_cleaned_before_the_backup_needs_a_generation() {
+    let partition = mk_log(compacted);
+    assert_eq!(compact(&partition), Some(4));
+    partition.resume_cleaning(Offset::NONE);
+    let mut leader = Leader::backing_up(partition.clone()).await;
+    leader.run(&STEPS[..3]).await.unwrap();
+    leader.job.run_step(Step::Generate, &partition).await.unwrap();
+    assert!(partition.try_lock_for_cleaning().is_none());
+    leader.bucket.set_faults(Faults { error_percent: 100, ..Faults::default() });
+    assert!(leader.run(&[Step::Generate]).await.is_err());
+    assert!(partition.try_lock_for_cleaning().is_some() && leader.covered().is_none());
+    leader.bucket.set_faults(Faults::default());
+    leader.run(&STEPS).await.unwrap();
+    assert_eq!((leader.covered(), leader.chunk_keys().len()), (Some((5, Some(5))), 0));
+}
+
+#[tokio::test]
+async fn cleaning_above_the_chunks_ends_the_coverage_until_the_next_generation() {
+    let mut leader = Leader::backing_up(mk_log(compacted)).await;
+    leader.run(&STEPS).await.unwrap();
+    append(&leader.partition, 2, None);
+    report_full_disk(&leader.partition);
+    assert_eq!((compact(&leader.partition), leader.covered()), (Some(6), None));
+    leader.run(&STEPS).await.unwrap();
+    assert_eq!((leader.covered(), leader.chunk_keys().len()), (Some((7, Some(7))), 4));
+}
+
+#[test]
+fn retention_by_time_pauses_after_a_restore() {
+    for (restored_at, start) in [(now(), 0), (Timestamp(1), 5)] {
+        let partition = mk_log(|config| (config.retention_ms, config.restored_at) = (1, Some(restored_at)));
+        partition.clean().unwrap();
+        assert_eq!(partition.log_start_offset(), Offset(start));
+    }
+}

@@ -1,0 +1,198 @@
+//! The backup's hold on a log: retention and the cleaner change only records that a listing has shown in the bucket.
+//!
+//! When they reach that limit, they mark the log as *held*. The replica's job in `remote` then lists the bucket and raises the
+//! limit. If the log is still held at their next attempt and the disk is nearly full, they continue without the backup.
+
+use std::ops::Range;
+use std::sync::{MutexGuard, PoisonError};
+
+use milena_core::metadata::topic_name::TRANSACTION_STATE;
+use milena_protocol::records::{RecordBatch, batches};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
+use milena_storage::{Log, ReadLimits, Retention, StorageError};
+
+use super::{Failure, Partition};
+use crate::replica::registry::{LogDir, volume_bytes};
+
+/// Above this use of a disk, retention and the cleaner do not wait for uploads.
+const DISK_PERCENT_MAX: i64 = 90;
+/// Limit for the bytes that are searched for the effects of a cleaning, and for one read of that search.
+const SCAN_BYTES_MAX: u64 = 64 << 20;
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Its lock is never held during a disk call, or while another lock is taken.
+#[derive(Debug, Default)]
+pub(super) struct Hold {
+    limit: Offset,
+    is_held: bool,
+    /// True if records above the limit were discarded, until the job has counted that.
+    is_overrun: bool,
+    /// The base of the last chunk that could not be built, because of damage or the message formats 0 and 1.
+    unreadable: Option<Offset>,
+    cleanings: Cleanings,
+}
+
+/// The cleanings that have begun since the log was opened.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Cleanings {
+    pub(crate) count: u64,
+    /// They changed no record at or above this offset.
+    pub(crate) end: Offset,
+}
+
+impl Partition {
+    /// Includes the partition in the backup. A restore needs no records of `__transaction_state`.
+    pub(crate) fn back_up(&self) {
+        if &*self.topic != TRANSACTION_STATE {
+            self.hold.get_or_init(Box::default);
+        }
+    }
+
+    pub(crate) fn is_backed_up(&self) -> bool {
+        self.hold.get().is_some()
+    }
+
+    /// Returns the offset at which retention or the cleaner waits for the backup.
+    pub(crate) fn held_at(&self) -> Option<Offset> {
+        self.lock_hold().filter(|hold| hold.is_held).map(|hold| hold.limit)
+    }
+
+    /// Raises the limit to `covered_end`, which runs while no truncation can change the history. Returns whether the limit rose.
+    /// Blocks.
+    pub(crate) fn release_hold(
+        &self,
+        epoch: LeaderEpoch,
+        covered_end: impl FnOnce() -> Offset,
+    ) -> Result<bool, ErrorCode> {
+        self.change_in_epoch(epoch, || {
+            let end = covered_end();
+            let Some(mut hold) = self.lock_hold().filter(|hold| end > hold.limit) else { return Ok(false) };
+            (hold.limit, hold.is_held) = (end, false);
+            Ok(true)
+        })
+    }
+
+    /// Returns whether records were discarded without a backup since the last call.
+    pub(crate) fn take_overrun(&self) -> bool {
+        self.lock_hold().is_some_and(|mut hold| std::mem::take(&mut hold.is_overrun))
+    }
+
+    pub(crate) fn cleanings(&self) -> Cleanings {
+        self.lock_hold().map(|hold| hold.cleanings).unwrap_or_default()
+    }
+
+    /// Returns true if the topic is compacted, or this replica knows that it was.
+    pub(crate) fn is_or_was_compacted(&self) -> bool {
+        self.config.load().cleanup_compact || self.cleaned_to() > self.local_start_offset()
+    }
+
+    /// Returns true if each of `offsets` is known to have its record and a leader epoch. The cleaner's checkpoint cannot show
+    /// that, because a replica can have copied a log that was already cleaned. Blocks.
+    pub(crate) fn has_all_records(&self, offsets: Range<Offset>) -> Result<bool, ErrorCode> {
+        self.read_log(|log| is_dense(log, offsets))
+    }
+
+    /// Returns the offset below which `retention` may delete. The caller holds the directory lock.
+    pub(super) fn retention_limit(&self, now: Timestamp, retention: Retention) -> Result<Offset, Failure> {
+        let committed = self.high_watermark();
+        let Some(unreadable) = self.lock_hold().map(|hold| hold.unreadable) else { return Ok(committed) };
+        let wanted = self.change_log(|log| log.expired_end(now, retention, committed))?;
+        // Uploads cannot continue until the unreadable records are deleted.
+        let frees_uploads = unreadable.is_some_and(|at| (self.local_start_offset()..wanted).contains(&at));
+        let end = if frees_uploads { wanted } else { self.permitted_end(wanted) };
+        self.report_overrun(end);
+        Ok(end.min(committed))
+    }
+
+    /// Returns how far the records below `wanted` may be discarded. Marks the log as held if the backup lacks some. Blocks.
+    pub(super) fn permitted_end(&self, wanted: Offset) -> Offset {
+        let start = self.local_start_offset();
+        let Some(mut hold) = self.lock_hold() else { return wanted };
+        let limit = hold.limit.max(start);
+        if wanted <= limit {
+            return wanted;
+        }
+        hold.limit = limit;
+        let was_held = std::mem::replace(&mut hold.is_held, true);
+        drop(hold);
+        let dir = self.dir();
+        if dir.health.is_full() || (was_held && is_nearly_full(&dir)) { wanted } else { limit }
+    }
+
+    /// Must precede the first change of a cleaning that ends at `end`.
+    pub(super) fn record_cleaning(&self, end: Offset) {
+        if let Some(mut hold) = self.lock_hold() {
+            hold.cleanings = Cleanings { count: hold.cleanings.count + 1, end: hold.cleanings.end.max(end) };
+        }
+        self.report_overrun(end);
+    }
+
+    pub(super) fn record_unreadable(&self, base: Offset) {
+        if let Some(mut hold) = self.lock_hold() {
+            hold.unreadable = Some(base);
+        }
+    }
+
+    /// The records that will replace those from `end` on are in no listing.
+    pub(super) fn truncate_hold(&self, end: Offset) {
+        if let Some(mut hold) = self.lock_hold() {
+            hold.limit = hold.limit.min(end);
+            hold.cleanings.end = hold.cleanings.end.min(end);
+            hold.unreadable = None;
+        }
+    }
+
+    fn report_overrun(&self, end: Offset) {
+        let start = self.local_start_offset();
+        let Some(mut hold) = self.lock_hold().filter(|hold| end > hold.limit.max(start)) else { return };
+        hold.is_overrun = true;
+        let from = hold.limit.max(start);
+        drop(hold);
+        tracing::warn!(
+            topic = %self.topic, partition = self.index.0, from = from.0, to = end.0,
+            "discarding records that the backup may lack, because the disk is nearly full or they cannot be uploaded"
+        );
+    }
+
+    fn lock_hold(&self) -> Option<MutexGuard<'_, Hold>> {
+        self.hold.get().map(|hold| hold.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// A volume of unknown size keeps its records until a write fails.
+fn is_nearly_full(dir: &LogDir) -> bool {
+    // The path of an in-memory disk must not be looked up on the host.
+    if cfg!(any(test, feature = "simulation")) {
+        return false;
+    }
+    let volume = dir.io.track(|| volume_bytes(&dir.path));
+    volume.is_ok_and(|(total, usable)| usable < total / 100 * (100 - DISK_PERCENT_MAX))
+}
+
+fn is_dense(log: &Log, offsets: Range<Offset>) -> Result<bool, StorageError> {
+    if log.last_epoch().is_none() || log.bytes_from(offsets.start)? > SCAN_BYTES_MAX {
+        return Ok(false);
+    }
+    let limits = ReadLimits { end_offset: offsets.end, bytes_max: READ_BYTES_MAX, at_least_one: true };
+    let mut next = offsets.start;
+    while next < offsets.end {
+        let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
+        let bytes = log.read(next, limits)?.into_bytes().map_err(failed)?;
+        if bytes.is_empty() {
+            return Ok(false);
+        }
+        for batch in batches(bytes) {
+            match batch {
+                Ok(batch) if is_complete_at(&batch, next) => next = batch.header().next_offset(),
+                _ => return Ok(false),
+            }
+        }
+    }
+    Ok(true)
+}
+
+fn is_complete_at(batch: &RecordBatch, offset: Offset) -> bool {
+    let header = batch.header();
+    let offsets = header.base_offset..header.next_offset();
+    offsets.contains(&offset) && i64::from(header.count) == offsets.end - offsets.start
+}
