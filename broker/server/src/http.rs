@@ -1,5 +1,5 @@
 //! HTTP endpoints for metrics and health checks: `/metrics`, `/metrics/kafka-exporter`, `/metrics/certificates`, `/livez`,
-//! `/readyz`.
+//! `/readyz`, `/backup`.
 //!
 //! `/livez` succeeds if the event loop runs and no essential task has panicked. It never depends on the quorum: a failed liveness
 //! probe restarts this broker, and that would not repair the other nodes. `/readyz` succeeds if the logs are recovered and this
@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use axum::Router;
 use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Json, Router};
 use milena_core::lifecycle;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -118,6 +118,7 @@ pub(crate) async fn serve(socket: TcpListener, state: HttpState, stop: Cancellat
     let router = Router::new()
         .route("/livez", get(live))
         .route("/readyz", get(ready))
+        .route("/backup", get(backup))
         .route("/metrics", get(async |state| metrics(state, Dialect::Milena).await))
         .route("/metrics/kafka-exporter", get(async |state| metrics(state, Dialect::KafkaExporter).await))
         .route("/metrics/certificates", get(async |state| metrics(state, Dialect::Certificates).await))
@@ -163,6 +164,18 @@ async fn ready(State(state): State<HttpState>, headers: HeaderMap) -> Response {
     match state.broker.get().map_or(Err("recovering"), |broker| broker.readiness()) {
         Ok(()) => "ok\n".into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+    }
+}
+
+async fn backup(State(state): State<HttpState>) -> Response {
+    let Some(broker) = state.broker.get() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "recovering\n").into_response();
+    };
+    match &broker.remote {
+        Some(remote) => {
+            Json(remote.backup_status(&broker.quorum, broker.config.roles.is_broker)).into_response()
+        }
+        None => (StatusCode::NOT_FOUND, "object.storage.url is not set\n").into_response(),
     }
 }
 

@@ -8,6 +8,7 @@
 //! | `collect` | deletes the chunks of deleted topics |
 //! | `coverage`, `generation` | tell the backup how far chunks and generations hold each log |
 //! | `resume` | chooses the offset at which a new replica starts to fetch |
+//! | `status` | reports the lag of the backup and the state of a restore |
 //! | `cache`, `read`, `lookup` | serve fetches and offset lookups below the local start |
 //!
 //! Partitions never call the bucket, so its errors cannot fail a producer or a log directory. Shutdown waits for no request.
@@ -21,7 +22,7 @@ use arc_swap::ArcSwap;
 use bytestring::ByteString;
 use milena_core::clamp;
 use milena_core::config::broker::tier::{
-    REMOTE_LOG_MANAGER_TASK_INTERVAL_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS,
+    BACKUP_ENABLE, REMOTE_LOG_MANAGER_TASK_INTERVAL_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS,
     REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS,
 };
 use milena_core::remote::Timeline;
@@ -45,6 +46,7 @@ mod lookup;
 mod read;
 mod resume;
 mod schedule;
+mod status;
 mod tier;
 mod timeline;
 
@@ -63,6 +65,11 @@ pub(crate) struct Remote {
     cluster_id: ByteString,
     /// `remote.log.manager.task.interval.ms`.
     interval: Duration,
+    /// `backup.enable`.
+    backs_up: bool,
+    status: status::Status,
+    protected: ArcSwap<collect::Protected>,
+    topics_with_generations: ArcSwap<BTreeSet<TopicId>>,
     /// Set once this process has read the timeline's `start` object.
     timeline: OnceLock<Timeline>,
     catalogs: catalogs::Catalogs,
@@ -92,6 +99,10 @@ impl Remote {
             live: live.clone(),
             cluster_id,
             interval: clamp::millis(live.current().long(&REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)),
+            backs_up: live.current().boolean(&BACKUP_ENABLE),
+            status: status::Status::new(),
+            protected: ArcSwap::default(),
+            topics_with_generations: ArcSwap::default(),
             timeline: OnceLock::new(),
             catalogs: catalogs::Catalogs::new(),
             requests: schedule::Requests::default(),
@@ -99,13 +110,13 @@ impl Remote {
         })
     }
 
-    /// Starts the task that opens the timeline and then lists its topics.
+    /// Starts the task that opens the timeline and then collects its garbage.
     pub(crate) fn start(self: &Arc<Self>, quorum: QuorumHandle, stop: CancellationToken) {
         let remote = self.clone();
         task::spawn_essential("object storage", async move {
             let run = async {
                 remote.open_timeline(&quorum).await;
-                remote.watch_topics(&quorum).await;
+                remote.watch_bucket(&quorum).await;
             };
             stop.run_until_cancelled(run).await;
         });

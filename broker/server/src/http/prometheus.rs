@@ -113,7 +113,9 @@ impl Collector for Scrape {
         shares::write(self.broker.as_deref(), &mut page)?;
         mirrors::write(self.broker.as_deref(), &mut page)?;
         let remote = self.broker.as_deref().and_then(|broker| broker.remote.as_deref());
-        ObjectStorageMetrics::write(remote.map(|remote| &*remote.metrics), &mut page)?;
+        let is_broker = self.broker.as_deref().is_some_and(|broker| broker.config.roles.is_broker);
+        let lag_seconds = remote.and_then(|remote| remote.backup_lag_seconds(is_broker));
+        ObjectStorageMetrics::write(remote.map(|remote| &*remote.metrics), lag_seconds, &mut page)?;
         state::write(self.broker.as_deref(), &mut page)?;
         self.metrics.process.write(&mut page)
     }

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fmt, iter};
 
+use prometheus_client::encoding::EncodeGaugeValue;
 use prometheus_client::metrics::counter::Counter;
 
 use super::Histogram;
@@ -23,6 +24,7 @@ const ERRORS: Family = family(
 );
 const BYTES: Family =
     family("milena_object_storage_bytes", "Bytes of objects that were uploaded or downloaded");
+const LAG: Family = family("milena_backup_lag_seconds", "Time by which the backup is behind the cluster");
 
 /// The values of the label `operation`, in the order of [`BucketOperation`].
 const OPERATIONS: [&str; 5] = ["put", "get", "list", "copy", "delete"];
@@ -74,9 +76,15 @@ impl ObjectStorageMetrics {
         self.failed_checks.inc();
     }
 
-    pub(crate) fn write(metrics: Option<&Self>, page: &mut Page<'_>) -> fmt::Result {
-        write_gauge(page, PENDING, metrics.map(|it| &it.pending_bytes))?;
-        write_gauge(page, CACHE, metrics.map(|it| &it.cache_bytes))?;
+    pub(crate) fn write(
+        metrics: Option<&Self>,
+        lag_seconds: Option<f64>,
+        page: &mut Page<'_>,
+    ) -> fmt::Result {
+        let load = |value: &AtomicU64| i64::try_from(value.load(Ordering::Relaxed)).unwrap_or(i64::MAX);
+        write_gauge(page, LAG, lag_seconds)?;
+        write_gauge(page, PENDING, metrics.map(|it| load(&it.pending_bytes)))?;
+        write_gauge(page, CACHE, metrics.map(|it| load(&it.cache_bytes)))?;
         let labels = OPERATIONS.map(|name| [("operation", name)]);
         let series = || labels.into_iter().zip(metrics.into_iter().flat_map(|it| &it.calls));
         let checks = metrics.map(|it| ([("operation", "check")], it.failed_checks.get()));
@@ -87,9 +95,9 @@ impl ObjectStorageMetrics {
     }
 }
 
-fn write_gauge(page: &mut Page<'_>, family: Family, value: Option<&AtomicU64>) -> fmt::Result {
+fn write_gauge(page: &mut Page<'_>, family: Family, value: Option<impl EncodeGaugeValue>) -> fmt::Result {
     match value {
-        Some(value) => page.gauge(family, i64::try_from(value.load(Ordering::Relaxed)).unwrap_or(i64::MAX)),
+        Some(value) => page.gauge(family, value),
         None => page.gauges(family, iter::empty::<([(&str, &str); 0], i64)>()),
     }
 }

@@ -1,102 +1,160 @@
-//! Lists the topics in the bucket. The active controller also deletes the chunks of deleted topics.
+//! Garbage collection. Each node reads from the bucket which objects a restore can still need, and deletes only others.
 //!
-//! A topic that is missing from an old image may be a new one. So the controller commits a record after the listing, and checks
-//! an image that has this record. Topic ids are never reused. An object whose key is not that of a chunk is never deleted.
+//! | module | runs on | deletes |
+//! |---|---|---|
+//! | `leader` | the leader of a partition | expired and replaced chunks and generations |
+//! | `topics` | the active controller | the chunks and generations of deleted topics |
+//! | `horizon` | the active controller | old journals, metadata and horizons; it also advances the horizon |
+//!
+//! A node reads the horizon and then the pins. A restore writes its pin and then reads the horizon. If the node misses the pin,
+//! the restore therefore uses no point before that node's horizon. An object whose key does not parse is never deleted.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::try_join_all;
-use milena_core::controller::RecordTimeline;
-use milena_core::fetcher::Key;
-use milena_core::metadata::MetadataImage;
-use milena_core::remote::{Chunk, Timeline};
-use milena_protocol::ids::from_base64;
-use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
+use futures::future::{join3, try_join_all};
+use milena_core::remote::{Point, is_importing};
+use milena_protocol::Timestamp;
+use tokio::time::sleep;
 
-use super::{Remote, TaskError};
-use crate::bucket::{BucketError, Object};
+use super::Remote;
+use crate::archive::{Archive, ArchiveError};
+use crate::bucket::BucketError;
 use crate::quorum::QuorumHandle;
+use crate::replica::partition::now;
+
+mod horizon;
+mod leader;
+mod topics;
+
+pub(super) use leader::Collector;
 
 /// Limit for the concurrent DELETE requests of one job or pass.
-pub(super) const DELETES_MAX: usize = 8;
-/// Limit for the objects in one listing of a deleted topic.
+const DELETES_MAX: usize = 8;
+/// Limit for the objects in one listing of garbage. A later listing finds the rest.
 const OBJECTS_MAX: usize = 10_000;
 /// The time between two passes, in task intervals.
 const PASS_INTERVALS: u32 = 10;
 
+/// The objects that must stay for restores.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) enum Protected {
+    /// The timeline is pinned, is being imported, has a disabled backup, or cannot be read; or the node is isolated.
+    #[default]
+    AllObjects,
+    /// The backup has no horizon, so only replaced chunks are garbage.
+    AllPoints,
+    /// The point at the horizon, and all later ones.
+    PointsFrom(Arc<Point>),
+    /// The timeline has no backup.
+    Nothing,
+}
+
 impl Remote {
-    /// Runs until the future is dropped.
-    pub(super) async fn watch_topics(&self, quorum: &QuorumHandle) {
+    /// Collects garbage and updates the status until the future is dropped. The timeline must be open.
+    pub(super) async fn watch_bucket(&self, quorum: &QuorumHandle) {
+        let Ok(timeline) = self.timeline() else { return };
+        let archive = Archive { bucket: self.bucket.clone(), timeline };
+        join3(
+            self.watch_protection(&archive, quorum),
+            self.run_passes(&archive, quorum),
+            self.watch_points(&archive, quorum),
+        )
+        .await;
+    }
+
+    async fn watch_protection(&self, archive: &Archive, quorum: &QuorumHandle) {
         loop {
-            if let Err(error) = self.collect_topics(quorum).await {
+            // An isolated node would miss that a topic has become tiered, and needs the chunks below its generation.
+            let may_delete = quorum.leader().borrow().id.is_some() && !is_importing(&quorum.committed());
+            let result = self.update_protection(archive, may_delete).await;
+            if let Err(error) = &result {
+                tracing::warn!(%error, "cannot read the horizon or the pins in object storage; retrying");
+            }
+            self.report_access(result.as_ref().err());
+            sleep(self.interval).await;
+        }
+    }
+
+    /// A failure protects all objects until the next call.
+    async fn update_protection(&self, archive: &Archive, may_delete: bool) -> Result<(), BucketError> {
+        let read = self.read_protection(archive).await.map_err(|error| self.count_archive_error(error));
+        // A directory that has been unmounted has no pins and no journals.
+        let verified = self.verify_start(&archive.timeline).await.and(read);
+        let protected = verified.clone().ok().filter(|_| may_delete);
+        self.protected.store(Arc::new(protected.unwrap_or_default()));
+        verified.map(drop)
+    }
+
+    async fn read_protection(&self, archive: &Archive) -> Result<Protected, ArchiveError> {
+        let protected = if self.backs_up {
+            self.read_horizon(archive).await?
+        } else if has_journals(archive, now()).await? {
+            Protected::AllObjects
+        } else {
+            Protected::Nothing
+        };
+        Ok(if archive.is_pinned(now()).await? { Protected::AllObjects } else { protected })
+    }
+
+    async fn read_horizon(&self, archive: &Archive) -> Result<Protected, ArchiveError> {
+        let Some(horizon) = archive.horizon().await? else { return Ok(Protected::AllPoints) };
+        let known = self.protection();
+        if matches!(&known, Protected::PointsFrom(point) if point.time == horizon) {
+            return Ok(known);
+        }
+        match archive.point_at(horizon).await {
+            Ok(point) => Ok(Protected::PointsFrom(Arc::new(point))),
+            // The horizon of a discarded backup is no point. The next horizon is one.
+            Err(ArchiveError::Rejected(_)) => Ok(Protected::AllPoints),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn protection(&self) -> Protected {
+        Protected::clone(&self.protected.load_full())
+    }
+
+    async fn run_passes(&self, archive: &Archive, quorum: &QuorumHandle) {
+        loop {
+            if let Err(error) = self.collect_topics(&archive.timeline, quorum).await {
                 tracing::warn!(%error, "cannot list or delete topics in object storage; retrying");
             }
-            tokio::time::sleep(self.intervals(PASS_INTERVALS)).await;
+            let may_collect = quorum.leader().borrow().is_local && !is_importing(&quorum.committed());
+            if may_collect && let Err(error) = self.collect_backup(archive).await {
+                let error = self.count_archive_error(error);
+                tracing::warn!(%error, "cannot delete the expired part of the backup; retrying");
+            }
+            sleep(self.intervals(PASS_INTERVALS)).await;
         }
     }
 
-    async fn collect_topics(&self, quorum: &QuorumHandle) -> Result<(), TaskError> {
-        let timeline = self.timeline()?;
-        let names = self.bucket.list_prefixes(&timeline.chunks_prefix()).await?;
-        self.verify_start(&timeline).await?;
-        let topics: BTreeSet<_> = names.iter().filter_map(|name| from_base64(name)).map(TopicId).collect();
-        self.stored_topics.store(Arc::new(topics.clone()));
-        if !quorum.leader().borrow().is_local {
-            return Ok(());
-        }
-        for topic in topics {
-            if quorum.committed().topic_by_id(topic).is_some() {
-                continue;
-            }
-            let keys = self.list_topic(&timeline, topic).await?;
-            if !keys.is_empty() && newer_image(quorum, &timeline).await?.topic_by_id(topic).is_none() {
-                self.delete_topic(&timeline, topic, keys).await?;
-            }
+    async fn delete_objects(&self, keys: &[String]) -> Result<(), BucketError> {
+        for group in keys.chunks(DELETES_MAX) {
+            let deletes: Vec<_> = group.iter().map(|key| self.bucket.delete(key)).collect();
+            try_join_all(deletes).await?;
         }
         Ok(())
     }
 
-    /// Deletes `keys`, and then the topic's other chunks.
-    pub(super) async fn delete_topic(
-        &self,
-        timeline: &Timeline,
-        topic: TopicId,
-        mut keys: Vec<String>,
-    ) -> Result<(), BucketError> {
-        while !keys.is_empty() {
-            for group in keys.chunks(DELETES_MAX) {
-                let deletes: Vec<_> = group.iter().map(|key| self.bucket.delete(key)).collect();
-                try_join_all(deletes).await?;
+    /// Counts an error as a failed check, unless it is already counted as a failed request.
+    pub(super) fn count_archive_error(&self, error: ArchiveError) -> BucketError {
+        match error {
+            ArchiveError::Rejected(reason) | ArchiveError::Bucket(BucketError::Damaged(reason)) => {
+                self.failed_check(reason)
             }
-            let remaining = self.list_topic(timeline, topic).await?;
-            if remaining == keys {
-                return Err(self.failed_check(format!("deleted chunks of topic {topic} are still listed")));
-            }
-            keys = remaining;
+            ArchiveError::Bucket(error) => error,
         }
-        tracing::info!(topic_id = %topic, "deleted the chunks of a deleted topic");
-        Ok(())
-    }
-
-    /// Returns the sorted keys of up to [`OBJECTS_MAX`] chunks.
-    async fn list_topic(&self, timeline: &Timeline, topic_id: TopicId) -> Result<Vec<String>, BucketError> {
-        let prefix = timeline.topic_prefix(topic_id);
-        let objects = self.bucket.list(&prefix, None, OBJECTS_MAX).await?;
-        let chunk_key = |object: &Object| {
-            let (index, name) = object.name.split_once('/')?;
-            let key = Key { topic_id, partition: PartitionIndex(index.parse().ok()?) };
-            let key = timeline.chunk_key(key, &Chunk::parse(name, object.size_bytes)?);
-            (key.strip_prefix(&prefix) == Some(object.name.as_str())).then_some(key)
-        };
-        let mut keys: Vec<_> = objects.iter().filter_map(chunk_key).collect();
-        keys.sort_unstable();
-        Ok(keys)
     }
 }
 
-/// Returns an image with all records that were committed before this call.
-async fn newer_image(quorum: &QuorumHandle, timeline: &Timeline) -> Result<Arc<MetadataImage>, ErrorCode> {
-    let request = RecordTimeline { proposed: timeline.clone() };
-    quorum.submit_for_image(request).await.map_err(|rejection| rejection.code)
+async fn has_journals(archive: &Archive, before: Timestamp) -> Result<bool, ArchiveError> {
+    for node in archive.nodes().await? {
+        if !archive.oldest_journals(node, before, 1).await?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
+
+#[cfg(test)]
+mod tests;

@@ -31,6 +31,7 @@ async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<Remote> {
     let mut remote = Remote::new(bucket, &live, CLUSTER_ID.into());
     Arc::get_mut(&mut remote).unwrap().interval = Duration::ZERO;
     remote.timeline.set(timeline).unwrap();
+    remote.protected.store(Arc::new(collect::Protected::Nothing));
     remote
 }
 
