@@ -334,6 +334,37 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: c, mirror: m}
             exp_annotations: {summary: "2 promoted topics of the mirror m in c lack records that their source has; run milena mirror describe"}
+  - name: MilenaBackupBehind
+    interval: 1m
+    input_series:
+      - {series: 'milena_backup_lag_seconds{cluster="c", instance="a"}', values: '1x5 90x20'}
+      - {series: 'milena_backup_lag_seconds{cluster="c", instance="b"}', values: '1x25'}
+      - {series: 'milena_backup_lag_seconds{cluster="healthy", instance="a"}', values: '60x25'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MilenaBackupBehind}
+      - eval_time: 8m
+        alertname: MilenaBackupBehind
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c}
+            exp_annotations: {summary: "The backup of c is 1m 30s behind; a restore would lose the newer records"}
+  - name: MilenaObjectStorageFails
+    interval: 1m
+    input_series:
+      - {series: 'milena_object_storage_errors_total{cluster="c", instance="a", operation="put"}', values: '0x5 0+100x40'}
+      - {series: 'milena_object_storage_requests_total{cluster="c", instance="a", operation="put"}', values: '0+100x46'}
+      - {series: 'milena_object_storage_errors_total{cluster="c", instance="b", operation="check"}', values: '0x5 0+1x40'}
+      - {series: 'milena_object_storage_errors_total{cluster="c", instance="rare", operation="put"}', values: '0+1x46'}
+      - {series: 'milena_object_storage_requests_total{cluster="c", instance="rare", operation="put"}', values: '0+100x46'}
+      - {series: 'milena_object_storage_errors_total{cluster="c", instance="once", operation="check"}', values: '0x5 1x40'}
+    alert_rule_test:
+      - {eval_time: 21m, alertname: MilenaObjectStorageFails}
+      - eval_time: 25m
+        alertname: MilenaObjectStorageFails
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, instance: a, operation: put}
+            exp_annotations: {summary: "The object storage operation put keeps failing on a in c; see its log for the cause"}
+          - exp_labels: {severity: warning, cluster: c, instance: b, operation: check}
+            exp_annotations: {summary: "The object storage operation check keeps failing on b in c; see its log for the cause"}
   - name: MilenaOperatorFails
     interval: 1m
     input_series:

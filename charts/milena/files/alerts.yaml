@@ -169,6 +169,22 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} promoted topics of the mirror {{ $labels.mirror }} in {{ $labels.cluster }} lack records that their source has; run milena mirror describe"
+      - alert: MilenaBackupBehind
+        expr: max by (cluster) (milena_backup_lag_seconds) > 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup of {{ $labels.cluster }} is {{ $value | humanizeDuration }} behind; a restore would lose the newer records"
+      # Garbage collection retries every 5 minutes, so the range is longer. One failure leaves the range before the alert fires.
+      - alert: MilenaObjectStorageFails
+        expr: |-
+          sum by (cluster, instance, operation) (increase(milena_object_storage_errors_total[10m]))
+            / sum by (cluster, instance, operation) (increase(milena_object_storage_requests_total[10m])) > 0.05
+          or sum by (cluster, instance, operation) (increase(milena_object_storage_errors_total{operation="check"}[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The object storage operation {{ $labels.operation }} keeps failing on {{ $labels.instance }} in {{ $labels.cluster }}; see its log for the cause"
       - alert: MilenaOperatorFails
         expr: sum by (namespace, pod) (increase(milena_operator_failures_total[5m])) > 0
         for: 15m
