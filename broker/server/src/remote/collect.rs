@@ -12,9 +12,11 @@
 use std::sync::Arc;
 
 use futures::future::{join3, try_join_all};
+use milena_core::clamp;
+use milena_core::config::broker::quorum::METADATA_MAX_IDLE_INTERVAL_MS;
 use milena_core::remote::{Point, is_importing};
 use milena_protocol::Timestamp;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Remote;
 use crate::archive::{Archive, ArchiveError};
@@ -34,6 +36,8 @@ const DELETES_MAX: usize = 8;
 const OBJECTS_MAX: usize = 10_000;
 /// The time between two passes, in task intervals.
 const PASS_INTERVALS: u32 = 10;
+/// A node counts as isolated once it has missed this number of the controller's no-op records.
+const MISSED_NO_OPS_MAX: u32 = 10;
 
 /// The objects that must stay for restores.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -63,9 +67,17 @@ impl Remote {
     }
 
     async fn watch_protection(&self, archive: &Archive, quorum: &QuorumHandle) {
+        let idle_max =
+            clamp::millis(self.live.current().int(&METADATA_MAX_IDLE_INTERVAL_MS)) * MISSED_NO_OPS_MAX;
+        let (mut offset, mut current_at) = (quorum.committed().next_offset(), Instant::now());
         loop {
+            let previous = std::mem::replace(&mut offset, quorum.committed().next_offset());
+            if offset > previous || quorum.leader().borrow().is_local {
+                current_at = Instant::now();
+            }
             // An isolated node would miss that a topic has become tiered, and needs the chunks below its generation.
-            let may_delete = quorum.leader().borrow().id.is_some() && !is_importing(&quorum.committed());
+            let is_current = idle_max.is_zero() || current_at.elapsed() < idle_max;
+            let may_delete = is_current && !is_importing(&quorum.committed());
             let result = self.update_protection(archive, may_delete).await;
             if let Err(error) = &result {
                 tracing::warn!(%error, "cannot read the horizon or the pins in object storage; retrying");
