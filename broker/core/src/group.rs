@@ -34,6 +34,7 @@ mod re2;
 mod rebalance;
 mod record;
 mod request;
+mod restore;
 mod settings;
 mod streams;
 mod sync;

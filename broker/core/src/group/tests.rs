@@ -18,6 +18,7 @@ mod mirrored;
 mod modern;
 mod offsets;
 mod property;
+mod restore;
 mod static_members;
 mod streams;
 

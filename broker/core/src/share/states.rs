@@ -16,6 +16,7 @@ use super::ranges::{Ranges, inclusive, parts, remove_below};
 use super::record::{ACKNOWLEDGED, state_batch};
 use super::{ShareKey, ShareRecord, Stored};
 use crate::config::topic::CLEANUP_POLICY;
+use crate::group::TopicPartition;
 use crate::machine::{CallId, Machine, Outcome, typed_requests};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 
@@ -101,6 +102,19 @@ impl State {
         remove_below(&mut self.ranges, self.summary.start_offset);
     }
 
+    /// Removes the state of the offsets from `end` on. Returns false if there is none.
+    fn truncate(&mut self, end: i64) -> bool {
+        if self.summary.start_offset <= end && self.ranges.iter().all(|(offsets, _)| offsets.end <= end) {
+            return false;
+        }
+        self.ranges.remove(end..i64::MAX);
+        let finished = self.ranges.iter().filter(|(_, (_, state))| *state >= ACKNOWLEDGED);
+        let count: i64 = finished.map(|(offsets, _)| offsets.end - offsets.start).sum();
+        self.summary.delivery_complete_count = i32::try_from(count).unwrap_or(i32::MAX);
+        self.summary.start_offset = self.summary.start_offset.min(end);
+        true
+    }
+
     fn whole(&self) -> Stored {
         let batches =
             self.ranges.iter().map(|(offsets, (count, state))| state_batch(offsets, *state, *count));
@@ -142,6 +156,31 @@ impl ShareStates {
     /// Sets the metadata image. Call this before each step.
     pub fn set_image(&mut self, image: Arc<MetadataImage>) {
         self.image = image;
+    }
+
+    /// Returns the records that limit each share partition to the end of its restored partition.
+    ///
+    /// `left_out` has the records that the restore has removed from the end of the log. The first snapshot of an unknown share
+    /// partition is written again, because pruning may have deleted the earlier ones.
+    pub fn into_restore_records(
+        mut self,
+        now: Timestamp,
+        left_out: Vec<ShareRecord>,
+        end_of: impl Fn(TopicPartition) -> Offset,
+    ) -> Vec<ShareRecord> {
+        let mut records = Vec::new();
+        for record in left_out {
+            if matches!(&record, ShareRecord::Snapshot(key, Some(_)) if !self.states.contains_key(key)) {
+                self.replay(&record);
+                records.push(record);
+            }
+        }
+        for (key, mut state) in self.states {
+            if state.truncate(end_of(key.partition).0) {
+                records.push(state.snapshot(&key, now));
+            }
+        }
+        records
     }
 
     fn exists(&self, ShareKey { partition: (topic, index), .. }: &ShareKey) -> bool {

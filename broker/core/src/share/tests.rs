@@ -182,3 +182,31 @@ proptest! {
         prop_assert_eq!(fixture.step(Operation::Summary).unwrap().start_offset, 56);
     }
 }
+
+#[test]
+fn restore_caps_the_state_and_keeps_a_late_snapshot_only_without_an_earlier_one() {
+    let key = ShareKey::new("workers", (TopicId(TOPIC), PartitionIndex(0)));
+    let snapshot = |snapshot_epoch: i32, start_offset: i64, delivery_complete_count: i32| {
+        let done = 12..12 + i64::from(delivery_complete_count);
+        let batch = (!done.is_empty()).then(|| record::state_batch(&done, record::ACKNOWLEDGED, 1));
+        let state_batches = Vec::from_iter(batch);
+        let stored = Stored {
+            snapshot_epoch,
+            start_offset,
+            delivery_complete_count,
+            state_batches,
+            write_timestamp: 0,
+            ..Stored::default()
+        };
+        ShareRecord::Snapshot(key.clone(), Some(stored))
+    };
+    let restore = |kept: &[ShareRecord], end: i64| {
+        let mut states = coordinator();
+        kept.iter().for_each(|record| states.replay(record));
+        states.into_restore_records(Timestamp(0), vec![snapshot(5, 11, 8)], |_| Offset(end))
+    };
+    assert!(restore(&[snapshot(0, 10, 8)], 20).is_empty());
+    assert_eq!(restore(&[snapshot(0, 10, 8)], 15), [snapshot(1, 10, 3)]);
+    assert_eq!(restore(&[snapshot(0, 10, 8)], 7), [snapshot(1, 7, 0)]);
+    assert_eq!(restore(&[], 15), [snapshot(5, 11, 8), snapshot(6, 11, 3)]);
+}

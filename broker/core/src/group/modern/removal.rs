@@ -61,6 +61,16 @@ impl ModernGroup {
     }
 }
 
+/// Removes the members of all groups.
+pub(in crate::group) fn remove_all(groups: &Groups, context: &mut StepContext<'_>) {
+    for group in groups.moderns().filter(|group| !group.is_empty()) {
+        let mut pending = PendingChanges { is_changed: true, ..PendingChanges::new(group.clone()) };
+        group.members.keys().for_each(|id| pending.remove(id));
+        pending.update_epoch(context);
+        context.out.records.extend(pending.records);
+    }
+}
+
 /// Handles a member's session timeout.
 pub(in crate::group) fn session_ended(
     groups: &mut Groups,

@@ -223,3 +223,17 @@ proptest! {
         prop_assert_eq!(Ok(clients.iter().map(|client| client.owned.len()).sum()), usize::try_from(partitions));
     }
 }
+
+#[test]
+fn restore_removes_the_members_of_consumer_and_share_groups() {
+    for kind in [ModernType::Consumer, ModernType::Share] {
+        let mut fixture = Fixture::with_partitions(2);
+        for id in ["a", "b"] {
+            fixture.member_heartbeat(kind, &mut client(id)).unwrap().unwrap();
+        }
+        let epoch = fixture.coordinator.groups.modern(GROUP).unwrap().epoch;
+        fixture.restore(0);
+        let group = fixture.coordinator.groups.modern(GROUP).unwrap();
+        assert_eq!((group.state(), group.epoch), ("Empty", epoch + 1));
+    }
+}

@@ -1,0 +1,29 @@
+//! Tests of the records that a restore appends.
+
+use super::*;
+
+impl Fixture {
+    /// Restores the log into a cluster whose partitions end at `end`. Returns the number of appended records.
+    pub(super) fn restore(&mut self, end: i64) -> usize {
+        self.fail_over();
+        let records = self.coordinator.clone().into_restore_records(self.now, |_, _| Some(Offset(end)));
+        self.log.extend(records.iter().map(GroupRecord::encode));
+        self.fail_over();
+        records.len()
+    }
+}
+
+#[test]
+fn restore_empties_a_classic_group_and_lowers_only_offsets_above_the_end() {
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(&["a", "b"]);
+    let generation = fixture.group().generation;
+    fixture.call(commit(caller(&members[0], generation), 50));
+    for (end, count, expected) in [(60, 1, (50, 4)), (50, 0, (50, 4)), (40, 1, (40, -1))] {
+        assert_eq!(fixture.restore(end), count);
+        assert_eq!((fixture.state(), fixture.group().generation), ("Empty", generation + 1));
+        let committed = fixture.coordinator.offsets.committed(GROUP, "truck_gps", PartitionIndex(0)).unwrap();
+        let value = committed.renewed(fixture.now);
+        assert_eq!((value.offset, value.leader_epoch), expected);
+    }
+}
