@@ -28,6 +28,7 @@ const ORDER: [&str; 28] = [
     "mirror",
     "coordinator",
     "share",
+    "restore",
     "broker",
     "transactions",
     "journal",

@@ -41,6 +41,7 @@ use crate::request::LocalChannel;
 use crate::request::connection_limits::Connections;
 use crate::request::memory::{RequestMemory, ResponseMemory};
 use crate::request::quotas::Quotas;
+use crate::restore;
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::task;
@@ -217,6 +218,7 @@ impl Broker {
         if self.config.roles.is_broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
+            let image = restore::seed(&self.partitions, self.remote.as_deref(), quorum, image).await?;
             self.partitions.recover(&image).await?;
             if self.remote.is_none() {
                 check_logs_are_local(&self.partitions)?;

@@ -38,6 +38,7 @@ mod remote;
 mod replica;
 mod replication;
 mod request;
+mod restore;
 mod rpc;
 mod runtime;
 mod security;

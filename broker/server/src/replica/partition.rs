@@ -47,6 +47,7 @@ mod queue;
 mod read;
 mod replicas;
 mod retention;
+mod staged;
 mod tier;
 mod watchers;
 
@@ -66,6 +67,7 @@ pub(crate) use open::PartitionParams;
 use producers::{DeferredProducers, ReplicaProducers};
 pub(crate) use read::{Isolation, ListedOffset, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, FollowerPosition, InSync};
+pub(crate) use staged::StagedLog;
 pub(crate) use watchers::{FetchScope, Permissions, Watcher, wake_fetches_on_stalls};
 
 /// Returns the wall-clock time. All written timestamps use it.

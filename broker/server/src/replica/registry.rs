@@ -58,6 +58,7 @@ mod offline;
 mod producer_ids;
 mod recover;
 mod reopen;
+mod seed;
 mod shutdown;
 mod stalls;
 mod truncation;
@@ -72,6 +73,7 @@ use lost::LostLogs;
 use moves::Moves;
 use offline::OfflineReplica;
 use producer_ids::ProducerIds;
+pub(crate) use seed::{Seed, SeededLog};
 pub(crate) use truncation::Truncation;
 
 /// The partitions on this broker. Clones share them.

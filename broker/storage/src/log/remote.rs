@@ -23,6 +23,7 @@ use crate::disk::{Open, remove_if_exists};
 use crate::error::{Context as _, StorageError};
 
 mod file;
+mod restored;
 
 pub(super) use file::StoredStart;
 

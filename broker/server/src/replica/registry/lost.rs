@@ -33,7 +33,7 @@ use crate::quorum::QuorumHandle;
 use crate::rpc::update_queue::Key;
 
 /// A stored high watermark of at least this value proves that the log existed, even after a power loss.
-const HAD_RECORDS: Offset = Offset(1);
+pub(super) const HAD_RECORDS: Offset = Offset(1);
 
 /// The logs that were found to be lost at startup.
 #[derive(Debug, Default)]

@@ -25,7 +25,7 @@ use crate::replica::partition::log_of_future;
 use crate::runtime::task::{self, in_parallel};
 
 /// The topic of the metadata log, which the quorum manages.
-const METADATA_TOPIC: &str = "__cluster_metadata";
+pub(super) const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Directory name suffix for a log that is not in the metadata.
 const STRAY_SUFFIX: &str = "-stray";
 /// Minimum interval between two progress log lines.
@@ -84,7 +84,7 @@ impl Partitions {
 
 /// Returns true if the process ran out of file descriptors. Such an error must not mark a directory as failed, because the
 /// directory would stay offline until the next restart.
-fn is_out_of_files(error: &anyhow::Error) -> bool {
+pub(super) fn is_out_of_files(error: &anyhow::Error) -> bool {
     let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
     causes.any(|cause| matches!(Errno::from_io_error(cause), Some(Errno::MFILE | Errno::NFILE)))
 }

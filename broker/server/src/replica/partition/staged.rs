@@ -1,0 +1,108 @@
+//! Writes the log of a restored partition without syncs. All calls block.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use milena_core::config::effective::TopicConfig;
+use milena_core::fetcher::Key;
+use milena_core::mirror::TopicState;
+use milena_core::partition::Replica;
+use milena_core::remote::PartitionCut;
+use milena_protocol::records::{BatchBuilder, RecordBatch};
+use milena_protocol::{LeaderEpoch, NodeId, Offset, TopicId};
+use milena_storage::{AssignedBatch, Disk, EpochStart, Log, LogConfig, LogOpenOptions, StorageError, dir};
+
+use super::follow::{groups, placed};
+use super::{ReplicaProducers, log_config, now, replica_rules};
+
+/// A log that no partition uses yet.
+pub(crate) struct StagedLog {
+    disk: Arc<dyn Disk>,
+    topic_id: TopicId,
+    log: Log,
+    segment_bytes: usize,
+    restored: Range<Offset>,
+    epochs: Vec<EpochStart>,
+    plan_epoch: LeaderEpoch,
+    producers: Replica,
+    /// The empty state that replaces `producers` at the end. `None` for a mirror, whose source continues its transactions.
+    no_producers: Option<Replica>,
+}
+
+impl StagedLog {
+    /// Creates an empty log: at the log start if the partition is downloaded, otherwise at the restored end.
+    pub(crate) fn create(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        key: Key,
+        config: &TopicConfig,
+        cut: &PartitionCut,
+        plan_epoch: LeaderEpoch,
+    ) -> Result<Self, StorageError> {
+        let end = cut.restored_end();
+        // A tiered log would sync its start.
+        let log_config = LogConfig { is_tiered: false, preallocate: false, ..log_config(config) };
+        let start_offset = Some(if cut.is_downloaded { cut.log_start } else { end });
+        let options = LogOpenOptions { start_offset, now: now(), ..LogOpenOptions::default() };
+        let new_replica = || {
+            let mut replica = Replica::new(NodeId::NONE, end, replica_rules(config, key.partition, 0));
+            replica.restore_high_watermark(end);
+            replica
+        };
+        let epochs = cut.history(plan_epoch).epochs.into_iter();
+        Ok(Self {
+            log: Log::open(disk.clone(), path, log_config, options)?,
+            disk,
+            topic_id: key.topic_id,
+            segment_bytes: log_config.segment_bytes as usize,
+            restored: cut.log_start..end,
+            epochs: epochs.map(|(epoch, start_offset)| EpochStart { epoch, start_offset }).collect(),
+            plan_epoch,
+            producers: new_replica(),
+            no_producers: config
+                .mirror
+                .as_ref()
+                .is_none_or(|it| it.state == TopicState::Promoted)
+                .then(new_replica),
+        })
+    }
+
+    /// Appends batches with their own offsets and epochs.
+    pub(crate) fn append(&mut self, batches: Vec<RecordBatch>) -> Result<(), StorageError> {
+        groups(batches, self.segment_bytes).try_for_each(|group| self.write(&placed(&group)))
+    }
+
+    /// Appends `added` from the restored end on, and writes the remaining files. Returns the offsets of the log.
+    pub(crate) fn finish(mut self, added: &[RecordBatch]) -> Result<Range<Offset>, StorageError> {
+        if self.log.end_offset() < self.restored.end {
+            // The last batches were cleaned or left out. An empty batch prevents a second use of their offsets.
+            let base_offset = self.restored.end + -1;
+            let leader_epoch = self.epochs.last().map_or(self.plan_epoch, |last| last.epoch);
+            self.write(&[AssignedBatch {
+                batch: &BatchBuilder::default().build(),
+                base_offset,
+                leader_epoch,
+            }])?;
+        }
+        for batch in added {
+            let (base_offset, leader_epoch) = (self.log.end_offset(), self.plan_epoch);
+            self.write(&[AssignedBatch { batch, base_offset, leader_epoch }])?;
+        }
+        let (start, end) = (self.restored.start, self.log.end_offset());
+        if end > Offset::ZERO {
+            let replica = self.no_producers.as_mut().unwrap_or(&mut self.producers);
+            self.log.write_snapshot(&ReplicaProducers::new(replica, now()))?;
+        }
+        // This file comes after the batches, because the first append would sync it.
+        dir::write_topic_id(&*self.disk, self.log.dir(), self.topic_id)?;
+        self.log.finish_restored(start, &self.epochs)?;
+        Ok(start..end)
+    }
+
+    fn write(&mut self, batches: &[AssignedBatch<'_>]) -> Result<(), StorageError> {
+        self.log
+            .append_copied(batches, now(), &mut ReplicaProducers::new(&mut self.producers, now()))
+            .map(drop)
+    }
+}

@@ -1,0 +1,223 @@
+//! The log directories of a restored cluster, before recovery. All calls block.
+//!
+//! | step | after a crash |
+//! |---|---|
+//! | store the timeline in each directory that has no logs | the step is repeated |
+//! | write the logs in a staging directory, and sync the disk | that directory is removed, and the logs are written again |
+//! | store their offsets in the checkpoint files | the same; a line for a replica without an assigned directory proves no loss |
+//! | rename the logs | each log is complete, or is written again |
+//!
+//! A restore keeps the topic ids and can keep the cluster id. Only the stored timeline shows that a log belongs to this cluster.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use milena_core::config::effective::TopicConfig;
+use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::metadata::directory::UNASSIGNED;
+use milena_core::remote::{PartitionCut, Timeline, awaits_first_leader, is_importing};
+use milena_protocol::{LeaderEpoch, Offset};
+use milena_storage::{PartitionKey, StorageError};
+
+use super::checkpoints::{Checkpoints, File};
+use super::lost::{HAD_RECORDS, has_other_electable, is_electable};
+use super::recover::{METADATA_TOPIC, is_out_of_files};
+use super::{Inner, LogDir, Partitions, key};
+use crate::replica::partition::StagedLog;
+
+const TIMELINE_FILE: &str = ".milena_timeline";
+/// It has the name of a deleted log, so that recovery removes it.
+const STAGING_DIR: &str = "restore-0.00000000000000000000000000000000-delete";
+
+/// A restored replica of this broker that has never had a log.
+#[derive(Debug, Clone)]
+pub(crate) struct Seed {
+    pub(crate) key: Key,
+    pub(crate) name: PartitionKey,
+    /// False if the replica must first catch up with another one.
+    pub(crate) may_lead: bool,
+    config: Arc<TopicConfig>,
+    dir: Arc<LogDir>,
+}
+
+/// A complete log in the staging directory.
+pub(crate) struct SeededLog {
+    pub(crate) seed: Seed,
+    pub(crate) offsets: Range<Offset>,
+}
+
+impl Seed {
+    fn staging_path(&self) -> PathBuf {
+        self.dir.path.join(STAGING_DIR).join(self.name.to_string())
+    }
+}
+
+impl Partitions {
+    /// Prepares the directories, and returns the replicas to seed. If a directory has logs from before the restore, fails without
+    /// a change.
+    pub(crate) fn prepare_seeds(
+        &self,
+        image: &MetadataImage,
+        timeline: &Timeline,
+    ) -> anyhow::Result<Vec<Seed>> {
+        let (inner, text) = (&self.0, format!("{timeline}\n"));
+        let (mut found, mut usable) = (BTreeSet::new(), Vec::new());
+        for dir in inner.dirs.online() {
+            let read = inner.logs_in(dir).and_then(|logs| Ok((logs, inner.has_timeline(dir, &text)?)));
+            let Some((logs, has_timeline)) = inner.or_fail(dir, read)? else { continue };
+            ensure!(
+                has_timeline || logs.is_empty(),
+                "the cluster was restored from a backup as timeline {timeline}, but {} has logs from before the restore; they \
+                 can have records that the backup lacks, so keep a copy, and start this broker with empty log and metadata \
+                 directories",
+                dir.path.display()
+            );
+            found.extend(logs);
+            usable.push((dir, has_timeline));
+        }
+        for (dir, has_timeline) in usable {
+            inner.or_fail(dir, inner.prepare_dir(dir, (!has_timeline).then_some(text.as_str())))?;
+        }
+        if is_importing(image) { inner.seeds(image, &found) } else { Ok(Vec::new()) }
+    }
+
+    /// Returns the number of threads that may create logs.
+    pub(crate) fn seed_threads(&self) -> usize {
+        self.0.threads()
+    }
+
+    /// Begins the log of `seed` in the staging directory.
+    pub(crate) fn stage(
+        &self,
+        seed: &Seed,
+        cut: &PartitionCut,
+        epoch: LeaderEpoch,
+    ) -> Result<StagedLog, StorageError> {
+        StagedLog::create(self.0.disk.clone(), &seed.staging_path(), seed.key, &seed.config, cut, epoch)
+    }
+
+    /// Makes the logs durable and gives them their names. Recovery then treats all their records as committed.
+    pub(crate) fn install_seeded(&self, image: &MetadataImage, logs: &[SeededLog]) -> anyhow::Result<()> {
+        let disk = &*self.0.disk;
+        for dir in self.dirs() {
+            let logs: Vec<_> = logs.iter().filter(|log| Arc::ptr_eq(&log.seed.dir, dir)).collect();
+            if logs.is_empty() {
+                continue;
+            }
+            disk.sync_all(&dir.path).with_context(|| format!("sync {}", dir.path.display()))?;
+            self.0.checkpoint_seeded(image, dir, &logs)?;
+            for SeededLog { seed, .. } in logs {
+                let (from, to) = (seed.staging_path(), dir.path.join(seed.name.to_string()));
+                disk.rename(&from, &to).with_context(|| format!("rename {}", from.display()))?;
+            }
+            self.0.remove_staging(&dir.path)?;
+        }
+        Ok(())
+    }
+}
+
+impl Inner {
+    /// As in recovery, an error takes one of several directories offline, and otherwise stops the start.
+    fn or_fail<T>(&self, dir: &LogDir, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        match result {
+            Err(error) if self.dirs.all().len() > 1 && !is_out_of_files(&error) => {
+                dir.health.fail(&format!("{error:#}"));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    fn logs_in(&self, dir: &LogDir) -> anyhow::Result<BTreeSet<PartitionKey>> {
+        let entries = self.disk.list(&dir.path).with_context(|| format!("list {}", dir.path.display()))?;
+        let logs =
+            entries.iter().filter(|it| it.is_dir).filter_map(|it| PartitionKey::from_dir_name(&it.name));
+        Ok(logs.filter(|log| log.topic != METADATA_TOPIC).collect())
+    }
+
+    fn has_timeline(&self, dir: &LogDir, text: &str) -> anyhow::Result<bool> {
+        let path = dir.path.join(TIMELINE_FILE);
+        match self.disk.read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            read => Ok(read.with_context(|| format!("read {}", path.display()))? == text.as_bytes()),
+        }
+    }
+
+    fn prepare_dir(&self, dir: &LogDir, new_timeline: Option<&str>) -> anyhow::Result<()> {
+        if let Some(text) = new_timeline {
+            self.disk.replace(&dir.path.join(TIMELINE_FILE), text.as_bytes(), true)?;
+        }
+        self.remove_staging(&dir.path)
+    }
+
+    /// First syncs the renames out of the staging directory, including those of a process that was killed.
+    fn remove_staging(&self, dir: &Path) -> anyhow::Result<()> {
+        self.disk.sync_dir(dir).with_context(|| format!("sync {}", dir.display()))?;
+        let path = dir.join(STAGING_DIR);
+        match self.disk.remove_dir_all(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("remove {}", path.display())),
+        }
+    }
+
+    fn seeds(&self, image: &MetadataImage, found: &BTreeSet<PartitionKey>) -> anyhow::Result<Vec<Seed>> {
+        let (node, mut seeds) = (self.node_id, Vec::new());
+        for topic in image.topics() {
+            let config = self.topic_config(image, &topic.name);
+            for (partition, assigned) in
+                topic.partitions().filter(|(_, it)| it.directory(node) == Some(UNASSIGNED))
+            {
+                let name = key(topic, partition);
+                let is_restored = config.restored_at.is_some() || awaits_first_leader(image, assigned);
+                if is_restored && !found.contains(&name) {
+                    seeds.push(Seed {
+                        key: Key { topic_id: topic.id, partition },
+                        name,
+                        may_lead: is_electable(node, assigned) || !has_other_electable(node, assigned),
+                        config: config.clone(),
+                        dir: self
+                            .dirs
+                            .place(UNASSIGNED)
+                            .context("none of the log directories can be used")?,
+                    });
+                }
+            }
+        }
+        // Recovery counts these logs again.
+        seeds.iter().for_each(|seed| seed.dir.decrement_log_count());
+        Ok(seeds)
+    }
+
+    fn checkpoint_seeded(
+        &self,
+        image: &MetadataImage,
+        dir: &LogDir,
+        logs: &[&SeededLog],
+    ) -> anyhow::Result<()> {
+        let mut checkpoints = Checkpoints::read(&*self.disk, &dir.path)?;
+        if checkpoints.was_absent(File::HighWatermarks) {
+            // The missing file shows that the directory was emptied. The new file must still show which logs were lost.
+            let found = self.logs_in(dir)?;
+            for topic in image.topics() {
+                let assigned =
+                    topic.partitions().filter(|(_, it)| it.directory(self.node_id) == Some(dir.id));
+                for lost in assigned.map(|(index, _)| key(topic, index)).filter(|it| !found.contains(it)) {
+                    checkpoints.set(File::HighWatermarks, &lost, HAD_RECORDS);
+                }
+            }
+        }
+        for SeededLog { seed, offsets } in logs {
+            checkpoints.remove(&seed.name);
+            checkpoints.set(File::StartOffsets, &seed.name, offsets.start);
+            checkpoints.set(File::RecoveryPoints, &seed.name, offsets.end);
+            checkpoints.set(File::HighWatermarks, &seed.name, offsets.end);
+        }
+        *dir.checkpoints() = checkpoints;
+        Ok(dir.write_checkpoints(&*self.disk, &File::ALL)?)
+    }
+}

@@ -1,0 +1,26 @@
+//! Completes a log that a restore has written under a temporary name.
+
+use milena_protocol::Offset;
+
+use super::{REMOTE_FILE, file};
+use crate::error::StorageError;
+use crate::log::{EpochStart, Log, epochs};
+
+impl Log {
+    /// Like [`Log::finish`], and stores `start` as the log start for the next open. A start below the first segment gives the log
+    /// a remote part with `remote_epochs`. Nothing is synced: the caller syncs the disk before it renames the directory.
+    ///
+    /// # Errors
+    /// `OutOfRange` if `start` is negative or above the log start, or if the epochs do not ascend. Disk errors.
+    pub fn finish_restored(self, start: Offset, remote_epochs: &[EpochStart]) -> Result<(), StorageError> {
+        if !(Offset::ZERO..=self.start_offset()).contains(&start) || !epochs::ascend(remote_epochs) {
+            return Err(self.out_of_range(start));
+        }
+        self.finish()?;
+        let mut all = epochs::trimmed(remote_epochs, start);
+        all.retain(|it| it.start_offset < self.first_base_offset());
+        self.epochs.load().iter().for_each(|it| epochs::add(&mut all, it.epoch, it.start_offset));
+        epochs::save(&*self.disk, &self.dir, &all, false)?;
+        self.disk.replace(&self.dir.join(REMOTE_FILE), &file::encode(start, &all), false)
+    }
+}
