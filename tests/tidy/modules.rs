@@ -9,7 +9,7 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 28] = [
+const ORDER: [&str; 30] = [
     "runtime",
     "logging",
     "metrics",

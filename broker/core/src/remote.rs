@@ -11,10 +11,10 @@ mod codec;
 mod cut;
 mod journal;
 mod keys;
+mod metadata;
 mod plan;
 mod run;
 mod window;
-mod metadata;
 
 pub use catalog::{Catalog, History, Limits, Span};
 pub use codec::Malformed;
@@ -22,13 +22,13 @@ pub use journal::{
     Claim, ClockOffset, Commit, EndedTransaction, Entry, Generation, Journal, JournalName, OpenTransaction,
 };
 pub use keys::{Chunk, TIMELINE_KEY, Timeline};
+pub use metadata::{
+    IMPORTING_KEY, RESTORED_KEY, Restoration, awaits_first_leader, decode_metadata, durable_records,
+    encode_metadata, has_durable_change, is_importing, restored_records,
+};
+pub(crate) use metadata::{import_records, is_state_key, state_record};
 pub use plan::{PartitionCut, Plan, Point};
 pub use window::{MARGIN_MS_MAX, NoPoint, Window};
-pub use metadata::{
-    IMPORTING_KEY, RESTORED_KEY, Restoration, decode_metadata, durable_records, encode_metadata,
-    has_durable_change, is_importing, restored_records,
-};
-pub(crate) use metadata::{awaits_first_leader, is_state_key, state_record};
 
 /// The size of the batches at which a chunk ends.
 pub const CHUNK_BYTES: usize = 16 << 20;

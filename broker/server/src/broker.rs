@@ -116,6 +116,7 @@ impl Broker {
         let partitions =
             Partitions::open(&config, directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
         let remote = bucket.map(|bucket| Remote::new(bucket, &live, quorum.identity().cluster_id.clone()));
+        let remote = remote.inspect(|remote| remote.enable_import(&config, &quorum));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local = LocalChannel::controller(broker.clone(), &config);
             let controller = ControllerChannel::new(local, quorum.leader(), &config);

@@ -5,8 +5,9 @@
 //! | `timeline` | creates the cluster's timeline, and checks that the bucket has it |
 //! | `catalogs` | lists and caches the chunks of each partition |
 //! | `schedule`, `tier` | run the periodic job of each replica: retention, collection and uploads |
-//! | `collect` | deletes the chunks of deleted topics |
+//! | `collect` | deletes the objects that no replica and no restore needs |
 //! | `coverage`, `generation` | tell the backup how far chunks and generations hold each log |
+//! | `import` | after a restore, moves the records from its source into this timeline |
 //! | `resume` | chooses the offset at which a new replica starts to fetch |
 //! | `status` | reports the lag of the backup and the state of a restore |
 //! | `cache`, `read`, `lookup` | serve fetches and offset lookups below the local start |
@@ -42,6 +43,7 @@ mod catalogs;
 mod collect;
 mod coverage;
 mod generation;
+mod import;
 mod lookup;
 mod read;
 mod resume;
@@ -62,6 +64,7 @@ pub(crate) struct Remote {
     pub(crate) metrics: Arc<ObjectStorageMetrics>,
     live: LiveProperties,
     reader: read::Reader,
+    import: OnceLock<Arc<import::Import>>,
     cluster_id: ByteString,
     /// `remote.log.manager.task.interval.ms`.
     interval: Duration,
@@ -96,6 +99,7 @@ impl Remote {
             bucket: metered(bucket, metrics.clone()),
             reader: read::Reader::new(live, metrics.clone()),
             metrics,
+            import: OnceLock::new(),
             live: live.clone(),
             cluster_id,
             interval: clamp::millis(live.current().long(&REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)),
@@ -116,6 +120,7 @@ impl Remote {
         task::spawn_essential("object storage", async move {
             let run = async {
                 remote.open_timeline(&quorum).await;
+                remote.start_import(stop.clone());
                 remote.watch_bucket(&quorum).await;
             };
             stop.run_until_cancelled(run).await;

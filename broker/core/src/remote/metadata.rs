@@ -43,10 +43,19 @@ pub fn is_importing(image: &MetadataImage) -> bool {
 }
 
 /// Returns true for a restored partition that has had no leader since. Only its first replica is known to get all records.
-pub(crate) fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
+pub fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
     partition.leader == NodeId::NONE
         && importing_value(image).and_then(|epoch| epoch.parse().ok()).map(LeaderEpoch)
             == Some(partition.leader_epoch)
+}
+
+/// Repeats the cluster-wide keys of a running import for a broker that registers. Raft cannot distinguish a metadata log from
+/// before the restore if the cluster id and the epochs are equal, so that broker may have skipped the restore's records.
+pub(crate) fn import_records(image: &MetadataImage) -> Vec<MetadataRecord> {
+    let cluster = ConfigResource::new(ResourceType::Broker, "");
+    let Some(values) = image.config(&cluster).filter(|_| is_importing(image)) else { return Vec::new() };
+    let repeat = |name: &str| state_record(&cluster, name, values.get(name).map(ToString::to_string));
+    vec![repeat(TIMELINE_KEY), repeat(IMPORTING_KEY)]
 }
 
 fn importing_value(image: &MetadataImage) -> Option<&str> {

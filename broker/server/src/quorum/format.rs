@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use milena_core::config::broker::tier::OBJECT_STORAGE_URL;
 use milena_core::controller::{bootstrap_records, feature_records};
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::releases::bootstrap_levels;
@@ -73,7 +74,7 @@ impl LogDir {
         let others = config.log_dirs.iter().filter(|other| *other != dir);
         let others: Vec<_> = others.map(|other| (other.as_path(), read(&**disk, other))).collect();
         let meta = match known {
-            Some(meta) => adopt(config, dir, meta)?,
+            Some(meta) => become_initial_voter(config, &**disk, adopt(config, dir, meta)?, now)?,
             None => {
                 let mut others = others.iter();
                 let cluster =
@@ -178,6 +179,39 @@ fn adopt(config: &Config, dir: &Path, meta: MetaProperties) -> anyhow::Result<Me
             "log directory keeps its cluster id, the configured one is ignored"
         );
     }
+    Ok(meta)
+}
+
+/// Applies `initial.controllers` to a directory that was formatted without voters and has never received metadata. After the loss
+/// of all volumes, the nodes may have started before the key was set for the restore.
+fn become_initial_voter(
+    config: &Config,
+    disk: &dyn Disk,
+    meta: MetaProperties,
+    now: Timestamp,
+) -> anyhow::Result<MetaProperties> {
+    let may_restore = config.properties.text(&OBJECT_STORAGE_URL).is_some() && !config.voters.is_static();
+    let own = config.initial_controllers.iter().find(|controller| controller.id == config.node_id);
+    let Some(own) = own.filter(|_| may_restore) else { return Ok(meta) };
+    let directory_id = initial_id(&meta.cluster_id, own);
+    if directory_id == meta.directory_id {
+        return Ok(meta);
+    }
+    let metadata = config.metadata_dir.join(METADATA_PARTITION_DIR);
+    let files = match disk.list(&metadata) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(meta),
+        files => files.with_context(|| format!("list {}", metadata.display()))?,
+    };
+    let holds_metadata = |name: &str| name.ends_with(".log") || name.ends_with(".checkpoint");
+    if files.iter().any(|file| file.size_bytes > 0 && holds_metadata(&file.name)) {
+        return Ok(meta);
+    }
+    // After a crash between the two writes, `voters::first` takes the voters from the configuration.
+    let meta = MetaProperties { directory_id, ..meta };
+    meta.write(disk, &config.metadata_dir)?;
+    let record = voters::to_record(&voters::initial(config, &meta.cluster_id, directory_id));
+    replace(disk, &metadata.join(FIRST_SNAPSHOT), &snapshot::voters(&record, now))?;
+    tracing::info!("the metadata log is empty: this node becomes an initial voter");
     Ok(meta)
 }
 

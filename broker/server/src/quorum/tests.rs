@@ -163,6 +163,26 @@ async fn panic_while_applying_an_image_reaches_the_following_task() {
     assert!(following.await.unwrap_err().is_panic());
 }
 
+#[test]
+fn formatted_node_becomes_an_initial_voter_only_without_metadata() {
+    let joining = [
+        "cluster.id=MkU3OEVBNTcwNTJENDM2Qk",
+        "controller.quorum.bootstrap.servers=localhost:9093,other:9093",
+        "object.storage.url=file:///memory/bucket",
+    ];
+    let initial = [&joining[..], &["initial.controllers=1@localhost:9093,2@other:9093"]].concat();
+    for log in ["", "records"] {
+        let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+        let open = |keys: &[&str]| {
+            super::format::LogDir::open(&config(keys), &disk, milena_protocol::Timestamp(0)).unwrap()
+        };
+        disk.replace(&open(&joining).metadata.join("00000000000000000000.log"), log.as_bytes(), true)
+            .unwrap();
+        let meta = open(&initial).meta;
+        assert_eq!(meta.directory_id == super::format::derived_id(&meta.cluster_id, 1), log.is_empty());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn initial_controllers_of_a_given_cluster_derive_their_directory_ids() {
     let identity = async |overrides: &[&str]| {

@@ -21,7 +21,7 @@ use crate::replica::partition::Partition;
 use crate::runtime::task;
 
 /// Limit for concurrent listings.
-const LISTS_MAX: usize = 8;
+const LISTS_MAX: usize = 32;
 /// A listing fails above this number of objects.
 const OBJECTS_MAX: usize = 2 * CHUNKS_MAX;
 /// Bounds of the time between two listings that the readers of a partition cause.
@@ -155,9 +155,13 @@ impl Remote {
     }
 
     async fn list_chunks(&self, key: Key, after: Option<&str>) -> Result<Vec<Chunk>, BucketError> {
+        let _permit = self.catalogs.lists.acquire().await;
+        self.with_inherited(key, self.list_own_chunks(key, after)).await
+    }
+
+    async fn list_own_chunks(&self, key: Key, after: Option<&str>) -> Result<Vec<Chunk>, BucketError> {
         let timeline = self.timeline()?;
         let prefix = timeline.partition_prefix(key);
-        let _permit = self.catalogs.lists.acquire().await;
         let objects = self.bucket.list(&prefix, after, OBJECTS_MAX + 1).await?;
         if objects.len() > OBJECTS_MAX {
             return Err(self.failed_check(format!("{prefix} has more than {OBJECTS_MAX} objects")));
@@ -181,6 +185,17 @@ impl Catalogs {
             *entry = Entry::new(partition);
         }
         entry.clone()
+    }
+
+    /// Removes the chunks that may no longer exist. A read or retention that needs one of them lists again.
+    pub(super) fn remove_chunks(&self, is_stale: impl Fn(Key, Chunk) -> bool) {
+        let entries = lock(&self.entries).clone();
+        for (key, entry) in entries {
+            if let Some(cached) = &mut lock(&entry.state).cached {
+                let kept = cached.catalog.chunks().iter().copied().filter(|chunk| !is_stale(key, *chunk));
+                *cached = Cached::new(kept.collect(), cached.history.clone());
+            }
+        }
     }
 
     /// Drops the entries of the partitions for which `is_needed` returns false.

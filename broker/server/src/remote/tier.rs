@@ -7,7 +7,7 @@
 //! | cover | the leader | finds the generation and the chunks from which the backup continues |
 //! | expire | the leader | raises the log start by `retention.*` |
 //! | offload | any replica | deletes the segments that `local.retention.*` releases and that a new listing covers |
-//! | collect | the leader | deletes expired and replaced chunks |
+//! | collect | the leader | deletes expired and replaced chunks and generations |
 //! | measure | the leader | updates the number of bytes that are not uploaded |
 //! | upload | the leader | uploads one chunk |
 //! | generate | the leader | uploads one object of a generation |
@@ -15,19 +15,17 @@
 //!
 //! Each step has its own back-off, so that a failure delays no other step. For example, a full bucket is still collected.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
-use milena_core::remote::{Catalog, Chunk};
+use milena_core::remote::Catalog;
 use milena_protocol::{ErrorCode, Offset};
 use milena_storage::log::ProducersAt;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::catalogs::Entry;
-use super::collect::DELETES_MAX;
+use super::collect::Collector;
 use super::{Backoff, Remote, TaskError};
 use crate::replica::partition::{CleanerGuard, Partition, now};
 use crate::replica::throttle::Throttle;
@@ -44,8 +42,6 @@ const LIST_INTERVALS_MIN: u32 = 10;
 const LIST_INTERVALS_MAX: u32 = 2_880;
 /// Longest time between two listings for a due segment that is not uploaded, in task intervals.
 const TAIL_INTERVALS_MAX: u32 = 10;
-/// How long an unneeded chunk stays for the reads that have already chosen it, in task intervals.
-const GARBAGE_INTERVALS: u32 = 10;
 
 const STEPS: [Step; 10] = [
     Step::List,
@@ -105,7 +101,7 @@ pub(super) struct Job {
     must_list: bool,
     /// The producers at the end of the last uploaded chunk.
     seed: Option<Arc<ProducersAt>>,
-    garbage_since: BTreeMap<Chunk, Instant>,
+    collector: Collector,
     /// This job's part of the metric.
     pending_bytes: u64,
 }
@@ -135,7 +131,7 @@ impl Job {
             cleaner_guard: None,
             must_list: false,
             seed: None,
-            garbage_since: BTreeMap::new(),
+            collector: Collector::default(),
             pending_bytes: 0,
             remote,
             resources,
@@ -190,9 +186,10 @@ impl Job {
             Step::List => self.list(partition).await?,
             Step::Confirm => self.confirm(partition).await?,
             Step::Cover => self.cover(partition).await?,
+            Step::Expire if self.remote.running_import().is_some() => {}
             Step::Expire => self.expire(partition).await?,
             Step::Offload => self.offload(partition).await?,
-            Step::Collect => return self.collect(partition).await,
+            Step::Collect => return self.collector.run(&self.remote, &self.entry, partition).await,
             Step::Measure => self.measure(partition).await?,
             Step::Upload => return self.upload(partition).await,
             Step::Generate => return self.generate(partition).await,
@@ -226,8 +223,10 @@ impl Job {
         if state.is_confirmed || !self.has_timeline() {
             return Ok(());
         }
+        let imported = self.remote.import_start(partition.remote_key()).await?;
+        let end = imported.map_or(state.remote.end, |it| it.clamp(state.remote.start, state.remote.end));
         let chunks = self.remote.list_fully(&self.entry, partition).await?;
-        let start = Catalog::new(chunks, &partition.history()).confirmed_start(state.remote);
+        let start = Catalog::new(chunks, &partition.history()).confirmed_start(state.remote.start..end);
         if self.blocking(partition, move |partition| partition.confirm_start(start, epoch)).await? {
             return Ok(());
         }
@@ -287,32 +286,6 @@ impl Job {
             self.tail_listings.advance();
         }
         Ok(())
-    }
-
-    async fn collect(&mut self, partition: &Partition) -> Result<Outcome, TaskError> {
-        let due = self.due_garbage(partition);
-        if due.is_empty() {
-            return Ok(Outcome::Done);
-        }
-        let (timeline, key) = (self.remote.timeline()?, partition.remote_key());
-        let deletes: Vec<_> =
-            due.iter().map(|chunk| self.remote.bucket.delete(&timeline.chunk_key(key, chunk))).collect();
-        try_join_all(deletes).await?;
-        self.entry.remove(&due);
-        Ok(Outcome::More)
-    }
-
-    /// Returns the oldest chunks that have been garbage for [`GARBAGE_INTERVALS`] without interruption.
-    fn due_garbage(&mut self, partition: &Partition) -> Vec<Chunk> {
-        // The floor is read first, so that the check of the leader epoch applies to it too.
-        let floor = partition.collection_floor();
-        let garbage = self.leader_catalog(partition).map(|catalog| catalog.garbage(floor, self.entry.epoch));
-        let (known, now) = (std::mem::take(&mut self.garbage_since), Instant::now());
-        let with_time = |chunk: Chunk| (chunk, known.get(&chunk).copied().unwrap_or(now));
-        self.garbage_since = garbage.into_iter().flatten().map(with_time).collect();
-        let delay = self.remote.intervals(GARBAGE_INTERVALS);
-        let due = self.garbage_since.iter().filter(|(_, since)| now - **since >= delay);
-        due.map(|(chunk, _)| *chunk).take(DELETES_MAX).collect()
     }
 
     /// Returns the catalog if the replica still leads in this job's epoch, and its log start is confirmed.

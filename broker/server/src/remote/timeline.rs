@@ -35,6 +35,7 @@ impl Remote {
         let timeline = self.committed_timeline(quorum).await;
         let mut backoff = self.retry_backoff();
         while let Err(error) = self.verify_start(&timeline).await {
+            self.report_access(Some(&error));
             tracing::warn!(%timeline, %error, "cannot open the timeline in object storage; retrying");
             sleep(backoff.advance()).await;
         }
@@ -77,6 +78,9 @@ impl Remote {
                 continue;
             }
             if let Err(error) = self.create_timeline(quorum, &mut proposal).await {
+                if let TaskError::Bucket(error) = &error {
+                    self.report_access(Some(error));
+                }
                 tracing::warn!(%error, "cannot create the timeline in object storage; retrying");
             }
             backoff.advance();

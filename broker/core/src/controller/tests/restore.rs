@@ -101,7 +101,9 @@ fn first_replica_is_elected_cleanly_even_if_it_crashes_and_starts_last() {
     quorum.restart_broker(2);
     for start in [1000, 1001] {
         let request = BrokerRegistration { request: incarnation(1, start), tells_previous_epoch: false };
-        assert_eq!(quorum.send(ControllerRequest::BrokerRegistration(request)).0.len(), 1);
+        let records = quorum.send(ControllerRequest::BrokerRegistration(request)).0;
+        assert_eq!(records.len(), 3, "the timeline, the import and the registration");
+        assert_eq!(records[..2], crate::remote::import_records(quorum.image())[..]);
     }
     assert_eq!(partition(&quorum, 0).leader, NodeId::NONE);
     quorum.restart_broker(1);

@@ -1,7 +1,7 @@
 //! The active controller's part of an import. Every step can be repeated, also by another controller.
 //!
 //! 1. Store all restored records, until a listing shows them. Renew the pins meanwhile.
-//! 2. Wait until the new timeline has a point. Until then, its restore needs the source.
+//! 2. Wait until each partition has had a leader, and the new timeline has a point. Until then, the source is needed.
 //! 3. Write `imported`, remove the pins, and commit `FinishImport`.
 //!
 //! Records that were deleted after the restore are imported too, because earlier points have them. They are omitted only if
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use milena_core::controller::FinishImport;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
-use milena_core::remote::Point;
+use milena_core::remote::{Point, awaits_first_leader};
 use milena_protocol::Offset;
 use tokio::time::sleep;
 
@@ -96,6 +96,8 @@ impl Remote {
             }
             sleep(backoff.advance()).await;
         }
+        // A broker seeds its logs from the source, and only during the import.
+        import.quorum.committed_where(is_seeded).await;
         if !import.backs_up {
             return;
         }
@@ -128,6 +130,10 @@ impl Remote {
         }
         Ok(is_complete)
     }
+}
+
+fn is_seeded(image: &MetadataImage) -> bool {
+    !image.topics().any(|topic| topic.partitions().any(|(_, it)| awaits_first_leader(image, it)))
 }
 
 impl Import {

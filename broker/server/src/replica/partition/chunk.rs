@@ -74,14 +74,14 @@ impl Partition {
         built.map_err(|error| self.handle(&log, &error).into())
     }
 
-    fn check_upload(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    pub(super) fn check_upload(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         self.check_leader(epoch)?;
         self.dir.load().health.check_read()?;
         if self.progress().has_failed { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
     }
 
     /// Returns the offset below which records may be uploaded.
-    fn upload_limit(&self, log: &Log, kind: ChunkKind) -> Option<Offset> {
+    pub(super) fn upload_limit(&self, log: &Log, kind: ChunkKind) -> Option<Offset> {
         let progress = self.progress();
         if progress.high_watermark < progress.epoch_start? || !log.is_start_confirmed() {
             return None;
