@@ -7,6 +7,12 @@ use milena_core::remote::Chunk;
 use milena_protocol::TopicId;
 use tempfile::TempDir;
 
+pub use proxy::{Fault, FaultProxy, Operation, S3Request};
+pub use seaweed::SeaweedFs;
+
+mod proxy;
+mod seaweed;
+
 /// Tiered storage without backups, with short intervals.
 const TIERING: [(&str, &str); 5] = [
     ("remote.log.storage.system.enable", "true"),
@@ -38,10 +44,15 @@ impl ObjectStorage {
         Ok(Self { keys, variables: Vec::new(), directory: Some(directory) })
     }
 
+    /// Returns only the `object.storage.*` settings.
+    pub fn keys(&self) -> Vec<(&str, &str)> {
+        borrowed(&self.keys)
+    }
+
     /// Returns the settings of a node that tiers to this bucket.
     pub fn settings(&self) -> Vec<(&str, &str)> {
         let mut settings: Vec<(&str, &str)> = TIERING.to_vec();
-        settings.extend(borrowed(&self.keys));
+        settings.extend(self.keys());
         settings
     }
 
