@@ -41,6 +41,9 @@ NEXTEST := hack/tool.sh cargo-nextest nextest run --locked --workspace
 WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka) - test(formatted_by_its_defaults)
 # `test-slow` runs these tests, so that `ci` stays within its time limit.
 SLOW := binary(tools) & test(10_000_partitions)
+# `test-object-storage` runs these tests, which start an S3 server or several JVMs.
+WITH_S3 := test(/^(tiered|backup)::s3::/)
+TIERED_CLIENTS := test(/^tiered::clients::/)
 # By default glibc returns each large buffer to the kernel, which costs the model a third of its time.
 KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=1000000000 MALLOC_ARENA_MAX=1
 .PHONY: binaries
@@ -114,7 +117,7 @@ test-broker: kafka binaries ## crashes and hostile bytes against a broker proces
 .PHONY: test-cluster
 test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
-	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA))'
+	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA) | $(WITH_S3) | $(TIERED_CLIENTS))'
 	$(NEXTEST) --test disks --test-threads=1
 	$(NEXTEST) --test checker -E 'not test(/^mirror::/)'
 
@@ -122,6 +125,11 @@ test-cluster: kafka binaries ## clusters of several processes
 test-kafka: kafka kafka-3.9 kafka-4.1 binaries ## clusters, quorums and data directories that Milena shares with Apache Kafka servers
 	@tests/clients/install.sh
 	$(NEXTEST) --test broker --test cluster --test quorum --test-threads=2 -E '$(WITH_KAFKA)'
+
+.PHONY: test-object-storage
+test-object-storage: kafka binaries ## tiered storage with real clients; tiering and backups on SeaweedFS, with faults
+	@tests/clients/install.sh
+	weed=$$(hack/weed.sh); $(NEXTEST) --test cluster --test-threads=2 -E '$(TIERED_CLIENTS)' $${weed:+-E '$(WITH_S3)'}
 
 .PHONY: test-disks
 test-disks: kafka binaries ## every way to lose a disk, as a table: TRIES=20 FLAVORS=kafka,milena CASES="older copy"
@@ -401,7 +409,7 @@ ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 
 # One lane runs debug binaries and often waits. The other computes with release builds, which have their own Cargo lock, and
 # binds no port. The checker starts two clusters and many clients, so it runs alone.
-WAITING_LANE := test-operator-long test-slow test-ecosystem test-streams test-kafka
+WAITING_LANE := test-operator-long test-slow test-ecosystem test-streams test-kafka test-object-storage
 COMPUTING_LANE := sim test-sim-searches model
 .PHONY: ci-full
 ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs

@@ -15,10 +15,10 @@ use crate::TIMEOUT;
 use crate::retried::retry;
 use crate::tools::snapshot;
 
-mod driver;
+pub(crate) mod driver;
 mod history;
 mod load;
-mod resources;
+pub(crate) mod resources;
 
 struct Scenario {
     release: Release,
@@ -76,7 +76,7 @@ fn move_and_return(driver: &mut Driver, scenario: &Scenario) {
     let levels = feature_levels(driver.cluster.node(1));
     assert_eq!(levels["metadata.version"], scenario.level);
     assert_eq!(levels.contains_key("kraft.version"), scenario.quorum == Quorum::Dynamic, "{levels:?}");
-    let from_kafka = Resources::create(driver, "from-kafka");
+    let from_kafka = Resources::create(&driver.cluster, &driver.scram_addresses, "from-kafka");
     let roll = |driver: &mut Driver, nodes: &[i32], flavor: Flavor| {
         driver.roll(nodes, flavor, scenario.stop);
         for node in driver.cluster.nodes() {
@@ -85,7 +85,7 @@ fn move_and_return(driver: &mut Driver, scenario: &Scenario) {
             expected.retain(|name, _| node.flavor() == Flavor::Kafka || name != "streams.version");
             assert_eq!(feature_levels(node), expected, "node {} ({:?})", node.id(), node.flavor());
         }
-        from_kafka.check(driver);
+        from_kafka.check(&driver.cluster, &driver.scram_addresses);
     };
     if scenario.turns_half_way {
         // The active controller is one of the two, so that a mixed quorum elects a leader.
@@ -97,11 +97,11 @@ fn move_and_return(driver: &mut Driver, scenario: &Scenario) {
 
     roll(driver, &NODES, Flavor::Milena);
     from_kafka.commit_transaction(&driver.cluster);
-    let from_milena = Resources::create(driver, "from-milena");
+    let from_milena = Resources::create(&driver.cluster, &driver.scram_addresses, "from-milena");
     await_snapshots(&driver.cluster);
 
     roll(driver, &NODES, Flavor::Kafka);
-    from_milena.check(driver);
+    from_milena.check(&driver.cluster, &driver.scram_addresses);
     from_milena.commit_transaction(&driver.cluster);
 }
 

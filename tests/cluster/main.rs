@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 mod authentication;
+mod backup;
 mod decided;
 mod dirs;
 mod failing;

@@ -21,24 +21,28 @@ pub(crate) fn retry<T>(action: &str, attempt: impl AsyncFn() -> anyhow::Result<T
     result.unwrap_or_else(|| panic!("cannot {action} within {TIMEOUT:?}: {last_error}"))
 }
 
-/// Begins the transaction `name` with one record in the empty topic `name`.
-pub(crate) fn open_transaction(cluster: &TestCluster, name: &'static str) -> Producer {
+pub(crate) fn init_producer(cluster: &TestCluster, name: &'static str) -> Producer {
     // The first lookup creates `__transaction_state`.
     let find = FindCoordinatorRequest { key: name.into(), key_type: 1, ..Default::default() };
     send(cluster, 3, &find, |response| response.error_code);
     let init =
         send(cluster, 4, &transactional::init(name, TRANSACTION_TIMEOUT_MS), |response| response.error_code);
+    (ProducerId(init.producer_id), ProducerEpoch(init.producer_epoch))
+}
+
+/// Begins the transaction `name` with one record in the empty topic `name`.
+pub(crate) fn open_transaction(cluster: &TestCluster, name: &'static str) -> Producer {
+    let producer = init_producer(cluster, name);
     let add = AddPartitionsToTxnRequest {
         v3_and_below_transactional_id: name.into(),
-        v3_and_below_producer_id: init.producer_id,
-        v3_and_below_producer_epoch: init.producer_epoch,
+        v3_and_below_producer_id: producer.0.0,
+        v3_and_below_producer_epoch: producer.1.0,
         v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: name.into(), partitions: vec![0] }],
         ..Default::default()
     };
     send(cluster, 3, &add, |response| {
         response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     });
-    let producer = (ProducerId(init.producer_id), ProducerEpoch(init.producer_epoch));
     produce(cluster, name, producer, 0);
     producer
 }

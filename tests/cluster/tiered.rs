@@ -1,11 +1,13 @@
 //! Tests tiered storage. The bucket is a directory, unless a test passes another `ObjectStorage` to the fixture.
 
+mod clients;
 mod failures;
-mod fixture;
+pub(crate) mod fixture;
 mod reads;
 mod replicas;
 mod retention;
+pub(crate) mod s3;
 
 /// The topic of most tests.
-const TOPIC: &str = "events";
-const PARTITION: (&str, i32) = (TOPIC, 0);
+pub(crate) const TOPIC: &str = "events";
+pub(crate) const PARTITION: (&str, i32) = (TOPIC, 0);

@@ -71,21 +71,32 @@ impl ObjectStorage {
 
     /// Returns the chunks of a topic in a `file://` bucket with their files, by base offset. Can fail during a deletion.
     pub fn chunks(&self, topic: TopicId) -> io::Result<Vec<(Chunk, PathBuf)>> {
-        let (mut dirs, mut chunks) = (vec![self.path().to_owned()], Vec::new());
-        while let Some(dir) = dirs.pop() {
-            let is_of_topic = dir.parent().is_some_and(|parent| parent.ends_with(topic.to_string()));
-            for entry in fs::read_dir(&dir)? {
-                let entry = entry?;
-                if entry.file_type()?.is_dir() {
-                    dirs.push(entry.path());
-                } else if is_of_topic {
-                    let chunk = Chunk::parse(&entry.file_name().to_string_lossy(), entry.metadata()?.len());
-                    chunks.extend(chunk.map(|chunk| (chunk, entry.path())));
-                }
-            }
+        let mut chunks = Vec::new();
+        for path in self.files(&format!("/chunks/{topic}/"))? {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let chunk = Chunk::parse(&name, path.metadata()?.len());
+            chunks.extend(chunk.map(|chunk| (chunk, path.clone())));
         }
         chunks.sort();
         Ok(chunks)
+    }
+
+    /// Returns the objects of a `file://` bucket whose paths contain `part`, in order. Can fail during a deletion.
+    pub fn files(&self, part: &str) -> io::Result<Vec<PathBuf>> {
+        let (mut dirs, mut files) = (vec![self.path().to_owned()], Vec::new());
+        while let Some(dir) = dirs.pop() {
+            for entry in fs::read_dir(&dir)? {
+                let entry = entry?;
+                let is_unfinished = entry.file_name().to_string_lossy().contains('#');
+                if entry.file_type()?.is_dir() {
+                    dirs.push(entry.path());
+                } else if !is_unfinished && entry.path().to_string_lossy().contains(part) {
+                    files.push(entry.path());
+                }
+            }
+        }
+        files.sort();
+        Ok(files)
     }
 }
 

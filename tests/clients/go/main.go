@@ -5,6 +5,7 @@
 //
 //	franz BOOTSTRAP SOURCE transactions TARGET
 //	franz BOOTSTRAP read transactions TOPIC...
+//	franz BOOTSTRAP TOPIC follow [TIMESTAMP]
 //	franz BOOTSTRAP TOPIC join classic|consumer|share
 //	franz BOOTSTRAP TOPIC measure-group classic|consumer|share MEMBERS PARTITIONS
 //	franz BOOTSTRAP TOPIC secured SETTINGS
@@ -58,6 +59,10 @@ func main() {
 	if os.Args[3] == "measure" {
 		numbers := parseNumbers(os.Args[5:])
 		measured(os.Args[1], os.Args[2], os.Args[4], numbers[0], numbers[1])
+		return
+	}
+	if os.Args[3] == "follow" {
+		followPartition(os.Args[1], os.Args[2], parseNumbers(os.Args[4:]))
 		return
 	}
 	if os.Args[3] == "join" {

@@ -17,7 +17,7 @@ use crate::TIMEOUT;
 
 pub(super) const NODES: [i32; 3] = [1, 2, 3];
 
-const SETTINGS: &[(&str, &str)] = &[
+pub(crate) const SETTINGS: &[(&str, &str)] = &[
     ("min.insync.replicas", "2"),
     ("auto.create.topics.enable", "false"),
     ("offsets.topic.num.partitions", "3"),
@@ -162,7 +162,7 @@ impl Driver {
     }
 }
 
-fn add_scram_listener(cluster: &mut TestCluster, id: i32) -> String {
+pub(crate) fn add_scram_listener(cluster: &mut TestCluster, id: i32) -> String {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let advertised = format!("PLAINTEXT://{},USERS://{address}", cluster.node(id).bootstrap());
     let listeners = format!("{advertised},CONTROLLER://{}", cluster.node(id).controller_address());

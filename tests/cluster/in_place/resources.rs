@@ -1,4 +1,4 @@
-//! State that one implementation creates and the other must serve.
+//! State that must survive a change of the implementation, and a restore.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,6 @@ use milena_protocol::PartitionIndex;
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{TestCluster, eventually};
 
-use super::driver::Driver;
 use super::load::create_topic;
 use super::retry;
 use crate::TIMEOUT;
@@ -23,14 +22,13 @@ const QUOTA: f64 = 5_000_000.0;
 const GROUP_OFFSET: i64 = 1;
 
 /// A topic, an open transaction in it, a group with an offset, and a SCRAM user with a quota and an ACL. All have one name.
-pub(super) struct Resources {
+pub(crate) struct Resources {
     name: &'static str,
     producer: Producer,
 }
 
 impl Resources {
-    pub(super) fn create(driver: &Driver, name: &'static str) -> Self {
-        let cluster = &driver.cluster;
+    pub(crate) fn create(cluster: &TestCluster, scram_addresses: &[String], name: &'static str) -> Self {
         create_topic(cluster, name, 1);
         retry("create a user", async || create_user(&cluster.admin(), name).await);
         retry("commit an offset", async || {
@@ -44,14 +42,14 @@ impl Resources {
             Ok(())
         });
         let resources = Self { name, producer: open_transaction(cluster, name) };
-        resources.check(driver);
+        resources.check(cluster, scram_addresses);
         resources
     }
 
     /// Checks everything except the transaction, through every node.
-    pub(super) fn check(&self, driver: &Driver) {
+    pub(crate) fn check(&self, cluster: &TestCluster, scram_addresses: &[String]) {
         let name = self.name;
-        for (node, scram_address) in driver.cluster.nodes().iter().zip(&driver.scram_addresses) {
+        for (node, scram_address) in cluster.nodes().iter().zip(scram_addresses) {
             retry(&format!("find {name} on node {} ({:?})", node.id(), node.flavor()), async || {
                 let login = Login::new(Mechanism::Scram(Hash::Sha512), name.to_owned(), PASSWORD.to_owned());
                 let security = Security { login: Some(login), ..Security::default() };

@@ -47,7 +47,7 @@ pub(crate) fn trim(cluster: &TestCluster, topic: &str, start: i64) {
     retry("delete records", async || only(cluster.admin().delete_records(&starts).await?));
 }
 
-pub(super) fn configs(cluster: &TestCluster, resource: ConfigResource) -> ConfigEntries {
+pub(crate) fn configs(cluster: &TestCluster, resource: ConfigResource) -> ConfigEntries {
     let resources = [resource];
     retry("describe a configuration", async || only(cluster.admin().describe_configs(&resources).await?))
 }

@@ -26,11 +26,11 @@ use crate::retried::retry;
 const BATCH_RECORDS: i64 = 10;
 const OLD_AGE_MS: i64 = 7_200_000;
 /// A retention that releases only the old records.
-pub(super) const RETENTION_MS: &str = "3600000";
+pub(crate) const RETENTION_MS: &str = "3600000";
 /// An id that the cluster does not assign during a test.
 const PRODUCER: ProducerId = ProducerId(1_000_000);
 /// The configuration of a tiered topic. An index of this size is always full, so each append rolls a segment.
-pub(super) const TIERED: [(&str, &str); 3] =
+pub(crate) const TIERED: [(&str, &str); 3] =
     [("remote.storage.enable", "true"), ("local.retention.ms", RETENTION_MS), ("segment.index.bytes", "12")];
 const SETTINGS: [(&str, &str); 7] = [
     ("auto.create.topics.enable", "false"),
@@ -46,76 +46,95 @@ static START_MS: LazyLock<i64> =
     LazyLock::new(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap());
 
 /// Returns the timestamp of the old record at `offset`.
-pub(super) fn old(offset: i64) -> Timestamp {
+pub(crate) fn old(offset: i64) -> Timestamp {
     Timestamp(recent(offset).0 - OLD_AGE_MS)
 }
 
 /// Returns the timestamp of the recent record at `offset`.
-pub(super) fn recent(offset: i64) -> Timestamp {
+pub(crate) fn recent(offset: i64) -> Timestamp {
     Timestamp(*START_MS + offset)
 }
 
-pub(super) fn has_records(data: &PartitionData) -> bool {
+pub(crate) fn has_records(data: &PartitionData) -> bool {
     matches!(&data.records, Some(Records::Bytes(bytes)) if !bytes.is_empty())
 }
 
-pub(super) struct Tiered {
-    pub(super) cluster: TestCluster,
+pub(crate) struct Tiered {
+    pub(crate) cluster: TestCluster,
     // Declared last, so that it is dropped after the processes.
-    pub(super) storage: ObjectStorage,
+    pub(crate) storage: ObjectStorage,
 }
 
 impl Tiered {
     /// Starts combined nodes with a `file://` bucket.
-    pub(super) fn start(nodes: usize, settings: &[(&str, &str)]) -> Self {
+    pub(crate) fn start(nodes: usize, settings: &[(&str, &str)]) -> Self {
         Self::start_with(ObjectStorage::directory().unwrap(), nodes, settings)
     }
 
     /// Starts combined nodes. By default, a partition has a replica on each.
-    pub(super) fn start_with(storage: ObjectStorage, nodes: usize, settings: &[(&str, &str)]) -> Self {
+    pub(crate) fn start_with(storage: ObjectStorage, nodes: usize, settings: &[(&str, &str)]) -> Self {
+        let mut tiered = Self::prepare(storage, nodes, settings);
+        tiered.start_all();
+        tiered
+    }
+
+    /// Like `start_with`, but starts no node.
+    pub(crate) fn prepare(storage: ObjectStorage, nodes: usize, settings: &[(&str, &str)]) -> Self {
         let replicas = nodes.to_string();
         let mut all = storage.settings();
         all.push(("default.replication.factor", replicas.as_str()));
         all.push(("offsets.topic.replication.factor", replicas.as_str()));
         all.extend_from_slice(&SETTINGS);
         all.extend_from_slice(settings);
-        let mut cluster = TestCluster::prepare(&vec![(Role::Combined, Flavor::Milena); nodes], &all).unwrap();
-        for id in (1..).take(nodes) {
-            cluster.launch_with(id, &storage.variables()).unwrap();
-        }
-        cluster.await_all();
+        let cluster = TestCluster::prepare(&vec![(Role::Combined, Flavor::Milena); nodes], &all).unwrap();
         Self { cluster, storage }
     }
 
+    /// Starts all nodes, and waits until they are ready.
+    pub(crate) fn start_all(&mut self) {
+        for id in (1..).take(self.cluster.nodes().len()) {
+            self.cluster.launch_with(id, &self.storage.variables()).unwrap();
+        }
+        self.cluster.await_all();
+    }
+
     /// Starts a stopped node with the current `storage`, and waits until it is ready.
-    pub(super) fn restart(&mut self, id: i32) {
-        self.cluster.configure(id, &self.storage.settings()).unwrap();
+    pub(crate) fn restart(&mut self, id: i32) {
+        self.cluster.configure(id, &self.storage.keys()).unwrap();
         self.cluster.launch_with(id, &self.storage.variables()).unwrap();
         self.cluster.await_brokers(id, &[id]);
     }
 
-    pub(super) fn create(&self, name: &str, partitions: i32) -> TopicId {
-        let configs = TIERED.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    pub(crate) fn create(&self, name: &str, partitions: i32) -> TopicId {
+        self.create_with(name, partitions, &TIERED)
+    }
+
+    pub(crate) fn create_with(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> TopicId {
+        let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let topics = [NewTopic {
             name: name.to_owned(),
             partitions: Some(partitions),
             replication_factor: None,
             configs,
         }];
-        retry("create a tiered topic", async || {
-            only(self.cluster.admin().create_topics(&topics, false).await?)
-        })
+        retry("create a topic", async || only(self.cluster.admin().create_topics(&topics, false).await?))
     }
 
     /// Creates a topic with one partition whose records below `end` are only in the bucket.
-    pub(super) fn create_offloaded(&self, name: &str, end: i64) -> TopicId {
+    pub(crate) fn create_offloaded(&self, name: &str, end: i64) -> TopicId {
         let id = self.create(name, 1);
         self.append((name, 0), 0..end, old);
         self.await_remote((name, 0), 0..end);
         id
     }
 
-    pub(super) fn alter(&self, topic: &str, configs: &[(&str, &str)]) {
+    pub(crate) fn delete(&self, topic: &str) {
+        retry("delete a topic", async || {
+            only(self.cluster.admin().delete_topics(&[topic.to_owned()]).await?)
+        });
+    }
+
+    pub(crate) fn alter(&self, topic: &str, configs: &[(&str, &str)]) {
         let configs =
             configs.iter().map(|(key, value)| ((*key).to_owned(), ConfigChange::Set((*value).to_owned())));
         let changes = [(ConfigResource::topic(topic), configs.collect())];
@@ -125,7 +144,7 @@ impl Tiered {
     }
 
     /// Writes as an idempotent producer, and checks that the records get these offsets.
-    pub(super) fn append(
+    pub(crate) fn append(
         &self,
         partition: (&str, i32),
         offsets: Range<i64>,
@@ -154,7 +173,7 @@ impl Tiered {
     }
 
     /// Waits until `remote` is the range from the log start to the local start on each running replica.
-    pub(super) fn await_remote(&self, partition: (&str, i32), remote: Range<i64>) {
+    pub(crate) fn await_remote(&self, partition: (&str, i32), remote: Range<i64>) {
         retry(&format!("see the remote offsets {remote:?} of {partition:?}"), async || {
             let metadata = self.cluster.leader(partition).context("no leader")?.metadata(&[partition.0])?;
             let described = metadata.topics[0].partitions.iter().find(|it| it.partition_index == partition.1);
@@ -168,7 +187,7 @@ impl Tiered {
     }
 
     /// Waits until the chunks of a topic have exactly these base offsets.
-    pub(super) fn await_chunks(&self, topic: TopicId, bases: &[i64]) -> Vec<(Chunk, PathBuf)> {
+    pub(crate) fn await_chunks(&self, topic: TopicId, bases: &[i64]) -> Vec<(Chunk, PathBuf)> {
         retry(&format!("see chunks at {bases:?}"), async || {
             let chunks = self.storage.chunks(topic)?;
             ensure!(chunks.iter().map(|(chunk, _)| chunk.base.0).eq(bases.iter().copied()), "{chunks:?}");
@@ -178,7 +197,7 @@ impl Tiered {
 
     /// Checks that a `read_committed` consumer from the log start gets exactly these records.
     #[track_caller]
-    pub(super) fn assert_reads(&self, partition: (&str, i32), offsets: Range<i64>) {
+    pub(crate) fn assert_reads(&self, partition: (&str, i32), offsets: Range<i64>) {
         let records = eventually("a complete read", TIMEOUT, || self.cluster.read_committed(partition).ok());
         let read: Vec<_> =
             records.into_iter().map(|record| (record.offset.0, record.value.unwrap())).collect();
@@ -188,7 +207,7 @@ impl Tiered {
     }
 
     /// Looks up an offset of [`PARTITION`].
-    pub(super) fn offset(&self, spec: OffsetSpec) -> i64 {
+    pub(crate) fn offset(&self, spec: OffsetSpec) -> i64 {
         let specs = [((TOPIC.to_owned(), PartitionIndex(0)), spec)].into();
         retry("list an offset", async || only(self.cluster.admin().list_offsets(&specs, false).await?))
             .offset
@@ -196,7 +215,7 @@ impl Tiered {
     }
 
     /// Sends one fetch for partitions of [`TOPIC`] to the leader of its first partition.
-    pub(super) fn fetch(&self, partitions: Range<i32>, fetch_offset: i64) -> Vec<PartitionData> {
+    pub(crate) fn fetch(&self, partitions: Range<i32>, fetch_offset: i64) -> Vec<PartitionData> {
         let partitions = partitions.map(|partition| FetchPartition {
             partition,
             fetch_offset,
@@ -210,7 +229,7 @@ impl Tiered {
     }
 
     /// Returns the leader of [`PARTITION`].
-    pub(super) fn leader(&self) -> i32 {
+    pub(crate) fn leader(&self) -> i32 {
         eventually("a leader", TIMEOUT, || self.cluster.leader(PARTITION)).id()
     }
 }

@@ -14,7 +14,7 @@ use super::fixture::{Tiered, has_records, old, recent};
 use super::{PARTITION, TOPIC};
 use crate::TIMEOUT;
 use crate::mirror::data::only;
-use crate::retried::{open_transaction, produce, retry, send};
+use crate::retried::{init_producer, open_transaction, produce, retry, send};
 
 /// Topics with one transaction each.
 const ABORTED: &str = "aborted";
@@ -27,7 +27,7 @@ fn remote_records_are_read_through_an_election() {
 }
 
 /// Uses only Kafka's protocol, so it works with any bucket.
-fn read_through_an_election(storage: ObjectStorage) {
+pub(super) fn read_through_an_election(storage: ObjectStorage) {
     let mut tiered = Tiered::start_with(storage, 3, &[]);
     write_transaction(&tiered, ABORTED, false);
     write_transaction(&tiered, COMMITTED, true);
@@ -112,6 +112,23 @@ fn read_as_share_group(cluster: &TestCluster, last: i64) -> BTreeSet<i64> {
         }
         Ok(offsets)
     })
+}
+
+#[test]
+fn abort_with_a_local_marker_hides_remote_records() {
+    let tiered = Tiered::start(1, &[("transaction.state.log.replication.factor", "1")]);
+    tiered.create_offloaded(TOPIC, 10);
+    write_old_transaction(&tiered.cluster, 10, false);
+    tiered.await_remote(PARTITION, 0..11);
+    tiered.assert_reads(PARTITION, 0..10);
+}
+
+/// Writes an old record with the value 10 at `offset`, and then a recent marker.
+pub(super) fn write_old_transaction(cluster: &TestCluster, offset: i64, commits: bool) {
+    let producer = init_producer(cluster, TOPIC);
+    let request = transactional::produce_at(old(offset), TOPIC, TOPIC, producer, 0);
+    send(cluster, 12, &request, |response| response.responses[0].partition_responses[0].error_code);
+    send(cluster, 5, &transactional::end(TOPIC, producer, commits), |response| response.error_code);
 }
 
 #[test]

@@ -5,8 +5,7 @@ use milena_protocol::ErrorCode;
 
 use super::fixture::{RETENTION_MS, Tiered, old, recent};
 use super::{PARTITION, TOPIC};
-use crate::mirror::data::{only, trim};
-use crate::retried::retry;
+use crate::mirror::data::trim;
 
 const OTHER: &str = "other";
 
@@ -70,9 +69,7 @@ fn topic_that_is_deleted_during_uploads_leaves_no_chunks() {
     let deleted = tiered.create_offloaded(TOPIC, 10);
     tiered.await_chunks(deleted, &[0]);
     tiered.append(PARTITION, 10..200, old);
-    retry("delete the topic", async || {
-        only(tiered.cluster.admin().delete_topics(&[TOPIC.to_owned()]).await?)
-    });
+    tiered.delete(TOPIC);
     let created = tiered.create_offloaded(TOPIC, 20);
     tiered.await_chunks(deleted, &[]);
     tiered.await_chunks(created, &[0, 10]);

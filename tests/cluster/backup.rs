@@ -1,0 +1,9 @@
+//! Tests backups and restores. The bucket is a directory, except in `s3`.
+
+mod cleaning;
+mod fixture;
+mod losses;
+mod s3;
+mod sources;
+mod tool;
+mod writer;

@@ -1,0 +1,102 @@
+//! The `restore.*` keys: clones, earlier times, other brokers and incomplete backups.
+
+use anyhow::ensure;
+use milena_protocol::ErrorCode;
+use milena_tests::{ObjectStorage, eventually};
+
+use super::fixture::{backup_tool, damage, directory, start, url};
+use crate::TIMEOUT;
+use crate::requests::create;
+use crate::retried::retry;
+use crate::tiered::fixture::{Tiered, old, recent};
+use crate::tiered::{PARTITION, TOPIC};
+
+#[test]
+fn clone_has_a_deleted_topic_and_then_needs_no_source() {
+    let (original, mut clone) = clone_before_a_deletion(directory(), directory());
+    eventually("no pin", TIMEOUT, || original.storage.files("/pins/").ok()?.is_empty().then_some(()));
+    drop(original);
+    clone.cluster.kill(1);
+    clone.restart(1);
+    clone.assert_reads(PARTITION, 0..50);
+    backup_tool(&clone.storage, &["verify"]).unwrap();
+}
+
+/// Returns the original and its clone, which has finished its import.
+pub(super) fn clone_before_a_deletion(source: ObjectStorage, target: ObjectStorage) -> (Tiered, Tiered) {
+    let original = start(source, 1, &[]);
+    original.create_offloaded(TOPIC, 30);
+    original.append(PARTITION, 30..40, recent);
+    let time = original.await_backup();
+    original.append(PARTITION, 40..60, recent);
+    original.delete(TOPIC);
+    original.create_offloaded(TOPIC, 10);
+
+    let clone =
+        start(target, 1, &[("restore.from", url(&original.storage)), ("restore.time", time.as_str())]);
+    clone.assert_reads(PARTITION, 0..40);
+    clone.append(PARTITION, 40..50, recent);
+    original.append(PARTITION, 10..20, old);
+    original.await_remote(PARTITION, 0..20);
+    original.assert_reads(PARTITION, 0..20);
+    clone.await_imported();
+    clone.assert_reads(PARTITION, 0..50);
+    assert_eq!(backup_tool(&original.storage, &["list"]).unwrap().len(), 1);
+    (original, clone)
+}
+
+#[test]
+fn partial_restore_on_fewer_brokers_has_the_records_after_a_partition_went_offline() {
+    let mut original = start(directory(), 3, &[]);
+    assert_eq!(create(original.cluster.node(1), "single", 1, 1), ErrorCode::None);
+    original.create_with(TOPIC, 1, &[]);
+    original.append(("single", 0), 0..10, recent);
+    original.append(PARTITION, 0..10, recent);
+    original.await_backup();
+    let only_replica = original.cluster.leader(("single", 0)).unwrap().id();
+    original.cluster.kill(only_replica);
+    original.await_status("a backup that is behind", |status| status["lagSeconds"].as_f64() > Some(1.0));
+    original.append(PARTITION, 10..20, recent);
+    for (arguments, end) in [(["describe", "--partial"].as_slice(), 20), (["describe"].as_slice(), 10)] {
+        retry(&format!("see the end {end}"), async || {
+            let rows = backup_tool(&original.storage, arguments)?;
+            ensure!(
+                rows.iter().any(|row| row["topic"] == TOPIC && row["end"].as_i64() == Some(end)),
+                "{rows:?}"
+            );
+            Ok(())
+        });
+    }
+    original.lose_disks();
+
+    let restored = start(original.storage, 1, &[("restore.brokers", "1"), ("restore.partial", "true")]);
+    restored.assert_reads(("single", 0), 0..10);
+    restored.append(PARTITION, 20..30, recent);
+    restored.assert_reads(PARTITION, 0..30);
+    let metadata = restored.cluster.node(1).metadata(&[TOPIC]).unwrap();
+    assert_eq!(metadata.topics[0].partitions[0].replica_nodes, [1]);
+}
+
+#[test]
+fn restore_waits_at_a_damaged_journal_and_at_a_time_without_a_backup() {
+    let mut tiered = start(directory(), 1, &[]);
+    tiered.create_with(TOPIC, 1, &[]);
+    tiered.append(PARTITION, 0..10, recent);
+    let time = tiered.await_backup();
+    tiered.await_backup();
+    tiered.lose_disks();
+    let newest = tiered.storage.files("/journal/").unwrap().pop().unwrap();
+    let name = damage(&newest, |size| size / 2);
+    let objects = tiered.storage.files("").unwrap();
+    tiered.cluster.launch(1).unwrap();
+    tiered.await_blocked_restore(name);
+
+    tiered.cluster.configure(1, &[("restore.time", "2001-01-01T00:00:00Z")]).unwrap();
+    tiered.cluster.launch(1).unwrap();
+    tiered.await_blocked_restore("no backup matches");
+    assert_eq!(tiered.storage.files("").unwrap(), objects);
+
+    tiered.cluster.configure(1, &[("restore.time", time.as_str())]).unwrap();
+    tiered.restart(1);
+    tiered.assert_reads(PARTITION, 0..10);
+}
