@@ -349,6 +349,11 @@ bench-mirror: bench-build ## the mirror beside MirrorMaker 2: rate, memory and l
 	@tests/kafka/install.sh ecosystem
 	$(BENCH_RUN) --rows mirror
 
+.PHONY: bench-object-storage
+bench-object-storage: setup ## backup, restore and tiered reads with SeaweedFS, beside a cluster without a bucket: ROWS=bucket-restore
+	cargo build --release --locked -p milena-broker -p milena-bench
+	$(BENCH_RUN) --rows "$(or $(ROWS),$(addprefix bucket-,latency throughput risk restore cold replica))"
+
 .PHONY: bench-failover
 bench-failover: bench-build ## what clients notice when one of three brokers fails, beside Apache Kafka; as root: CASES="kill cut" ROUNDS=5 KAFKA_ROUNDS=2 ALONE=1
 	$(RELEASE)/milena-bench failover --cases "$(CASES)" --rounds $(or $(ROUNDS),3) --kafka-rounds $(or $(KAFKA_ROUNDS),1) $(if $(ALONE),--alone)

@@ -41,6 +41,8 @@ pub(crate) struct Node {
     pub(crate) id: i32,
     /// `host:port` for clients and brokers.
     pub(crate) address: String,
+    /// `host:port` of the metrics. Only Milena listens on it.
+    pub(crate) http_address: String,
     controller_address: String,
     dir: PathBuf,
     process: Option<Process>,
@@ -54,6 +56,7 @@ pub(crate) struct Cluster {
     /// Time from the start of the first process until every node lists all brokers in Metadata.
     pub(crate) started_in: Duration,
     network: Option<Network>,
+    variables: Vec<(String, String)>,
     // Must be dropped after the processes.
     directory: TempDir,
 }
@@ -71,12 +74,17 @@ impl Cluster {
         network: Option<Network>,
         log_dirs: &[PathBuf],
     ) -> anyhow::Result<Self> {
-        Self::start_nodes(peer, data, network, log_dirs, "")
+        Self::start_nodes(peer, data, network, log_dirs, "", &[])
     }
 
     /// Starts the nodes on loopback, with extra lines for their properties.
     pub(crate) fn start_with(peer: Peer, data: &Path, extra: &str) -> anyhow::Result<Self> {
-        Self::start_nodes(peer, data, None, &[], extra)
+        Self::start_nodes(peer, data, None, &[], extra, &[])
+    }
+
+    /// Starts Milena on loopback, with extra lines for its properties and with environment variables.
+    pub(crate) fn milena_with(data: &Path, extra: &str, variables: &[(&str, &str)]) -> anyhow::Result<Self> {
+        Self::start_nodes(Peer::Milena, data, None, &[], extra, variables)
     }
 
     fn start_nodes(
@@ -85,6 +93,7 @@ impl Cluster {
         network: Option<Network>,
         log_dirs: &[PathBuf],
         extra: &str,
+        variables: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix_in("milena-bench-", data)?;
         let mut nodes = Vec::new();
@@ -96,19 +105,21 @@ impl Cluster {
                 anyhow::Ok(format!("{}:{}", host.as_deref().unwrap_or("127.0.0.1"), free_port()?))
             };
             let (address, controller_address) = (address()?, address()?);
-            nodes.push(Node { id, address, controller_address, dir, process: None });
+            let http_address = format!("127.0.0.1:{}", free_port()?);
+            nodes.push(Node { id, address, http_address, controller_address, dir, process: None });
         }
         let voters = nodes.iter().map(|node| format!("{}@{}", node.id, node.controller_address));
         let voters = voters.collect::<Vec<_>>().join(",");
         for (index, node) in nodes.iter().enumerate() {
-            let log_dir = log_dirs.get(index).cloned().unwrap_or_else(|| node.dir.join("data"));
+            let log_dir = log_dirs.get(index).cloned().unwrap_or_else(|| node.default_log_dir());
             node.write_properties(&voters, &log_dir, extra)?;
             if peer == Peer::Kafka {
                 format_kafka(&node.properties(), &[])?;
             }
         }
         let started_in = Duration::ZERO;
-        let mut cluster = Self { peer, nodes, started_in, network, directory };
+        let variables = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let mut cluster = Self { peer, nodes, started_in, network, variables, directory };
         let started = Instant::now();
         (1..=NODES).try_for_each(|id| cluster.launch(id))?;
         cluster.await_all()?;
@@ -131,9 +142,10 @@ impl Cluster {
         if self.peer == Peer::Kafka {
             command.args(KAFKA_JVM).args(kafka_classes()).arg("kafka.Kafka");
         }
+        command.envs(self.variables.clone());
         let node = self.node_mut(id);
         command.arg(node.properties()).current_dir(&node.dir);
-        command.env("CLUSTER_ID", CLUSTER_ID).env("MILENA_HTTP_LISTEN", "127.0.0.1:0");
+        command.env("CLUSTER_ID", CLUSTER_ID).env("MILENA_HTTP_LISTEN", &node.http_address);
         node.process = Some(Process::start(command)?);
         Ok(())
     }
@@ -265,6 +277,10 @@ impl Cluster {
 }
 
 impl Node {
+    pub(crate) fn default_log_dir(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
     fn properties(&self) -> PathBuf {
         self.dir.join("server.properties")
     }

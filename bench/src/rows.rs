@@ -1,5 +1,6 @@
 //! The benchmark rows, their order, and helpers to run and report them.
 
+mod bucket;
 mod cluster;
 mod cold;
 mod console;
@@ -20,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
+use tempfile::TempDir;
 
 use crate::report::{Goal, Line, Measure, Report};
 use crate::server::{Peer, Server};
@@ -72,6 +74,12 @@ pub(crate) const OPTIONAL_ROWS: &[(&str, Row)] = &[
     ("frozen-controller", frozen::controller),
     ("active-partitions", scale::active),
     ("idle-partitions", scale::idle),
+    ("bucket-latency", bucket::produce::latency),
+    ("bucket-throughput", bucket::produce::throughput),
+    ("bucket-risk", bucket::restore::records_at_risk),
+    ("bucket-restore", bucket::restore::restore),
+    ("bucket-cold", bucket::tiered::cold_read),
+    ("bucket-replica", bucket::tiered::new_replica),
 ];
 
 /// The running brokers and the results so far.
@@ -83,6 +91,9 @@ pub(crate) struct Bench {
     idle_partitions: Vec<usize>,
     brokers: Vec<(Peer, Server)>,
     topics: u32,
+    is_reversed: bool,
+    /// The directories of stopped clusters. Creating files is several times slower right after deleting files.
+    ended: Vec<TempDir>,
 }
 
 /// The elapsed time and CPU time of a workload.
@@ -96,7 +107,16 @@ impl Bench {
     /// Prepares a run with its files under `data`.
     pub(crate) fn new(data: PathBuf, peers: &[Peer], idle_partitions: Vec<usize>) -> Self {
         let report = Report::new(peers.contains(&Peer::Baseline));
-        Self { data, report, peers: peers.to_vec(), idle_partitions, brokers: Vec::new(), topics: 0 }
+        Self {
+            data,
+            report,
+            peers: peers.to_vec(),
+            idle_partitions,
+            brokers: Vec::new(),
+            topics: 0,
+            is_reversed: false,
+            ended: Vec::new(),
+        }
     }
 
     /// Starts one broker for each peer. The default rows share these brokers.
@@ -113,6 +133,7 @@ impl Bench {
 
     /// Reverses the order in which the peers are measured.
     pub(crate) fn alternate(&mut self) {
+        self.is_reversed = !self.is_reversed;
         self.peers.reverse();
         self.brokers.reverse();
     }

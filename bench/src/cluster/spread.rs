@@ -78,11 +78,11 @@ impl SpreadTopic {
         })
     }
 
-    fn indexes(&self) -> Range<i32> {
+    pub(crate) fn indexes(&self) -> Range<i32> {
         0..self.numbers.len() as i32
     }
 
-    fn leader(&self, index: i32) -> i32 {
+    pub(crate) fn leader(&self, index: i32) -> i32 {
         (self.numbers.start as i32 + index) % NODES + 1
     }
 }

@@ -35,18 +35,29 @@ impl Produce {
         targets: &[impl Into<Target<'a>> + Copy],
         topic: &str,
     ) -> anyhow::Result<Totals> {
-        let targets: Vec<Target<'_>> = targets.iter().map(|target| (*target).into()).collect();
-        block_on(LocalSet::new().run_until(self.all(&targets, topic)))?
+        let frame =
+            |index: usize| ProduceFrame::new(topic, index % self.partitions, self.partitions, &self.shape);
+        let frames = (0..self.connections).map(|index| anyhow::Ok(vec![frame(index)?]));
+        self.run_frames(targets, frames.collect::<anyhow::Result<_>>()?)
     }
 
-    async fn all(&self, targets: &[Target<'_>], topic: &str) -> anyhow::Result<Totals> {
+    /// Like `run`, but connection `n` sends the frames of `frames[n]` in turn. All frames must have the same shape.
+    pub(crate) fn run_frames<'a>(
+        &self,
+        targets: &[impl Into<Target<'a>> + Copy],
+        frames: Vec<Vec<ProduceFrame>>,
+    ) -> anyhow::Result<Totals> {
+        let targets: Vec<Target<'_>> = targets.iter().map(|target| (*target).into()).collect();
+        block_on(LocalSet::new().run_until(self.all(&targets, frames)))?
+    }
+
+    async fn all(&self, targets: &[Target<'_>], frames: Vec<Vec<ProduceFrame>>) -> anyhow::Result<Totals> {
         let left = Rc::new(Cell::new(self.requests));
         let mut connections = JoinSet::new();
-        for index in 0..self.connections {
+        for (index, frames) in frames.into_iter().enumerate() {
             let partition = index % self.partitions;
-            let frame = ProduceFrame::new(topic, partition, self.partitions, &self.shape)?;
             let (reader, writer) = targets[partition % targets.len()].connect().await?;
-            connections.spawn_local(connection(*self, reader, writer, frame, left.clone()));
+            connections.spawn_local(connection(*self, reader, writer, frames, left.clone()));
         }
         let mut totals = Totals::default();
         while let Some(ended) = connections.join_next().await {
@@ -60,7 +71,7 @@ async fn connection(
     load: Produce,
     reader: Reader,
     mut writer: Writer,
-    mut frame: ProduceFrame,
+    mut frames: Vec<ProduceFrame>,
     left: Rc<Cell<u64>>,
 ) -> anyhow::Result<Totals> {
     let (mut reader, mut response) = (BufReader::new(reader), Vec::new());
@@ -68,6 +79,8 @@ async fn connection(
     loop {
         while left.get() > 0 && (sent - received) < load.in_flight as u32 {
             left.set(left.get() - 1);
+            let turn = sent as usize % frames.len();
+            let frame = &mut frames[turn];
             frame.set_correlation_id(sent);
             writer.write_all(&frame.bytes).await?;
             writer.flush().await?;
@@ -83,6 +96,6 @@ async fn connection(
         }
         received += 1;
     }
-    let requests = u64::from(sent);
+    let (requests, frame) = (u64::from(sent), &frames[0]);
     Ok(Totals { requests, records: requests * frame.records, bytes: requests * frame.payload_bytes })
 }

@@ -195,7 +195,10 @@ pub(super) fn resident_mib(cluster: &Cluster) -> anyhow::Result<f64> {
 }
 
 /// Returns the maximum of `figure` over all brokers.
-fn max_over_brokers(cluster: &Cluster, figure: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+pub(super) fn max_over_brokers(
+    cluster: &Cluster,
+    figure: impl Fn(u32) -> anyhow::Result<f64>,
+) -> anyhow::Result<f64> {
     let figures = cluster.nodes.iter().map(|node| figure(node.process()?.id()));
     figures.collect::<anyhow::Result<Vec<_>>>().map(|figures| figures.into_iter().fold(0.0, f64::max))
 }
