@@ -34,6 +34,7 @@ pub struct Faults {
 #[derive(Clone)]
 pub struct MemoryBucket(Arc<Mutex<State>>);
 
+#[derive(Clone)]
 struct State {
     objects: BTreeMap<String, Bytes>,
     /// Sorted by the time at which they take effect.
@@ -42,6 +43,7 @@ struct State {
     random: StdRng,
 }
 
+#[derive(Clone)]
 enum Write {
     Put(String, Bytes),
     Delete(String),
@@ -58,6 +60,17 @@ impl MemoryBucket {
     /// Replaces the faults. Queued late writes still take effect.
     pub fn set_faults(&self, faults: Faults) {
         self.state().faults = faults;
+    }
+
+    /// Returns an independent bucket with the same objects and queued late writes, and without faults.
+    pub fn snapshot(&self) -> Self {
+        let state = self.state().clone();
+        Self(Arc::new(Mutex::new(State { faults: Faults::default(), ..state })))
+    }
+
+    /// Applies all queued late writes now.
+    pub fn complete_late_writes(&self) {
+        self.state().apply_late_writes(Instant::now() + Duration::from_millis(LATE_MS_MAX));
     }
 
     /// Returns all keys in ascending order.
@@ -207,7 +220,8 @@ mod tests {
         bucket.set_faults(Faults { late_percent: 100, ..Faults::default() });
         bucket.put("late", Vec::new()).await.unwrap_err();
         bucket.delete("old").await.unwrap_err();
-        bucket.state().apply_late_writes(Instant::now() + Duration::from_millis(LATE_MS_MAX));
+        bucket.snapshot().put("other", Vec::new()).await.unwrap();
+        bucket.complete_late_writes();
         assert_eq!(bucket.keys(), ["late"]);
     }
 }

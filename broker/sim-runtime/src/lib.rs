@@ -55,6 +55,8 @@ struct Host {
     /// Tasks that were woken while the host was stopped.
     pending_wakers: Vec<Waker>,
     skew_ms: i64,
+    /// The skew at the last call of [`start_process_clock`].
+    start_skew_ms: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -70,7 +72,7 @@ struct World {
 type Hook = Box<dyn FnMut()>;
 
 thread_local! {
-    static STEP: RefCell<Option<Hook>> = const { RefCell::new(None) };
+    static STEP: RefCell<Vec<Hook>> = const { RefCell::new(Vec::new()) };
     static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
     static CURRENT: Cell<Option<HostId>> = const { Cell::new(None) };
     static SKEW_MS: Cell<i64> = const { Cell::new(0) };
@@ -100,15 +102,14 @@ pub fn begin(seed: u64) {
 
 /// Registers `hook` to be called at every instant at which the network delivers something.
 pub fn on_step(hook: impl FnMut() + 'static) {
-    STEP.set(Some(Box::new(hook)));
+    STEP.with_borrow_mut(|hooks| hooks.push(Box::new(hook)));
 }
 
-/// Calls the hook registered with `on_step`, if any.
+/// Calls the hooks in the order of their registration.
 fn step() {
-    if let Some(mut hook) = STEP.take() {
-        hook();
-        STEP.set(Some(hook));
-    }
+    let mut hooks = STEP.take();
+    hooks.iter_mut().for_each(|hook| hook());
+    STEP.set(hooks);
 }
 
 /// Adds a running host.
@@ -125,6 +126,7 @@ pub fn add_host(name: &str) -> HostId {
             live_tasks: 0,
             pending_wakers: Vec::new(),
             skew_ms: 0,
+            start_skew_ms: None,
         });
         HostId(number)
     })
@@ -196,6 +198,19 @@ async fn wait_for_tasks(host: HostId) {
 /// Sets the offset of the host's wall clock from the true time, in milliseconds.
 pub fn skew(host: HostId, skew_ms: i64) {
     with(|world| world.hosts[host.0].skew_ms = skew_ms);
+}
+
+/// Sets the host's process clock to its wall clock. Later calls of [`skew`] do not move the process clock.
+pub fn start_process_clock(host: HostId) {
+    with(|world| world.hosts[host.0].start_skew_ms = Some(world.hosts[host.0].skew_ms));
+}
+
+/// Returns the process clock of the current task's host in milliseconds since 1970, if it was started. A real process keeps the
+/// origin of such a clock in a static variable, which all simulated hosts would share.
+pub fn process_time_ms() -> Option<i64> {
+    let host = CURRENT.get()?;
+    let skew_ms = with(|world| world.hosts[host.0].start_skew_ms)?;
+    Some(i64::try_from((START_TIME + elapsed()).as_millis()).ok()? + skew_ms)
 }
 
 /// Blocks traffic from one host to another until [`heal`].
