@@ -17,6 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_broker::inspect::{BrokerProbe, Replica};
+use milena_core::fetcher;
 use milena_core::metadata::features::{METADATA_VERSION, METADATA_VERSION_LEVEL};
 use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::records::RecordBatch;
@@ -186,8 +187,13 @@ impl Checks {
             let observed = (epoch, high_watermark);
             let before = self.high_watermarks.insert((node.id, node.process, key), observed);
             let extent = self.extents.entry(key).or_default();
-            extent.log_start = extent.log_start.max(replica.log_start);
-            if replica.local_start > extent.local_start.max(replica.log_start) {
+            if replica.log_start > extent.log_start {
+                extent.log_start = replica.log_start;
+                let key = fetcher::Key { topic_id: replica.topic_id, partition: replica.index };
+                history.writes(|writes| writes.log_start_rose(key, replica.log_start));
+            }
+            // A restored cluster, which has no model, has remote records without tiering.
+            if self.storage.is_some() && replica.local_start > extent.local_start.max(replica.log_start) {
                 occur(Feature::Tiering, "local starts raised");
             }
             extent.local_start = extent.local_start.max(replica.local_start);

@@ -31,6 +31,8 @@ const RECORDS_PER_BATCH_MAX: u64 = 4;
 const PADDING_MAX: u64 = 300;
 /// Maximum partition count of a topic that the admin client creates.
 const PARTITIONS_MAX: u64 = 6;
+/// The name prefix of those topics.
+pub(crate) const EXTRA_PREFIX: &str = "extra-";
 /// Election types of ElectLeaders.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
@@ -64,6 +66,11 @@ impl Client {
         let first = Random::new(self.seed).below(bootstrap.len() as u64);
         bootstrap.rotate_left(usize::try_from(first).unwrap_or(0));
         Admin::new(bootstrap, Self::options(name))
+    }
+
+    /// Returns a name for a transaction of `owner` that is unique in all clusters.
+    pub(crate) fn transaction_name(&self, owner: &str, number: usize) -> String {
+        format!("{owner}#{number}@{}", self.bootstrap[0])
     }
 
     /// Connects to `address`, regardless of which node listens there.
@@ -133,11 +140,7 @@ impl IdempotentProducer {
 
     /// Produces until the stop token is cancelled and all batches are acknowledged.
     pub(crate) async fn run(mut self) {
-        while self.producer.0 < 0 {
-            if self.init_producer_id().await.is_none() {
-                sleep(RETRY_PAUSE).await;
-            }
-        }
+        self.await_producer_id().await;
         loop {
             if self.client.stop.is_cancelled() && self.waiting.is_empty() {
                 return;
@@ -151,11 +154,18 @@ impl IdempotentProducer {
     }
 
     /// Like [`Self::run`], but the first batch has the producer id and the sequence numbers of `copied`, which another cluster
-    /// has stored. That batch is sent alone, because a broker accepts any first sequence number from an unknown producer.
+    /// has stored.
     pub(crate) async fn run_colliding(mut self, copied: Option<BatchHeader>) {
         let (first, count) =
             copied.map_or((0, 1), |it| (it.base_sequence.cast_unsigned(), it.count.cast_unsigned()));
         self.producer = copied.map_or(ProducerId(0), |it| it.producer_id);
+        self.run_from(first, count).await;
+    }
+
+    /// Like [`Self::run`], but the first batch has `count` records from the sequence number `first` on. That batch is sent alone,
+    /// because a broker accepts any first sequence number from an unknown producer.
+    pub(crate) async fn run_from(mut self, first: u32, count: u32) {
+        self.await_producer_id().await;
         self.next = first + count;
         self.waiting.push_back(Batch { first, count, is_done: false, padding: 0 });
         self.client.history.sends(self.lane, self.next);
@@ -163,6 +173,14 @@ impl IdempotentProducer {
             sleep(RETRY_PAUSE).await;
         }
         self.run().await;
+    }
+
+    async fn await_producer_id(&mut self) {
+        while self.producer.0 < 0 {
+            if self.init_producer_id().await.is_none() {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
     }
 
     async fn init_producer_id(&mut self) -> Option<()> {
@@ -192,13 +210,18 @@ impl IdempotentProducer {
         let requests: Vec<_> = open.iter().map(|at| self.request(topic, &self.waiting[*at])).collect();
         let responses = join_all(requests.iter().map(|request| connection.send(request))).await;
         let mut is_rejected = false;
-        for (at, response) in open.into_iter().zip(responses) {
+        for ((at, request), response) in open.into_iter().zip(&requests).zip(responses) {
             let partition = response.ok().and_then(|response| response.responses.into_iter().next());
             let partition = partition.and_then(|topic| topic.partition_responses.into_iter().next());
             let Some(partition) = partition else {
                 is_rejected = true;
                 continue;
             };
+            if partition.error_code == 0 {
+                self.client
+                    .history
+                    .check_writes(|writes| writes.produced(topic, request, partition.base_offset, None));
+            }
             is_rejected |=
                 !self.handle_response(at, ErrorCode::from(partition.error_code), partition.base_offset);
         }
@@ -330,7 +353,7 @@ pub(crate) async fn administrate(
 }
 
 async fn create(client: &Client, admin: &Admin, created: &mut Vec<String>, factor: i16, random: &mut Random) {
-    let name = format!("extra-{}", created.len());
+    let name = format!("{EXTRA_PREFIX}{}", created.len());
     let topic = NewTopic {
         name: name.clone(),
         partitions: Some(i32::try_from(random.between(1, 4)).unwrap_or(1)),

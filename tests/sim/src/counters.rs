@@ -36,6 +36,7 @@ const BROKER_DEAD_MESSAGE: &str = "broker refuses connections; fencing it";
 
 thread_local! {
     static DEAD_BROKERS: RefCell<Vec<(Option<HostId>, Registration)>> = const { RefCell::new(Vec::new()) };
+    static WARNINGS: RefCell<BTreeMap<HostId, String>> = const { RefCell::new(BTreeMap::new()) };
     static COUNTS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -56,6 +57,11 @@ pub(crate) fn take_dead_brokers(is_in_cluster: impl Fn(HostId) -> bool) -> Vec<R
     })
 }
 
+/// Returns the last warning or error that a host has logged.
+pub(crate) fn last_warning(host: HostId) -> String {
+    WARNINGS.with_borrow(|warnings| warnings.get(&host).cloned().unwrap_or_default())
+}
+
 /// The tracing layer that counts log lines.
 pub(crate) struct Listener;
 
@@ -70,6 +76,11 @@ impl<S: tracing::Subscriber> Layer<S> for Listener {
             ("broker stopping", Some(host)) => disk_waits::set_serving(host, false),
             _ => {}
         }
+        if let Some(host) = task::current().filter(|_| *event.metadata().level() <= tracing::Level::WARN) {
+            WARNINGS.with_borrow_mut(|warnings| {
+                warnings.insert(host, format!("{} {}", message.text, message.error))
+            });
+        }
         if message.text == BROKER_DEAD_MESSAGE {
             let broker = usize::try_from(message.broker).unwrap_or(0);
             DEAD_BROKERS.with_borrow_mut(|gone| gone.push((task::current(), (broker, message.broker_epoch))));
@@ -80,6 +91,7 @@ impl<S: tracing::Subscriber> Layer<S> for Listener {
 #[derive(Default)]
 struct Message {
     text: String,
+    error: String,
     broker: i64,
     broker_epoch: i64,
 }
@@ -88,6 +100,8 @@ impl Visit for Message {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() == "message" {
             self.text = format!("{value:?}");
+        } else if field.name() == "error" {
+            self.error = format!("{value:?}");
         }
     }
 

@@ -31,12 +31,13 @@ use crate::storage::Workload;
 
 mod disks;
 mod losses;
+mod restores;
 mod stalls;
 
 const LATENCY_MS: (u64, u64) = (1, 4);
 /// Bounds of the time between two faults of the storage workload, in milliseconds.
 const STORAGE_PAUSE_MS: (u64, u64) = (50, 900);
-/// Maximum clock skew, in milliseconds.
+/// Maximum clock skew, in milliseconds, without a backup.
 const SKEW_MS_MAX: u64 = 20_000;
 
 /// The action that ends a fault.
@@ -121,7 +122,6 @@ impl Faults {
 
     /// Kills a leader of `topic`, injects faults for the duration `length`, and ends them.
     pub(crate) async fn disrupt(&mut self, topic: &str, length: Duration) {
-        let end = Instant::now() + length;
         let leads = |node: &mut Node| {
             let replicas = node.probe().map(|probe| probe.replicas()).unwrap_or_default();
             !node.is_stopping && replicas.iter().any(|replica| replica.is_leader && *replica.topic == *topic)
@@ -132,9 +132,15 @@ impl Faults {
         {
             self.crash(at).await;
         }
+        self.run_until_end(length).await;
+        self.heal().await;
+    }
+
+    /// Like [`Self::run`], but also waits for the rest of `length` after the last fault.
+    pub(crate) async fn run_until_end(&mut self, length: Duration) {
+        let end = Instant::now() + length;
         self.run(length).await;
         self.undo_until(end).await;
-        self.heal().await;
     }
 
     fn pause(&mut self) -> Duration {
@@ -405,8 +411,9 @@ impl Faults {
 
     fn skew(&mut self, at: usize) {
         count("wrong clocks", 1);
-        let by = i64::try_from(self.random.below(2 * SKEW_MS_MAX)).unwrap_or(0);
-        let skew_ms = by - i64::try_from(SKEW_MS_MAX).unwrap_or(0);
+        let limit_ms = self.node(at, |node| node.shape.backup()).map_or(SKEW_MS_MAX, |it| it.skew_ms_max);
+        let skew_ms = self.random.below(2 * limit_ms).cast_signed() - limit_ms.cast_signed();
+        tracing::info!(node = at + 1, skew_ms, "simulation: clock changes");
         self.workload.model.clock_skewed(skew_ms);
         milena_sim_runtime::skew(self.host(at), skew_ms);
     }

@@ -60,6 +60,8 @@ pub(crate) enum Feature {
     OldMetadata,
     /// A replica had records only in the bucket.
     Tiering,
+    /// A cluster that started from the backup passed all checks.
+    Backup,
 }
 
 impl Feature {
@@ -80,7 +82,7 @@ impl Feature {
             // Syncs hide the bugs that only unsynced data can show.
             Self::SyncedWrites => 1,
             // A second cluster makes a run much slower.
-            Self::Mirror => 1,
+            Self::Mirror | Self::Backup => 1,
             // Only migrated clusters have a lower level.
             Self::OldMetadata => 1,
             // A tiered topic does not test the retention of local logs.
@@ -138,6 +140,7 @@ impl Switches {
                 Feature::Mirror => Random::new(random.clone().draw()).below(4),
                 Feature::OldMetadata => Random::new(!random.clone().draw()).below(4),
                 Feature::Tiering => Random::new(random.clone().draw().rotate_left(32)).below(4),
+                Feature::Backup => Random::new(random.clone().draw().rotate_left(16)).below(4),
                 _ => random.below(4),
             };
             let is_drawn = drawn < feature.seeds_of_four();

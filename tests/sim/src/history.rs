@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::Value;
+use crate::writes::Writes;
 
 /// A partition of a topic that is never deleted.
 pub(crate) type PartitionName = (String, i32);
@@ -25,6 +26,8 @@ struct HistoryState {
     commits: BTreeMap<PartitionName, i64>,
     /// Acknowledged commits, by the generation of their member.
     committed: BTreeMap<PartitionName, BTreeMap<i32, i64>>,
+    /// `None` unless the cluster can be restored.
+    writes: Option<Writes>,
     violations: Vec<String>,
 }
 
@@ -44,6 +47,23 @@ impl History {
 
     pub(crate) fn violations(&self) -> Vec<String> {
         self.lock().violations.clone()
+    }
+
+    /// Records all writes from now on, in addition to `earlier`.
+    pub(crate) fn record_writes(&self, earlier: Writes) {
+        self.lock().writes = Some(earlier);
+    }
+
+    /// Calls `act` if writes are recorded. It must not use this history.
+    pub(crate) fn writes<R>(&self, act: impl FnOnce(&mut Writes) -> R) -> Option<R> {
+        self.lock().writes.as_mut().map(act)
+    }
+
+    /// Like [`Self::writes`], and records an error as a violation.
+    pub(crate) fn check_writes(&self, check: impl FnOnce(&mut Writes) -> Result<(), String>) {
+        if let Some(Err(violation)) = self.writes(check) {
+            self.violated(violation);
+        }
     }
 
     /// Records that a lane is about to send every number below `end`.
@@ -87,6 +107,7 @@ impl History {
 
     /// Records that a member's commit was acknowledged.
     pub(crate) fn committed(&self, partition_key: &PartitionName, generation: i32, offset: i64) {
+        self.writes(|writes| writes.offset_committed(partition_key, offset));
         let mut state = self.lock();
         let by_generation = state.committed.entry(partition_key.clone()).or_default();
         let last = by_generation.entry(generation).or_default();
@@ -110,7 +131,7 @@ impl History {
         }
         if offset > sent {
             self.violated(format!(
-                "{partition_key:?} is committed up to {offset}, but no member committed more than {sent}"
+                "{partition_key:?} is committed up to {offset}, above the highest commit or restored end {sent}"
             ));
         }
     }

@@ -31,6 +31,7 @@ mod share_consumers;
 mod storage;
 mod transactions;
 mod voters;
+mod writes;
 
 /// A bug that can be injected to verify that the simulation finds it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

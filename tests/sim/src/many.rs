@@ -30,6 +30,9 @@ pub(crate) struct Many {
     /// Fail unless every pair of features has occurred together in some run. Continue after `--seconds` until then.
     #[arg(long)]
     all_pairs: bool,
+    /// Fail unless every feature has occurred in some run. Continue after `--seconds` until then.
+    #[arg(long)]
+    each_feature: bool,
     /// Start no further seed after this many have failed.
     #[arg(long, default_value_t = 10)]
     failures: usize,
@@ -69,15 +72,16 @@ impl Many {
         });
         let summary = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.report(&summary, began.elapsed());
-        if summary.failed.is_empty() == self.find || !self.has_pairs(&summary) {
+        if summary.failed.is_empty() == self.find || !self.has_coverage(&summary) {
             ExitCode::FAILURE
         } else {
             ExitCode::SUCCESS
         }
     }
 
-    fn has_pairs(&self, summary: &Summary) -> bool {
-        !self.all_pairs || summary.pairs.is_complete()
+    fn has_coverage(&self, summary: &Summary) -> bool {
+        (!self.all_pairs || summary.pairs.is_complete())
+            && (!self.each_feature || summary.pairs.has_each_feature())
     }
 
     /// Runs the next seed. Returns false if no further seed may start.
@@ -86,7 +90,7 @@ impl Many {
             let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
             let is_time_up = self.seconds.is_some_and(|limit| began.elapsed() > Duration::from_secs(limit))
                 && self.until.iter().all(|name| summary.counts.contains_key(name))
-                && self.has_pairs(&summary);
+                && self.has_coverage(&summary);
             let failures_max = if self.find { 1 } else { self.failures };
             if is_time_up || summary.next >= self.from + self.seeds || summary.failed.len() >= failures_max {
                 return false;

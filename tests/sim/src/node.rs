@@ -76,6 +76,10 @@ impl Node {
         let mut config = Config::load(None, &keys, std::iter::empty()).expect("the configuration is valid");
         if let Some(tier) = &self.shape.tier {
             config.set_bucket(Arc::new(tier.clone()));
+            config.set_opener(tier.opener());
+        }
+        if self.shape.backup().is_some() {
+            milena_sim_runtime::start_process_clock(self.host);
         }
         // After the loss of a disk, a node formats itself at the highest level and must adopt the level of its cluster.
         if self.process == 1

@@ -29,6 +29,10 @@ impl Pairs {
         self.rarest_first().iter().all(|(runs, ..)| *runs > 0)
     }
 
+    pub(crate) fn has_each_feature(&self) -> bool {
+        Feature::value_variants().iter().all(|feature| self.runs(*feature, *feature) > 0)
+    }
+
     /// Prints the runs of each feature, then all missing pairs or the rarest ones.
     pub(crate) fn report(&self) {
         for feature in Feature::value_variants() {

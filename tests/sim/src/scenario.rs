@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join3};
+use futures::future::{OptionFuture, join4};
 use milena_client::admin::NewTopic;
 use milena_client::{Admin, Options};
 use milena_protocol::NodeId;
@@ -35,12 +35,15 @@ use crate::shape::Shape;
 use crate::storage::{self, BackgroundWork, Model, Tier, Topic, Workload};
 use crate::transactions::{self, TransactionHistory, Writer};
 use crate::voters::QuorumAdmin;
+use crate::writes::Writes;
 use crate::{Flaw, consumers, share_consumers};
 
+mod backup;
 mod mirror;
 mod stalled_leader;
 mod tiered;
 
+use backup::Backup;
 use mirror::Target;
 
 const TOPIC: &str = "kept";
@@ -67,17 +70,10 @@ pub(crate) type Nodes = Rc<RefCell<Vec<Node>>>;
 pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> History {
     let mut random = Random::new(seed);
     let history = History::default();
-    let nodes = match random.below(10) {
-        0..=5 => 3,
-        6 | 7 => 4,
-        8 => 5,
-        _ => 7,
-    };
-    let voters = if nodes >= 5 && random.one_in(2) { 5 } else { 3 };
     let mut workload = plan_workload(seed, flaw, switches, &history);
-    let mut shape = Shape::new(nodes, voters, flaw, workload.features, &mut Random::new(seed ^ SHAPES));
-    if workload.features.has(Feature::Tiering) {
-        shape.tier = Tier::plan(seed, &mut workload);
+    let shape = plan_shape(seed, flaw, &mut workload, &mut random);
+    if shape.backup().is_some() {
+        history.record_writes(Writes::default());
     }
     let nodes = create_nodes(&shape, seed, &workload);
     let partitions = partitions_of(TOPIC);
@@ -85,9 +81,8 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
     let observed = Rc::new(RefCell::new(Checks::new(workload.model.clone())));
     let mut target =
         workload.features.has(Feature::Mirror).then(|| Target::start(seed, &workload, &nodes, &observed));
-    let mut hooks = vec![step_hook(&nodes, &observed, &history, txn_partitions.clone())];
-    hooks.extend(target.as_ref().map(Target::step_hook));
-    milena_sim_runtime::on_step(move || hooks.iter().for_each(|hook| hook()));
+    milena_sim_runtime::on_step(step_hook(&nodes, &observed, &history, txn_partitions.clone()));
+    target.iter().map(Target::step_hook).for_each(milena_sim_runtime::on_step);
     nodes.borrow_mut().iter_mut().for_each(Node::start);
     let client = Client {
         bootstrap: shape.bootstrap(),
@@ -111,10 +106,14 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
     let length = Duration::from_millis(random.between(shortest, longest));
     let mut faults =
         Faults::new(random, nodes.clone(), history.clone(), workload.clone(), flaw == Some(Flaw::Vote));
+    let backup = Backup::new(&nodes, &client, &workload, &observed);
     let first_cluster = async {
         faults.run(length).await;
         administrator.stop.cancel();
         faults.heal().await;
+        if let Some(backup) = &backup {
+            backup.catch_up(&mut faults).await;
+        }
         damage_synced_log(&nodes, &workload, &mut faults).await;
         end(&nodes, &client, running, &mut faults).await.then(|| {
             checks::at_end(&nodes.borrow(), &history, &partitions);
@@ -123,16 +122,33 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
     };
     let following = OptionFuture::from(target.as_mut().map(|target| target.follow(&client, length)));
     let bucket_faults = OptionFuture::from(shape.tier.as_ref().map(|tier| tier.disturb(length)));
-    let (recovered, ..) = join3(first_cluster, following, bucket_faults).await;
+    let loss = OptionFuture::from(backup.as_ref().map(|backup| backup.watch(length)));
+    let (recovered, ..) = join4(first_cluster, following, bucket_faults, loss).await;
     if recovered.is_some() {
         verify_storage(&nodes, &client, workload, shape.tier.as_ref(), &mut faults).await;
     }
     if let Some(target) = target {
         target.finish(&nodes, &client, &mut faults).await;
     }
+    if let Some(backup) = backup {
+        backup.finish(&mut faults).await;
+    }
     count("records acknowledged", history.acknowledgements());
     count("records read", history.reads());
     history
+}
+
+fn plan_shape(seed: u64, flaw: Option<Flaw>, workload: &mut Workload, random: &mut Random) -> Shape {
+    let nodes = match random.below(10) {
+        0..=5 => 3,
+        6 | 7 => 4,
+        8 => 5,
+        _ => 7,
+    };
+    let voters = if nodes >= 5 && random.one_in(2) { 5 } else { 3 };
+    let mut shape = Shape::new(nodes, voters, flaw, workload.features, &mut Random::new(seed ^ SHAPES));
+    shape.tier = Tier::plan(seed, workload);
+    shape
 }
 
 fn partitions_of(topic: &str) -> Vec<PartitionName> {
@@ -142,9 +158,15 @@ fn partitions_of(topic: &str) -> Vec<PartitionName> {
 fn create_nodes(shape: &Shape, seed: u64, workload: &Workload) -> Nodes {
     let node = |id: usize| {
         let random = Random::new(seed ^ DISKS ^ (id as u64) << 40);
+        let limit_ms = shape.backup().map_or(0, |it| it.skew_ms_max);
+        let skew_ms = random.clone().below(2 * limit_ms).cast_signed() - limit_ms.cast_signed();
         let injector =
             Injector::new(NodeId(id as i32), random, workload.features, workload.background.clone());
-        Node::new(id, shape.clone(), injector)
+        let node = Node::new(id, shape.clone(), injector);
+        tracing::info!(host = node.host.0 + 1, skew_ms, "simulation: {} is created", shape.host_name(id));
+        workload.model.clock_skewed(skew_ms);
+        milena_sim_runtime::skew(node.host, skew_ms);
+        node
     };
     Rc::new(RefCell::new((1..=shape.nodes).map(node).collect()))
 }
@@ -207,7 +229,7 @@ async fn verify_storage(
         }
     };
     run(faults, Box::pin(storage::verify(client.clone(), workload.clone()))).await;
-    if let Some(tier) = tier.filter(|_| client.history.violations().is_empty()) {
+    if let Some(tier) = tier.filter(|tier| tier.topic.is_some() && client.history.violations().is_empty()) {
         match tiered::await_idle(nodes, tier, faults).await {
             // This time all records of the tiered topic come from the bucket.
             Ok(()) => run(faults, Box::pin(storage::verify(client.clone(), workload.clone()))).await,

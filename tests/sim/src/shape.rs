@@ -14,7 +14,7 @@ use milena_sim_runtime::Random;
 use crate::Flaw;
 use crate::disk::{self, DATA};
 use crate::features::{Feature, Features};
-use crate::storage::Tier;
+use crate::storage::{BackupSettings, Tier};
 
 /// The id of the first cluster.
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
@@ -81,7 +81,7 @@ pub(crate) struct Shape {
     pub(crate) stall_timeout_ms: u64,
     /// The level of `metadata.version`. It never changes during a run.
     pub(crate) metadata_version: i16,
-    /// The bucket that all nodes share, if the cluster has tiered storage.
+    /// The bucket that all nodes share, if the cluster has tiered storage or a backup.
     pub(crate) tier: Option<Tier>,
     /// Intervals of background work on logs, as configuration keys with milliseconds.
     intervals: [(&'static str, u64); 4],
@@ -116,7 +116,7 @@ impl Shape {
             has_group: random.one_in(2),
             flaw,
             has_second_disk: random.one_in(2) || features.has(Feature::Moves),
-            has_transactions: random.one_in(2),
+            has_transactions: random.one_in(2) || features.has(Feature::Backup),
             has_modern_groups: false,
             has_synced_writes: features.has(Feature::SyncedWrites),
             stall_timeout_ms: STALL_TIMEOUTS_MS[Random::new(random.clone().draw()).below(timeouts) as usize],
@@ -151,8 +151,27 @@ impl Shape {
             voters: 3,
             is_changing: false,
             is_joining: false,
+            tier: Tier::new(None, features, random),
             ..Self::new(3, 3, None, features, random)
         }
+    }
+
+    /// Creates a cluster that restores this one: three nodes, which are always the voters.
+    pub(crate) fn restored(&self, host_prefix: &'static str, tier: Tier) -> Self {
+        Self {
+            host_prefix,
+            nodes: 3,
+            voters: 3,
+            controllers: 3,
+            is_changing: false,
+            is_joining: false,
+            tier: Some(tier),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn backup(&self) -> Option<BackupSettings> {
+        self.tier.as_ref()?.backup
     }
 
     /// Returns the feature levels to format the nodes with, or `None` if the nodes format themselves. Only `metadata.version`
@@ -225,7 +244,7 @@ impl Shape {
         if self.has_short_metadata_retention {
             keys.push(("metadata.max.retention.ms", "1500".to_owned()));
         }
-        keys.extend(self.tier.iter().flat_map(|tier| tier.keys.iter().cloned()));
+        keys.extend(self.tier.iter().flat_map(|tier| tier.keys.clone()));
         keys.extend(self.quorum(id));
         keys.extend(self.role(id, process));
         keys.iter().map(|(key, value)| format!("{key}={value}")).collect()

@@ -4,6 +4,7 @@
 //! isolation levels, and an administrator changes it. All of them use only the wire protocol and report to the [`Model`], which
 //! knows which records may be missing. After the faults, [`verify`] reads every replica in full.
 
+use futures::future::LocalBoxFuture;
 use milena_sim_runtime::{Random, task};
 use tokio::task::JoinHandle;
 
@@ -26,10 +27,11 @@ mod verify;
 use administrator::Administrator;
 pub(crate) use background::BackgroundWork;
 pub(crate) use copies::{CopyClient, CopyRead};
-pub(crate) use fetched::is_abort;
+pub(crate) use fetched::{delivered_batches, is_abort};
 pub(crate) use model::Model;
 use producer::{Mode, Producer};
-pub(crate) use tier::Tier;
+pub(crate) use reader::earliest_offset;
+pub(crate) use tier::{BackupSettings, SMALL_SKEW_MS_MAX, Tier};
 pub(crate) use topic::{TOPIC_PREFIX, Topic};
 pub(crate) use verify::{check_hosted, leader_of, verify, write_after_failover};
 
@@ -52,9 +54,7 @@ impl Workload {
         let spawn = |future| task::spawn_on(host, OneThread(future));
         let mut seeds = Random::new(client.seed ^ 0x5709);
         let mut random = || Random::new(seeds.draw());
-        let mut modes =
-            vec![if self.features.has(Feature::Idempotence) { Mode::Idempotent } else { Mode::Plain }];
-        modes.extend(self.features.has(Feature::Transactions).then_some(Mode::Transactional));
+        let modes = self.modes();
         let mut running = Vec::new();
         for topic in &self.topics {
             for mode in &modes {
@@ -66,5 +66,26 @@ impl Workload {
         let administrator = Administrator::new(administrator, self.clone(), nodes, random());
         running.push(spawn(Box::pin(administrator.run())));
         running
+    }
+
+    /// Returns only the producers, for a cluster with records that the model does not know.
+    pub(crate) fn producers(&self, client: &Client) -> Vec<LocalBoxFuture<'static, ()>> {
+        let mut seeds = Random::new(client.seed);
+        let mut producers: Vec<LocalBoxFuture<'static, ()>> = Vec::new();
+        for topic in &self.topics {
+            for mode in self.modes() {
+                let producer =
+                    Producer::new(client, self.model.clone(), topic.clone(), mode, Random::new(seeds.draw()));
+                producers.push(Box::pin(producer.run()));
+            }
+        }
+        producers
+    }
+
+    fn modes(&self) -> Vec<Mode> {
+        let mut modes =
+            vec![if self.features.has(Feature::Idempotence) { Mode::Idempotent } else { Mode::Plain }];
+        modes.extend(self.features.has(Feature::Transactions).then_some(Mode::Transactional));
+        modes
     }
 }

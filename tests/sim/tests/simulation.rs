@@ -7,13 +7,15 @@ use std::process::Command;
 /// Maximum number of seeds in CI.
 const CI_SEEDS: &str = "200";
 /// After this many seconds, no further seed is started if all required events were reached.
-const CI_SECONDS: &str = "45";
+const CI_SECONDS: &str = "20";
 /// Number of seeds within which an injected bug or a rare event must be found.
 const SEARCH: &str = "400";
+/// Number of seeds within which every pair of features must occur.
+const PAIR_SEARCH: &str = "2000";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 66] = [
+const REACHED: [&str; 68] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -80,14 +82,28 @@ const REACHED: [&str; 66] = [
     "slow buckets",
     "bucket outages",
     "buckets with late writes",
+    "restored records read",
+    "crashes during a restore",
 ];
 /// Events that about one seed in a hundred reaches, each with options that shorten its search.
 const RARE: [(&str, &[&str]); 5] = [
-    ("snapshots of disks", &["--from", "123", "--without", "mirror,old-metadata,tiering"]),
+    ("snapshots of disks", &["--from", "123", "--without", "mirror,old-metadata,tiering,backup"]),
     ("disks not mounted", &["--from", "15", "--only", "kills"]),
     ("disks that came back as they were", &["--from", "57", "--only", "kills"]),
     ("kills during a hang", &["--only", "stalls,kills"]),
     ("shutdowns during a hang", &["--only", "stalls,clean-stops"]),
+];
+/// The events that a search with backups must reach.
+const BACKUP_EVENTS: [&str; 9] = [
+    "total losses during faults",
+    "total losses after faults",
+    "repeated total losses",
+    "total losses during an import",
+    "clones verified",
+    "commit markers reverted",
+    "abort markers added",
+    "generations restored",
+    "deletions of journals",
 ];
 
 fn sim(arguments: &[&str]) -> (bool, String) {
@@ -121,12 +137,19 @@ fn the_same_seed_produces_the_same_run_with_tiering() {
 }
 
 #[test]
+fn the_same_seed_produces_the_same_run_with_a_backup() {
+    let arguments = ["one", "--seed", "1", "--only", "backup,compaction,kills"];
+    let first = sim(&arguments);
+    assert!(first.0 && first.1.contains("restores verified"), "{}", first.1);
+    assert_eq!(first, sim(&arguments));
+}
+
+#[test]
 fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
     let required = REACHED.join(",");
     let (succeeded, output) =
-        sim(&["many", "--seeds", CI_SEEDS, "--seconds", CI_SECONDS, "--until", &required, "--all-pairs"]);
+        sim(&["many", "--seeds", CI_SEEDS, "--seconds", CI_SECONDS, "--until", &required, "--each-feature"]);
     assert!(succeeded, "{output}");
-    assert!(output.contains(" pairs of features, 0 missing"), "{output}");
     for name in REACHED {
         assert!(output.contains(&format!("  {name}\n")), "{name} was not reached:\n{output}");
     }
@@ -142,6 +165,23 @@ fn rare_faults_keep_every_invariant() {
             sim(&[&["many", "--seeds", SEARCH, "--seconds", "0", "--until", name], options].concat());
         assert!(succeeded && output.contains(&format!("  {name}\n")), "{name}:\n{output}");
     }
+}
+
+#[test]
+fn rare_faults_of_restores_keep_every_invariant() {
+    let required = BACKUP_EVENTS.join(",");
+    let (succeeded, output) =
+        sim(&["many", "--with", "backup", "--seeds", SEARCH, "--seconds", "0", "--until", &required]);
+    assert!(succeeded, "{output}");
+    for name in BACKUP_EVENTS {
+        assert!(output.contains(&format!("  {name}\n")), "{name} was not reached:\n{output}");
+    }
+}
+
+#[test]
+fn every_pair_of_features_keeps_every_invariant() {
+    let (succeeded, output) = sim(&["many", "--seeds", PAIR_SEARCH, "--seconds", "0", "--all-pairs"]);
+    assert!(succeeded && output.contains(" pairs of features, 0 missing"), "{output}");
 }
 
 #[test]

@@ -23,6 +23,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::backup::await_point;
 use super::{Nodes, RECOVERY_TIMEOUT, TOPIC, create_nodes, end, eventually, partitions_of, step_hook};
 use crate::checks::{self, Checks};
 use crate::clients::{Client, IdempotentProducer};
@@ -123,6 +124,8 @@ impl Target {
         for violation in history.violations() {
             source.history.violated(format!("target cluster: {violation}"));
         }
+        milena_sim_runtime::kill(self.client_host).await;
+        self.faults.destroy().await;
     }
 
     async fn promote_and_verify(
@@ -157,6 +160,10 @@ impl Target {
         verify::check_logs(&mirror, &self.nodes.borrow(), &logs);
         let verifier = self.spawn(verify::check_as_client(mirror.clone()));
         self.wait_for("the last reads and writes", || verifier.is_finished()).await?;
+        await_point(&self.nodes, &mut self.faults)
+            .await
+            .map_err(|violation| mirror.violated(violation))
+            .ok()?;
         count(if mirror.goal.get() == Goal::Promote { "mirrors promoted" } else { "mirrors failed over" }, 1);
         Some(())
     }

@@ -99,22 +99,9 @@ impl Fetch {
             records: BTreeMap::new(),
             corrupt_at: None,
         };
-        let Some(Records::Bytes(bytes)) = partition.records else { return fetched };
-        let mut aborted = partition.aborted_transactions.unwrap_or_default();
-        aborted.sort_by_key(|aborted| aborted.first_offset);
-        let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
-        for batch in batches(bytes).map_while(Result::ok) {
+        for (batch, is_delivered) in delivered_batches(partition) {
             let header = batch.header();
-            while let Some(started) = aborted.next_if(|next| next.first_offset < header.next_offset().0) {
-                aborting.insert(started.producer_id);
-            }
-            let is_delivered =
-                !header.attributes.is_transactional() || !aborting.contains(&header.producer_id.0);
-            if header.attributes.is_control() {
-                if is_abort(&batch) {
-                    aborting.remove(&header.producer_id.0);
-                }
-            } else if fetched.add(&batch, is_delivered).is_none() {
+            if !header.attributes.is_control() && fetched.add(&batch, is_delivered).is_none() {
                 fetched.corrupt_at = Some(header.base_offset.0);
             }
             fetched.next_offset = fetched.next_offset.max(header.next_offset().0);
@@ -137,6 +124,27 @@ impl Fetched {
         }
         Some(())
     }
+}
+
+/// Returns the whole batches of a response. The flag is false if a consumer drops the batch as aborted.
+pub(crate) fn delivered_batches(partition: PartitionData) -> Vec<(RecordBatch, bool)> {
+    let Some(Records::Bytes(bytes)) = partition.records else { return Vec::new() };
+    let mut aborted = partition.aborted_transactions.unwrap_or_default();
+    aborted.sort_by_key(|aborted| aborted.first_offset);
+    let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
+    let mut all = Vec::new();
+    for batch in batches(bytes).map_while(Result::ok) {
+        let header = batch.header();
+        while let Some(started) = aborted.next_if(|next| next.first_offset < header.next_offset().0) {
+            aborting.insert(started.producer_id);
+        }
+        let is_delivered = !header.attributes.is_transactional() || !aborting.contains(&header.producer_id.0);
+        if header.attributes.is_control() && is_abort(&batch) {
+            aborting.remove(&header.producer_id.0);
+        }
+        all.push((batch, is_delivered));
+    }
+    all
 }
 
 pub(crate) fn is_abort(marker: &RecordBatch) -> bool {

@@ -139,6 +139,11 @@ impl Producer {
             match self.send(&request, session.topic_id).await {
                 Some(Ok(base_offset)) => {
                     self.model.acknowledged(batch, base_offset);
+                    let name =
+                        transaction.map(|number| self.client.transaction_name(&self.topic.name, number));
+                    self.client.history.check_writes(|writes| {
+                        writes.produced(session.topic_id, &request, base_offset, name)
+                    });
                     if self.mode == Mode::Idempotent {
                         occur(Feature::Idempotence, "idempotent batches of storage topics");
                     }
@@ -205,9 +210,11 @@ impl Producer {
     }
 
     async fn end(&mut self, session: &mut Session, transaction: usize) -> Option<()> {
+        let name = self.client.transaction_name(&self.topic.name, transaction);
         let committed = self.random.one_in(2);
         if committed {
             self.model.commit_requested(transaction);
+            self.client.history.writes(|writes| writes.commit_requested(name.clone()));
         }
         let request = EndTxnRequest {
             transactional_id: self.topic.name.as_str().into(),
@@ -220,6 +227,7 @@ impl Producer {
         (session.id, session.epoch, session.sequence) = (response.producer_id, response.producer_epoch, 0);
         if committed {
             self.model.commit_confirmed(transaction);
+            self.client.history.check_writes(|writes| writes.commit_confirmed(&name));
         }
         occur(
             Feature::Transactions,

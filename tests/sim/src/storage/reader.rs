@@ -15,6 +15,7 @@ use super::fetched::Fetch;
 use super::model::Model;
 use super::topic::{Location, Topic};
 use crate::clients::Client;
+use crate::history::PartitionName;
 
 /// After this time the reader switches to another replica.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -66,6 +67,20 @@ async fn read(admin: &Admin, model: &Model, topic: &Topic, fetch: Fetch) -> Opti
     Some(())
 }
 
+/// Sends ListOffsets to a leader or a follower.
+pub(crate) async fn earliest_offset(
+    admin: &Admin,
+    (topic, index): &PartitionName,
+    node: NodeId,
+) -> Option<i64> {
+    let partition =
+        ListOffsetsPartition { partition_index: *index, timestamp: EARLIEST_TIMESTAMP, ..Default::default() };
+    let topics = vec![ListOffsetsTopic { name: topic.as_str().into(), partitions: vec![partition] }];
+    let request = ListOffsetsRequest { replica_id: DEBUGGING_REPLICA_ID, topics, ..Default::default() };
+    let response = admin.broker(node).await.ok()?.send(&request).await.ok()?;
+    Some(response.topics.first()?.partitions.first().filter(|found| found.error_code == 0)?.offset)
+}
+
 /// Requests a replica's log start offset and reports it to the model.
 pub(super) async fn log_start(
     admin: &Admin,
@@ -74,11 +89,7 @@ pub(super) async fn log_start(
     id: TopicId,
     node: NodeId,
 ) -> Option<i64> {
-    let partition = ListOffsetsPartition { timestamp: EARLIEST_TIMESTAMP, ..Default::default() };
-    let topics = vec![ListOffsetsTopic { name: topic.name.as_str().into(), partitions: vec![partition] }];
-    let request = ListOffsetsRequest { replica_id: DEBUGGING_REPLICA_ID, topics, ..Default::default() };
-    let response = admin.broker(node).await.ok()?.send(&request).await.ok()?;
-    let offset = response.topics.first()?.partitions.first().filter(|found| found.error_code == 0)?.offset;
+    let offset = earliest_offset(admin, &(topic.name.clone(), 0), node).await?;
     // ListOffsets identifies the topic by name, so the offset may belong to another topic. A fetch by id returns the right one.
     let fetch = Fetch { topic_id: id, node, offset, is_read_committed: true, bytes_max: 1 };
     let fetched = fetch.send(admin).await.ok()?;

@@ -109,7 +109,8 @@ impl State {
         let unplaced: u64 = log.unplaced.iter().map(|batch| self.batches[*batch].size_bytes).sum();
         let other_offsets = (end.max(log.high_watermark) - (offset + 1) - records).cast_unsigned();
         let unseen = if self.transactions.is_empty() { 0 } else { UNSEEN_MARKERS_MAX };
-        let footers = self.uploads.footer_bytes_after(self.batches[record.batch].topic_id, offset);
+        let topic_id = self.batches[record.batch].topic_id;
+        let footers = if log.topic.is_tiered { self.uploads.footer_bytes_after(topic_id, offset) } else { 0 };
         bytes + unplaced + footers + (other_offsets + unseen) * MARKER_BYTES
     }
 }

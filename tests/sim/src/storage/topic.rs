@@ -17,13 +17,13 @@ pub(crate) const TOPIC_PREFIX: &str = "storage";
 pub(crate) struct Topic {
     pub(crate) name: String,
     /// `cleanup.policy` includes `compact`.
-    pub(super) compacts: bool,
+    pub(crate) compacts: bool,
     /// `cleanup.policy` includes `delete`.
     pub(super) deletes: bool,
     /// The value of `remote.storage.enable`.
     pub(super) is_tiered: bool,
     pub(super) retention_ms: Option<u64>,
-    pub(super) retention_bytes: Option<u64>,
+    pub(crate) retention_bytes: Option<u64>,
     /// Producers use this many different keys.
     pub(super) keys: u64,
     /// Topic configs that do not affect which records may be removed.

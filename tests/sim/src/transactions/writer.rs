@@ -106,7 +106,12 @@ impl Writer {
         Self { client, txn_log, admin, random, id, partitions, has_epochs, committed: 0, zombies: Vec::new() }
     }
 
-    fn name(&self) -> String {
+    fn transaction_name(&self, transaction: usize) -> String {
+        self.client.transaction_name(&self.name(), transaction)
+    }
+
+    /// Returns the transactional id, which is also the id of the writer's group.
+    pub(crate) fn name(&self) -> String {
         format!("writer-{}", self.id)
     }
 
@@ -216,7 +221,10 @@ impl Writer {
             self.committed += 1;
             // The session number makes the offsets of a zombie and of its successor differ.
             let offset = self.committed * 1_000 + i64::try_from(session.number % 1_000).unwrap_or(0);
-            self.commit_offset(session, offset, until).await?;
+            self.commit_offset(session, transaction, offset, until).await?;
+            self.client
+                .history
+                .writes(|writes| writes.offset_added(self.name(), self.transaction_name(transaction)));
             self.txn_log.commits_offset(transaction, offset);
         }
         Some(())
@@ -283,14 +291,27 @@ impl Writer {
         };
         let version = if self.has_epochs { 12 } else { 11 };
         Self::retry(until, async || {
-            let (_, connection) = connection_to_leader(&self.admin, partition_key).await?;
+            let (topic_id, connection) = connection_to_leader(&self.admin, partition_key).await?;
             let response = connection.send_at(version, &request).await.ok()?;
-            Some(response.responses.first()?.partition_responses.first()?.error_code.into())
+            let partition = response.responses.first()?.partition_responses.first()?;
+            if partition.error_code == 0 {
+                let name = Some(self.transaction_name(transaction));
+                self.client
+                    .history
+                    .check_writes(|writes| writes.produced(topic_id, &request, partition.base_offset, name));
+            }
+            Some(partition.error_code.into())
         })
         .await
     }
 
-    async fn commit_offset(&self, session: &Session, offset: i64, until: Instant) -> Option<()> {
+    async fn commit_offset(
+        &self,
+        session: &Session,
+        transaction: usize,
+        offset: i64,
+        until: Instant,
+    ) -> Option<()> {
         let (producer_id, producer_epoch) = session.producer;
         let add = AddOffsetsToTxnRequest {
             transactional_id: self.name().into(),
@@ -309,7 +330,8 @@ impl Writer {
             partition_index: *index,
             committed_offset: offset,
             committed_leader_epoch: -1,
-            committed_metadata: None,
+            // A restore lowers the offset to the end of the partition, so only the metadata identifies the transaction.
+            committed_metadata: self.client.history.writes(|_| self.transaction_name(transaction).into()),
         };
         let request = TxnOffsetCommitRequest {
             transactional_id: self.name().into(),
@@ -342,6 +364,7 @@ impl Writer {
         };
         if is_commit {
             self.txn_log.commit_requested(transaction);
+            self.client.history.writes(|writes| writes.commit_requested(self.transaction_name(transaction)));
         }
         let mut may_have_happened = false;
         let until = Instant::now() + RETRY_TIME;
@@ -366,6 +389,9 @@ impl Writer {
                     }
                     if is_commit {
                         self.txn_log.committed(transaction);
+                        self.client.history.check_writes(|writes| {
+                            writes.commit_confirmed(&self.transaction_name(transaction))
+                        });
                     }
                     if let Some(response) = response.ok().filter(|_| self.has_epochs) {
                         session.producer = (response.producer_id, response.producer_epoch);
