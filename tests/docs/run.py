@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the shell examples of README.md and docs/user/*.md as they are written.
+"""Runs the shell examples of README.md, docs/user/*.md and the pages on object storage as they are written.
 
 Usage: tests/docs/run.py PATH_OF_MILENA_BINARY
 
@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+OBJECT_STORAGE_PAGES = (ROOT / "docs/operations/tiered-storage.md", ROOT / "docs/operations/backup.md")
 # The examples connect to these ports: clients, controller, the same for a second broker, console.
 # They must reach only the page's brokers.
 PORTS = (9092, 9093, 9094, 9095, 8080)
@@ -268,7 +269,7 @@ def main() -> int:
     failures = 0
     with tempfile.TemporaryDirectory(prefix="milena-docs-bin-") as tools:
         link_tools(Path(sys.argv[1]).resolve(), Path(tools))
-        for page in [ROOT / "README.md", *user_pages]:
+        for page in [ROOT / "README.md", *user_pages, *OBJECT_STORAGE_PAGES]:
             name, started = page.relative_to(ROOT), time.monotonic()
             try:
                 steps = list(read_steps(page.read_text(encoding="utf-8")))
