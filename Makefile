@@ -100,13 +100,13 @@ test-unit: binaries ## unit tests, repository rules, public surface, golden vect
 	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
 
 # A search can need hundreds of seeds, so it uses the optimised build of `sim`.
-SIM_SEARCHES := rare_faults is_found
+SIM_SEARCHES := every_pair rare_faults is_found
 .PHONY: test-sim
-test-sim: ## seeds of the simulation, until every common fault and every pair of features has occurred
+test-sim: ## seeds of the simulation, until every common fault and every feature has occurred
 	cargo test --locked --manifest-path tests/sim/Cargo.toml -- $(addprefix --skip ,$(SIM_SEARCHES))
 
 .PHONY: test-sim-searches
-test-sim-searches: ## rare faults of the simulation, and injected bugs that it must find
+test-sim-searches: ## rare faults and pairs of features in the simulation, and injected bugs that it must find
 	nice cargo test --release --locked --manifest-path tests/sim/Cargo.toml --test simulation -- --test-threads=1 $(SIM_SEARCHES)
 
 .PHONY: test-broker
@@ -197,7 +197,7 @@ test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHO
 	PICTURE=$(abspath $(PICTURE)) SCREENSHOTS=$(abspath $(SCREENSHOTS)) $(NEXTEST) --test console --test-threads=3
 
 .PHONY: test-docs
-test-docs: binaries ## the shell examples of README.md and docs/user, as written
+test-docs: binaries ## the shell examples of README.md, docs/user and the pages on object storage, as written
 	tests/docs/run.py $(DEBUG)/milena
 
 .PHONY: test-monitoring

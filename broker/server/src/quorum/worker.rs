@@ -276,6 +276,10 @@ async fn at(deadline: Option<Instant>) {
 /// Returns the quorum's time: the wall-clock time of the first call plus the monotonic time elapsed since then.
 pub(super) fn now() -> Timestamp {
     static STARTED: OnceLock<(Instant, Duration)> = OnceLock::new();
+    #[cfg(feature = "simulation")]
+    if let Some(time_ms) = milena_sim_runtime::process_time_ms() {
+        return Timestamp(time_ms);
+    }
     let (started, since_epoch) = STARTED.get_or_init(|| (Instant::now(), since_unix_epoch()));
     Timestamp(i64::try_from((*since_epoch + started.elapsed()).as_millis()).unwrap_or(i64::MAX))
 }

@@ -21,8 +21,9 @@ use crate::replica::partition::{BuiltChunk, ChunkKind, Partition};
 const PUT_ATTEMPTS_MAX: usize = 3;
 /// How long a job waits before it is queued again, while uploads exceed their byte rate.
 const THROTTLE_DELAY: Duration = Duration::from_millis(100);
-/// With a backup, stable records wait this long for a full chunk.
-const UNCHUNKED_AGE_MAX: Duration = Duration::from_secs(5 * 60);
+/// With a backup, stable records wait this long for a full chunk. A simulated cluster runs for less than a minute.
+const UNCHUNKED_AGE_MAX: Duration =
+    Duration::from_secs(if cfg!(feature = "simulation") { 3 } else { 5 * 60 });
 /// The next short chunk replaces a last chunk below this size.
 const REPLACED_BYTES_MAX: u64 = 1 << 20;
 
