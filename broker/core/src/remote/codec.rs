@@ -94,7 +94,7 @@ stored_structs! {
     ClockOffset: controller_epoch, clock_offset_ms;
     Commit: producer, decided, completed, partitions;
     Entry: key, epoch, claim, log_start, floor, generation, chunked, journaled_from, since, epochs, base, end, position,
-        size_bytes, crc, open, ended;
+        size_bytes, crc, open, ended, is_compacted;
     Generation: id, end;
     OpenTransaction: producer, epoch, first;
     EndedTransaction: producer, first, marker, is_commit, time;

@@ -139,6 +139,8 @@ pub struct Entry {
     pub open: Vec<OpenTransaction>,
     /// All markers in `base..end`.
     pub ended: Vec<EndedTransaction>,
+    /// Whether the leader compacts the log. The metadata does not show a policy from the broker's own configuration.
+    pub is_compacted: bool,
 }
 
 /// A complete copy of a compacted log.

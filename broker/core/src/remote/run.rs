@@ -144,7 +144,7 @@ impl Track<'_> {
             chunked: entry.chunked.min(entry.end),
             journal: self.entries.last().map_or(self.head.name, |(journal, _)| journal.name),
             journaled_from: entry.journaled_from,
-            is_downloaded: entry.generation.is_some(),
+            is_downloaded: entry.is_compacted || entry.generation.is_some(),
             reverted: Vec::new(),
             added: Vec::new(),
         }

@@ -36,7 +36,7 @@ pub(super) async fn extend(
         let Some(topic) = image.topic_by_id(key.topic_id) else { continue };
         let config = image.topic_config(NodeId::NONE, &topic.name, &Properties::default());
         let is_mirrored = config.mirror.is_some_and(|mirror| mirror.state != TopicState::Promoted);
-        cut.is_downloaded =
+        cut.is_downloaded |=
             config.cleanup_compact || topic.is_internal() || is_mirrored || cut.generation.is_some();
         if is_mirrored {
             cut.added.clear();
@@ -85,6 +85,7 @@ async fn cut_from_chunks(
     let footer = ChunkFooter::decode(&tail, last.size_bytes).map_err(|error| damaged(&name, error))?;
     check_footer(&footer, key, last).map_err(|error| damaged(&name, error))?;
     let mut cut = cut_at(last, &footer);
+    cut.is_downloaded = claimed.is_some_and(|claimed| claimed.is_downloaded);
     cut.log_start = cut.log_start.max(claimed.map_or(Offset::ZERO, |claimed| claimed.log_start));
     let catalog = Catalog::new(chunks, &History { epochs: cut.epochs.clone(), end: cut.end });
     let start = catalog

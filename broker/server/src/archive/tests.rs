@@ -53,6 +53,7 @@ fn mk_journal(name: JournalName) -> Journal {
         crc: 0,
         open: Vec::new(),
         ended: Vec::new(),
+        is_compacted: false,
     };
     let is_full = name.sequence.is_multiple_of(20);
     Journal {

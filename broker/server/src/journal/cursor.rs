@@ -307,6 +307,7 @@ impl Place {
             base,
             end: self.offset,
             open: self.open.values().copied().collect(),
+            is_compacted: target.partition.may_be_cleaned(),
             ..claim_only(target.partition.remote_key(), target.epoch, claim)
         }
     }
@@ -338,5 +339,6 @@ pub(super) fn claim_only(key: Key, epoch: LeaderEpoch, claim: Claim) -> Entry {
         crc: 0,
         open: Vec::new(),
         ended: Vec::new(),
+        is_compacted: false,
     }
 }

@@ -257,3 +257,13 @@ async fn tick_is_a_past_multiple_of_the_interval_after_the_previous_tick() {
     let time = wait_for_tick(last, &mut interval_ms).await;
     assert!(last < time && time <= now() && time.0 % 5 == 0);
 }
+
+#[tokio::test]
+async fn entry_follows_the_cleanup_policy_of_the_leader() {
+    let mut node = Node::new(TOPIC).await;
+    assert!(!node.entry().await.is_compacted);
+    let mut config = node.image.topic_config(NodeId(1), TOPIC, &Properties::default());
+    config.cleanup_compact = true;
+    node.partition.configure(Arc::new(config));
+    assert!(node.entry().await.is_compacted);
+}

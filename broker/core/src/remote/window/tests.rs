@@ -56,6 +56,7 @@ fn mk_entry(topic: usize) -> Entry {
         crc: 0,
         open: Vec::new(),
         ended: Vec::new(),
+        is_compacted: false,
     }
 }
 
@@ -268,4 +269,10 @@ fn partial_point_has_the_last_covered_claim_before_a_gap() {
     assert_eq!(window.newest_metadata(), Some((NodeId(2), Timestamp(9000))));
     let point = window.partial(&mk_image(3, &[])).unwrap();
     assert_eq!(point.partitions.values().map(|it| it.restored_end().0).collect::<Vec<_>>(), [0, 13]);
+}
+
+#[test]
+fn partition_that_only_its_entry_shows_as_compacted_is_downloaded() {
+    let point = point_after(|it| it[1][4].entries[0].is_compacted = true).unwrap();
+    assert!(point.partitions[&mk_key(1)].is_downloaded);
 }

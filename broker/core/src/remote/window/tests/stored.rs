@@ -25,6 +25,7 @@ fn golden_journal_and_plan_are_read_and_written() {
         position: 11,
         size_bytes: 69,
         crc: u32::MAX,
+        is_compacted: true,
         ..mk_open(Some(12_901))
     };
     let commits = vec![mk_commit(12_901, Some(12_910))];
