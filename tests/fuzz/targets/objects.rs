@@ -4,7 +4,10 @@
 
 use bytes::Bytes;
 use milena_core::metadata::MetadataImage;
-use milena_core::remote::{Journal, Plan, Window};
+use milena_core::remote::{
+    Journal, Plan, Restoration, Timeline, Window, decode_metadata, encode_metadata, restored_records,
+};
+use milena_protocol::{LeaderEpoch, NodeId, Timestamp};
 use milena_storage::pack::{
     ChunkFooter, Kind, TRAILER_BYTES, checksum, decode_start, encode_start, footer_bytes, start_plan,
     unwrap_footer,
@@ -27,6 +30,9 @@ fn with_correct_crc(data: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn check_backup(object: &Bytes) {
+    if let Ok(payload) = unwrap_footer(Kind::Metadata, object) {
+        check_metadata(payload);
+    }
     // A varint of one byte becomes eight bytes, in a list that grows by doubling.
     let bytes_max = 64 * 1024 + 64 * object.len();
     if let Some(plan) = bounded(bytes_max, || Plan::decode(start_plan(object).ok()??).ok()) {
@@ -43,6 +49,25 @@ fn check_backup(object: &Bytes) {
             window.cut(time, &MetadataImage::default()).map(|it| it.metadata),
             window.metadata_at(time)
         );
+    }
+}
+
+/// A restored record that cannot be replayed would stop every controller.
+fn check_metadata(payload: Bytes) {
+    let Ok(backup) = bounded((64 << 20) + 1_000 * payload.len(), || decode_metadata(payload)) else { return };
+    let encoded = encode_metadata(&backup);
+    assert_eq!(decode_metadata(encoded.clone()).map(|again| encode_metadata(&again)), Ok(encoded));
+    let (now, brokers) = (Timestamp(1), [NodeId(1), NodeId(2)].into());
+    let restoration = Restoration {
+        timeline: Timeline::new(now, 1),
+        now,
+        epoch: LeaderEpoch(1),
+        next_producer_id: 1,
+        brokers,
+    };
+    let mut image = MetadataImage::default();
+    for record in restored_records(&backup, &restoration).unwrap_or_default() {
+        image.replay(image.next_offset(), &record).expect("a restored record can be replayed");
     }
 }
 
@@ -70,6 +95,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         include_bytes!("../../../broker/storage/src/pack/golden/start-v1.bin").to_vec(),
         include_bytes!("../../../broker/storage/src/pack/golden/chunk-v1.bin").to_vec(),
         include_bytes!("../../../broker/storage/src/pack/golden/journal-v1.bin").to_vec(),
+        include_bytes!("../../../broker/storage/src/pack/golden/metadata-v1.bin").to_vec(),
         include_bytes!("../../../broker/storage/src/pack/golden/restored-start-v1.bin").to_vec(),
     ]
 }

@@ -113,9 +113,10 @@ pub fn decode_metadata(mut bytes: Bytes) -> Result<MetadataImage, String> {
         let length =
             length.filter(|length| *length <= bytes.len()).ok_or("the last metadata record is truncated")?;
         let record = MetadataRecord::from_bytes(bytes.split_to(length)).map_err(|error| error.to_string())?;
-        let name = record.name();
-        let record = durable_part(record).ok_or_else(|| format!("the metadata has an unexpected {name}"))?;
-        image.replay(image.next_offset(), &record).map_err(|error| error.to_string())?;
+        // The writer keeps the types and keys that it does not know, and a later version may know that they are not durable.
+        if let Some(record) = durable_part(record) {
+            image.replay(image.next_offset(), &record).map_err(|error| error.to_string())?;
+        }
     }
     Ok(image)
 }

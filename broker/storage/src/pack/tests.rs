@@ -95,6 +95,9 @@ fn golden_objects_of_a_backup_are_read_and_written() {
     assert!(wrap(Kind::Metadata, b"m").unwrap().starts_with(b"\x04\0\x01\0\0\0\x01m"));
     assert_eq!(checksum(b"123456789"), 0xe306_9283);
 
+    let metadata = Bytes::from_static(include_bytes!("golden/metadata-v1.bin"));
+    assert_eq!(wrap(Kind::Metadata, &unwrap_footer(Kind::Metadata, &metadata).unwrap()).unwrap(), metadata);
+
     let start = Bytes::from_static(include_bytes!("golden/restored-start-v1.bin"));
     let plan = start_plan(&start).unwrap().unwrap();
     assert_eq!(encode_restored_start(&decode_start(&start).unwrap(), &plan).unwrap(), start);

@@ -3,10 +3,12 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::remote::{Generation, Plan, Timeline};
+use crate::metadata::features::METADATA_VERSION_LEVEL_MIN;
+use crate::remote::{Generation, Plan, Timeline, decode_metadata, durable_records, encode_metadata};
 
 const JOURNAL: &[u8] = include_bytes!("../../../../../storage/src/pack/golden/journal-v1.bin");
 const START: &[u8] = include_bytes!("../../../../../storage/src/pack/golden/restored-start-v1.bin");
+const METADATA: &[u8] = include_bytes!("../../../../../storage/src/pack/golden/metadata-v1.bin");
 const TRAILER_BYTES: usize = 14;
 
 /// Returns the last section's contents, which begin at `position`.
@@ -46,6 +48,38 @@ fn golden_journal_and_plan_are_read_and_written() {
         Plan { url, source, point, is_partial: false, epoch: LeaderEpoch(1003), next_producer_id: i64::MAX };
     assert_eq!(plan.encode(), payload(START, 35));
     assert_eq!(Plan::decode(payload(START, 35)), Ok(plan));
+}
+
+/// The file has each durable type of record, and both versions of a partition's record.
+#[test]
+fn golden_metadata_stays_readable() {
+    let image = decode_metadata(payload(METADATA, 7)).unwrap();
+    assert!(
+        (METADATA_VERSION_LEVEL_MIN..22).contains(&image.metadata_version()),
+        "a restore must accept level 21"
+    );
+    let topic = image.topic_by_id(mk_key(0).topic_id).unwrap();
+    let replicas: Vec<Vec<i32>> =
+        topic.partitions().map(|(_, it)| it.replicas.iter().map(|node| node.0).collect()).collect();
+    assert_eq!(replicas, [[1, 2], [2, 3]]);
+    let config = image.topic_config(NodeId(1), &topic.name, &Properties::default());
+    assert_eq!((config.retention_ms, config.cleanup_compact), (5, true));
+    assert!(image.acl_records().any(|acl| &*acl.principal == "User:alice"));
+    assert_eq!(image.credential("alice", 1).unwrap().iterations, 4096);
+    assert_eq!(image.token("token").unwrap().expiration_timestamp, 2);
+    let records = durable_records(&image);
+    assert_eq!(records.len(), 10);
+    assert_eq!(durable_records(&decode_metadata(encode_metadata(&image)).unwrap()), records);
+}
+
+#[test]
+fn stored_record_that_is_not_durable_is_skipped() {
+    let (resource_type, value) = (ResourceType::Broker as i8, Some("1".into()));
+    let record =
+        ConfigRecord { resource_type, resource_name: "1".into(), name: "num.io.threads".into(), value };
+    let frame = MetadataRecord::from(record).to_bytes();
+    let stored = [&(frame.len() as u32).to_be_bytes()[..], &frame[..]].concat();
+    assert!(decode_metadata(stored.into()).unwrap().to_records().is_empty());
 }
 
 #[test]
