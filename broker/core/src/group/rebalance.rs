@@ -6,7 +6,7 @@ use super::classic::{ClassicGroup, InitialDelay, State};
 use super::deadlines::Timer;
 use super::member::Member;
 use super::request::{JoinGroup, JoinRejection, Reply};
-use super::settings::{EMPTY_GENERATION_RETRY_MS, NEW_MEMBER_JOIN_TIMEOUT_MS};
+use super::settings::{EMPTY_GENERATION_RETRY_MS, INITIAL_DELAY_MS_MIN, NEW_MEMBER_JOIN_TIMEOUT_MS};
 use super::{CallId, StepContext};
 
 impl ClassicGroup {
@@ -70,10 +70,15 @@ impl ClassicGroup {
 
     /// Delays the first rebalance of an empty group, so that more members can join it.
     fn delay_initial(&mut self, context: &mut StepContext<'_>) {
-        let delay_ms = context.settings.initial_delay_ms();
+        let delay_ms = self.initial_delay_ms(context);
         let remaining_ms = self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0);
         self.initial = Some(InitialDelay { delay_ms, remaining_ms, member_added: false });
         context.deadlines.set(Timer::Join(self.id.clone()), context.after_ms(delay_ms));
+    }
+
+    /// An empty group has a protocol only if a restore removed its members. They are already running, so the group does not wait.
+    fn initial_delay_ms(&self, context: &StepContext<'_>) -> i32 {
+        if self.protocol.is_some() { INITIAL_DELAY_MS_MIN } else { context.settings.initial_delay_ms() }
     }
 
     fn wait_for_joins(&self, context: &mut StepContext<'_>) {
@@ -86,7 +91,7 @@ impl ClassicGroup {
         if !initial.member_added || initial.remaining_ms == 0 {
             return self.complete_join(context);
         }
-        let delay_ms = context.settings.initial_delay_ms().min(initial.remaining_ms);
+        let delay_ms = self.initial_delay_ms(context).min(initial.remaining_ms);
         let remaining_ms = (initial.remaining_ms - initial.delay_ms).max(0);
         self.initial = Some(InitialDelay { delay_ms, remaining_ms, member_added: false });
         context.deadlines.set(Timer::Join(self.id.clone()), context.after_ms(delay_ms));

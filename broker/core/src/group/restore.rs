@@ -14,7 +14,12 @@ impl Coordinator {
     ) -> Vec<GroupRecord> {
         let outcome = self.run_step(now, |groups, offsets, context| {
             for group in groups.classics().filter(|group| !group.members.is_empty()) {
-                context.out.records.push(group.empty_record(group.generation.saturating_add(1), now));
+                let mut record = group.empty_record(group.generation.saturating_add(1), now);
+                if let GroupRecord::Group { value: Some(value), .. } = &mut record {
+                    // The protocol marks the group for `ClassicGroup::initial_delay_ms`.
+                    value.protocol.clone_from(&group.protocol);
+                }
+                context.out.records.push(record);
             }
             removal::remove_all(groups, context);
             context.out.records.extend(offsets.capped(end_of));

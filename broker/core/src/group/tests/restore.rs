@@ -27,3 +27,21 @@ fn restore_empties_a_classic_group_and_lowers_only_offsets_above_the_end() {
         assert_eq!((value.offset, value.leader_epoch), expected);
     }
 }
+
+#[test]
+fn only_the_first_join_after_a_restore_skips_the_initial_delay() {
+    let mut fixture = Fixture::new();
+    fixture.stable(&["a"]);
+    fixture.restore(0);
+    let (_, call_id) = fixture.join_new("a");
+    fixture.pass_ms(10);
+    assert_eq!(fixture.joined(call_id).members.len(), 1);
+
+    // The member's session expires.
+    fixture.pass_ms(100_000);
+    assert_eq!(fixture.state(), "Empty");
+    fixture.restore(0);
+    let (_, call_id) = fixture.join_new("b");
+    fixture.pass_ms(DELAY_MS - 1);
+    assert_eq!(fixture.poll(call_id), None);
+}
