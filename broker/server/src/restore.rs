@@ -3,6 +3,7 @@
 //! | partition | a replica that may lead | another replica |
 //! |---|---|---|
 //! | downloaded | gets all records | gets no log, and copies the leader's |
+//! | not in the plan | gets an empty log at offset 0 from recovery | the same |
 //! | any other | is empty at the restored end, and has the records as its remote part | the same |
 //!
 //! A replica with a log or an assigned directory is not seeded. A restart therefore needs no bucket, and the backup never
@@ -18,7 +19,8 @@ use futures::future::join;
 use futures::stream::BoxStream;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
-use milena_core::remote::{Plan, RESTORED_KEY, Timeline, is_importing};
+use milena_core::metadata::topic_name::TRANSACTION_STATE;
+use milena_core::remote::{Plan, RESTORED_KEY, Timeline, awaits_first_leader, is_importing};
 use milena_protocol::Timestamp;
 use milena_protocol::records::RecordBatch;
 
@@ -116,10 +118,12 @@ impl Seeding {
     ) -> anyhow::Result<()> {
         let (mut empty, mut downloaded) = (Vec::new(), Vec::new());
         for seed in seeds {
-            // The plan lacks partitions that were added later, or that a partial restore did not find.
             match self.plan.point.partitions.get(&seed.key) {
                 Some(cut) if !cut.is_downloaded => empty.push(seed),
                 Some(_) if seed.may_lead => downloaded.push(seed),
+                None if self.is_omitted(&seed) => {
+                    tracing::warn!(partition = %seed.name, "the partial restore found no backup; the log starts at offset 0");
+                }
                 _ => {}
             }
         }
@@ -130,6 +134,14 @@ impl Seeding {
         let mut logs = empty?;
         logs.extend(downloaded?);
         task::spawn_blocking(move || self.partitions.install_seeded(&self.image, &logs)).await?
+    }
+
+    /// Distinguishes a partition that `restore.partial` did not find from one that was added after the restore.
+    fn is_omitted(&self, seed: &Seed) -> bool {
+        let partition = self.image.partition(&seed.name.topic, seed.key.partition);
+        seed.may_lead
+            && seed.name.topic != TRANSACTION_STATE
+            && partition.is_some_and(|it| awaits_first_leader(&self.image, it))
     }
 
     async fn download(

@@ -211,6 +211,24 @@ async fn failed_download_is_repeated_and_a_restart_needs_no_backup() {
 }
 
 #[tokio::test]
+async fn partitions_that_a_partial_restore_omits_start_empty_with_their_committed_offsets_at_zero() {
+    let (disk, image, mut plan) =
+        (MemDisk::new(), mk_image(1, UNASSIGNED), Plan { is_partial: true, ..mk_plan() });
+    plan.point.partitions.retain(|key, _| *key == mk_key(2));
+    let partitions = open(&disk, &image).unwrap();
+    let seeds = find_seeds(&partitions, &image).await.unwrap();
+    let seeding = Seeding { partitions: partitions.clone(), image: image.clone(), plan };
+    Arc::new(seeding).run(seeds, read_backup).await.unwrap();
+    partitions.recover(&image).await.unwrap();
+    let all = TOPICS.map(|topic| partitions.by_name(topic, PartitionIndex(0)).unwrap());
+    assert_eq!(all.each_ref().map(|it| it.log_end_offset().0), [0, 0, 3, 0]);
+    assert!(all.iter().all(|it| it.tier_state().is_confirmed));
+    assert_eq!(commits(&disk, TOPICS[2], 0), [(0, 45), (1, 46), (2, 0)]);
+    let restarted = open(&disk.crash(Survival::All), &image).unwrap();
+    assert!(find_seeds(&restarted, &image).await.unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn lost_log_stays_offline() {
     let partitions = start(&MemDisk::new(), &mk_image(1, DIR_ID), read_backup).await.unwrap();
     assert_eq!(
