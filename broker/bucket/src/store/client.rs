@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
@@ -34,7 +34,7 @@ pub(super) fn build(
         Provider::S3 => {
             options.extend(settings.region.clone().map(|region| ("region".to_owned(), region)));
             // Each call deletes one object, and some compatible servers lack the bulk request.
-            let mut builder = AmazonS3Builder::new().with_bucket_name(bucket).with_disable_bulk_delete(true);
+            let mut builder = s3_builder(endpoint).with_bucket_name(bucket).with_disable_bulk_delete(true);
             for (key, value) in options {
                 builder = builder.with_config(key.parse()?, value);
             }
@@ -57,5 +57,35 @@ pub(super) fn build(
         }
         // `new_with_prefix` would access the directory, which may be missing or stalled.
         Provider::Directory => Ok(Arc::new(LocalFileSystem::new().with_fsync(true))),
+    }
+}
+
+/// Chooses the protection of an upload's body. A signed body needs SHA-256, which takes much more CPU time than a CRC.
+fn s3_builder(endpoint: Option<&str>) -> AmazonS3Builder {
+    let builder = AmazonS3Builder::new();
+    match endpoint {
+        None => builder.with_unsigned_payload(true).with_checksum_algorithm(Checksum::CRC64NVME),
+        // Some compatible servers reject checksum headers. Without TLS, only the signature then protects the body.
+        Some(endpoint) => builder.with_unsigned_payload(endpoint.starts_with("https://")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::aws::AmazonS3ConfigKey;
+
+    use super::*;
+
+    #[test]
+    fn body_is_signed_only_without_tls_and_has_a_checksum_only_for_aws() {
+        for (endpoint, is_unsigned, checksum) in [
+            (None, "true", Some("crc64nvme")),
+            (Some("https://a"), "true", None),
+            (Some("http://a"), "false", None),
+        ] {
+            let builder = s3_builder(endpoint);
+            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::UnsignedPayload).unwrap(), is_unsigned);
+            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::Checksum).as_deref(), checksum);
+        }
     }
 }
