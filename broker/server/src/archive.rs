@@ -25,7 +25,7 @@ use milena_protocol::{NodeId, Timestamp};
 use milena_storage::pack::{self, Kind};
 
 use self::index::{Index, Order};
-pub use self::prepare::{RestoreSettings, plan_restore, prepare};
+pub use self::prepare::{Attempt, RestoreSettings, plan_restore, prepare};
 use self::search::Search;
 pub use self::source::Source;
 use self::source::retried;

@@ -17,6 +17,11 @@ pub(crate) fn metered(bucket: Arc<dyn Bucket>, metrics: Arc<ObjectStorageMetrics
     Arc::new(Metered { bucket, metrics })
 }
 
+/// Returns an opener whose buckets record their calls in `metrics`.
+pub(crate) fn metered_opener(opener: Opener, metrics: Arc<ObjectStorageMetrics>) -> Opener {
+    Arc::new(move |url: &str| opener(url).map(|bucket| metered(bucket, metrics.clone())))
+}
+
 #[derive(Debug)]
 struct Metered {
     bucket: Arc<dyn Bucket>,

@@ -31,8 +31,10 @@ use milena_protocol::{ErrorCode, LeaderEpoch, MetadataRecord, NodeId, Offset, Uu
 use milena_storage::Disk;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::bucket::BucketError;
 use crate::config::Config;
 use crate::disk_io::DirIo;
+use crate::metrics::ObjectStorageMetrics;
 use crate::runtime::{mailbox, task};
 use format::LogDir;
 pub(crate) use format::{Directory, random_id as random_directory_id};
@@ -40,7 +42,7 @@ use node::Node;
 use peers::Peers;
 use publisher::Publisher;
 use remote_reader::{RemoteReader, ReplicaState};
-use restore::Restorer;
+use restore::{RestoreError, Restorer};
 pub(crate) use voters::is_alone;
 
 mod clock;
@@ -92,7 +94,8 @@ struct Shared {
     image: ArcSwap<MetadataImage>,
     leader: watch::Receiver<QuorumLeader>,
     failure: watch::Receiver<Option<String>>,
-    restore_error: watch::Receiver<Option<String>>,
+    restore_error: watch::Receiver<Option<RestoreError>>,
+    bucket_metrics: Arc<ObjectStorageMetrics>,
     clock: watch::Receiver<Option<ClockOffset>>,
     /// True once [`QuorumHandle::follow`] has been called to apply new images to the broker.
     is_followed: AtomicBool,
@@ -153,9 +156,11 @@ pub(crate) async fn start(
     task::run_on_dedicated_thread("quorum", run).context("start the quorum's thread")?;
     let identity = started.await.context("the quorum thread exited during startup")??;
     let (error, restore_error) = watch::channel(None);
+    let bucket_metrics = Arc::new(ObjectStorageMetrics::default());
     if config.roles.is_controller && config.restores() {
         let (cluster_id, mailbox) = (identity.cluster_id.clone(), commands.downgrade());
-        let restorer = Restorer { config: config.clone(), cluster_id, mailbox, error };
+        let (committed, metrics) = (committed.clone(), bucket_metrics.clone());
+        let restorer = Restorer { config: config.clone(), cluster_id, mailbox, committed, metrics, error };
         task::spawn_essential("restore", restorer.run(publisher.restore_epoch.subscribe()));
     }
     let clock = publisher.clock.subscribe();
@@ -175,6 +180,7 @@ pub(crate) async fn start(
         leader,
         failure,
         restore_error,
+        bucket_metrics,
         clock,
         is_followed,
         stopping,
@@ -253,7 +259,17 @@ impl QuorumHandle {
 
     /// Returns the reason why a new cluster waits for its backup. Only the quorum leader knows it.
     pub(crate) fn restore_error(&self) -> Option<String> {
-        self.0.restore_error.borrow().clone()
+        self.0.restore_error.borrow().as_ref().map(|error| error.message.clone())
+    }
+
+    /// Returns the bucket's error if that is the reason in [`Self::restore_error`].
+    pub(crate) fn restore_bucket_error(&self) -> Option<BucketError> {
+        self.0.restore_error.borrow().as_ref().and_then(|error| error.cause.clone())
+    }
+
+    /// Returns the object storage metrics of this process. The search for a backup sends the first requests.
+    pub(crate) fn bucket_metrics(&self) -> Arc<ObjectStorageMetrics> {
+        self.0.bucket_metrics.clone()
     }
 
     /// Returns the latest image that this broker has applied.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::{join_all, try_join, try_join3};
+use futures::future::{join, join_all, try_join, try_join3};
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Plan, Timeline};
 use milena_protocol::{LeaderEpoch, Timestamp};
@@ -48,17 +48,53 @@ impl Used {
     }
 }
 
-/// Plans the restore into `own`, pins all its sources, and writes the `start` object. Returns `None` if there is no backup, and
-/// then leaves no object.
+/// A new timeline and the timelines that it restores.
 ///
-/// Each call needs a new timeline, because the failed PUT of an earlier call can still store another plan.
+/// Each attempt needs its own timeline, because the failed PUT of an earlier attempt can still store another plan.
+#[derive(Debug, Clone)]
+pub struct Attempt {
+    /// The new timeline.
+    pub own: Archive,
+    /// The source and the ancestors that it needs.
+    pub sources: Vec<Archive>,
+}
+
+impl Attempt {
+    /// Pins the sources and writes the `start` object. A failure can leave both.
+    pub async fn begin(&self, plan: &Plan, cluster_id: &str) -> Result<(), ArchiveError> {
+        let (Self { own, sources }, now) = (self, self.own.timeline.started());
+        let encoded = plan.encode();
+        // The plan has values from the bucket, and all brokers must be able to read it.
+        Plan::decode(encoded.clone()).map_err(|error| damaged(&plan.source.prefix(), error))?;
+        let start = pack::encode_restored_start(cluster_id, &encoded)
+            .map_err(|error| own.rejected(format!("cannot store its plan: {error}")))?;
+        concurrently(READERS_MAX, sources.iter().map(|source| source.pin(&own.timeline, now))).await?;
+        // Garbage collection or `milena backup delete` can have begun before the pins were stored.
+        let mut time = plan.point.time;
+        for source in sources {
+            let ((), origin) = try_join(check_horizon(source, time), source.plan()).await?;
+            time = origin.map_or(time, |origin| origin.point.time);
+        }
+        Ok(own.bucket.put(&own.timeline.start_key(), vec![start]).await?)
+    }
+
+    /// Deletes the objects of [`Self::begin`]. No cluster may use the timeline.
+    pub async fn discard(&self) -> Result<(), ArchiveError> {
+        let Archive { bucket, timeline } = &self.own;
+        let removals: Vec<_> = self.sources.iter().map(|source| source.unpin(timeline)).collect();
+        // The buckets can differ, so one failure must not cancel the other requests.
+        let (deleted, unpinned) = join(bucket.delete(&timeline.start_key()), join_all(removals)).await;
+        deleted?;
+        unpinned.into_iter().collect()
+    }
+}
+
+/// Plans the restore into `own`, and leaves no object. Returns `None` if there is no backup.
 pub async fn prepare(
     own: &Archive,
     opener: &Opener,
     settings: &RestoreSettings,
-    cluster_id: &str,
-    now: Timestamp,
-) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
+) -> Result<Option<(Attempt, Plan, MetadataImage)>, ArchiveError> {
     let Some((plan, image)) = plan_restore(&own.bucket, opener, settings).await? else {
         check_listing(own).await?;
         return Ok(None);
@@ -68,13 +104,7 @@ pub async fn prepare(
         return Err(own.rejected(format!("would begin before its source {}; check the clocks", plan.source)));
     }
     let sources = Source::open(own.bucket.clone(), opener, plan.clone()).await?.archives();
-    if let Err(error) = begin(own, &sources, &plan, cluster_id, now).await {
-        // A pin that cannot be removed expires.
-        let removals: Vec<_> = sources.iter().map(|source| source.unpin(&own.timeline)).collect();
-        join_all(removals).await;
-        return Err(error);
-    }
-    Ok(Some((plan, image)))
+    Ok(Some((Attempt { own: own.clone(), sources }, plan, image)))
 }
 
 /// Plans a restore for a cluster whose bucket is `own`, and writes nothing. Returns `None` if there is no backup and the
@@ -131,28 +161,6 @@ async fn used_by(mut archives: Vec<Archive>) -> Result<Used, ArchiveError> {
         }
     }
     Ok(used)
-}
-
-async fn begin(
-    own: &Archive,
-    sources: &[Archive],
-    plan: &Plan,
-    cluster_id: &str,
-    now: Timestamp,
-) -> Result<(), ArchiveError> {
-    let encoded = plan.encode();
-    // The plan has values from the bucket, and all brokers must be able to read it.
-    Plan::decode(encoded.clone()).map_err(|error| damaged(&plan.source.prefix(), error))?;
-    let start = pack::encode_restored_start(cluster_id, &encoded)
-        .map_err(|error| own.rejected(format!("cannot store its plan: {error}")))?;
-    concurrently(READERS_MAX, sources.iter().map(|source| source.pin(&own.timeline, now))).await?;
-    // Garbage collection or `milena backup delete` can have begun before the pins were stored.
-    let mut time = plan.point.time;
-    for source in sources {
-        let ((), origin) = try_join(check_horizon(source, time), source.plan()).await?;
-        time = origin.map_or(time, |origin| origin.point.time);
-    }
-    Ok(own.bucket.put(&own.timeline.start_key(), vec![start]).await?)
 }
 
 /// Checks that listings show stored objects. A server that is no object store can respond with what looks like an empty listing.

@@ -109,9 +109,11 @@ async fn restore(
     settings: RestoreSettings,
 ) -> Result<Option<Plan>, ArchiveError> {
     let opener: Opener = Arc::new(|url: &str| Err(BucketError::Denied(url.to_owned())));
-    Ok(prepare(&mk_archive(memory, second), &opener, &settings, "new", at(second))
-        .await?
-        .map(|(plan, _)| plan))
+    let Some((attempt, plan, _)) = prepare(&mk_archive(memory, second), &opener, &settings).await? else {
+        return Ok(None);
+    };
+    attempt.begin(&plan, "new").await?;
+    Ok(Some(plan))
 }
 
 fn latest() -> RestoreSettings {
@@ -256,4 +258,19 @@ async fn timeline_is_deleted_only_if_it_is_neither_live_nor_needed() {
     mk_archive(&memory, 100).delete(at(200)).await.unwrap();
     archive.delete(at(200)).await.unwrap();
     assert!(memory.keys().is_empty());
+}
+
+#[tokio::test]
+async fn attempt_has_no_objects_before_it_begins_or_after_it_is_discarded() {
+    let memory = MemoryBucket::new(0);
+    backup(&memory, [0..9, 0..9]).await;
+    restore(&memory, 50, latest()).await.unwrap();
+    let before = memory.keys();
+    let opener: Opener = Arc::new(|url: &str| Err(BucketError::Denied(url.to_owned())));
+    let (attempt, plan, _) = prepare(&mk_archive(&memory, 100), &opener, &latest()).await.unwrap().unwrap();
+    assert_eq!(memory.keys(), before);
+    attempt.begin(&plan, "new").await.unwrap();
+    assert_eq!(memory.keys().len(), before.len() + 2);
+    attempt.discard().await.unwrap();
+    assert_eq!(memory.keys(), before);
 }

@@ -12,25 +12,38 @@ use bytestring::ByteString;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Restoration, Timeline, restored_records};
 use milena_protocol::{LeaderEpoch, MetadataRecord};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::worker::wall_clock;
 use super::{Command, registration};
-use crate::archive::{self, Archive};
+use crate::archive::{self, Archive, ArchiveError, Attempt};
+use crate::bucket::{BucketError, metered, metered_opener};
 use crate::config::Config;
+use crate::metrics::ObjectStorageMetrics;
 use crate::runtime::task;
 
 /// The pause after a failed search doubles between these limits.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pause before each deletion of an unused attempt. A deletion can fail, and a failed or cancelled PUT can take effect later.
+const DISCARD_PAUSES_SECONDS: &[u64] = &[0, 10, 80, 300];
+
+/// The reason why a search has no result.
+#[derive(Debug, Clone)]
+pub(super) struct RestoreError {
+    pub(super) message: String,
+    /// `None` if the backup or the settings were rejected.
+    pub(super) cause: Option<BucketError>,
+}
 
 /// The state of the task.
 pub(super) struct Restorer {
     pub(super) config: Arc<Config>,
     pub(super) cluster_id: ByteString,
     pub(super) mailbox: mpsc::WeakSender<Command>,
-    /// The reason why the current search has no result.
-    pub(super) error: watch::Sender<Option<String>>,
+    pub(super) committed: watch::Receiver<Arc<MetadataImage>>,
+    pub(super) metrics: Arc<ObjectStorageMetrics>,
+    pub(super) error: watch::Sender<Option<RestoreError>>,
 }
 
 impl Restorer {
@@ -52,23 +65,15 @@ impl Restorer {
 
     async fn serve(&self, epoch: Option<LeaderEpoch>) {
         let Some(epoch) = epoch else { return };
-        let found = self.search().await;
-        let built =
-            task::spawn_blocking(move || found.map(|(backup, to)| checked_records(&backup, &to)).transpose());
-        match built.await.unwrap_or_else(|error| Err(error.into())) {
-            Ok(restored) => {
-                self.error.send_replace(None);
-                // Both calls fail only after the quorum has stopped.
-                if let Some(mailbox) = self.mailbox.upgrade() {
-                    mailbox.send(Command::Bootstrap { epoch, restored }).await.ok();
-                }
-            }
-            // Another search would find the same metadata, and would leave one more timeline and pin.
-            Err(error) => self.report(&error.context("restart with another restore.time or another version")),
+        let restored = self.search().await;
+        self.error.send_replace(None);
+        // Both calls fail only after the quorum has stopped.
+        if let Some(mailbox) = self.mailbox.upgrade() {
+            mailbox.send(Command::Bootstrap { epoch, restored }).await.ok();
         }
     }
 
-    async fn search(&self) -> Option<(MetadataImage, Restoration)> {
+    async fn search(&self) -> Option<Vec<MetadataRecord>> {
         let mut pause = RETRY_PAUSE_MIN;
         loop {
             match self.prepare().await {
@@ -80,26 +85,74 @@ impl Restorer {
         }
     }
 
-    /// Each attempt has its own timeline. Otherwise a late PUT of an earlier attempt could replace the committed plan.
-    async fn prepare(&self) -> anyhow::Result<Option<(MetadataImage, Restoration)>> {
+    async fn prepare(&self) -> anyhow::Result<Option<Vec<MetadataRecord>>> {
         let (settings, brokers) = (self.config.restore_settings()?, self.config.restore_brokers()?);
-        let (opener, now) = (self.config.opener(), wall_clock());
+        let (opener, now) = (metered_opener(self.config.opener(), self.metrics.clone()), wall_clock());
         let bucket = self.config.open_bucket()?.context("object.storage.url is not set")?;
-        let own = Archive { bucket, timeline: Timeline::new(now, rand::random()) };
-        let Some((plan, backup)) = archive::prepare(&own, &opener, &settings, &self.cluster_id, now).await?
-        else {
+        let own = Archive {
+            bucket: metered(bucket, self.metrics.clone()),
+            timeline: Timeline::new(now, rand::random()),
+        };
+        let Some((attempt, plan, backup)) = archive::prepare(&own, &opener, &settings).await? else {
             tracing::info!("object storage has no backup; creating an empty cluster");
             return Ok(None);
         };
         let (timeline, epoch, next_producer_id) = (own.timeline, plan.epoch, plan.next_producer_id);
+        let restoration = Restoration { timeline: timeline.clone(), now, epoch, next_producer_id, brokers };
+        let records = task::spawn_blocking(move || checked_records(&backup, &restoration)).await?;
+        let records = records.context("restart with another restore.time or another version")?;
+        // An error or a cancellation drops `submit`.
+        let (submit, submitted) = oneshot::channel();
+        task::spawn(discard_if_unused(
+            attempt.clone(),
+            submitted,
+            self.committed.clone(),
+            DISCARD_PAUSES_SECONDS,
+        ));
+        attempt.begin(&plan, &self.cluster_id).await?;
+        submit.send(()).ok();
         tracing::info!(source = %plan.source, time_ms = plan.point.time.0, %timeline, "restoring the cluster from a backup");
-        Ok(Some((backup, Restoration { timeline, now, epoch, next_producer_id, brokers })))
+        Ok(Some(records))
     }
 
     fn report(&self, error: &anyhow::Error) {
+        let cause = match error.downcast_ref::<ArchiveError>() {
+            Some(ArchiveError::Bucket(cause)) => Some(cause.clone()),
+            _ => None,
+        };
+        // The bucket has counted the failed requests.
+        if matches!(cause, None | Some(BucketError::Damaged(_) | BucketError::NotFound)) {
+            self.metrics.check_failed();
+        }
         let error = format!("{error:#}");
         tracing::error!(error, "cannot restore from object storage; the cluster waits");
-        self.error.send_replace(Some(error));
+        self.error.send_replace(Some(RestoreError { message: error, cause }));
+    }
+}
+
+/// Deletes the objects of an attempt whose records cannot be committed. Its pins would stop the source's garbage collection, and
+/// a later restore could follow its plan. Another leader can commit submitted records until the cluster has a timeline.
+pub(super) async fn discard_if_unused(
+    attempt: Attempt,
+    submitted: oneshot::Receiver<()>,
+    mut committed: watch::Receiver<Arc<MetadataImage>>,
+    pauses_seconds: &'static [u64],
+) {
+    let timeline = &attempt.own.timeline;
+    if submitted.await.is_ok() {
+        let decided = committed.wait_for(|image| Timeline::of(image).is_some());
+        let chosen = decided.await.ok().and_then(|image| Timeline::of(&image));
+        if chosen.is_none_or(|chosen| chosen == *timeline) {
+            return;
+        }
+    }
+    let mut result = Ok(());
+    for &seconds in pauses_seconds {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        result = attempt.discard().await;
+    }
+    if let Err(error) = result {
+        tracing::warn!(%error, %timeline, "cannot delete an unused timeline; its pins expire after a week");
     }
 }
 

@@ -4,13 +4,18 @@ use std::time::Duration;
 
 use milena_core::controller::feature_records;
 use milena_core::raft::Input;
-use milena_core::remote::{Restoration, Timeline, is_importing, restored_records};
-use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
+use milena_core::remote::{Restoration, TIMELINE_KEY, Timeline, is_importing, restored_records};
+use milena_protocol::messages::metadata_records::{ConfigRecord, UserScramCredentialRecord};
 use milena_protocol::{LeaderEpoch, Timestamp};
+use tokio::sync::{oneshot, watch};
 
 use super::*;
+use crate::archive::{Archive, Attempt};
+use crate::bucket::MemoryBucket;
+use crate::metrics::BucketOperation;
 use crate::quorum::format::LogDir;
 use crate::quorum::node::Node;
+use crate::quorum::restore::discard_if_unused;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_cluster_waits_while_the_bucket_fails_but_a_restart_does_not() {
@@ -23,6 +28,13 @@ async fn new_cluster_waits_while_the_bucket_fails_but_a_restart_does_not() {
         let quorum = open(config(&[&url]), disk.clone()).await.unwrap();
         quorum.0.restore_error.clone().wait_for(Option::is_some).await.unwrap();
         assert!(quorum.committed().features().is_empty() && !quorum.leader().borrow().is_local);
+        assert!(quorum.restore_bucket_error().is_some());
+        let metrics = quorum.bucket_metrics();
+        assert!(
+            [BucketOperation::List, BucketOperation::Put]
+                .iter()
+                .any(|it| metrics.calls(*it).errors.get() > 0)
+        );
         assert!(quorum.view().await.is_some());
         std::fs::remove_file(&root).unwrap();
         let image = quorum.committed_where(|image| !image.features().is_empty()).await;
@@ -57,4 +69,33 @@ fn restore_needs_the_current_epoch_and_adds_only_missing_initial_users() {
     let image = node.image();
     assert!(is_importing(image) && image.credential("new", 1).is_some());
     assert_eq!((image.credential("old", 1), image.credential("old", 2)), (Some(&old), None));
+}
+
+#[tokio::test]
+async fn attempt_is_discarded_only_if_its_records_cannot_be_committed() {
+    // The attempt has timeline 2. Without a chosen timeline, the quorum has stopped before a commit.
+    for (is_submitted, chosen, objects) in
+        [(false, None, 0), (true, Some(3), 0), (true, Some(2), 2), (true, None, 2)]
+    {
+        let (memory, timeline) = (MemoryBucket::new(0), |time: i64| Timeline::new(Timestamp(time), 1));
+        let [source, own] =
+            [1, 2].map(|time| Archive { bucket: Arc::new(memory.clone()), timeline: timeline(time) });
+        source.pin(&own.timeline, Timestamp(2)).await.unwrap();
+        own.bucket.put(&own.timeline.start_key(), Vec::new()).await.unwrap();
+        let mut image = MetadataImage::default();
+        let (resource_type, value) =
+            (ResourceType::Broker as i8, chosen.map(|time| timeline(time).to_string().into()));
+        let record =
+            ConfigRecord { resource_type, resource_name: "".into(), name: TIMELINE_KEY.into(), value };
+        image.replay(Offset(0), &record.into()).unwrap();
+        let (_, committed) = watch::channel(Arc::new(image));
+        let (submit, submitted) = oneshot::channel();
+        if is_submitted {
+            submit.send(()).unwrap();
+        } else {
+            drop(submit);
+        }
+        discard_if_unused(Attempt { own, sources: vec![source] }, submitted, committed, &[0, 0]).await;
+        assert_eq!(memory.keys().len(), objects, "{is_submitted} {chosen:?}");
+    }
 }
