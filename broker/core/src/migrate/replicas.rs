@@ -73,6 +73,15 @@ impl Report {
         }
     }
 
+    /// Checks the log start and the local start of one replica. They differ for a tiered or a restored topic.
+    pub fn check_local_start(&mut self, topic: &str, index: i32, log_start: i64, local_start: i64) {
+        if log_start < local_start {
+            let remedy = "Kafka cannot read the records that are only in object storage. Wait until retention has deleted \
+                them, or copy the records that you need and run kafka-delete-records.";
+            self.add_partition(Code::MilenaOnly, topic, index, remedy);
+        }
+    }
+
     /// Checks the replicas of a topic whose `min.insync.replicas` is `min_isr`.
     pub fn check_replicas(&mut self, topic: &MetadataResponseTopic, min_isr: usize) {
         let name = topic.name.as_deref().unwrap_or_default();

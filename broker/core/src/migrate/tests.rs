@@ -237,3 +237,14 @@ fn only_progress_after_the_first_response_of_a_leader_counts() {
     let found = summary(|report| report.check_quorum(&progress, &BTreeSet::new()));
     assert_eq!(found, "quorum-lag node 2; no-spare-replica metadata quorum");
 }
+
+#[test]
+fn records_that_are_only_in_the_bucket_block_the_return() {
+    let found = findings(Target::Kafka, |report| {
+        for (index, local_start) in (0..).zip([5, 6, 4, -1]) {
+            report.check_local_start("t", index, 5, local_start);
+        }
+    });
+    let found: Vec<_> = found.iter().map(|it| (it.code, it.subject.as_str())).collect();
+    assert_eq!(found, [(Code::MilenaOnly, "topic t, partition 1")]);
+}

@@ -16,7 +16,7 @@ use milena_protocol::messages::describe_configs::DescribeConfigsResult;
 use milena_protocol::messages::metadata::{MetadataResponse, MetadataResponseBroker, MetadataResponseTopic};
 use tokio::time::{Instant, sleep};
 
-use super::{first_batches, requests};
+use super::{first_batches, local_starts, requests};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 
@@ -115,6 +115,9 @@ impl Check<'_> {
             }
             let result = first_batches::check(&connection, id, &self.metadata, &mut report).await;
             report.observed(format!("records of broker {id}"), result);
+        } else {
+            let result = local_starts::check(&connection, id, &self.metadata, &mut report).await;
+            report.observed(format!("offsets of broker {id}"), result);
         }
         report
     }
