@@ -132,6 +132,16 @@ impl Remote {
         listed
     }
 
+    /// Like [`Self::list_fully`], but afterwards the cache has no chunk from a listing that began earlier.
+    pub(super) async fn replace_cache(
+        &self,
+        entry: &Entry,
+        partition: &Partition,
+    ) -> Result<(), BucketError> {
+        lock(&entry.state).added.clear();
+        self.list_fully(entry, partition).await.map(drop)
+    }
+
     /// Lists at least the chunks that continue from the local start, and caches them.
     pub(super) async fn list_tail(
         &self,
@@ -146,7 +156,14 @@ impl Remote {
             let chunks = self.list_chunks(partition.remote_key(), Some(&after)).await?;
             let tail = Catalog::new(chunks.clone(), &partition.history());
             let end = tail.covered_end(start);
-            if end >= cached.covered_end(start) && tail.spans().last().is_some_and(|last| last.end <= end) {
+            // A leader must not take a deleted chunk for the replacement of a new one.
+            let is_deleted =
+                |chunk: &Chunk| chunk.base >= span.chunk.base && tail.chunks().binary_search(chunk).is_err();
+            let is_stale = entry.is_leader && cached.chunks().iter().any(is_deleted);
+            if !is_stale
+                && end >= cached.covered_end(start)
+                && tail.spans().last().is_some_and(|last| last.end <= end)
+            {
                 entry.add(partition, &chunks);
                 return Ok(chunks);
             }
@@ -185,17 +202,6 @@ impl Catalogs {
             *entry = Entry::new(partition);
         }
         entry.clone()
-    }
-
-    /// Removes the chunks that may no longer exist. A read or retention that needs one of them lists again.
-    pub(super) fn remove_chunks(&self, is_stale: impl Fn(Key, Chunk) -> bool) {
-        let entries = lock(&self.entries).clone();
-        for (key, entry) in entries {
-            if let Some(cached) = &mut lock(&entry.state).cached {
-                let kept = cached.catalog.chunks().iter().copied().filter(|chunk| !is_stale(key, *chunk));
-                *cached = Cached::new(kept.collect(), cached.history.clone());
-            }
-        }
     }
 
     /// Drops the entries of the partitions for which `is_needed` returns false.

@@ -2,9 +2,12 @@
 //!
 //! Only the complete generation with the highest id counts, because the others may be partly deleted. Only its last chunk
 //! is compared with a replica's history: a replica that copied a cleaned log lacks epochs, or sees them begin later.
+//!
+//! A generation *supersedes* the older chunks below its end. Their DELETE can take effect at any later time, also after the topic
+//! has become tiered. So no replica gives up local records because of them, until the leader has stored them under new names.
 
 use milena_core::fetcher::Key;
-use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, Generation, History};
+use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, Generation, History, Span};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use super::Remote;
@@ -38,6 +41,14 @@ impl Remote {
         }
         Ok(Generations::new(&objects))
     }
+
+    /// Like [`Self::load_generations`], but sends no request in a cluster that only tiers.
+    pub(super) async fn generations_if_any(&self, key: Key) -> Result<Generations, BucketError> {
+        if self.backs_up || self.topics_with_generations.load().contains(&key.topic_id) {
+            return self.load_generations(key).await;
+        }
+        Ok(Generations::default())
+    }
 }
 
 impl Generations {
@@ -55,6 +66,13 @@ impl Generations {
         let mut chunks: Vec<_> = of_newest.filter_map(|(_, name, size)| Chunk::parse(name, size)).collect();
         chunks.sort();
         Self { id_max, newest, chunks }
+    }
+
+    /// Returns the spans that end above `from`, and whose chunks this or an earlier generation may have superseded.
+    pub(super) fn superseded(&self, catalog: &Catalog, from: Offset) -> Vec<Span> {
+        let Some(Generation { id, end }) = self.newest.filter(|it| it.end > from) else { return Vec::new() };
+        let spans = catalog.spans().iter().copied();
+        spans.filter(|span| span.end > from && span.chunk.base < end && span.chunk.written <= id).collect()
     }
 
     /// Returns an id above all listed ones.

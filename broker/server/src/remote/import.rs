@@ -112,10 +112,7 @@ impl Remote {
             _ = import.quorum.committed_where(|image| !is_importing(image)) => {}
             _ = join(self.serve_demands(import), self.import_while_active(import)) => {}
         }
-        if let Some(importer) = import.importer.swap(None) {
-            // A cached chunk of the source may have no copy. Collection must not take it for the replacement of another chunk.
-            self.catalogs.remove_chunks(|key, chunk| !importer.source.holders(key, chunk).is_empty());
-        }
+        import.importer.store(None);
     }
 }
 

@@ -36,6 +36,10 @@ impl Remote {
         let (catalog, log_start) = self.catalog_of_leader(partition, leader).await?;
         let takes_last = partition.log_start_offset() == partition.log_end_offset()
             && self.live.current().boolean(&FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE);
+        let takes_last = takes_last && {
+            let listed = self.generations_if_any(partition.remote_key()).await?;
+            listed.superseded(&catalog, leader.local_start).is_empty()
+        };
         let from = if takes_last { leader.last_tiered + 1 } else { leader.local_start.max(log_start) };
         let chunk = catalog.resume_point(from).ok_or(BucketError::NotFound)?;
         let footer = self.footer(partition.remote_key(), chunk).await?;

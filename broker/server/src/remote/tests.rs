@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use milena_core::config::effective::TopicConfig;
 use milena_core::metadata::MetadataImage;
+use milena_core::remote::Chunk;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::{MemDisk, pack};
@@ -197,4 +198,32 @@ async fn deletion_of_a_topic_keeps_objects_that_are_not_chunks() {
     leader.bucket.put(&other, vec![Bytes::from_static(b"x")]).await.unwrap();
     leader.remote.delete_topic(&timeline, topic, leader.chunk_keys()[..1].to_vec()).await.unwrap();
     assert_eq!(leader.chunk_keys(), [other]);
+}
+
+#[tokio::test]
+async fn chunk_of_the_source_replaces_nothing_after_the_import() {
+    for ends_before_collection in [true, false] {
+        let mut leader = Leader::uploaded(|_| {}).await;
+        let (entry, keys) = (leader.remote.catalogs.entry(&leader.partition), leader.chunk_keys());
+        let mut listed = entry.catalog(&leader.partition).unwrap().chunks().to_vec();
+        listed.push(Chunk { end: Offset(4), ..listed[0] });
+        let slow = entry.begin_listing();
+        if !ends_before_collection {
+            entry.add(&leader.partition, &listed);
+            leader.run(&[Step::Collect]).await.unwrap();
+        }
+        entry.end_listing(&leader.partition, slow, Some(&listed));
+        leader.run(&[Step::Collect]).await.unwrap();
+        assert_eq!(leader.chunk_keys(), keys);
+    }
+}
+
+#[tokio::test]
+async fn listing_of_the_tail_removes_a_deleted_chunk_from_the_cache_of_a_leader() {
+    let leader = Leader::uploaded(|_| {}).await;
+    let entry = leader.remote.catalogs.entry(&leader.partition);
+    let stored = entry.catalog(&leader.partition).unwrap();
+    entry.add(&leader.partition, &[Chunk { end: Offset(4), ..stored.chunks()[0] }]);
+    leader.remote.list_tail(&entry, &leader.partition).await.unwrap();
+    assert_eq!(entry.catalog(&leader.partition), Some(stored));
 }

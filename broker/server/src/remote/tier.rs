@@ -94,7 +94,7 @@ pub(super) struct Job {
     tail_listings: Backoff,
     hold_listings: Backoff,
     /// The last stable offset when the job first saw records without a chunk, and the time at which their chunk is due.
-    unchunked: Option<(Offset, Instant)>,
+    pub(super) unchunked: Option<(Offset, Instant)>,
     draft: Option<backup::Draft>,
     cleaner_guard: Option<CleanerGuard<Arc<Partition>>>,
     /// True from a failed PUT until the next full listing, because the object may exist.
@@ -188,7 +188,7 @@ impl Job {
             Step::Cover => self.cover(partition).await?,
             Step::Expire if self.remote.running_import().is_some() => {}
             Step::Expire => self.expire(partition).await?,
-            Step::Offload => self.offload(partition).await?,
+            Step::Offload => return self.offload(partition).await,
             Step::Collect => return self.collector.run(&self.remote, &self.entry, partition).await,
             Step::Measure => self.measure(partition).await?,
             Step::Upload => return self.upload(partition).await,
@@ -262,30 +262,38 @@ impl Job {
         Some(catalog.covered_end(remote.start)).filter(|end| *end < remote.end)
     }
 
-    async fn offload(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+    async fn offload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
         let state = partition.tier_state();
         if !state.copies && state.remote.is_empty() {
-            return Ok(());
+            return Ok(Outcome::Done);
         }
-        let Some(due_end) = self.blocking(partition, Partition::plan_offload).await? else { return Ok(()) };
+        let Some(due_end) = self.blocking(partition, Partition::plan_offload).await? else {
+            return Ok(Outcome::Done);
+        };
         let awaits_upload =
             self.entry.is_leader && self.uploaded_end(partition) == partition.local_start_offset();
         if awaits_upload || !self.has_timeline() || !self.tail_listings.is_due() {
-            return Ok(());
+            return Ok(Outcome::Done);
         }
         let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
+        let generations = Arc::new(self.remote.generations_if_any(partition.remote_key()).await?);
+        let listed = generations.clone();
         // The history is read in the blocking call, because a follower may have truncated since the listing.
         let offload = move |partition: &Partition| {
-            let covered_end =
-                Catalog::new(chunks, &partition.history()).covered_end(partition.local_start_offset());
-            partition.offload(due_end.min(covered_end), epoch)
+            let (catalog, start) =
+                (Catalog::new(chunks, &partition.history()), partition.local_start_offset());
+            let limit =
+                listed.superseded(&catalog, start).first().map_or(due_end, |span| span.base.max(start));
+            partition.offload(due_end.min(limit).min(catalog.covered_end(start)), epoch)
         };
-        if self.blocking(partition, offload).await? > 0 {
+        let deleted = self.blocking(partition, offload).await?;
+        let outcome = self.renew_superseded(partition, &generations).await?;
+        if deleted > 0 || outcome == Outcome::More {
             self.tail_listings.reset(Duration::ZERO);
         } else {
             self.tail_listings.advance();
         }
-        Ok(())
+        Ok(outcome)
     }
 
     /// Returns the catalog if the replica still leads in this job's epoch, and its log start is confirmed.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_core::fetcher::Key;
-use milena_core::remote::{CHUNKS_MAX, Chunk, Generation};
+use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, Generation};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use tokio::time::Instant;
 
@@ -27,6 +27,8 @@ pub(crate) struct Collector {
     garbage_since: BTreeMap<Chunk, Instant>,
     /// The generations have no garbage by these limits, so they need no listing.
     collected: Option<GenerationLimits>,
+    /// True once the cache has been replaced while deletion was permitted, and so after any import.
+    has_listed: bool,
 }
 
 /// The state of a partition's leader.
@@ -37,7 +39,7 @@ pub(super) struct LeaderState {
     pub(super) log_start: Offset,
     pub(super) floor: Option<Offset>,
     pub(super) generation: Option<Generation>,
-    /// All records are on the disk and stay there.
+    /// All records are on the disk of each replica, and stay there.
     pub(super) is_local: bool,
 }
 
@@ -45,6 +47,8 @@ pub(super) struct LeaderState {
 pub(super) struct Limits {
     /// Chunks up to this offset and `epoch` are garbage.
     pub(super) end: Option<Offset>,
+    /// So are the chunks up to `epoch` that this generation supersedes.
+    pub(super) superseding: Option<Generation>,
     pub(super) epoch: LeaderEpoch,
     pub(super) generations: GenerationLimits,
 }
@@ -74,24 +78,14 @@ impl Collector {
         entry: &Entry,
         partition: &Partition,
     ) -> Result<Outcome, TaskError> {
-        let (key, state) = (partition.remote_key(), partition.tier_state());
-        if !entry.is_leader || !state.is_confirmed {
-            return Ok(Outcome::Done);
+        let (key, mut planned) = (partition.remote_key(), self.plan(remote, entry, partition));
+        if !self.has_listed && planned.as_ref().is_some_and(|(due, _)| !due.is_empty()) {
+            // During an import, the cache also gets chunks of the source. One without a copy replaces nothing.
+            remote.replace_cache(entry, partition).await?;
+            self.has_listed = true;
+            planned = self.plan(remote, entry, partition);
         }
-        let leader = LeaderState {
-            key,
-            epoch: entry.epoch,
-            log_start: state.remote.start,
-            floor: partition.collection_floor(),
-            generation: entry.coverage(partition).and_then(|coverage| coverage.generation),
-            is_local: state.allows_generations(),
-        };
-        // The leader epoch is checked last, so that it applies to all values above.
-        let catalog = entry.catalog(partition).filter(|_| entry.is_for(partition));
-        let Some((catalog, limits)) = catalog.zip(leader.limits(&remote.protection())) else {
-            return Ok(Outcome::Done);
-        };
-        let due = self.due_garbage(remote, catalog.garbage(limits.end, limits.epoch));
+        let Some((due, limits)) = planned else { return Ok(Outcome::Done) };
         if due.is_empty() {
             self.collect_generations(remote, key, limits.generations).await?;
             return Ok(Outcome::Done);
@@ -101,6 +95,32 @@ impl Collector {
         remote.delete_objects(&keys).await?;
         entry.remove(&due);
         Ok(Outcome::More)
+    }
+
+    /// Returns the chunks to delete now, or `None` if nothing may be deleted.
+    fn plan(
+        &mut self,
+        remote: &Remote,
+        entry: &Entry,
+        partition: &Partition,
+    ) -> Option<(Vec<Chunk>, Limits)> {
+        let state = partition.tier_state();
+        if !entry.is_leader || !state.is_confirmed {
+            return None;
+        }
+        let leader = LeaderState {
+            key: partition.remote_key(),
+            epoch: entry.epoch,
+            log_start: state.remote.start,
+            floor: partition.collection_floor(),
+            generation: entry.coverage(partition).and_then(|coverage| coverage.generation),
+            // A follower may have offloaded before `remote.log.copy.disable` was set.
+            is_local: state.allows_generations() && !state.is_tiered,
+        };
+        // The leader epoch is checked last, so that it applies to all values above.
+        let catalog = entry.catalog(partition).filter(|_| entry.is_for(partition))?;
+        let limits = leader.limits(&remote.protection())?;
+        Some((self.due_garbage(remote, limits.garbage(&catalog)), limits))
     }
 
     /// Returns the oldest chunks that have been garbage for [`GARBAGE_INTERVALS`] without interruption.
@@ -141,7 +161,7 @@ impl LeaderState {
     pub(super) fn limits(&self, protected: &Protected) -> Option<Limits> {
         let current = self.generation.map(|generation| generation.id);
         let generations = GenerationLimits { current, ..GenerationLimits::default() };
-        let replaced_only = Limits { end: None, epoch: self.epoch, generations };
+        let replaced_only = Limits { end: None, superseding: None, epoch: self.epoch, generations };
         let point = match protected {
             Protected::AllObjects => return None,
             Protected::AllPoints => return Some(replaced_only),
@@ -151,12 +171,16 @@ impl LeaderState {
         let Some(cut) = point.partitions.get(&self.key) else { return Some(replaced_only) };
         // `None` is lower than any value, so an unknown limit on either side permits nothing.
         let floor = self.floor.min(cut.floor);
-        let replaced_end = self.generation.map(|it| it.end).min(cut.generation.map(|it| it.end));
+        let superseding = self
+            .generation
+            .zip(cut.generation)
+            .map(|(a, b)| Generation { id: a.id.min(b.id), end: a.end.min(b.end) });
         // If the log start has risen, the log may have had a remote part in between. The points of that time need its chunks.
         let was_local = self.is_local && self.log_start <= cut.log_start;
         let uses_generation = self.generation.or(cut.generation).is_some();
         Some(Limits {
-            end: floor.max(replaced_end.filter(|_| was_local)),
+            end: floor,
+            superseding: superseding.filter(|_| was_local),
             epoch: self.epoch.min(cut.epoch),
             generations: GenerationLimits {
                 oldest: current.min(cut.generation.map(|it| it.id)),
@@ -164,6 +188,23 @@ impl LeaderState {
                 expired: floor.filter(|_| !uses_generation).map(|floor| (floor, point.time)),
             },
         })
+    }
+}
+
+impl Limits {
+    /// The result can have duplicates.
+    pub(super) fn garbage(&self, catalog: &Catalog) -> Vec<Chunk> {
+        let is_superseded = |chunk: &Chunk| {
+            chunk.epoch <= self.epoch
+                && self.superseding.is_some_and(|it| chunk.end <= it.end && chunk.written <= it.id)
+        };
+        catalog
+            .chunks()
+            .iter()
+            .copied()
+            .filter(is_superseded)
+            .chain(catalog.garbage(self.end, self.epoch))
+            .collect()
     }
 }
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
-use milena_core::remote::{Generation, Journal, JournalName, PartitionCut, Timeline, encode_metadata};
+use milena_core::remote::{
+    Catalog, Chunk, Generation, History, Journal, JournalName, PartitionCut, Timeline, encode_metadata,
+};
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use milena_storage::pack::{self, Kind};
 
@@ -240,7 +242,7 @@ fn chunks_are_garbage_only_for_both_the_leader_and_the_horizon() {
     ] {
         let limits = leader.limits(&protected).unwrap();
         assert_eq!(
-            (limits.end, limits.epoch),
+            (limits.end.max(limits.superseding.map(|it| it.end)), limits.epoch),
             (end.map(Offset), LeaderEpoch(epoch)),
             "{leader:?} {protected:?}"
         );
@@ -269,4 +271,14 @@ async fn abandoned_replaced_and_expired_generations_are_deleted() {
         collector.collect_generations(&backup.remote, KEY, limits.generations).await.unwrap();
         assert_eq!(backup.numbers("/0/"), ids);
     }
+}
+
+#[test]
+fn generation_supersedes_only_older_chunks() {
+    let leader = LeaderState { generation: generation(8, 60), ..LEADER };
+    let limits = leader.limits(&horizon(9, cut(None, generation(4, 40)))).unwrap();
+    let chunks =
+        [(40, 4), (40, 5), (41, 4)].map(|(end, written)| Chunk::parse(&chunk_name(end, written), 1).unwrap());
+    let catalog = Catalog::new(chunks.to_vec(), &History { epochs: Vec::new(), end: Offset(100) });
+    assert_eq!(limits.garbage(&catalog), [chunks[0]]);
 }

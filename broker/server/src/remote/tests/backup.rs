@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use milena_core::config::Properties;
+use milena_protocol::NodeId;
 use milena_storage::StorageError;
 
 use super::*;
@@ -67,6 +69,15 @@ impl Leader {
     /// Returns the end of the coverage and of its generation.
     fn covered(&self) -> Option<(i64, Option<i64>)> {
         self.remote.coverage(&self.partition).map(|it| (it.end.0, it.generation.map(|it| it.end.0)))
+    }
+
+    /// Returns a follower with the same bucket. `partition` must have the same records.
+    async fn follower(&self, partition: Arc<Partition>) -> Self {
+        partition.back_up();
+        partition.follow(LeaderEpoch(1), 1);
+        let remote = mk_remote(Arc::new(self.bucket.clone())).await;
+        let job = Job::new(remote.clone(), Resources::new(&remote), remote.catalogs.entry(&partition));
+        Self { bucket: self.bucket.clone(), remote, partition, job }
     }
 
     async fn elect_and_cover(&mut self, epoch: i32) {
@@ -156,4 +167,31 @@ fn retention_by_time_pauses_after_a_restore() {
         partition.clean().unwrap();
         assert_eq!(partition.log_start_offset(), Offset(start));
     }
+}
+
+#[tokio::test]
+async fn topic_that_becomes_tiered_survives_the_late_deletion_of_superseded_chunks() {
+    let mut leader = Leader::backing_up(mk_log(compacted)).await;
+    let mut follower = leader.follower(mk_log(compacted)).await;
+    for cleaned in [None, Some(4)] {
+        assert_eq!(compact(&leader.partition), cleaned);
+        leader.run(&STEPS).await.unwrap();
+    }
+    assert_eq!(leader.covered(), Some((5, Some(5))));
+    let superseded = leader.chunk_keys();
+    for replica in [&mut follower, &mut leader] {
+        let mut config =
+            MetadataImage::default().topic_config(NodeId(1), "truck_gps", &Properties::default());
+        (config.remote_storage_enable, config.local_retention_bytes) = (true, 1);
+        (config.retention_ms, config.local_retention_ms) = (-1, -1);
+        replica.partition.configure(Arc::new(config));
+        replica.run(&[Step::Offload]).await.unwrap();
+    }
+    assert_eq!((follower.remote_part(), leader.remote_part()), (0..0, 0..4));
+    for key in &superseded {
+        leader.bucket.delete(key).await.unwrap();
+    }
+    leader.run(&[Step::List, Step::Expire, Step::Collect]).await.unwrap();
+    follower.run(&[Step::Offload]).await.unwrap();
+    assert_eq!((follower.remote_part(), leader.chunk_keys().len()), (0..4, 4));
 }

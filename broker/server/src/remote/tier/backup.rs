@@ -11,6 +11,7 @@ use milena_core::remote::{Catalog, Chunk, Generation};
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
 use super::{Job, Outcome};
+use crate::archive::source::read_object;
 use crate::remote::TaskError;
 use crate::remote::coverage::Baseline;
 use crate::remote::generation::{Generations, StoredGeneration};
@@ -19,6 +20,8 @@ use crate::replica::partition::{ChunkKind, CleanerGuard, Partition, now};
 /// After a cleaning, a generation is due if the objects that it replaces reach this multiple of the log's size, or this age.
 const SIZE_FACTOR_MAX: u64 = 2;
 const AGE_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
+/// Limit for the superseded chunks that one run stores again.
+const RENEWALS_MAX: usize = 16;
 
 /// An incomplete generation.
 #[derive(Debug, Clone, Copy)]
@@ -160,6 +163,35 @@ impl Job {
             cleanings,
         });
         Ok(())
+    }
+
+    /// On a leader, stores some superseded chunks under names that are newer than the generation. Each copy replaces its
+    /// original, so it must have the same records: earlier points need those that the cleaner has removed.
+    pub(super) async fn renew_superseded(
+        &self,
+        partition: &Partition,
+        listed: &Generations,
+    ) -> Result<Outcome, TaskError> {
+        let mut outcome = Outcome::Done;
+        let Some((generation, catalog)) = listed.newest.zip(self.leader_catalog(partition)) else {
+            return Ok(outcome);
+        };
+        let (timeline, key) = (self.remote.timeline()?, partition.remote_key());
+        for span in listed.superseded(&catalog, partition.local_start_offset()).into_iter().take(RENEWALS_MAX)
+        {
+            let renewed = Chunk { written: generation.id.plus_ms(1), ..span.chunk };
+            let (from, to) = (timeline.chunk_key(key, &span.chunk), timeline.chunk_key(key, &renewed));
+            if catalog.chunks().binary_search(&renewed).is_ok() {
+                return Err(self.failed_check(format!("{to} does not replace {from}")));
+            }
+            let Some(_permit) = self.resources.reserve_upload().await else { break };
+            // A copy by the bucket can be listed before it is complete.
+            let object = read_object(&self.remote.bucket, &from, 0..renewed.size_bytes).await?;
+            self.put(&to, vec![object]).await?;
+            self.entry.add(partition, &[renewed]);
+            outcome = Outcome::More;
+        }
+        Ok(outcome)
     }
 
     /// Lets retention and the cleaner continue as far as a new listing covers the log.
