@@ -21,7 +21,7 @@ use milena_storage::AbortedTransaction;
 use milena_storage::pack::{self, ChunkFooter, PackError};
 
 use super::layout::{Data, Layout, Part, abort};
-use super::{GETS_MAX, retried};
+use super::{GETS_MAX, is_damage, list_chunks, retried};
 use crate::bucket::{Bucket, BucketError};
 
 /// No further GET starts while those in flight have this size.
@@ -112,8 +112,11 @@ impl Download {
             self.running_bytes += get.size_bytes();
             self.running.push_back(get.send().boxed());
         }
-        let (get, body) = self.running.next().await?;
+        let (mut get, mut body) = self.running.next().await?;
         self.running_bytes -= get.size_bytes();
+        if body.as_ref().is_err_and(is_damage) {
+            body = get.read_replacement().await.transpose().unwrap_or(body);
+        }
         let mut items = Vec::new();
         for (index, part) in get.parts {
             let piece = body.clone().and_then(|body| {
@@ -136,6 +139,17 @@ impl Get {
     async fn send(self) -> (Self, Result<Bytes, BucketError>) {
         let body = read_object(&self.bucket, &self.object, self.range.clone()).await;
         (self, body)
+    }
+
+    /// If the chunk is no longer listed, reads one that contains it. A leader deletes replaced chunks until it sees the pin.
+    async fn read_replacement(&mut self) -> Result<Option<Bytes>, BucketError> {
+        let Some((_, part)) = self.parts.first_mut() else { return Ok(None) };
+        let Data::Chunk { prefix, chunk, .. } = &mut part.data else { return Ok(None) };
+        let listed = list_chunks(&self.bucket, prefix).await?;
+        let Some(found) = replacement(&listed, *chunk) else { return Ok(None) };
+        *chunk = found;
+        (self.object, self.range) = (part.object(), part.range());
+        read_object(&self.bucket, &self.object, self.range.clone()).await.map(Some)
     }
 }
 
@@ -207,6 +221,12 @@ impl Part {
         }
         Ok(piece)
     }
+}
+
+fn replacement(listed: &[Chunk], old: Chunk) -> Option<Chunk> {
+    let containing =
+        listed.iter().copied().filter(|it| it.epoch == old.epoch && it.base <= old.base && old.end <= it.end);
+    containing.max_by_key(|it| (it.end, Reverse(it.base), it.written)).filter(|_| !listed.contains(&old))
 }
 
 fn parse(bytes: Bytes) -> Result<Vec<RecordBatch>, PackError> {

@@ -160,6 +160,15 @@ pub(crate) async fn mk_backup(bucket: &Arc<dyn Bucket>) -> Plan {
     }
 }
 
+/// Replaces both chunks of the first partition with one.
+pub(crate) async fn replace_chunks(bucket: &Arc<dyn Bucket>, plan: &Plan) {
+    let prefix = plan.source.partition_prefix(KEYS[0]);
+    for chunk in list_chunks(bucket, &prefix).await.unwrap() {
+        bucket.delete(&plan.source.chunk_key(KEYS[0], &chunk)).await.unwrap();
+    }
+    put_chunk(bucket, &prefix, KEYS[0], 0..3, data(0..3)).await;
+}
+
 pub(crate) async fn open(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Arc<Source> {
     let opener: Opener = Arc::new(|_: &str| Err(BucketError::NotFound));
     Source::open(bucket.clone(), &opener, plan.clone()).await.unwrap()
@@ -219,4 +228,15 @@ async fn a_changed_or_missing_object_fails_the_read() {
         assert!(read(&bucket, &plan).await.unwrap_err().to_string().contains("lacks offset"));
         bucket.put(&key, vec![object]).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_chunk_that_is_replaced_after_the_listing_is_read_from_its_replacement() {
+    let bucket: Arc<dyn Bucket> = Arc::new(MemoryBucket::new(0));
+    let plan = mk_backup(&bucket).await;
+    let layouts = open(&bucket, &plan).await.locate_logs(&KEYS[..1]).await.unwrap();
+    replace_chunks(&bucket, &plan).await;
+    let pieces: Vec<_> = download(layouts).collect().await;
+    let batches = pieces.into_iter().flat_map(|(_, piece)| piece.unwrap().batches);
+    assert_eq!(Vec::from_iter(batches.map(|it| it.header().base_offset.0)), Vec::from_iter(0..9_i64));
 }

@@ -93,7 +93,20 @@ impl Importer {
         damage.map_or(Ok(is_complete), Err)
     }
 
-    async fn copy(&self, key: Key, chunk: Chunk, holder: &Archive) -> Result<(), BucketError> {
+    /// Skips a chunk that is no longer listed, because a leader deletes replaced chunks until it sees the pin. The next pass
+    /// finds the replacement, or the gap.
+    pub(super) async fn copy(&self, key: Key, chunk: Chunk, holder: &Archive) -> Result<(), BucketError> {
+        let copied = self.copy_object(key, chunk, holder).await;
+        let prefix = holder.timeline.partition_prefix(key);
+        if copied.as_ref().is_err_and(is_damage)
+            && !list_chunks(&holder.bucket, &prefix).await?.contains(&chunk)
+        {
+            return Ok(());
+        }
+        copied
+    }
+
+    async fn copy_object(&self, key: Key, chunk: Chunk, holder: &Archive) -> Result<(), BucketError> {
         let (from, to) = (holder.timeline.chunk_key(key, &chunk), self.own.timeline.chunk_key(key, &chunk));
         if Arc::ptr_eq(&holder.bucket, &self.own.bucket) {
             return retried(|| self.own.bucket.copy(&from, &to)).await;

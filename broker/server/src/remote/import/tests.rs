@@ -5,7 +5,7 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::pack::{self, ChunkFooter};
 
 use super::*;
-use crate::archive::source::tests::{KEYS, RESTORED, journal_name, mk_backup, open, read};
+use crate::archive::source::tests::{KEYS, RESTORED, journal_name, mk_backup, open, read, replace_chunks};
 use crate::bucket::MemoryBucket;
 
 /// Begins a timeline in `bucket` that restores `plan` from `holder`.
@@ -95,5 +95,19 @@ async fn damage_stops_only_its_partition_until_the_records_are_deleted() {
     assert_eq!(importer.store_missing(vec![(KEYS[1], Offset(0))]).await, Ok(true));
     for is_complete in [false, true] {
         assert_eq!(importer.store_missing(vec![(KEYS[0], Offset(5))]).await, Ok(is_complete));
+    }
+}
+
+#[tokio::test]
+async fn a_chunk_that_is_replaced_before_its_copy_is_no_damage() {
+    for is_clone in [false, true] {
+        let [holder, other] = [0, 1].map(|seed| Arc::new(MemoryBucket::new(seed)) as Arc<dyn Bucket>);
+        let (bucket, plan) = (if is_clone { &other } else { &holder }, mk_backup(&holder).await);
+        let importer = mk_importer(bucket, &holder, &plan).await;
+        let (chunk, archive) = importer.source.inherited(KEYS[0]).await.unwrap()[0];
+        replace_chunks(&holder, &plan).await;
+        assert_eq!(importer.copy(KEYS[0], chunk, archive).await, Ok(()));
+        complete(&importer).await;
+        assert_eq!(read(bucket, &idle_plan(&importer)).await.unwrap(), [RESTORED; 2]);
     }
 }
