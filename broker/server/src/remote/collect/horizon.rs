@@ -46,9 +46,20 @@ impl Remote {
         if time > current {
             // The search ignored the journals after the limit, but readers of the horizon do not.
             archive.point_at(time).await?;
-            self.bucket.put(&archive.timeline.horizon_key(time), vec![Bytes::new()]).await?;
+            self.put_horizon(archive, time).await?;
         }
         Ok(())
+    }
+
+    /// A restore learns only from this object that earlier points are being deleted, so a full bucket keeps them.
+    async fn put_horizon(&self, archive: &Archive, time: Timestamp) -> Result<(), BucketError> {
+        let stored = self.bucket.put(&archive.timeline.horizon_key(time), vec![Bytes::new()]).await;
+        stored.map_err(|error| match error {
+            BucketError::Full(cause) => BucketError::Full(format!(
+                "{cause}; add space, or remove an earlier timeline with `milena backup delete`"
+            )),
+            error => error,
+        })
     }
 
     async fn delete_before(
@@ -75,7 +86,7 @@ impl Remote {
                 return Ok(());
             }
         }
-        self.bucket.put(&archive.timeline.horizon_key(time), vec![Bytes::new()]).await?;
+        self.put_horizon(archive, time).await?;
         if archive.is_pinned(time).await? {
             return Ok(());
         }

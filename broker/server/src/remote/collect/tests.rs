@@ -15,7 +15,7 @@ use milena_storage::pack::{self, Kind};
 
 use super::leader::LeaderState;
 use super::*;
-use crate::bucket::{Bucket as _, Faults, MemoryBucket};
+use crate::bucket::{Bucket, Faults, MemoryBucket, Object, Reply};
 use crate::config::{Config, LiveProperties};
 
 const NODE: NodeId = NodeId(1);
@@ -28,6 +28,36 @@ const LEADER: LeaderState = LeaderState {
     generation: None,
     is_local: true,
 };
+
+/// Rejects all new objects.
+#[derive(Debug)]
+struct FullBucket(MemoryBucket);
+
+impl Bucket for FullBucket {
+    fn put(&self, _: &str, _: Vec<Bytes>) -> Reply<()> {
+        Box::pin(std::future::ready(Err(BucketError::Full("quota exceeded".to_owned()))))
+    }
+
+    fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes> {
+        self.0.get(key, range)
+    }
+
+    fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>> {
+        self.0.list(prefix, after, count_max)
+    }
+
+    fn list_prefixes(&self, prefix: &str) -> Reply<Vec<String>> {
+        self.0.list_prefixes(prefix)
+    }
+
+    fn copy(&self, _: &str, to: &str) -> Reply<()> {
+        self.put(to, Vec::new())
+    }
+
+    fn delete(&self, key: &str) -> Reply<()> {
+        self.0.delete(key)
+    }
+}
 
 struct Backup {
     bucket: MemoryBucket,
@@ -281,4 +311,24 @@ fn generation_supersedes_only_older_chunks() {
         [(40, 4), (40, 5), (41, 4)].map(|(end, written)| Chunk::parse(&chunk_name(end, written), 1).unwrap());
     let catalog = Catalog::new(chunks.to_vec(), &History { epochs: Vec::new(), end: Offset(100) });
     assert_eq!(limits.garbage(&catalog), [chunks[0]]);
+}
+
+#[tokio::test]
+async fn full_bucket_is_collected_up_to_its_stored_horizon_and_permits_the_deletion_of_a_timeline() {
+    let mut backup = Backup::new(true).await;
+    backup.write(1..11, 1_000).await;
+    backup.put(backup.archive.timeline.horizon_key(Timestamp(5_000))).await;
+    let full = Archive { bucket: Arc::new(FullBucket(backup.bucket.clone())), ..backup.archive.clone() };
+    Arc::get_mut(&mut backup.remote).unwrap().bucket = full.bucket.clone();
+    for _ in 0..2 {
+        backup.remote.update_protection(&full, true).await.unwrap();
+        assert!(backup.remote.collect_backup(&full).await.unwrap_err().to_string().contains("add space"));
+    }
+    assert!(!has_journals(&full, Timestamp(2_000)).await.unwrap());
+    full.point_at(Timestamp(5_000)).await.unwrap();
+    Arc::get_mut(&mut backup.remote).unwrap().bucket = backup.archive.bucket.clone();
+    backup.collect().await;
+    assert_eq!(backup.numbers("/horizon/"), [7_000]);
+    full.delete(now()).await.unwrap();
+    assert!(backup.bucket.keys().is_empty());
 }
