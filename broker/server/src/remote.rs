@@ -172,4 +172,4 @@ pub(crate) fn check_logs_are_local(partitions: &Partitions) -> anyhow::Result<()
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -22,6 +22,8 @@ use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::replica::registry::tests::{mk_image_of, open};
 
+pub(crate) mod driver;
+
 const TOPIC: &str = "orders";
 
 /// The end of the chunks, if it is known.

@@ -19,6 +19,7 @@ use crate::replica::partition::tests::{UNCHECKED, lead, mk_partition};
 use crate::replica::partition::{Partition, ProduceOptions, now};
 
 mod backup;
+pub(crate) mod driver;
 
 const CLUSTER_ID: &str = "shop";
 

@@ -73,7 +73,10 @@ pub(crate) use watchers::{FetchScope, Permissions, Watcher, wake_fetches_on_stal
 /// Returns the wall-clock time. All written timestamps use it.
 pub(crate) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    let ms = i64::try_from(since.as_millis()).unwrap_or(i64::MAX);
+    #[cfg(test)]
+    let ms = ms + tests::host::CLOCK_OFFSET_MS.get();
+    Timestamp(ms)
 }
 
 /// The published offsets and leadership state of a partition.

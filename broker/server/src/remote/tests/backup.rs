@@ -6,8 +6,11 @@ use std::path::Path;
 use milena_core::config::Properties;
 use milena_protocol::NodeId;
 use milena_storage::StorageError;
+use tokio::time::Instant;
 
 use super::*;
+use crate::metrics::BucketOperation;
+use crate::replica::partition::tests::host::USED_PERCENT;
 use crate::replica::partition::{ChunkKind, TableLimits};
 
 const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::Generate, Step::Release];
@@ -194,4 +197,81 @@ async fn topic_that_becomes_tiered_survives_the_late_deletion_of_superseded_chun
     leader.run(&[Step::List, Step::Expire, Step::Collect]).await.unwrap();
     follower.run(&[Step::Offload]).await.unwrap();
     assert_eq!((follower.remote_part(), leader.chunk_keys().len()), (0..4, 4));
+}
+
+#[test]
+fn above_90_percent_retention_and_the_cleaner_continue_at_their_second_attempt() {
+    for (percent, continues) in [(Some(91), true), (Some(90), false), (None, false)] {
+        USED_PERCENT.set(percent);
+        let (deleted, cleaned) = (mk_log(expiring), mk_log(compacted));
+        deleted.back_up();
+        cleaned.back_up();
+        assert_eq!((deleted.clean(), compact(&cleaned)), (Ok(0), None));
+        let expected = if continues { (Ok(4), Some(4)) } else { (Ok(0), None) };
+        assert_eq!((deleted.clean(), compact(&cleaned)), expected, "{percent:?}");
+        assert_eq!([deleted.take_overrun(), cleaned.take_overrun()], [continues; 2]);
+    }
+}
+
+#[tokio::test]
+async fn full_disk_discards_no_tiered_record_without_a_chunk() {
+    let mut leader = Leader::new(|_| {}).await;
+    leader.partition.back_up();
+    report_full_disk(&leader.partition);
+    leader.run(&[Step::List, Step::Offload]).await.unwrap();
+    assert_eq!((leader.partition.clean(), leader.remote_part()), (Ok(0), 0..0));
+}
+
+#[tokio::test]
+async fn short_chunk_is_due_five_minutes_after_its_oldest_record() {
+    let mut leader = Leader::backing_up(mk_partition(&MemDisk::new(), |_| {})).await;
+    let age = Duration::from_secs(300);
+    for end in [0, 2] {
+        let before = Instant::now();
+        append(&leader.partition, 1, Some(b"x"));
+        leader.run(&STEPS).await.unwrap();
+        let (seen, due) = leader.job.unchunked.unwrap();
+        assert!((before + age..=Instant::now() + age).contains(&due));
+        append(&leader.partition, 1, Some(b"x"));
+        leader.run(&STEPS).await.unwrap();
+        assert_eq!((leader.job.unchunked, leader.covered()), (Some((seen, due)), Some((end, None))));
+        leader.job.unchunked = Some((seen, due - age));
+        leader.run(&[Step::Upload, Step::Collect]).await.unwrap();
+        assert_eq!((leader.covered(), leader.chunk_keys().len()), (Some((end + 2, None)), 1));
+    }
+}
+
+#[tokio::test]
+async fn follower_lists_only_while_it_is_held_and_deletes_only_uploaded_records() {
+    let mut leader = Leader::backing_up(mk_log(expiring)).await;
+    let mut follower = leader.follower(mk_log(expiring)).await;
+    follower.job.run(&follower.partition).await;
+    assert_eq!(follower.remote.metrics.calls(BucketOperation::List).requests.get(), 0);
+    assert_eq!(follower.partition.clean(), Ok(0));
+    leader.run(&STEPS[..2]).await.unwrap();
+    for uploaded in 0..5 {
+        follower.run(&STEPS).await.unwrap();
+        assert_eq!(follower.remote_part(), uploaded..uploaded);
+        leader.job.run_step(Step::Upload, &leader.partition).await.unwrap();
+    }
+    assert_eq!((follower.partition.held_at(), follower.partition.take_overrun()), (None, false));
+}
+
+#[tokio::test]
+async fn cleaner_of_a_follower_waits_for_chunks_or_a_generation() {
+    for is_cleaned in [false, true] {
+        let partition = mk_log(compacted);
+        if is_cleaned {
+            assert_eq!(compact(&partition), Some(4));
+        }
+        let mut leader = Leader::backing_up(partition).await;
+        let mut follower = leader.follower(mk_log(compacted)).await;
+        for _ in 0..2 {
+            assert_eq!(compact(&follower.partition), None);
+            follower.run(&STEPS).await.unwrap();
+        }
+        leader.run(&STEPS).await.unwrap();
+        follower.run(&STEPS).await.unwrap();
+        assert_eq!((compact(&follower.partition), leader.chunk_keys().is_empty()), (Some(4), is_cleaned));
+    }
 }

@@ -11,8 +11,12 @@ use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use milena_storage::{Log, ReadLimits, Retention, StorageError};
 
+#[cfg(test)]
+use super::tests::host::volume_bytes;
 use super::{Failure, Partition};
-use crate::replica::registry::{LogDir, volume_bytes};
+use crate::replica::registry::LogDir;
+#[cfg(not(test))]
+use crate::replica::registry::volume_bytes;
 
 /// Above this use of a disk, retention and the cleaner do not wait for uploads.
 const DISK_PERCENT_MAX: i64 = 90;
@@ -162,7 +166,7 @@ impl Partition {
 /// A volume of unknown size keeps its records until a write fails.
 fn is_nearly_full(dir: &LogDir) -> bool {
     // The path of an in-memory disk must not be looked up on the host.
-    if cfg!(any(test, feature = "simulation")) {
+    if cfg!(feature = "simulation") {
         return false;
     }
     let volume = dir.io.track(|| volume_bytes(&dir.path));

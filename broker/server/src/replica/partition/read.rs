@@ -101,6 +101,10 @@ impl Partition {
         self: &Arc<Self>,
         read: impl FnOnce(&Self) -> Result<T, ErrorCode> + Send + 'static,
     ) -> Result<T, ErrorCode> {
+        #[cfg(test)]
+        if super::tests::host::READS_INLINE.get() {
+            return read(self);
+        }
         let partition = self.clone();
         self.dir().io.read(move || read(&partition)).await?
     }

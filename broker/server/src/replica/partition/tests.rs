@@ -20,6 +20,7 @@ mod chunks;
 mod disk;
 mod group_commit;
 mod guards;
+pub(crate) mod host;
 mod mirror;
 mod reads;
 mod replication;

@@ -102,6 +102,13 @@ fn tiered_replica_agrees_with_the_model() {
     });
 }
 
+#[test]
+fn backup_agrees_with_the_model() {
+    check(10, steps::backed_up_case(1..40), |case| {
+        Run::new(case.topic).all(&case.steps);
+    });
+}
+
 fn check_every_failure(strategy: impl Strategy<Value = Case>) {
     check(CASES_PER_EXHAUSTIVE_CASE, strategy, |case| {
         for index in 0..case.steps.len() {

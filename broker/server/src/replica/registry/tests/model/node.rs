@@ -28,13 +28,19 @@ pub(super) const OTHER: NodeId = NodeId(2);
 const INDEX: PartitionIndex = PartitionIndex(0);
 const BROKER_EPOCH: i64 = 7;
 
-static CONFIG: LazyLock<Config> = LazyLock::new(|| {
-    let settings = ["num.recovery.threads.per.data.dir=1".to_owned()];
+static CONFIG: LazyLock<Config> = LazyLock::new(|| load_config(None));
+/// The partitions never open this URL.
+static BACKUP_CONFIG: LazyLock<Config> =
+    LazyLock::new(|| load_config(Some("object.storage.url=file:///unused")));
+
+fn load_config(setting: Option<&str>) -> Config {
+    let settings: Vec<_> =
+        setting.into_iter().chain(["num.recovery.threads.per.data.dir=1"]).map(str::to_owned).collect();
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
     config.log_dirs = DIR_PATHS.map(Into::into).to_vec();
     config.metadata_dir = DIR_PATHS[0].into();
     config
-});
+}
 
 #[derive(Clone)]
 pub(super) struct Node {
@@ -43,7 +49,7 @@ pub(super) struct Node {
     pub(super) partitions: Option<Partitions>,
     topic: Topic,
     topics_created: u128,
-    image: MetadataImage,
+    pub(super) image: MetadataImage,
     /// The directories that the broker reported since the test cleared this list.
     pub(super) reported: Vec<Uuid>,
 }
@@ -71,9 +77,10 @@ impl Node {
         self.partitions = None;
         let directory = |(path, id): (&str, Uuid)| Directory { path: path.into(), id: Some(id) };
         let directories: Vec<_> = DIR_PATHS.into_iter().zip(IDS).map(directory).collect();
-        let (disk, live) = (disk::hooked(&self.memory), LiveProperties::new(&CONFIG, &self.image));
+        let config: &Config = if self.topic.is_backed_up { &BACKUP_CONFIG } else { &CONFIG };
+        let (disk, live) = (disk::hooked(&self.memory), LiveProperties::new(config, &self.image));
         let opened = Partitions::open(
-            &CONFIG,
+            config,
             &directories,
             disk,
             &Default::default(),

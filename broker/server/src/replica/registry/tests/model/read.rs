@@ -1,9 +1,10 @@
 //! A consumer of the replica, and the comparison of its records with the model.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use milena_protocol::records::{ControlRecordType, batches, control_record_type};
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
+use milena_protocol::records::{ControlRecordType, RecordBatch, batches, control_record_type};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
 
 use super::expected::{Expected, OLD, Outcome};
 use crate::replica::partition::{Isolation, Partition, ReadRequest};
@@ -75,6 +76,35 @@ pub(super) fn consume(partition: &Partition, isolation: Isolation) -> Result<Con
         }
     }
     Ok(consumed)
+}
+
+/// Returns the committed records of a restored log, and whether it has records of a transaction without a marker.
+pub(super) fn consume_restored(batches: &[RecordBatch], offsets: Range<i64>) -> (Consumed, bool) {
+    let (mut records, mut open, mut next) =
+        (BTreeMap::new(), BTreeMap::<ProducerId, Vec<_>>::new(), Offset::ZERO);
+    for batch in batches {
+        let header = batch.header();
+        assert!(header.base_offset >= next, "restored offsets ascend");
+        next = header.next_offset();
+        for record in batch.records().unwrap().map(Result::unwrap).filter(|it| it.offset.0 >= offsets.start) {
+            if header.attributes.is_control() {
+                let ended = open.remove(&header.producer_id).unwrap_or_default();
+                if control_record_type(&record) == Some(ControlRecordType::Commit) {
+                    records.append(&mut BTreeMap::from_iter(ended));
+                }
+                continue;
+            }
+            let value = record.value.map(|value| u32::from_be_bytes(value[..].try_into().unwrap()));
+            let (offset, contents) = (record.offset.0, (record.key.unwrap()[0], value));
+            if header.attributes.is_transactional() {
+                open.entry(header.producer_id).or_default().push((offset, contents));
+            } else {
+                records.insert(offset, contents);
+            }
+        }
+    }
+    let Range { start, end } = offsets;
+    (Consumed { isolation: Isolation::Committed, start, end, records, first_young: None }, !open.is_empty())
 }
 
 impl Consumed {

@@ -21,6 +21,7 @@ const DELETED: Topic = Topic {
     commits_appends: false,
     mirror_gap: None,
     local_retention_bytes: None,
+    is_backed_up: false,
 };
 const ONE_SEGMENT: Topic = Topic { segment_bytes: 10_000, ..DELETED };
 /// A compacted topic whose segment size lets the cleaner merge the small segments that it produces.
@@ -364,5 +365,24 @@ fn full_disk_at_any_call_keeps_the_remote_part() {
     let case = Case { topic: Topic { local_retention_bytes: Some(0), ..DELETED }, steps };
     for index in 2..6 {
         at_every_call(&case, index, |call| Disturbance::Fail { call, errno: Errno::NOSPC });
+    }
+}
+
+#[test]
+fn points_before_and_after_a_generation_survive_any_failed_read() {
+    let job = || Operation::BackUp { rounds: 100, is_overdue: true };
+    let operations = [
+        produce(&[Kind::Plain, IN_TRANSACTION, ABORT, IN_TRANSACTION, COMMIT, Kind::Plain]),
+        Compact,
+        job(),
+        Operation::Journal(2),
+        Compact,
+        job(),
+        produce(&[IN_TRANSACTION]),
+        Operation::Journal(2),
+    ];
+    let case = case(Topic { compact: true, is_backed_up: true, ..DELETED }, operations);
+    for index in [5, 7] {
+        at_every_call(&case, index, |call| Disturbance::Fail { call, errno: Errno::IO });
     }
 }

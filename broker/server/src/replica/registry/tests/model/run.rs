@@ -17,6 +17,7 @@ use super::read::consume;
 use super::steps::{Disturbance, Operation, Recreate, Step, Stop, Topic};
 use crate::replica::partition::{Isolation, Partition};
 
+mod backup;
 mod mirror;
 mod operations;
 mod tier;
@@ -32,6 +33,8 @@ pub(super) struct State {
     topic: Topic,
     node: RefCell<Node>,
     expected: RefCell<Expected>,
+    /// Exists from the first operation of the backup until the topic is deleted.
+    backup: RefCell<Option<backup::Backup>>,
     /// The log directory of the replica before the current step.
     log_dir: RefCell<PathBuf>,
     /// After the step, the log may end anywhere between this offset and the end of the model.
@@ -64,6 +67,7 @@ impl Run {
             topic,
             node: RefCell::new(Node::new(topic)),
             expected: RefCell::new(Expected::new(topic)),
+            backup: RefCell::default(),
             log_dir: RefCell::default(),
             end_min: Cell::default(),
             retained_start: Cell::default(),
@@ -79,6 +83,9 @@ impl Run {
     pub(super) fn all(&self, steps: &[Step]) -> usize {
         let operation = Operation::Restart { stop: Stop::Kill, recreate: None };
         steps.iter().chain([&Step { operation, disturbance: None }]).for_each(|step| self.step(step));
+        if self.topic.is_backed_up {
+            self.complete_backup();
+        }
         self.disturbances.get()
     }
 
@@ -141,6 +148,7 @@ impl Run {
         self.await_replica();
         self.compare();
         self.end_shortened_epoch();
+        self.end_backed_up_epoch();
     }
 
     fn failing(&self, operation: &Operation, calls: std::ops::Range<u32>, errno: Errno) {
@@ -194,6 +202,7 @@ impl Run {
     }
 
     fn restart(&self, stop: Stop, recreate: Option<Recreate>) {
+        self.end_backup_process();
         if stop == Stop::Clean && self.node.borrow_mut().stop() {
             let mut expected = self.expected.borrow_mut();
             expected.durable_end = expected.end();
@@ -214,6 +223,7 @@ impl Run {
     fn reset_model(&self) {
         let next_value = self.expected.borrow().next_value;
         self.expected.replace(Expected { next_value, ..Expected::new(self.topic) });
+        self.backup.replace(None);
         self.end_min.set(None);
         self.retained_start.set(0);
         self.stored_high_watermark.set(0);
@@ -225,6 +235,7 @@ impl Run {
         let is_in_place =
             node.partition().is_some_and(|it| it.dir().path == *log_dir && it.future_dir().is_none());
         let is_same_topic = self.expected.borrow().end() > 0;
+        self.end_backup_process();
         node.partitions = None;
         if self.is_promoted() && matches!(stop, Stop::PowerLoss(_) | Stop::Damage(_)) {
             // The model must see where the log ends before a leader extends it to the mirror end.
@@ -276,6 +287,7 @@ impl Run {
         for _ in 0..ROUNDS_MAX {
             let has_failed_dir = |node: &Node| node.partitions().dirs().iter().any(|dir| !dir.is_online());
             if node.partitions.is_none() || has_failed_dir(&node) {
+                self.end_backup_process();
                 assert!(node.start(false), "the broker does not start");
             }
             node.partitions().report_failures();
@@ -336,6 +348,7 @@ fn leader_for(operation: &Operation) -> Option<NodeId> {
         Operation::Produce(_)
         | Operation::Retry(_)
         | Operation::Upload
+        | Operation::Journal(_)
         | Operation::DeleteRecords(_)
         | Operation::Promote { .. } => Some(THIS),
         Operation::Fetch { .. } | Operation::Truncate(_) => Some(OTHER),

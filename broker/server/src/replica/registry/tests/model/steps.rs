@@ -36,6 +36,7 @@ pub(super) struct Topic {
     pub(super) mirror_gap: Option<i64>,
     /// `Some` for a tiered topic.
     pub(super) local_retention_bytes: Option<u64>,
+    pub(super) is_backed_up: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -78,6 +79,20 @@ pub(super) enum Operation {
     LoseCheckpoint {
         loses_remote_file: bool,
     },
+    /// The backup's job uploads chunks and generations, collects, and releases the hold. A round uploads one object of each kind.
+    BackUp {
+        rounds: u16,
+        /// Short chunks are due.
+        is_overdue: bool,
+    },
+    /// The replica leads for this many ticks of the backup's journals.
+    Journal(u8),
+    /// The older half of the points expires.
+    AdvanceHorizon,
+    /// Moves the wall clock by this many seconds.
+    StepClock(i64),
+    /// Reads each point from the bucket alone. The case continues with a new topic.
+    LoseDisk,
     /// Syncs the log.
     Flush,
     /// Makes the log durable as `flush.messages` does: through the journal, if possible.
@@ -195,6 +210,25 @@ pub(super) fn tiered_case(length: Range<usize>) -> impl Strategy<Value = Case> {
     })
 }
 
+pub(super) fn backed_up_case(length: Range<usize>) -> impl Strategy<Value = Case> {
+    let job = (prop_oneof![1..4_u16, Just(100_u16)], any::<bool>());
+    let operation = prop_oneof![
+        50 => operation(),
+        8 => Just(Operation::Compact),
+        4 => Just(Operation::Retention),
+        20 => job.prop_map(|(rounds, is_overdue)| Operation::BackUp { rounds, is_overdue }),
+        14 => (1..4_u8).prop_map(Operation::Journal),
+        3 => Just(Operation::AdvanceHorizon),
+        // All steps together stay below `retention.ms`.
+        4 => (-30..60_i64).prop_map(Operation::StepClock),
+        1 => Just(Operation::LoseDisk),
+    ];
+    let step = (operation, proptest::option::weighted(0.15, disturbance()))
+        .prop_map(|(operation, disturbance)| Step { operation, disturbance });
+    (topic(), vec(step, length))
+        .prop_map(|(topic, steps)| Case { topic: Topic { is_backed_up: true, ..topic }, steps })
+}
+
 fn topic() -> impl Strategy<Value = Topic> {
     let policy = prop_oneof![Just((false, true)), Just((true, false)), Just((true, true))];
     let segment_bytes = prop_oneof![Just(250), Just(130), Just(700), Just(2_000)];
@@ -210,6 +244,7 @@ fn topic() -> impl Strategy<Value = Topic> {
             commits_appends: commits,
             mirror_gap: None,
             local_retention_bytes: None,
+            is_backed_up: false,
         },
     )
 }

@@ -22,6 +22,10 @@ impl Run {
     pub(super) fn operate(&self, operation: &Operation) {
         let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
         let is_mirroring = self.expected.borrow().is_mirroring();
+        if matches!(operation, Operation::Move) {
+            // A move waits for an incomplete generation.
+            self.end_backup_job();
+        }
         match operation {
             Operation::Produce(batches) if is_mirroring => self.mirror(batches),
             Operation::Produce(batches) => drop(batches.iter().try_for_each(|batch| self.produce(batch))),
@@ -30,24 +34,22 @@ impl Run {
             Operation::Fetch { batches, lag, gap } => self.fetch(batches, *lag, *gap),
             Operation::Truncate(count) => self.truncate(*count),
             Operation::DeleteRecords(retained) => self.delete_records(*retained),
-            Operation::Retention => {
-                let start = self.allow_retention();
-                partitions.clean();
-                self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
-                let is_done = partition.log_start_offset().0 >= start;
-                assert!(is_done || self.has_failed.get(), "retention keeps records below {start}");
-                if !self.has_failed.get() {
-                    self.retained_start.update(|before| before.max(start));
-                }
-            }
+            Operation::Retention => self.with_hold_check(|| self.apply_retention()),
             Operation::Compact => {
                 self.allow_cleaning();
-                partitions.compact_dirtiest(1, &Default::default());
+                self.with_hold_check(|| partitions.compact_dirtiest(1, &Default::default()));
             }
             Operation::Upload => self.upload(),
             Operation::Offload => self.offload(),
             Operation::Collect => self.collect(),
             Operation::LoseCheckpoint { loses_remote_file } => self.lose_checkpoint(*loses_remote_file),
+            Operation::BackUp { rounds, is_overdue } => {
+                self.with_hold_check(|| self.back_up(*rounds, *is_overdue))
+            }
+            Operation::Journal(ticks) => self.journal(*ticks),
+            Operation::AdvanceHorizon => self.advance_horizon(),
+            Operation::StepClock(seconds) => self.step_clock(seconds * 1_000),
+            Operation::LoseDisk => self.lose_disk(),
             Operation::Flush => {
                 let end = partition.log_end_offset().0;
                 if self.succeeded(partition.flush()).is_some() {
@@ -194,6 +196,17 @@ impl Run {
         if let Some(start) = self.succeeded(moved) {
             assert!(start >= offset, "DeleteRecords returns {start} for {offset}");
             self.expected.borrow_mut().start_min = start.0;
+        }
+    }
+
+    fn apply_retention(&self) {
+        let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
+        let wanted = self.allow_retention();
+        partitions.clean();
+        self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
+        if !self.has_failed.get() && partition.held_at().is_none() {
+            assert!(partition.log_start_offset().0 >= wanted, "retention keeps records below {wanted}");
+            self.retained_start.update(|before| before.max(wanted));
         }
     }
 
