@@ -168,12 +168,10 @@ pub async fn power_off(host: HostId) {
     wait_for_tasks(host).await;
 }
 
-/// Powers the host on. Peers that still send on the old connections get a reset.
+/// Powers the host on, or resumes it if it is stopped. Peers that still send on the old connections get a reset.
 pub fn power_on(host: HostId) {
-    with(|world| {
-        world.hosts[host.0].state = State::Running;
-        world.release();
-    });
+    resume(host);
+    with(World::release);
 }
 
 fn end_process(host: HostId) {
@@ -279,5 +277,27 @@ impl World {
 
     fn host_named(&self, name: &str) -> Option<HostId> {
         self.hosts.iter().position(|host| host.name == name).map(HostId)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn power_on_wakes_the_tasks_of_a_stopped_host() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(async {
+            begin(1);
+            let host = add_host("node");
+            stop(host);
+            let task = task::spawn_on(host, async {});
+            while with(|world| world.hosts[host.0].pending_wakers.is_empty()) {
+                tokio::task::yield_now().await;
+            }
+            power_on(host);
+            assert!(with(|world| world.hosts[host.0].pending_wakers.is_empty()));
+            task.await.unwrap();
+        });
     }
 }
