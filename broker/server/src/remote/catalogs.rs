@@ -70,6 +70,10 @@ struct Refreshes {
     /// True until `newest` begins. Further readers can share it until then.
     is_waiting: bool,
     backoff: Backoff,
+    /// The follower's log end at its last lookup of a resume point.
+    lookup_end: Option<Offset>,
+    /// The number of those lookups after which the log end has risen.
+    resumes: u32,
 }
 
 impl Remote {
@@ -220,12 +224,30 @@ impl Entry {
             is_leader: progress.is_leader,
             state: Mutex::default(),
             baseline: Mutex::default(),
-            refreshes: Mutex::new(Refreshes { newest: None, is_waiting: false, backoff }),
+            refreshes: Mutex::new(Refreshes {
+                newest: None,
+                is_waiting: false,
+                backoff,
+                lookup_end: None,
+                resumes: 0,
+            }),
         })
     }
 
     pub(super) fn lock_baseline(&self) -> MutexGuard<'_, Option<Baseline>> {
         lock(&self.baseline)
+    }
+
+    /// Records that a follower looks up a resume point, and returns the number of its earlier resumes.
+    ///
+    /// Only lookups without progress back off. The leader offloads during the delay, which makes the result outdated.
+    pub(super) fn begin_lookup(&self, log_end: Offset) -> u32 {
+        let mut refreshes = lock(&self.refreshes);
+        if refreshes.lookup_end.replace(log_end).is_some_and(|previous| previous < log_end) {
+            refreshes.resumes = refreshes.resumes.saturating_add(1);
+            refreshes.backoff.reset(Duration::ZERO);
+        }
+        refreshes.resumes
     }
 
     /// Returns false once the replica has been reopened, or its leader epoch or role has changed.
@@ -313,4 +335,22 @@ fn cancelled() -> BucketError {
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_storage::MemDisk;
+
+    use super::*;
+    use crate::replica::partition::tests::mk_partition;
+
+    #[tokio::test]
+    async fn only_progress_of_a_follower_ends_the_delay_of_its_listing() {
+        let entry = Entry::new(&mk_partition(&MemDisk::new(), |_| {}));
+        for (log_end, resumes, is_due) in [(5, 0, false), (5, 0, false), (8, 1, true), (8, 1, false)] {
+            lock(&entry.refreshes).backoff.reset(Duration::MAX);
+            assert_eq!(entry.begin_lookup(Offset(log_end)), resumes);
+            assert_eq!(lock(&entry.refreshes).backoff.is_due(), is_due);
+        }
+    }
 }

@@ -14,6 +14,10 @@ use super::Remote;
 use crate::bucket::BucketError;
 use crate::replica::partition::Partition;
 
+/// After this number of resumes in one leader epoch, a follower continues after the last chunk. It would never reach the local
+/// start of a leader that offloads during each lookup.
+const RESUMES_AT_LOCAL_START_MAX: u32 = 2;
+
 /// The leader's responses to ListOffsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaderTier {
@@ -33,10 +37,12 @@ impl Remote {
         partition: &Arc<Partition>,
         leader: LeaderTier,
     ) -> Result<Resume, BucketError> {
+        let resumes = self.catalogs.entry(partition).begin_lookup(partition.log_end_offset());
         let (catalog, log_start) = self.catalog_of_leader(partition, leader).await?;
-        let takes_last = partition.log_start_offset() == partition.log_end_offset()
-            && self.live.current().boolean(&FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE);
-        let takes_last = takes_last && {
+        let is_empty = partition.log_start_offset() == partition.log_end_offset();
+        let prefers_last = resumes >= RESUMES_AT_LOCAL_START_MAX
+            || (is_empty && self.live.current().boolean(&FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE));
+        let takes_last = prefers_last && {
             let listed = self.generations_if_any(partition.remote_key()).await?;
             listed.superseded(&catalog, leader.local_start).is_empty()
         };

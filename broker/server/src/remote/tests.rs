@@ -37,6 +37,13 @@ async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<Remote> {
     remote
 }
 
+fn append_record(partition: &Arc<Partition>) {
+    let mut builder = BatchBuilder::default();
+    builder.push(NewRecord { timestamp: now(), value: Some(b"x"), ..NewRecord::default() });
+    let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+    partition.produce(builder.build().into_bytes(), options).unwrap();
+}
+
 struct Leader {
     bucket: MemoryBucket,
     remote: Arc<Remote>,
@@ -53,10 +60,7 @@ impl Leader {
             change(config);
         });
         for _ in 0..5 {
-            let mut builder = BatchBuilder::default();
-            builder.push(NewRecord { timestamp: now(), value: Some(b"x"), ..NewRecord::default() });
-            let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
-            partition.produce(builder.build().into_bytes(), options).unwrap();
+            append_record(&partition);
         }
         Self::of(partition).await
     }
@@ -189,6 +193,23 @@ async fn follower_resumes_at_the_local_start_and_skips_no_record_without_a_chunk
         leader.bucket.delete(key).await.unwrap();
     }
     assert!(matches!(leader.remote.find_resume(&mk_follower(), offsets).await, Err(BucketError::Damaged(_))));
+}
+
+#[tokio::test]
+async fn follower_that_falls_behind_repeatedly_resumes_after_the_last_chunk() {
+    let leader = Leader::uploaded(|_| {}).await;
+    let follower = mk_partition(&MemDisk::new(), |_| {});
+    for (local_start, expected) in [(1, 1), (2, 2), (3, 4)] {
+        let offsets = LeaderTier {
+            log_start: Offset(0),
+            local_start: Offset(local_start),
+            last_tiered: Offset(3),
+            last_epoch: LeaderEpoch(0),
+        };
+        let resume = leader.remote.find_resume(&follower, offsets).await.unwrap();
+        assert_eq!((resume.log_start, resume.producers.offset), (Offset(0), Offset(expected)));
+        append_record(&follower);
+    }
 }
 
 #[tokio::test]
