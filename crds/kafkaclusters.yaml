@@ -782,6 +782,106 @@ spec:
                   created by version 0.1.0 that have no authorization. Changing it restarts the
                   brokers three times.
                 type: boolean
+              objectStorage:
+                description: >-
+                  A bucket for tiered storage and a continuous backup. A cluster whose volumes
+                  are all empty restores that backup.
+                properties:
+                  backup:
+                    description: Settings of the continuous backup.
+                    properties:
+                      enabled:
+                        description: Defaults to true. If false, the bucket serves only tiered storage.
+                        type: boolean
+                      interval:
+                        description: >-
+                          Time between two uploads of a broker. Defaults to 500ms. The units are ms, s, m
+                          and h.
+                        maxLength: 32
+                        minLength: 1
+                        type: string
+                      retention:
+                        description: >-
+                          Age of the oldest state that can be restored. Defaults to 24h. The units are
+                          ms, s, m and h.
+                        maxLength: 32
+                        minLength: 1
+                        type: string
+                    type: object
+                  credentials:
+                    description: "Source of the credentials: environment (the default) for variables, or instance for the provider's metadata server."
+                    pattern: ^(environment|instance)$
+                    type: string
+                  credentialsSecret:
+                    description: >-
+                      Name of a Secret with environment variables for all nodes, such as
+                      AWS_ACCESS_KEY_ID. New data restarts the nodes.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9][-.a-z0-9]*$
+                    type: string
+                  endpoint:
+                    description: HTTP or HTTPS address of the storage server. Defaults to the cloud provider's.
+                    maxLength: 1000
+                    minLength: 1
+                    type: string
+                  region:
+                    description: Region of the bucket.
+                    maxLength: 100
+                    minLength: 1
+                    type: string
+                  restore:
+                    description: >-
+                      The backup that a cluster with empty volumes starts from. Defaults to the
+                      newest one at url, if there is one.
+                    properties:
+                      enabled:
+                        description: >-
+                          Defaults to true. If false, a new cluster starts empty even if there is a
+                          backup.
+                        type: boolean
+                      from:
+                        description: >-
+                          The url of a cluster to clone. It is read with the same endpoint and
+                          credentials.
+                        maxLength: 1000
+                        minLength: 1
+                        type: string
+                      partial:
+                        description: >-
+                          Whether to restore all records of an incomplete backup. Transactions may then
+                          be incomplete.
+                        type: boolean
+                      time:
+                        description: >-
+                          The point in time in RFC 3339 format, such as 2026-03-14T08:00:00Z. Defaults to
+                          the latest.
+                        maxLength: 64
+                        minLength: 1
+                        type: string
+                      timeline:
+                        description: >-
+                          A timeline that `milena backup list` shows. Defaults to the newest one that can
+                          be restored.
+                        maxLength: 100
+                        minLength: 1
+                        type: string
+                    type: object
+                  serviceAccountAnnotations:
+                    additionalProperties:
+                      type: string
+                    description: >-
+                      Annotations of the ServiceAccount NAME-broker, for workload identity. A change
+                      restarts the nodes.
+                    type: object
+                  url:
+                    description: "Location of the objects, such as s3://bucket/prefix. Other schemes: gs, az and file. Each cluster needs its own URL."
+                    maxLength: 1000
+                    minLength: 1
+                    type: string
+                required:
+                - url
+                type: object
               podTemplate:
                 description: Additions to the broker pods.
                 properties:
@@ -1660,6 +1760,25 @@ spec:
                   - name
                   type: object
                 type: array
+              objectStorage:
+                description: The timeline in the bucket, and the times that can be restored.
+                properties:
+                  lastUpdateTime:
+                    description: >-
+                      Time of the last update. While the backup is current, the operator updates
+                      these fields every five minutes.
+                    format: date-time
+                    type: string
+                  restorableFrom:
+                    description: The earliest time that could be restored at lastUpdateTime.
+                    type: string
+                  restorableUntil:
+                    description: The latest time that could be restored at lastUpdateTime.
+                    type: string
+                  timeline:
+                    description: The timeline that the cluster writes to. Each restore starts a new one.
+                    type: string
+                type: object
               observedGeneration:
                 description: The generation of the spec that this status describes.
                 format: int64

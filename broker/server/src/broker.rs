@@ -115,7 +115,9 @@ impl Broker {
         let directories = &quorum.identity().directories;
         let partitions =
             Partitions::open(&config, directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
-        let remote = bucket.map(|bucket| Remote::new(bucket, &live, quorum.identity().cluster_id.clone()));
+        let remote = bucket.map(|bucket| {
+            Remote::new(bucket, &live, quorum.identity().cluster_id.clone(), quorum.bucket_metrics())
+        });
         let remote = remote.inspect(|remote| remote.enable_import(&config, &quorum));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local = LocalChannel::controller(broker.clone(), &config);

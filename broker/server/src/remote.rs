@@ -93,8 +93,12 @@ enum TaskError {
 
 impl Remote {
     /// Sends no request to the bucket.
-    pub(crate) fn new(bucket: Arc<dyn Bucket>, live: &LiveProperties, cluster_id: ByteString) -> Arc<Self> {
-        let metrics = Arc::new(ObjectStorageMetrics::default());
+    pub(crate) fn new(
+        bucket: Arc<dyn Bucket>,
+        live: &LiveProperties,
+        cluster_id: ByteString,
+        metrics: Arc<ObjectStorageMetrics>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             bucket: metered(bucket, metrics.clone()),
             reader: read::Reader::new(live, metrics.clone()),

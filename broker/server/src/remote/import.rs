@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use super::Remote;
 use crate::archive::source::bucket_error;
 use crate::archive::{Archive, ArchiveError, Source};
-use crate::bucket::{Bucket, BucketError, Opener, metered};
+use crate::bucket::{Bucket, BucketError, Opener, metered_opener};
 use crate::config::Config;
 use crate::quorum::QuorumHandle;
 use crate::runtime::task;
@@ -57,10 +57,9 @@ struct Importer {
 impl Remote {
     /// Lets this service take part in an import. Sends no request.
     pub(crate) fn enable_import(&self, config: &Config, quorum: &QuorumHandle) {
-        let (open, metrics) = (config.opener(), self.metrics.clone());
         let import = Import {
             bucket: self.bucket.clone(),
-            opener: Arc::new(move |url: &str| open(url).map(|bucket| metered(bucket, metrics.clone()))),
+            opener: metered_opener(config.opener(), self.metrics.clone()),
             quorum: quorum.clone(),
             backs_up: config.backs_up(),
             importer: ArcSwapOption::empty(),

@@ -69,7 +69,7 @@ impl Remote {
         json!({
             "timeline": Timeline::of(&image).map(|timeline| timeline.to_string()),
             "lagSeconds": lag_seconds,
-            "error": state.error(),
+            "error": quorum.restore_bucket_error().as_ref().map(describe_error).or_else(|| state.error()),
             "from": range.map(|(from, _)| format_time(from)),
             "until": range.map(|(_, until)| format_time(until)),
             "restore": state.restore(restore_error, is_importing(&image)),
@@ -162,13 +162,7 @@ impl State {
 
     fn error(&self) -> Option<Value> {
         let search_error = self.points.as_ref().and_then(|points| points.error.as_ref());
-        let error = self.access_error.as_ref().or(self.journal_error.as_ref()).or(search_error)?;
-        let reason = match error {
-            BucketError::Denied(_) => "Denied",
-            BucketError::Full(_) => "Full",
-            BucketError::NotFound | BucketError::Unreachable(_) | BucketError::Damaged(_) => "Unreachable",
-        };
-        Some(json!({"reason": reason, "message": error.to_string()}))
+        self.access_error.as_ref().or(self.journal_error.as_ref()).or(search_error).map(describe_error)
     }
 
     fn restore(&self, error: Option<String>, is_importing: bool) -> Option<Value> {
@@ -182,6 +176,15 @@ impl State {
         };
         Some(json!({"state": state, "message": message}))
     }
+}
+
+fn describe_error(error: &BucketError) -> Value {
+    let reason = match error {
+        BucketError::Denied(_) => "Denied",
+        BucketError::Full(_) => "Full",
+        BucketError::NotFound | BucketError::Unreachable(_) | BucketError::Damaged(_) => "Unreachable",
+    };
+    json!({"reason": reason, "message": error.to_string()})
 }
 
 fn describe(plan: &Plan) -> String {

@@ -30,7 +30,7 @@ async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<Remote> {
     let timeline = Timeline::new(Timestamp(1), 1);
     bucket.put(&timeline.start_key(), vec![pack::encode_start(CLUSTER_ID)]).await.unwrap();
     let live = LiveProperties::new(&config, &MetadataImage::default());
-    let mut remote = Remote::new(bucket, &live, CLUSTER_ID.into());
+    let mut remote = Remote::new(bucket, &live, CLUSTER_ID.into(), Arc::default());
     Arc::get_mut(&mut remote).unwrap().interval = Duration::ZERO;
     remote.timeline.set(timeline).unwrap();
     remote.protected.store(Arc::new(collect::Protected::Nothing));

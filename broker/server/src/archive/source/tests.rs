@@ -93,6 +93,7 @@ async fn put_journal(archive: &Archive, sequence: u64, offsets: Range<i64>, ende
         crc: pack::checksum(&batches),
         open: Vec::new(),
         ended: ended.to_vec(),
+        is_compacted: false,
     });
     let journal = Journal {
         name,
