@@ -80,7 +80,7 @@ pub struct LogConfig {
     pub preallocate: bool,
     /// `file.delete.delay.ms`: how long the files of deleted segments remain as `.deleted`. Zero removes them immediately.
     pub file_delete_delay_ms: i64,
-    /// `remote.storage.enable`: whether the records below the first segment may be in object storage.
+    /// Whether the records below the first segment may be in object storage, because the topic is tiered or restored.
     pub is_tiered: bool,
 }
 
