@@ -86,9 +86,8 @@ impl Entry {
         })
     }
 
-    /// Returns the offset below which no chunk may begin.
+    /// Returns the offset below which records may have been cleaned.
     pub(super) fn cleaned_end(&self, partition: &Partition) -> Offset {
-        let baseline = self.baseline().filter(|_| partition.tier_state().allows_generations());
-        baseline.map_or(Offset::ZERO, |it| it.cleaned_end.max(partition.cleanings().end))
+        self.baseline().map_or(Offset::ZERO, |it| it.cleaned_end.max(partition.cleanings().end))
     }
 }

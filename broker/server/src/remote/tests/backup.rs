@@ -275,3 +275,32 @@ async fn cleaner_of_a_follower_waits_for_chunks_or_a_generation() {
         assert_eq!((compact(&follower.partition), leader.chunk_keys().is_empty()), (Some(4), is_cleaned));
     }
 }
+
+#[tokio::test]
+async fn chunk_that_fills_a_gap_replaces_no_stored_chunk() {
+    let mut leader = Leader::backing_up(mk_log(|_| {})).await;
+    let built = leader.partition.build_chunk(Offset(2), LeaderEpoch(0), ChunkKind::Short, None).unwrap().unwrap();
+    let key = leader.remote.timeline().unwrap().chunk_key(leader.partition.remote_key(), &built.chunk);
+    leader.bucket.put(&key, built.parts).await.unwrap();
+    leader.run(&STEPS[..2]).await.unwrap();
+    leader.job.upload_chunk(&leader.partition, ChunkKind::Short).await.unwrap();
+    leader.run(&[Step::Collect]).await.unwrap();
+    assert_eq!(leader.covered(), Some((5, None)));
+    assert!(leader.chunk_keys().contains(&key));
+}
+
+#[test]
+fn chunk_that_fills_a_gap_ends_with_a_whole_batch() {
+    let partition = mk_log(|_| {});
+    let mut builder = BatchBuilder::default();
+    for _ in 0..3 {
+        builder.push(NewRecord { timestamp: Timestamp(1), value: Some(b"x"), ..NewRecord::default() });
+    }
+    let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+    partition.produce(builder.build().into_bytes(), options).unwrap();
+    append(&partition, 1, Some(b"x"));
+    for (until, end) in [(5, 5), (6, 8), (20, 9)] {
+        let built = partition.build_chunk(Offset(0), LeaderEpoch(0), ChunkKind::Until(Offset(until)), None);
+        assert_eq!(built.unwrap().unwrap().chunk.end, Offset(end));
+    }
+}

@@ -92,7 +92,7 @@ impl Job {
         let from = self.uploaded_end(partition);
         let BuiltChunk { chunk, parts, producers } = match self.build_next(partition, from, kind).await {
             // The cleaner may have changed the records during the read.
-            Ok(Some(built)) if built.chunk.base < self.entry.cleaned_end(partition) => {
+            Ok(Some(built)) if built.chunk.base < self.entry.cleaned_end(partition) && partition.tier_state().allows_generations() => {
                 return Ok(Outcome::Done);
             }
             Ok(Some(built)) => built,
@@ -111,13 +111,22 @@ impl Job {
     }
 
     /// Builds the chunk that contains `from`. A short one includes a small previous chunk of the same segment and epoch.
+    ///
+    /// A cleaned copy must not replace a stored chunk, because earlier points need the records that the cleaner has removed.
     async fn build_next(
         &self,
         partition: &Arc<Partition>,
         from: Offset,
         kind: ChunkKind,
     ) -> Result<Option<BuiltChunk>, ErrorCode> {
-        let previous = self.entry.catalog(partition).and_then(|catalog| catalog.span_at(from + -1));
+        let catalog = self.entry.catalog(partition);
+        let next = catalog.as_ref().and_then(|catalog| {
+            catalog.spans().get(catalog.spans().partition_point(|span| span.base <= from)).copied()
+        });
+        if let Some(next) = next {
+            return self.build(partition, from, ChunkKind::Until(next.base)).await;
+        }
+        let previous = catalog.and_then(|catalog| catalog.span_at(from + -1));
         if let Some(previous) = previous.map(|span| span.chunk)
             && kind == ChunkKind::Short
             && previous.size_bytes < REPLACED_BYTES_MAX
