@@ -75,6 +75,7 @@ pub(crate) struct Remote {
     topics_with_generations: ArcSwap<BTreeSet<TopicId>>,
     /// Set once this process has read the timeline's `start` object.
     timeline: OnceLock<Timeline>,
+    start_trailer: OnceLock<timeline::Trailer>,
     catalogs: catalogs::Catalogs,
     requests: schedule::Requests,
     /// The topics in the last listing of the bucket. Some of them may no longer be tiered.
@@ -112,6 +113,7 @@ impl Remote {
             protected: ArcSwap::default(),
             topics_with_generations: ArcSwap::default(),
             timeline: OnceLock::new(),
+            start_trailer: OnceLock::new(),
             catalogs: catalogs::Catalogs::new(),
             requests: schedule::Requests::default(),
             stored_topics: ArcSwap::default(),

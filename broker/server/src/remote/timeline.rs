@@ -3,6 +3,7 @@
 //! The active controller writes the `start` object before it commits the timeline, and never afterwards. A bucket without that
 //! object is therefore the wrong bucket, and not an empty one.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use milena_core::config::broker::tier::BACKUP_ENABLE;
@@ -22,6 +23,19 @@ use crate::replica::partition::now;
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The same with a backup, which begins right after the bootstrap.
 const BACKUP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+
+/// The last bytes of the verified `start` object. They include its checksum.
+pub(super) struct Trailer {
+    range: Range<u64>,
+    bytes: Vec<u8>,
+}
+
+impl Trailer {
+    fn of(object: &[u8]) -> Self {
+        let start = object.len().saturating_sub(pack::TRAILER_BYTES);
+        Self { range: start as u64..object.len() as u64, bytes: object[start..].to_vec() }
+    }
+}
 
 impl Remote {
     /// Fails until this process has verified the timeline's `start` object.
@@ -46,10 +60,23 @@ impl Remote {
     /// Checks that the bucket has the `start` object of this cluster.
     pub(super) async fn verify_start(&self, timeline: &Timeline) -> Result<(), BucketError> {
         let key = timeline.start_key();
-        let problem = match self.bucket.get(&key, None).await.map(|object| pack::decode_start(&object)) {
-            Ok(Ok(cluster_id)) if *cluster_id == *self.cluster_id => return Ok(()),
-            Ok(Ok(cluster_id)) => format!("belongs to cluster {cluster_id:?}"),
-            Ok(Err(error)) => format!("cannot be decoded: {error}"),
+        // Each listing of a partition needs this check, and after a restore the object describes all partitions.
+        if let Some(trailer) = self.start_trailer.get() {
+            match self.bucket.get(&key, Some(trailer.range.clone())).await {
+                Ok(bytes) if bytes == trailer.bytes => return Ok(()),
+                Ok(_) | Err(BucketError::NotFound | BucketError::Damaged(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let problem = match self.bucket.get(&key, None).await {
+            Ok(object) => match pack::decode_start(&object) {
+                Ok(cluster_id) if *cluster_id == *self.cluster_id => {
+                    self.start_trailer.get_or_init(|| Trailer::of(&object));
+                    return Ok(());
+                }
+                Ok(cluster_id) => format!("belongs to cluster {cluster_id:?}"),
+                Err(error) => format!("cannot be decoded: {error}"),
+            },
             Err(BucketError::NotFound) => {
                 "is missing; object.storage.url must name the same storage on all nodes".to_owned()
             }

@@ -304,3 +304,12 @@ fn chunk_that_fills_a_gap_ends_with_a_whole_batch() {
         assert_eq!(built.unwrap().unwrap().chunk.end, Offset(end));
     }
 }
+
+#[tokio::test]
+async fn only_the_first_listing_downloads_the_whole_start_object() {
+    let mut leader = Leader::uploaded(|_| {}).await;
+    let downloaded = leader.remote.metrics.calls(BucketOperation::Get).bytes.clone();
+    let before = downloaded.get();
+    leader.run(&[Step::List]).await.unwrap();
+    assert_eq!(downloaded.get() - before, pack::TRAILER_BYTES as u64);
+}
