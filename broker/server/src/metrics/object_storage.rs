@@ -43,7 +43,7 @@ pub(crate) struct ObjectStorageMetrics {
     pub(crate) pending_bytes: AtomicU64,
     pub(crate) cache_bytes: AtomicU64,
     calls: [Calls; OPERATIONS.len()],
-    failed_checks: Counter,
+    pub(crate) failed_checks: Counter,
 }
 
 /// The series of one operation.

@@ -39,6 +39,11 @@ impl Backoff {
         }
     }
 
+    /// Returns false if the current attempt did not have to wait.
+    pub(super) fn has_delay(&self) -> bool {
+        !self.delay.is_zero()
+    }
+
     pub(super) fn remaining(&self) -> Duration {
         self.delay.saturating_sub(self.since.elapsed())
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use milena_core::remote::{Plan, Timeline, is_importing};
 use milena_protocol::Timestamp;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Backoff, Remote};
 use crate::archive::{Archive, ArchiveError, format_time};
@@ -26,6 +26,8 @@ pub(super) struct Status(Mutex<State>);
 struct State {
     /// The time up to which this broker's journals are complete. At first, it is the start of the process.
     journaled: Timestamp,
+    /// When `journaled` last changed. It shows the lag while journals wait for a clock that was set back.
+    journaled_at: Option<Instant>,
     journal_error: Option<BucketError>,
     /// From the last attempt to open the timeline, or to read its horizon and pins.
     access_error: Option<BucketError>,
@@ -57,7 +59,8 @@ impl Remote {
 
     /// Returns `None` without backups, and on a dedicated controller that is not active.
     pub(crate) fn backup_lag_seconds(&self, is_broker: bool) -> Option<f64> {
-        self.status.lock().lag_seconds(is_broker && self.backs_up, now())
+        let state = self.status.lock();
+        state.lag_seconds(is_broker && self.backs_up, state.corrected_time(now()))
     }
 
     /// Returns the response to `GET /backup`. The operator reads it.
@@ -132,7 +135,15 @@ impl Status {
 impl State {
     fn record_journal(&mut self, result: Result<Option<Timestamp>, &BucketError>) {
         self.journal_error = result.err().cloned();
-        self.journaled = result.ok().flatten().unwrap_or(self.journaled);
+        if let Ok(Some(time)) = result {
+            (self.journaled, self.journaled_at) = (time, Some(Instant::now()));
+        }
+    }
+
+    /// Returns `now`, or a later time if the clock was set back since the last journal.
+    fn corrected_time(&self, now: Timestamp) -> Timestamp {
+        let elapsed_ms = self.journaled_at.map_or(0, |at| at.elapsed().as_millis());
+        now.max(self.journaled.plus_ms(i64::try_from(elapsed_ms).unwrap_or(i64::MAX)))
     }
 
     /// A failed search keeps the previous range, so the lag grows.
@@ -221,6 +232,14 @@ mod tests {
             assert_eq!(state.lag_seconds(true, Timestamp(100_000)), Some(lag_seconds));
         }
         assert_eq!(state.error().unwrap()["reason"], "Denied");
+    }
+
+    #[test]
+    fn lag_of_a_broker_grows_after_its_clock_is_set_back() {
+        let mut state = State::default();
+        state.record_journal(Ok(Some(Timestamp(9_000))));
+        state.journaled_at = state.journaled_at.map(|at| at - Duration::from_secs(2));
+        assert!(state.lag_seconds(true, state.corrected_time(Timestamp(1_000))) >= Some(2.0));
     }
 
     #[test]

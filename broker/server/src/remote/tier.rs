@@ -169,8 +169,9 @@ impl Job {
                 // These steps visit all chunks, so a backlog must not repeat them after each upload.
                 Ok(Outcome::Done) => backoff.reset(self.remote.interval / 2),
                 Err(error) => {
+                    let is_retry = backoff.has_delay();
                     backoff.advance();
-                    self.report(partition, step, &error);
+                    self.report(partition, step, &error, is_retry);
                 }
             }
         }
@@ -198,10 +199,10 @@ impl Job {
         Ok(Outcome::Done)
     }
 
-    fn report(&self, partition: &Partition, step: Step, error: &TaskError) {
-        // Errors of the bucket are already counted.
+    fn report(&self, partition: &Partition, step: Step, error: &TaskError, is_retry: bool) {
+        // Failed requests are already counted, but successful journals can keep their share below the alert's threshold.
         if matches!(step, Step::Cover | Step::Upload | Step::Generate)
-            && matches!(error, TaskError::Rejected(_))
+            && (is_retry || matches!(error, TaskError::Rejected(_)))
         {
             self.remote.metrics.check_failed();
         }

@@ -313,3 +313,17 @@ async fn only_the_first_listing_downloads_the_whole_start_object() {
     leader.run(&[Step::List]).await.unwrap();
     assert_eq!(downloaded.get() - before, pack::TRAILER_BYTES as u64);
 }
+
+#[tokio::test]
+async fn upload_that_keeps_failing_counts_as_a_failed_check() {
+    let mut leader = Leader::new(|_| {}).await;
+    leader.run(&[Step::List]).await.unwrap();
+    leader.bucket.set_faults(Faults { error_percent: 100, ..Faults::default() });
+    leader.job.run(&leader.partition).await;
+    assert_eq!(leader.remote.metrics.failed_checks.get(), 0);
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while leader.remote.metrics.failed_checks.get() == 0 {
+        assert!(Instant::now() < deadline);
+        leader.job.run(&leader.partition).await;
+    }
+}
