@@ -92,7 +92,10 @@ impl Job {
         let from = self.uploaded_end(partition);
         let BuiltChunk { chunk, parts, producers } = match self.build_next(partition, from, kind).await {
             // The cleaner may have changed the records during the read.
-            Ok(Some(built)) if built.chunk.base < self.entry.cleaned_end(partition) && partition.tier_state().allows_generations() => {
+            Ok(Some(built))
+                if built.chunk.base < self.entry.cleaned_end(partition)
+                    && partition.tier_state().allows_generations() =>
+            {
                 return Ok(Outcome::Done);
             }
             Ok(Some(built)) => built,
