@@ -47,6 +47,9 @@ const JOURNAL_BYTES_MAX: usize = 64 << 20;
 const TICKS_PER_FULL: u64 = 20;
 /// If a tick is this much later than its interval, the batches that chunks hold by then are not copied.
 const TICK_DELAY_MAX: Duration = Duration::from_secs(10);
+/// A long interval has an extra tick this long before its end. In such an interval, records can be deleted before they are copied,
+/// and a coordinator can exceed its limit of commits. The next tick is then no point, but the tick after it is.
+const EXTRA_TICK_LEAD_MS: i64 = 2_000;
 const TIMELINE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause before a new run, after a journal could not be built.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
@@ -223,14 +226,14 @@ fn with_footer(mut parts: Vec<Bytes>, journal: &Journal) -> Result<Vec<Bytes>, P
     Ok(parts)
 }
 
-/// Returns the latest multiple of the interval that the clock has reached, as soon as that is after `last`.
+/// Returns the latest tick that the clock has reached, as soon as that is after `last`.
 async fn wait_for_tick(last: Timestamp, interval_ms: &mut watch::Receiver<i64>) -> Timestamp {
     let mut has_warned = false;
     loop {
-        let (now, step_ms) = (now(), *interval_ms.borrow_and_update());
-        let past_ms = now.0.rem_euclid(step_ms);
-        if now.plus_ms(-past_ms) > last {
-            return now.plus_ms(-past_ms);
+        let now = now();
+        let (reached, next) = ticks_around(now, *interval_ms.borrow_and_update());
+        if reached > last {
+            return reached;
         }
         if now < last && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(
@@ -238,8 +241,16 @@ async fn wait_for_tick(last: Timestamp, interval_ms: &mut watch::Receiver<i64>) 
                 "the clock was set back; backup journals pause until it has caught up"
             );
         }
-        timeout(clamp::millis(step_ms - past_ms), interval_ms.changed()).await.ok();
+        timeout(clamp::millis(next.ms_since(now)), interval_ms.changed()).await.ok();
     }
+}
+
+/// Returns the last tick up to `time`, and the next one.
+fn ticks_around(time: Timestamp, interval_ms: i64) -> (Timestamp, Timestamp) {
+    let start = time.plus_ms(-time.0.rem_euclid(interval_ms));
+    let end = start.plus_ms(interval_ms);
+    let extra = if interval_ms > 2 * EXTRA_TICK_LEAD_MS { end.plus_ms(-EXTRA_TICK_LEAD_MS) } else { end };
+    if time < extra { (start, extra) } else { (extra, end) }
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> anyhow::Result<T> {

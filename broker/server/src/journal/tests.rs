@@ -260,6 +260,19 @@ async fn tick_is_a_past_multiple_of_the_interval_after_the_previous_tick() {
     assert!(last < time && time <= now() && time.0 % 5 == 0);
 }
 
+#[test]
+fn long_interval_has_an_extra_tick_before_its_end() {
+    for (interval_ms, time, reached, next) in [
+        (500, 1_499, 1_000, 1_500),
+        (4_000, 7_000, 4_000, 8_000),
+        (60_000, 57_999, 0, 58_000),
+        (60_000, 58_000, 58_000, 60_000),
+        (60_000, 60_000, 60_000, 118_000),
+    ] {
+        assert_eq!(ticks_around(Timestamp(time), interval_ms), (Timestamp(reached), Timestamp(next)));
+    }
+}
+
 #[tokio::test]
 async fn entry_follows_the_cleanup_policy_of_the_leader() {
     let mut node = Node::new(TOPIC).await;
