@@ -12,7 +12,7 @@ use futures::future::join_all;
 use milena_core::fetcher::Key;
 use milena_core::metadata::{MetadataDelta, MetadataImage};
 use milena_core::remote::{Claim, Entry};
-use milena_protocol::{LeaderEpoch, NodeId};
+use milena_protocol::{LeaderEpoch, NodeId, Timestamp};
 
 use super::blocking;
 use super::commits::Responded;
@@ -21,6 +21,9 @@ use crate::coordinator::TRANSACTIONS_TOPIC;
 use crate::replica::partition::ChangedPartitions;
 use crate::replica::registry::{LogDir, Partitions};
 use crate::runtime::turn::with_yields;
+
+/// A partition that stays pending is logged at this interval.
+const WARNING_INTERVAL_MS: i64 = 30_000;
 
 /// The entries and batches of one journal.
 pub(super) struct Contents {
@@ -52,6 +55,8 @@ struct Table {
     responded: Responded,
     /// The led partitions that need a `Covered` entry.
     pending: BTreeSet<Key>,
+    /// One partition that has missed all ticks since this time.
+    delayed: Option<(Key, Timestamp)>,
     /// The entries of the next journal.
     copied: BTreeMap<Key, Copied>,
 }
@@ -76,6 +81,7 @@ impl Leaders {
             cursors: BTreeMap::new(),
             responded: Responded::new(),
             pending: BTreeSet::new(),
+            delayed: None,
             copied: BTreeMap::new(),
         };
         Self { table: Arc::new(Mutex::new(table)), jobs: Vec::new() }
@@ -89,6 +95,7 @@ impl Leaders {
         image: impl Fn() -> Arc<MetadataImage> + Send + 'static,
     ) -> anyhow::Result<Arc<MetadataImage>> {
         let begun = self.with_table(move |table| {
+            table.warn_if_delayed(tick.time);
             // Without this earlier image, each new partition would be pending for one tick.
             table.follow(image());
             let targets = table.targets(tick, &responded);
@@ -124,6 +131,22 @@ impl Leaders {
 }
 
 impl Table {
+    fn warn_if_delayed(&mut self, time: Timestamp) {
+        let continued = self.delayed.filter(|(key, _)| self.pending.contains(key));
+        self.delayed = continued.or_else(|| self.pending.first().map(|key| (*key, time)));
+        if let Some((key, _)) =
+            self.delayed.take_if(|(_, since)| time.ms_since(*since) >= WARNING_INTERVAL_MS)
+            && let Some(topic) = self.image.topic_by_id(key.topic_id)
+        {
+            tracing::warn!(
+                topic = %topic.name,
+                partition = key.partition.0,
+                pending_partitions = self.pending.len(),
+                "the backup waits for a partition; it may be below min.insync.replicas, or still uploading"
+            );
+        }
+    }
+
     fn follow(&mut self, image: Arc<MetadataImage>) {
         let delta = MetadataDelta::between(&self.image, &image);
         for topic in &delta.deleted_topics {
