@@ -6,6 +6,7 @@
 //!    of the difference between two clocks.
 //! 3. For each partition, the claim with the highest leader epoch must be covered, with all markers known since T - 3m.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -186,7 +187,8 @@ impl Window {
     fn heads(&self, time: Timestamp) -> BTreeMap<NodeId, (&Run, &Journal)> {
         let mut candidates: Vec<_> =
             self.runs.values().filter_map(|run| Some((run, run.head_at(time)?))).collect();
-        candidates.sort_by_key(|(_, head)| head.name.time);
+        // After a restart with an earlier clock, two runs of a broker have the same times. The later run has newer metadata.
+        candidates.sort_by_key(|(_, head)| (head.name.time, Reverse(head.metadata_offset)));
         let mut heads = BTreeMap::new();
         let Some(&(_, earliest)) = candidates.first() else { return heads };
         let mut newest = earliest;

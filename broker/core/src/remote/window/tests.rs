@@ -213,6 +213,19 @@ fn late_journal_counts_only_if_its_broker_is_unfenced() {
 }
 
 #[test]
+fn later_run_counts_if_two_runs_have_the_same_times() {
+    for run in [8, 10] {
+        let point = point_after(|it| {
+            for mut journal in (0..7).map(|sequence| mk_journal(1, sequence)) {
+                (journal.name.run, journal.metadata_offset) = (run, Offset(50));
+                it[1].push(journal);
+            }
+        });
+        assert_eq!(point.unwrap().partitions[&mk_key(1)].journal.run, run);
+    }
+}
+
+#[test]
 fn open_transaction_commits_only_if_it_is_certainly_the_decided_one() {
     // The commit, the sequence that first lists the transaction, the time of the marker before it, and the outcome.
     for (commit, sequence, marker, expected) in [
